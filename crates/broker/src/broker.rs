@@ -25,7 +25,7 @@ use crate::cluster::{bracketed, removal, supervisor};
 use crate::config::{BrokerConfig, protocol};
 use crate::error::{BrokerError, Result};
 use crate::metrics::Metrics;
-use crate::net::{listener, login};
+use crate::net::{accept, listener, login};
 use crate::observe::probe;
 use crate::opening::{self, BackgroundThreads, Entered, Folder, Peers};
 use crate::settings::Reloaded;
@@ -155,7 +155,7 @@ fn inside(
     let (tasks, stop) = (tasks.clone(), stop.clone());
     let inside = Inside {
         address: THIS_NODE.to_owned(),
-        connect: Box::new(move || listener::connect_inside(&endpoint, &state, &tasks, &stop)),
+        connect: Box::new(move || accept::connect_inside(&endpoint, &state, &tasks, &stop)),
         others: env.net.clone(),
     };
     (Net::Inside(Arc::new(inside)), THIS_NODE.to_owned())
@@ -261,7 +261,7 @@ impl Broker {
         }
         for listener in listeners.into_iter().flatten() {
             tracing::info!(listener = listener.endpoint.listener, address = %listener.address, "listening");
-            tasks.spawn(listener::accept(
+            tasks.spawn(accept::accept(
                 listener,
                 state.clone(),
                 tasks.clone(),

@@ -51,7 +51,8 @@ use crate::error::{BrokerError, Result};
 use crate::host::HostState;
 use crate::identity::Identity;
 use crate::net::clients::Clients;
-use crate::net::listener::{BoundListener, ConnectionCounts};
+use crate::net::counts::ConnectionCounts;
+use crate::net::listener::BoundListener;
 use crate::observe::{
     self,
     lag::{self, Lag},

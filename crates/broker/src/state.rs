@@ -8,7 +8,7 @@ use crate::api::fetch::{FetchSessions, FollowerSessions};
 use crate::coordinator::CoordinatorState;
 use crate::loggers::Loggers;
 use crate::net::clients::Clients;
-use crate::net::listener::ConnectionCounts;
+use crate::net::counts::ConnectionCounts;
 use crate::observe::lag::Lag;
 
 /// The state of a running server.

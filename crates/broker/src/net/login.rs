@@ -20,7 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::sync::mpsc;
 
 use super::connection::{Ended, Queued, Reading, own_reply};
-use super::listener::PendingLogin;
+use super::counts::PendingLogin;
 use super::reply::{Outcome, Reply};
 use crate::api::served::SERVED;
 use crate::state::BrokerState;

@@ -2,11 +2,14 @@
 //!
 //! Each connection is one task, which reads requests, handles them and writes replies. `connection` has its loop, `frame` the
 //! receive buffer, `writer` sends, `reply` is what it sends. `login` answers clients until they have logged in. `clients` lists the
-//! open connections.
+//! open connections. `listener` binds ports, `accept` begins connections within the limits of `counts`, and `ending` logs their end.
 
+pub(crate) mod accept;
 mod backlog;
 pub mod clients;
 pub mod connection;
+pub mod counts;
+mod ending;
 pub mod frame;
 pub mod listener;
 pub(crate) mod login;

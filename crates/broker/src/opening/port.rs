@@ -28,10 +28,10 @@ use crate::cluster::message::{
 use crate::cluster::outdated::{self, FolderAnswer};
 use crate::cluster::{Cluster, members};
 use crate::identity::Identity;
-use crate::net::clients;
 use crate::net::connection::Ended;
-use crate::net::listener::{self, BoundListener};
+use crate::net::listener::BoundListener;
 use crate::net::login::LOGIN_TIMEOUT;
+use crate::net::{accept, clients};
 use crate::observe::{lag, offline, verify};
 use crate::replication;
 use crate::request_id;
@@ -87,7 +87,7 @@ async fn begin(
     };
     let stream = match &listener.tls {
         Some(tls) if !is_plaintext => {
-            match listener::shake_hands(tls, stream, STALL_TIMEOUT, tasks).await {
+            match accept::shake_hands(tls, stream, STALL_TIMEOUT, tasks).await {
                 Ok((stream, _)) => stream,
                 // A node that does not trust this one would say so before it ends the connection.
                 Err(error) if is_broken(&error) => {
@@ -192,7 +192,7 @@ impl PeerPort {
             };
             let Ok((stream, peer)) = accepted else {
                 // Out of descriptors, or of one connection that vanished.
-                tokio::time::sleep(listener::ACCEPT_PAUSE).await;
+                tokio::time::sleep(accept::ACCEPT_PAUSE).await;
                 continue;
             };
             if *self.connections.lock() >= MAX_CONNECTIONS {
@@ -237,7 +237,7 @@ impl PeerPort {
                     tokio::select! {
                         biased;
                         state = port.state.wait() => {
-                            listener::admit_peer(
+                            accept::admit_peer(
                                 &listener,
                                 is_encrypted,
                                 state,

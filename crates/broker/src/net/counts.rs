@@ -1,0 +1,153 @@
+//! The limits of connections.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use dlog_metadata::configs::broker::ClientValues;
+use parking_lot::Mutex;
+
+/// Counts connections, in total and by client address.
+#[derive(Debug)]
+pub struct ConnectionCounts {
+    /// Maximum number of connections that the limit of open files allows, whatever `max.connections` says.
+    most: u32,
+    inner: Mutex<Counts>,
+    last_id: AtomicU64,
+    last_warning_ms: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    total: u32,
+    /// Those that have not logged in yet.
+    without_login: u32,
+    by_address: HashMap<IpAddr, u32>,
+}
+
+/// Counts as one connection until it is dropped.
+#[derive(Debug)]
+pub struct ConnectionPermit {
+    counts: Arc<ConnectionCounts>,
+    address: IpAddr,
+}
+
+/// Counts as one connection without a login until it is dropped.
+#[derive(Debug)]
+pub(crate) struct PendingLogin(Arc<ConnectionCounts>);
+
+impl Drop for PendingLogin {
+    fn drop(&mut self) {
+        self.0.inner.lock().without_login -= 1;
+    }
+}
+
+impl ConnectionCounts {
+    /// No connections yet, and never more than `most`.
+    pub fn new(most: u32) -> Self {
+        Self {
+            most,
+            inner: Mutex::default(),
+            last_id: AtomicU64::default(),
+            last_warning_ms: AtomicI64::default(),
+        }
+    }
+
+    /// Counts one more connection from `address`, unless a limit is reached.
+    ///
+    /// # Errors
+    /// The name of the limit.
+    pub fn admit(
+        self: &Arc<Self>,
+        address: IpAddr,
+        settings: &ClientValues,
+    ) -> Result<ConnectionPermit, &'static str> {
+        let mut counts = self.inner.lock();
+        if counts.total >= settings.max_connections {
+            return Err("max_connections");
+        }
+        if counts.total >= self.most {
+            return Err("open_files");
+        }
+        let of_address = counts.by_address.entry(address).or_insert(0);
+        if *of_address >= settings.max_connections_per_ip {
+            return Err("max_connections_per_ip");
+        }
+        *of_address += 1;
+        counts.total += 1;
+        Ok(ConnectionPermit {
+            counts: self.clone(),
+            address,
+        })
+    }
+
+    /// Counts a connection as one that has not logged in, unless these are half of all that are allowed.
+    ///
+    /// # Errors
+    /// The name of the limit.
+    pub(super) fn await_login(
+        self: &Arc<Self>,
+        settings: &ClientValues,
+    ) -> Result<PendingLogin, &'static str> {
+        let mut counts = self.inner.lock();
+        if counts.without_login >= (settings.max_connections.min(self.most) / 2).max(1) {
+            return Err("connections_without_login");
+        }
+        counts.without_login += 1;
+        Ok(PendingLogin(self.clone()))
+    }
+
+    /// Connections at this moment.
+    pub fn total(&self) -> u32 {
+        self.inner.lock().total
+    }
+
+    /// Whether to log a refused connection. At most one is logged each second, so that a flood of connections
+    /// does not flood the log.
+    pub(super) fn may_warn(&self, now_ms: i64) -> bool {
+        let last = self.last_warning_ms.load(Ordering::Relaxed);
+        (now_ms - last).abs() >= 1000
+            && self
+                .last_warning_ms
+                .compare_exchange(last, now_ms, Ordering::Relaxed, Ordering::Relaxed)
+                .is_ok()
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.last_id.fetch_add(1, Ordering::Relaxed) + 1
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        let mut counts = self.counts.inner.lock();
+        counts.total -= 1;
+        if let Some(of_address) = counts.by_address.get_mut(&self.address) {
+            *of_address -= 1;
+            if *of_address == 0 {
+                counts.by_address.remove(&self.address);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use dlog_metadata::configs::broker::BrokerValues;
+
+    use super::*;
+
+    #[test]
+    fn the_limit_of_open_files_bounds_connections_whatever_is_set() {
+        let counts = Arc::new(ConnectionCounts::new(1));
+        let settings = BrokerValues::default().clients;
+        let admit = || counts.admit(Ipv4Addr::LOCALHOST.into(), &settings);
+        let first = admit().expect("there is room");
+        assert_eq!(admit().err(), Some("open_files"));
+        drop(first);
+        assert!(admit().is_ok());
+    }
+}
