@@ -286,6 +286,31 @@ fn a_handshake_that_stops_ends_and_delays_nobody() {
 }
 
 #[test]
+fn silent_strangers_at_the_peer_port_make_room_for_a_node() {
+    let node = Single::start("", &[]);
+    let port = node.addresses("peer")[0];
+    let own = node.secured.certificates(0);
+    let config = tls::client(&node.secured.authority(), Some(&own)).unwrap();
+    let mut earlier = Connection::connect_tls(port, config.clone()).unwrap();
+    earlier.api_versions().unwrap();
+    let sockets = node.server.open_sockets().unwrap();
+    let silent: Vec<_> = (0..1500)
+        .map(|_| tls::begin(port, &config, 0).unwrap())
+        .collect();
+    let mut later = Connection::connect_tls(port, config).unwrap();
+    later.api_versions().unwrap();
+    earlier.api_versions().unwrap();
+    // Long before the time for their handshakes is over, the oldest ones have ended and the newest ones have not.
+    let left = wait_for("the end of the oldest connections", || {
+        let left = node.server.open_sockets().ok()?.saturating_sub(sockets);
+        (left < 1100).then_some(left)
+    });
+    let newest = silent[1499].as_ref().unwrap();
+    newest.set_nonblocking(true).unwrap();
+    assert!(newest.peek(&mut [0]).is_err() && left.unwrap() > 900);
+}
+
+#[test]
 fn the_log_tells_clients_with_another_protocol_what_to_set() {
     let node = Single::start(",SASL_PLAINTEXT://127.0.0.1:0", &[]);
     let [secured, plain] = node.addresses("kafka")[..] else {

@@ -43,7 +43,7 @@ use crate::api::fetch::{FetchSessions, FollowerSessions};
 use crate::cluster::bootstrap::{self, OwnHosts};
 use crate::cluster::locate::{self, Relocations};
 use crate::cluster::outdated::{KnownEnds, Outdated, Split, Starting};
-use crate::cluster::{Answer, Cluster, Command, Links, RaftTransport, Registration};
+use crate::cluster::{Answer, Cluster, Command, Links, PEER_LISTENER, RaftTransport, Registration};
 use crate::compaction::Cleaners;
 use crate::config::{BrokerConfig, ListenerConfig, Protocol};
 use crate::coordinator::CoordinatorState;
@@ -597,6 +597,12 @@ pub(crate) fn check(config: &BrokerConfig) -> Result<()> {
     let wrong = |name, reason: String| Err(BrokerError::Config { name, reason });
     if config.listeners.is_empty() {
         return wrong("listeners", "at least one is needed".to_owned());
+    }
+    if config.listeners.iter().any(|one| one.name == PEER_LISTENER) {
+        return wrong(
+            "listeners",
+            format!("the name {PEER_LISTENER} is reserved for the peer port"),
+        );
     }
     // The addresses of one host follow one another.
     let is_next = |one: &ListenerConfig, other: &ListenerConfig| {

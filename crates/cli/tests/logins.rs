@@ -39,6 +39,7 @@ use rcgen::{
 };
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -415,7 +416,20 @@ async fn next(stream: &mut Streaming<dlog_grpc::v1::SubscribeResponse>) -> Resul
     answer.map(|answer| answer.unwrap().response.unwrap())
 }
 
-/// The other nodes are reached at their peer ports, which only nodes may use.
+/// Opens connections that do not log in, until the server refuses further ones.
+async fn fill(address: &str) -> Vec<TcpStream> {
+    const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0];
+    let mut open = Vec::new();
+    loop {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        if stream.write_all(&API_VERSIONS).await.is_err() || stream.read_u32().await.is_err() {
+            return open;
+        }
+        open.push(stream);
+    }
+}
+
+/// The other nodes are reached at their peer ports, which only nodes may use. Clients that do not log in cannot keep them out.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_on_three_nodes_is_served_by_each_of_them() {
     let dir = tempfile::tempdir().unwrap();
@@ -431,6 +445,7 @@ async fn a_topic_on_three_nodes_is_served_by_each_of_them() {
     let starting = hosts.iter().map(|host| {
         let mut command = serve(dir, host, host);
         command.args(["--peer-security", "tls", "--join", &peers]);
+        command.args(["--max-connections", "200"]);
         command.arg(format!("--peer={host}:9093"));
         thread::spawn(|| Server::start(command))
     });
@@ -442,6 +457,8 @@ async fn a_topic_on_three_nodes_is_served_by_each_of_them() {
 
     let first = channel(dir, &servers[0]).await;
     create(&first, "orders", 3).await;
+    let idle = fill(servers[1].field("kafka")).await;
+    assert_eq!(idle.len(), 100);
     let records = (0..3).map(|partition| OutgoingRecord {
         value: Some("one".into()),
         partition: Some(partition),

@@ -18,10 +18,10 @@ use tokio_util::task::TaskTracker;
 use super::ConnectionInfo;
 use super::clients::{Meter, UsedTopics};
 use super::connection::{self, Ended};
+use super::counts::{ConnectionPermit, PendingLogin};
 use super::ending::log_end;
 use super::listener::BoundListener;
 use super::login::{Beginning, LOGIN_TIMEOUT, Login};
-use crate::cluster::PEER_LISTENER;
 use crate::config::Protocol;
 use crate::state::BrokerState;
 
@@ -77,7 +77,7 @@ fn is_of_one_connection(error: &io::Error) -> bool {
 }
 
 /// Serves a connection that was accepted, within the limits.
-pub(crate) fn admit(
+fn admit(
     listener: &BoundListener,
     state: &Arc<BrokerState>,
     tasks: &TaskTracker,
@@ -85,21 +85,16 @@ pub(crate) fn admit(
     stream: Stream,
     peer: SocketAddr,
 ) {
-    let principal = match (&*listener.endpoint.listener, listener.protocol) {
-        (PEER_LISTENER, _) => Some(Principal::Node),
-        (_, Protocol::Plaintext) => Some(Principal::Anonymous),
-        _ => None,
-    };
     let entry = Entry {
         endpoint: listener.endpoint.clone(),
         protocol: listener.protocol,
         tls: listener.tls.clone(),
-        principal,
+        is_node: false,
     };
     admit_at(entry, state, tasks, stop, stream, peer);
 }
 
-/// As [`admit`], for a connection of another node after its handshake, if it had one.
+/// Serves a connection of another node after its handshake, if it had one.
 pub(crate) fn admit_peer(
     listener: &BoundListener,
     is_encrypted: bool,
@@ -116,7 +111,7 @@ pub(crate) fn admit_peer(
             false => Protocol::Plaintext,
         },
         tls: None,
-        principal: Some(Principal::Node),
+        is_node: true,
     };
     admit_at(entry, state, tasks, stop, stream, peer);
 }
@@ -136,7 +131,7 @@ pub(crate) fn connect_inside(
         endpoint: endpoint.clone(),
         protocol: Protocol::Plaintext,
         tls: None,
-        principal: Some(Principal::Node),
+        is_node: true,
     };
     let here = SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, 0));
     admit_at(entry, state, tasks, stop, server, here);
@@ -148,8 +143,73 @@ struct Entry {
     endpoint: Arc<Endpoint>,
     protocol: Protocol,
     tls: Option<TlsServer>,
-    /// The principal of the connection; `None` if its certificate or its login decides.
-    principal: Option<Principal>,
+    /// Whether the connection comes from a node of this cluster.
+    is_node: bool,
+}
+
+impl Entry {
+    /// Counts the connection, unless a limit is reached. The error is the name of that limit.
+    fn count(
+        &self,
+        state: &BrokerState,
+        peer: SocketAddr,
+    ) -> Result<(ConnectionPermit, Option<PendingLogin>), &'static str> {
+        let settings = &state.settings().clients;
+        let permit = state.connections.admit(peer.ip(), settings)?;
+        // TLS is the beginning of a login. A node has shown its certificate already.
+        let is_pending = self.protocol != Protocol::Plaintext && !self.is_node;
+        let pending = is_pending.then(|| state.connections.await_login(settings));
+        Ok((permit, pending.transpose()?))
+    }
+
+    fn info(&self, id: u64, peer: SocketAddr, stop: CancellationToken) -> ConnectionInfo {
+        // In the other cases the certificate, the login or the first frame of a node names the caller.
+        let caller = match self.protocol == Protocol::Plaintext && !self.is_node {
+            true => OnceLock::from(Caller::new(Principal::Anonymous, peer.ip())),
+            false => OnceLock::new(),
+        };
+        ConnectionInfo {
+            id,
+            peer,
+            caller,
+            login: Mutex::default(),
+            stop,
+            is_for_client: AtomicBool::new(false),
+            is_revoked: AtomicBool::new(false),
+            protocol: self.protocol,
+            endpoint: self.endpoint.clone(),
+            software: OnceLock::new(),
+            muted_ms: AtomicU64::new(0),
+            since: Instant::now(),
+            client_id: OnceLock::new(),
+            topics: UsedTopics::default(),
+            meter: Meter::default(),
+            next: super::NextHook::default(),
+        }
+    }
+
+    /// Does the TLS handshake, if the listener has TLS. Returns the stream of requests.
+    async fn open(
+        &self,
+        state: &BrokerState,
+        info: &ConnectionInfo,
+        stream: Stream,
+        tasks: &TaskTracker,
+    ) -> Result<Stream, Ended> {
+        let Some(tls) = &self.tls else {
+            return Ok(stream);
+        };
+        let stall_timeout = Duration::from_millis(state.settings().clients.write_timeout_ms);
+        let (stream, certificate) = tokio::select! {
+            biased;
+            shaken = shake_hands(tls, stream, stall_timeout, tasks) => shaken?,
+            () = info.stop.cancelled() => return Err(Ended::Shutdown),
+        };
+        if self.protocol == Protocol::Ssl {
+            identify(state, info, certificate.as_deref())?;
+        }
+        Ok(stream)
+    }
 }
 
 fn admit_at(
@@ -160,94 +220,28 @@ fn admit_at(
     stream: Stream,
     peer: SocketAddr,
 ) {
-    let Entry {
-        endpoint,
-        protocol,
-        tls,
-        principal,
-    } = entry;
-    let admitted = {
-        let settings = &state.settings().clients;
-        let permit = state.connections.admit(peer.ip(), settings);
-        permit.and_then(|permit| {
-            // TLS is the beginning of a login.
-            let is_pending = protocol != Protocol::Plaintext;
-            let pending = is_pending.then(|| state.connections.await_login(settings));
-            Ok((permit, pending.transpose()?))
-        })
-    };
-    let (permit, pending) = match admitted {
-        Ok(admitted) => admitted,
+    let (permit, pending) = match entry.count(state, peer) {
+        Ok(counted) => counted,
         Err(limit) => {
             state.metrics.connection_refused();
-            if state.connections.may_warn(state.now_ms()) {
+            if state.connections.refusals.is_due() {
                 tracing::warn!(event = "connections_refused", %peer, limit, "connections are refused");
             }
             return;
         }
     };
-    let (send, receive, stall_timeout) = {
-        let settings = &state.settings().clients;
-        // -1 leaves it to the operating system, as 0.
-        let bytes = |set: i32| usize::try_from(set).unwrap_or(0);
-        (
-            bytes(settings.socket_send_buffer_bytes),
-            bytes(settings.socket_receive_buffer_bytes),
-            Duration::from_millis(settings.write_timeout_ms),
-        )
-    };
-    if let Err(error) = stream.set_server_options(send, receive) {
-        tracing::debug!(%peer, %error, "socket options were not set");
-    }
-    let is_node = principal == Some(Principal::Node);
-    // The first frame of a node may name the client that it acts for.
-    let known = principal.filter(|_| !is_node);
-    let caller = known.map(|principal| Caller::new(principal, peer.ip()));
-    let info = Arc::new(ConnectionInfo {
-        id: state.connections.next_id(),
-        peer,
-        caller: caller.map_or_else(OnceLock::new, OnceLock::from),
-        login: Mutex::default(),
-        stop: stop.child_token(),
-        is_for_client: AtomicBool::new(false),
-        is_revoked: AtomicBool::new(false),
-        protocol,
-        endpoint,
-        software: OnceLock::new(),
-        muted_ms: AtomicU64::new(0),
-        since: Instant::now(),
-        client_id: OnceLock::new(),
-        topics: UsedTopics::default(),
-        meter: Meter::default(),
-        next: super::NextHook::default(),
-    });
+    set_options(state, &stream, peer);
+    let info = Arc::new(entry.info(state.connections.next_id(), peer, stop.child_token()));
     let (state, relays) = (state.clone(), tasks.clone());
     tasks.spawn(async move {
         state.metrics.connection_opened();
         state.clients.add(&info);
-        let shaken = match tls {
-            None => Ok((stream, None)),
-            Some(tls) => {
-                let shaking = shake_hands(&tls, stream, stall_timeout, &relays);
-                tokio::select! {
-                    biased;
-                    shaken = shaking => shaken,
-                    () = info.stop.cancelled() => Err(Ended::Shutdown),
-                }
-            }
-        };
-        let identified = shaken.and_then(|(stream, certificate)| {
-            // The certificate of a node was checked before it came here.
-            if protocol == Protocol::Ssl && !is_node {
-                identify(&state, &info, certificate.as_deref())?;
-            }
-            Ok(stream)
-        });
-        let ended = match identified {
+        let opened = entry.open(&state, &info, stream, &relays).await;
+        let ended = match opened {
             Ok(stream) => {
-                let beginning = match pending.filter(|_| protocol.has_login()) {
+                let beginning = match pending.filter(|_| entry.protocol.has_login()) {
                     Some(pending) => Beginning::Login(Box::new(Login::new(&state, pending))),
-                    None if is_node => Beginning::Node,
+                    None if entry.is_node => Beginning::Node,
                     None => Beginning::Open,
                 };
                 let stream = Arc::new(stream);
@@ -261,6 +255,17 @@ fn admit_at(
         drop(permit);
         log_end(&state, &info, &ended);
     });
+}
+
+fn set_options(state: &BrokerState, stream: &Stream, peer: SocketAddr) {
+    let settings = &state.settings().clients;
+    // -1 leaves it to the operating system, as 0.
+    let bytes = |set: i32| usize::try_from(set).unwrap_or(0);
+    let send = bytes(settings.socket_send_buffer_bytes);
+    let receive = bytes(settings.socket_receive_buffer_bytes);
+    if let Err(error) = stream.set_server_options(send, receive) {
+        tracing::debug!(%peer, %error, "socket options were not set");
+    }
 }
 
 /// Takes the user of a connection from the certificate of the client. Without one, the client is anonymous.

@@ -3,10 +3,12 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use dlog_metadata::configs::broker::ClientValues;
 use parking_lot::Mutex;
+
+use super::log_limit::LogLimit;
 
 /// Counts connections, in total and by client address.
 #[derive(Debug)]
@@ -15,7 +17,8 @@ pub struct ConnectionCounts {
     most: u32,
     inner: Mutex<Counts>,
     last_id: AtomicU64,
-    last_warning_ms: AtomicI64,
+    /// Limits the log lines about refused connections.
+    pub(super) refusals: LogLimit,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +53,7 @@ impl ConnectionCounts {
             most,
             inner: Mutex::default(),
             last_id: AtomicU64::default(),
-            last_warning_ms: AtomicI64::default(),
+            refusals: LogLimit::default(),
         }
     }
 
@@ -101,17 +104,6 @@ impl ConnectionCounts {
     /// Connections at this moment.
     pub fn total(&self) -> u32 {
         self.inner.lock().total
-    }
-
-    /// Whether to log a refused connection. At most one is logged each second, so that a flood of connections
-    /// does not flood the log.
-    pub(super) fn may_warn(&self, now_ms: i64) -> bool {
-        let last = self.last_warning_ms.load(Ordering::Relaxed);
-        (now_ms - last).abs() >= 1000
-            && self
-                .last_warning_ms
-                .compare_exchange(last, now_ms, Ordering::Relaxed, Ordering::Relaxed)
-                .is_ok()
     }
 
     pub(super) fn next_id(&self) -> u64 {

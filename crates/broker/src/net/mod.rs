@@ -12,6 +12,7 @@ pub mod counts;
 mod ending;
 pub mod frame;
 pub mod listener;
+pub(crate) mod log_limit;
 pub(crate) mod login;
 pub mod reply;
 pub mod writer;

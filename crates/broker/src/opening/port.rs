@@ -4,21 +4,18 @@
 //! A connection that begins with [`GREETING`] carries frames of nodes. Any other connection speaks Kafka's protocol,
 //! like those of clients, as soon as this node serves.
 
-use std::io;
+mod connections;
+
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use dlog_controller::StoredMetadata;
 use dlog_env::Stream;
-use dlog_env::tls::{PlaintextPeers, is_handshake};
 use dlog_protocol::frame::PREFIX_BYTES;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, BufReader};
 use tokio::sync::SetOnce;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use crate::cluster::frames::{self, GREETING};
@@ -28,10 +25,7 @@ use crate::cluster::message::{
 use crate::cluster::outdated::{self, FolderAnswer};
 use crate::cluster::{Cluster, members};
 use crate::identity::Identity;
-use crate::net::connection::Ended;
-use crate::net::listener::BoundListener;
-use crate::net::login::LOGIN_TIMEOUT;
-use crate::net::{accept, clients};
+use crate::net::clients;
 use crate::observe::{lag, offline, verify};
 use crate::replication;
 use crate::request_id;
@@ -54,76 +48,6 @@ pub(crate) struct PeerPort {
     state: SetOnce<Arc<BrokerState>>,
     /// Held while a node joins, so that no two nodes get the same id.
     joining: tokio::sync::Mutex<()>,
-    connections: Mutex<u32>,
-}
-
-/// Limit of connections to the peer port, so that strangers cannot use up the file descriptors. Other nodes need a few
-/// connections each.
-const MAX_CONNECTIONS: u32 = 10_000;
-
-/// Longest time in which another node reads nothing.
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A connection whose first byte has arrived.
-struct Begun {
-    stream: Stream,
-    /// Whether it carries frames of nodes.
-    is_greeting: bool,
-    is_encrypted: bool,
-}
-
-/// Waits for the first byte of a connection, after its TLS handshake if the port has TLS. `None` if the connection ended, or was
-/// refused.
-async fn begin(
-    listener: &BoundListener,
-    stream: Stream,
-    peer: SocketAddr,
-    tasks: &TaskTracker,
-) -> Option<Begun> {
-    let is_plaintext = match (&listener.tls, &listener.plaintext) {
-        (None, _) => true,
-        (_, Some(plaintext)) if plaintext.is_allowed() => !is_handshake(first_byte(&stream).await?),
-        _ => false,
-    };
-    let stream = match &listener.tls {
-        Some(tls) if !is_plaintext => {
-            match accept::shake_hands(tls, stream, STALL_TIMEOUT, tasks).await {
-                Ok((stream, _)) => stream,
-                // A node that does not trust this one would say so before it ends the connection.
-                Err(error) if is_broken(&error) => {
-                    tracing::debug!(%peer, %error, "a connection to the peer port ended during its handshake");
-                    return None;
-                }
-                Err(error) => {
-                    tracing::warn!(event = "peer_refused", %peer, %error, "a connection to the peer port was refused: only nodes with a certificate of this cluster may use it. If it comes from a node that has none yet, set peer.security=migrate until all have one");
-                    return None;
-                }
-            }
-        }
-        _ => stream,
-    };
-    let first = first_byte(&stream).await?;
-    Some(Begun {
-        stream,
-        is_greeting: first == GREETING,
-        is_encrypted: !is_plaintext,
-    })
-}
-
-async fn first_byte(stream: &Stream) -> Option<u8> {
-    let first = tokio::time::timeout(LOGIN_TIMEOUT, stream.peek()).await;
-    first.ok()?.ok()?
-}
-
-/// Whether a connection ended without a reason, as when a node is killed or gives up waiting.
-fn is_broken(ended: &Ended) -> bool {
-    match ended {
-        Ended::Handshake(error) => matches!(
-            error.kind(),
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
-        ),
-        _ => true,
-    }
 }
 
 impl PeerPort {
@@ -141,7 +65,6 @@ impl PeerPort {
             cluster: OnceLock::new(),
             state: SetOnce::new(),
             joining: tokio::sync::Mutex::default(),
-            connections: Mutex::default(),
         })
     }
 
@@ -176,90 +99,8 @@ impl PeerPort {
         let _ = self.state.set(state);
     }
 
-    /// Accepts until `stop`; every connection becomes a task of `tasks`.
-    pub(crate) async fn accept(
-        self: Arc<Self>,
-        listener: BoundListener,
-        tasks: TaskTracker,
-        stop: CancellationToken,
-    ) {
-        let listener = Arc::new(listener);
-        loop {
-            let accepted = tokio::select! {
-                biased;
-                accepted = listener.accept() => accepted,
-                () = stop.cancelled() => return,
-            };
-            let Ok((stream, peer)) = accepted else {
-                // Out of descriptors, or of one connection that vanished.
-                tokio::time::sleep(accept::ACCEPT_PAUSE).await;
-                continue;
-            };
-            if *self.connections.lock() >= MAX_CONNECTIONS {
-                tracing::warn!(event = "connections_refused", %peer, "a connection to the peer port was refused: there are too many");
-                continue;
-            }
-            *self.connections.lock() += 1;
-            let (port, listener) = (self.clone(), listener.clone());
-            let (accepting, stop) = (tasks.clone(), stop.clone());
-            tasks.spawn(async move {
-                let beginning = begin(&listener, stream, peer, &accepting);
-                let begun = tokio::select! {
-                    biased;
-                    begun = beginning => begun,
-                    () = stop.cancelled() => None,
-                };
-                let Some(begun) = begun else {
-                    *port.connections.lock() -= 1;
-                    return;
-                };
-                let Begun {
-                    stream,
-                    is_greeting,
-                    is_encrypted,
-                } = begun;
-                if is_greeting {
-                    let plaintext = listener.plaintext.as_ref().filter(|_| !is_encrypted);
-                    let _counted = plaintext.map(PlaintextPeers::count);
-                    let forbidden = async {
-                        match plaintext {
-                            Some(plaintext) => plaintext.until_forbidden().await,
-                            None => std::future::pending().await,
-                        }
-                    };
-                    tokio::select! {
-                        biased;
-                        () = port.answer_all(stream, peer) => {}
-                        () = forbidden => {}
-                        () = stop.cancelled() => {}
-                    }
-                } else {
-                    tokio::select! {
-                        biased;
-                        state = port.state.wait() => {
-                            accept::admit_peer(
-                                &listener,
-                                is_encrypted,
-                                state,
-                                &accepting,
-                                &stop,
-                                stream,
-                                peer,
-                            );
-                        }
-                        () = stop.cancelled() => {}
-                    }
-                }
-                *port.connections.lock() -= 1;
-            });
-        }
-    }
-
     /// Answers the frames of a node, one after the other.
     async fn answer_all(&self, stream: Stream, peer: SocketAddr) {
-        if let Err(error) = stream.set_server_options(0, 0) {
-            tracing::debug!(%peer, %error, "socket options were not set");
-        }
         let (reading, mut writing) = stream.into_split();
         let mut reading = BufReader::new(reading);
         if reading.read_u8().await.is_err() {

@@ -14,12 +14,11 @@ use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::files::{CertificateError, Certificates, Identity, Pem};
-use super::plaintext::{ANSWER_TIMEOUT, PlaintextPeers, has_no_tls};
+use super::plaintext::{PlaintextPeers, has_no_tls};
 use super::server::{explain, roots, unusable};
 use crate::net::{Halves, ReadHalf, Stream, WriteHalf, connect_tcp};
 
@@ -132,14 +131,11 @@ impl TlsClient {
         if !self.plaintext.is_allowed() {
             return Ok(encrypted(self.connect(stream, host).await?));
         }
-        if self.plaintext.is_silent(address) {
-            return Ok(Stream::Tcp(stream).into_split());
-        }
-        match timeout(ANSWER_TIMEOUT, self.connect(stream, host)).await {
-            Ok(Ok(stream)) => return Ok(encrypted(stream)),
-            Ok(Err(error)) if !has_no_tls(&error) => return Err(error),
-            Ok(Err(_)) => {}
-            Err(_) => self.plaintext.note_silent(address),
+        let handshake = self.connect(stream, host);
+        match self.plaintext.unless_silent(address, handshake).await {
+            Some(Ok(stream)) => return Ok(encrypted(stream)),
+            Some(Err(error)) if !has_no_tls(&error) => return Err(error),
+            Some(Err(_)) | None => {}
         }
         Ok(Stream::Tcp(connect_tcp(address).await?).into_split())
     }

@@ -7,11 +7,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 /// How long another node has to answer the beginning of a handshake. An old release is silent while it starts, and its callers give up
 /// after a second.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a node must leave all handshakes unanswered to count as silent. A busy node with TLS answers sooner. A plaintext connection to it
+/// would stay open, and the operator waits for the last one to end.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
 
 /// How long a silent node is taken for one without TLS.
 const SILENT_FOR: Duration = Duration::from_secs(10);
@@ -25,6 +29,8 @@ struct Shared {
     is_allowed: watch::Sender<bool>,
     /// Addresses that did not answer a handshake, and when.
     silent: Mutex<HashMap<String, Instant>>,
+    /// The start of the first unanswered handshake, by address.
+    unanswered: Mutex<HashMap<String, Instant>>,
     /// Open connections that carry frames of nodes.
     open: Arc<()>,
 }
@@ -40,6 +46,7 @@ impl PlaintextPeers {
         Self(Arc::new(Shared {
             is_allowed: watch::Sender::new(is_allowed),
             silent: Mutex::default(),
+            unanswered: Mutex::default(),
             open: Arc::default(),
         }))
     }
@@ -74,15 +81,35 @@ impl PlaintextPeers {
         Arc::strong_count(&self.0.open) - 1
     }
 
-    pub(super) fn is_silent(&self, address: &str) -> bool {
+    /// Runs a handshake with the node at an address. `None` if that node is silent.
+    pub(super) async fn unless_silent<T>(
+        &self,
+        address: &str,
+        handshake: impl Future<Output = T>,
+    ) -> Option<T> {
+        if self.is_silent(address) {
+            return None;
+        }
+        let now = Instant::now();
+        let since = *self
+            .0
+            .unanswered
+            .lock()
+            .entry(address.to_owned())
+            .or_insert(now);
+        let deadline = (since + SILENT_AFTER).max(now + ANSWER_TIMEOUT);
+        let answer = timeout_at(deadline, handshake).await.ok();
+        match answer {
+            Some(_) => self.0.unanswered.lock().remove(address),
+            None => self.0.silent.lock().insert(address.to_owned(), deadline),
+        };
+        answer
+    }
+
+    fn is_silent(&self, address: &str) -> bool {
         let mut silent = self.0.silent.lock();
         silent.retain(|_, since| since.elapsed() < SILENT_FOR);
         silent.contains_key(address)
-    }
-
-    pub(super) fn note_silent(&self, address: &str) {
-        let now = Instant::now();
-        self.0.silent.lock().insert(address.to_owned(), now);
     }
 }
 
@@ -91,4 +118,29 @@ impl PlaintextPeers {
 pub(super) fn has_no_tls(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionReset, UnexpectedEof};
     matches!(error.kind(), ConnectionReset | UnexpectedEof) || super::is_no_tls(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_node_is_not_silent_and_impatient_callers_find_a_silent_one() {
+        let peers = PlaintextPeers::new(true);
+        let handshake = |seconds| peers.unless_silent("node", sleep(Duration::from_secs(seconds)));
+        for _ in 0..3 {
+            assert_eq!(handshake(3).await, Some(()));
+        }
+        let began = Instant::now();
+        while timeout(Duration::from_secs(1), handshake(60))
+            .await
+            .is_err()
+        {}
+        assert_eq!(began.elapsed().as_secs(), SILENT_AFTER.as_secs());
+        assert_eq!(handshake(0).await, None);
+        sleep(SILENT_FOR).await;
+        assert_eq!(handshake(0).await, Some(()));
+    }
 }
