@@ -357,13 +357,17 @@ async fn each_node_changes_users_and_lists_the_denials_of_all() {
     let nodes = Nodes::start(2).await;
     let mut admin = Client::connect(nodes.node(1).broker.peer_addr().unwrap()).await;
     set_mode(&mut admin, AccessMode::On).await;
-    let results = alter_users(&mut admin, Vec::new(), vec![upsertion("u")]).await;
-    assert_eq!(results, [("u".to_owned(), 0)]);
-    let has_user = |image: &dlog_metadata::MetadataImage| {
-        let security = image.security();
-        security.mode == AccessMode::On && security.users.iter().count() == 1
-    };
-    nodes.until_metadata("the user", has_user).await;
+    // The answer comes when all nodes have the change.
+    for count in 1..=10 {
+        let asked = nodes.node(count % 2).broker.peer_addr().unwrap();
+        let (mut admin, name) = (Client::connect(asked).await, count.to_string());
+        let results = alter_users(&mut admin, Vec::new(), vec![upsertion(&name)]).await;
+        assert_eq!(results, [(name, 0)]);
+        for at in 0..2 {
+            let image = nodes.node(at).broker.state().image();
+            assert_eq!(image.security().users.iter().count(), count);
+        }
+    }
     for at in 0..2 {
         let mut anyone = nodes.client(at).await;
         assert_eq!(list_acls(&mut anyone, None).await.0, 31);

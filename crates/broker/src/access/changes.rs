@@ -31,7 +31,7 @@ impl Context {
         Ok(rights.image().clone())
     }
 
-    /// Carries out a change of users, ACLs, the access mode or quotas, and logs it.
+    /// Carries out a change of users, ACLs, the access mode or quotas, and logs it. Returns when the nodes that serve have it.
     ///
     /// # Errors
     /// When the change is refused, or there is no controller.
@@ -43,7 +43,11 @@ impl Context {
         let command = Command::ChangeSecurity(change);
         let result = self.state.cluster.submit(command).await.map(drop);
         match &result {
-            Ok(()) => self.audit(&parts, "done"),
+            Ok(()) => {
+                self.audit(&parts, "done");
+                // Clients do not retry a failed login or a denied request.
+                self.state.cluster.until_spread().await;
+            }
             // The controller may have carried it out all the same.
             Err(error) if error.code == ResponseError::RequestTimedOut => {
                 self.audit(&parts, "unknown");

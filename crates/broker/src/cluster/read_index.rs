@@ -18,6 +18,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for one controller, which may be cut off itself.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a change waits for a node that is slow to apply it.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The time of the last question that the controller has answered.
 #[derive(Debug, Default)]
 pub(crate) struct LastRead(Mutex<Option<Instant>>);
@@ -52,6 +55,20 @@ impl Cluster {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         false
+    }
+
+    /// Waits until the other nodes that serve have the metadata of this one, at most for [`SPREAD_TIMEOUT`].
+    pub(crate) async fn until_spread(&self) {
+        let request = PeerRequest::AwaitEntry(self.applied_index());
+        self.ask_others(&request, SPREAD_TIMEOUT).await;
+    }
+
+    /// The answer to [`PeerRequest::AwaitEntry`].
+    pub(crate) async fn await_entry(&self, index: u64) -> PeerAnswer {
+        match timeout(SPREAD_TIMEOUT, self.controller.applied(index)).await {
+            Ok(()) => PeerAnswer::Ack,
+            Err(_) => PeerAnswer::Unavailable("this node lacks that entry".to_owned()),
+        }
     }
 
     /// The answer to [`PeerRequest::ReadIndex`].

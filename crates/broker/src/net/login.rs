@@ -112,6 +112,13 @@ impl Reading<'_> {
             .map_err(|error| Ended::Login(error.to_string()))?;
         let _ = self.info.caller.set(caller);
         self.info.is_for_client.store(true, Ordering::Relaxed);
+        if login
+            .as_ref()
+            .is_some_and(|login| !self.state.image().security().users.is_valid(login))
+        {
+            // The other node may have newer metadata.
+            self.state.cluster.catch_up().await;
+        }
         *self.info.login.lock() = login;
         if !self.has_valid_user() {
             return Err(Ended::Revoked);

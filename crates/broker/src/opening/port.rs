@@ -252,6 +252,7 @@ impl PeerPort {
                 answer
             }
             (PeerRequest::ReadIndex, Some(cluster)) => cluster.read_index().await,
+            (PeerRequest::AwaitEntry(index), Some(cluster)) => cluster.await_entry(index).await,
             (PeerRequest::Report(report), Some(_)) => match self.state.get() {
                 Some(state) => {
                     replication::handle_report(state, &report);

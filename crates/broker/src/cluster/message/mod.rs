@@ -68,6 +68,8 @@ pub enum PeerRequest {
     Submit(Command),
     /// Return the last committed entry of the metadata.
     ReadIndex,
+    /// Answer when the asked node has applied this entry of the metadata.
+    AwaitEntry(u64),
     /// Report the progress of a follower to its leader.
     Report(Report),
     /// Read records, and return their checksum.
