@@ -100,7 +100,7 @@ impl NodeTls {
             let dir = values.peer_tls_dir.or(values.tls_dir);
             let dir = dir.ok_or_else(|| missing("tls.dir", "the peer port"))?;
             let (certificates, name) = (Certificates::read(Path::new(&dir))?, values.peer_tls_name);
-            check_name(&certificates, &name)?;
+            certificates.check_for_nodes(&name)?;
             let plaintext = PlaintextPeers::new(values.peer_security == MIGRATE);
             let client = TlsClient::of_node(&certificates, &name, plaintext)?;
             let server = TlsServer::new(&certificates, ClientAuth::Named(name.clone()))?;
@@ -234,15 +234,19 @@ impl PortTls {
         if new == *current {
             return Ok(());
         }
-        if new.expires_ms < now_ms {
+        if !(new.begins_ms..=new.expires_ms).contains(&now_ms) {
+            let reason = match new.expires_ms < now_ms {
+                true => "the new certificate has expired",
+                false => "the new certificate is not valid yet",
+            };
             return Err(CertificateError::Unusable {
                 dir: new.dir,
-                reason: "the new certificate has expired".to_owned(),
+                reason: reason.to_owned(),
             });
         }
         // First those that may refuse the files, so that all use the same ones.
         if let Some((client, name)) = &self.client {
-            check_name(&new, name)?;
+            new.check_for_nodes(name)?;
             client.replace(&new)?;
         }
         if let Some(server) = &self.with_client_auth {
@@ -257,19 +261,6 @@ impl PortTls {
         *current = new;
         Ok(())
     }
-}
-
-/// Checks that the certificate of this node has the name by which nodes know each other. Without it, all others refuse this one.
-fn check_name(certificates: &Certificates, name: &str) -> Result<(), CertificateError> {
-    if certificates.names_host(name) {
-        return Ok(());
-    }
-    Err(CertificateError::Unusable {
-        dir: certificates.dir.clone(),
-        reason: format!(
-            "tls.crt lacks the DNS name {name}, by which nodes know each other: create one with `dlog cluster secure`, or name another folder in peer.tls.dir"
-        ),
-    })
 }
 
 /// The gRPC or HTTP port, if one of them speaks TLS.
@@ -305,20 +296,29 @@ mod tests {
     use std::fs;
 
     use rcgen::{
-        BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd,
+        BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa,
+        KeyPair, date_time_ymd,
     };
 
     use super::*;
     use crate::cluster::PEER_LISTENER;
     use crate::config::ListenerConfig;
 
+    /// In the year 2027.
+    const NOW_MS: i64 = 1_800_000_000_000;
+
     fn issue(dir: &Path, name: &str) {
+        issue_with(dir, name, |_| {});
+    }
+
+    fn issue_with(dir: &Path, name: &str, change: impl Fn(&mut CertificateParams)) {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.not_after = date_time_ymd(2030, 1, 1);
+        change(&mut params);
         let certificate = params.signed_by(&key, &authority).unwrap();
         fs::write(dir.join("tls.crt"), certificate.pem()).unwrap();
         fs::write(dir.join("tls.key"), key.serialize_pem()).unwrap();
@@ -327,7 +327,7 @@ mod tests {
 
     /// Otherwise the files of clients, in the same folder, could cut a node off from its cluster while it runs.
     #[test]
-    fn a_node_keeps_its_certificate_until_a_new_one_has_the_name_of_nodes() {
+    fn a_node_keeps_its_certificate_until_other_nodes_would_accept_the_new_one() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         issue(dir, "node.dlog.internal");
@@ -342,16 +342,35 @@ mod tests {
         };
         config.set("tls.dir", dir.display());
         config.set("peer.security", "tls");
-        let tls = NodeTls::open(&config, 0).unwrap();
+        let tls = NodeTls::open(&config, NOW_MS).unwrap();
         let metrics = Metrics::new(0, |_| true);
         let refused = || {
-            tls.reload(&metrics, 0);
+            tls.reload(&metrics, NOW_MS);
             tls.ports[0].current.lock().refused.clone()
         };
+        let is_refused = |text: &str| assert!(refused().unwrap().contains(text), "{:?}", refused());
+        let name = "node.dlog.internal";
         issue(dir, "localhost");
-        let reason = refused().unwrap();
-        assert!(reason.contains("lacks the DNS name"), "{reason}");
-        issue(dir, "node.dlog.internal");
+        is_refused("lacks the DNS name");
+        for usage in [
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ] {
+            issue_with(dir, name, |new| {
+                new.extended_key_usages = vec![usage.clone()]
+            });
+            is_refused("both usages");
+        }
+        issue_with(dir, name, |new| new.not_before = date_time_ymd(2029, 1, 1));
+        is_refused("not valid yet");
+        issue_with(dir, name, |new| new.not_after = date_time_ymd(2020, 1, 1));
+        is_refused("has expired");
+        NodeTls::open(&config, NOW_MS).expect("an expired certificate does not stop the start");
+        let old = fs::read(dir.join("ca.crt")).unwrap();
+        issue(dir, name);
+        fs::write(dir.join("ca.crt"), old).unwrap();
+        is_refused("no authority in ca.crt");
+        issue(dir, name);
         assert_eq!(refused(), None);
     }
 }

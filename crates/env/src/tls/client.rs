@@ -169,12 +169,6 @@ fn encrypted(stream: TlsStream<TcpStream>) -> Halves {
 
 fn node_config(certificates: &Certificates) -> Result<ClientConfig, CertificateError> {
     let dir = &certificates.dir;
-    if certificates.authorities.is_empty() {
-        return Err(unusable(
-            dir,
-            "ca.crt is missing, which has the authority of the nodes' certificates",
-        ));
-    }
     let store = roots(dir, &certificates.authorities)?;
     config(dir, store, Some(certificates.identity.clone()), true)
 }

@@ -110,6 +110,8 @@ pub struct Certificates {
     pub authorities: Vec<CertificateDer<'static>>,
     /// When the first certificate of the chain expires, as Unix time in ms.
     pub expires_ms: i64,
+    /// When all certificates of the chain have become valid, as Unix time in ms.
+    pub begins_ms: i64,
     names: Vec<String>,
 }
 
@@ -132,12 +134,13 @@ impl Certificates {
             dir: dir.to_owned(),
             reason: reason.to_owned(),
         };
-        let (mut expires_ms, mut names) = (i64::MAX, Vec::new());
+        let (mut begins_ms, mut expires_ms, mut names) = (0, i64::MAX, Vec::new());
         for (at, der) in identity.chain.iter().enumerate() {
             let (_, certificate) = X509Certificate::from_der(der)
                 .map_err(|_| unusable("tls.crt has a damaged certificate"))?;
             let end_ms = certificate.validity().not_after.timestamp() * 1000;
             expires_ms = expires_ms.min(end_ms);
+            begins_ms = begins_ms.max(certificate.validity().not_before.timestamp() * 1000);
             if at == 0 {
                 names = names_of(&certificate);
             }
@@ -147,6 +150,7 @@ impl Certificates {
             identity,
             authorities,
             expires_ms,
+            begins_ms,
             names,
         })
     }

@@ -16,6 +16,7 @@
 mod client;
 mod failure;
 mod files;
+mod node;
 mod plaintext;
 mod relay;
 mod server;
