@@ -316,12 +316,15 @@ async fn both_ports_know_their_callers_and_a_removed_user_is_none() {
     let mut denied = dlog();
     denied.args(["acl", "denied", "--bootstrap", server.field("kafka")]);
     denied.arg("--command-config").arg(dir.join("admin.conf"));
-    let denied = denied.output().unwrap();
-    let commands = String::from_utf8_lossy(&denied.stdout);
+    let mut denied = || String::from_utf8(denied.output().unwrap().stdout).unwrap();
+    let commands = denied();
     assert!(
         commands.contains("dlog acl add --allow=User:billing --operation describe --cluster"),
-        "{denied:?}"
+        "{commands}"
     );
+    let cluster = (ResourceType::Cluster, "kafka-cluster");
+    allow(&admin, BILLING.0, Operation::Describe, cluster).await;
+    assert_eq!(denied(), "");
     let mut health = dlog();
     health.env("DLOG_TLS_DIR", dir);
     health

@@ -1,11 +1,11 @@
 //! The denials of this node, for operators: in the log, and in the list that `dlog acl denied` prints.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_security::Caller;
-use dlog_security::acl::{Operation, Resource};
+use dlog_security::acl::{Acls, Operation, Resource, ResourceType};
+use dlog_security::{AccessSettings, AllowRule, Caller, Decision, decide, decide_any_topic};
 use parking_lot::Mutex;
 
 use crate::api::Context;
@@ -13,8 +13,12 @@ pub use crate::cluster::message::{Denial, DeniedRequests, Times};
 use crate::cluster::{PeerAnswer, PeerRequest};
 use crate::state::BrokerState;
 
-/// Maximum number of kinds of denial that are kept. The one that is longest ago makes room for a new one.
+/// Maximum number of kinds of denial that are kept. The one that is longest ago makes room for a new one, unless it happened
+/// within the last minute. So a client that invents names cannot flood the log.
 const MAX_KINDS: usize = 1_000;
+
+/// Most bytes of a name or a client id that are kept and logged. Requests may have names of 32 KiB.
+const MAX_NAME_BYTES: usize = 1_000;
 
 /// Time in which one kind of denial is logged once, in ms.
 const LOG_INTERVAL_MS: i64 = 60_000;
@@ -30,7 +34,44 @@ struct Kept {
 
 /// The denials of this node since its start.
 #[derive(Debug, Default)]
-pub struct Denials(Mutex<BTreeMap<Denial, Kept>>);
+pub struct Denials(Mutex<Kinds>);
+
+#[derive(Debug, Default)]
+struct Kinds {
+    kept: BTreeMap<Denial, Kept>,
+    /// The time at which a new kind last found no room.
+    full_ms: Option<i64>,
+}
+
+impl Kinds {
+    /// Makes room for a new kind, if that is possible.
+    fn make_room(&mut self, new: &Denial, now_ms: i64) -> bool {
+        let is_recent = |at_ms: i64| (now_ms - at_ms).abs() < LOG_INTERVAL_MS;
+        if self.kept.len() < MAX_KINDS {
+            return true;
+        }
+        if self.full_ms.is_some_and(is_recent) {
+            return false;
+        }
+        let oldest = self.kept.iter().min_by_key(|(_, kept)| kept.times.last_ms);
+        let oldest = oldest.filter(|(_, kept)| !is_recent(kept.times.last_ms));
+        if let Some(oldest) = oldest.map(|(denial, _)| denial.clone()) {
+            self.kept.remove(&oldest);
+            return true;
+        }
+        self.full_ms = Some(now_ms);
+        tracing::warn!(target: "audit", event = "denials_dropped", principal = %new.principal.escape_debug(), host = new.host, "more than {MAX_KINDS} kinds of request were denied within a minute: new kinds are not recorded during the next minute");
+        false
+    }
+}
+
+/// The beginning of a long text, with a mark at its end.
+fn shortened(text: &str) -> String {
+    match text.len() > MAX_NAME_BYTES {
+        true => format!("{}…", &text[..text.floor_char_boundary(MAX_NAME_BYTES)]),
+        false => text.to_owned(),
+    }
+}
 
 impl Denials {
     pub(super) fn record(
@@ -65,7 +106,7 @@ impl Denials {
             host: caller.host().to_string(),
             operation,
             resource_type: on.resource_type,
-            resource: on.name.to_owned(),
+            resource: shortened(on.name),
         };
         if !self.note(&denial, now_ms) {
             return;
@@ -81,7 +122,7 @@ impl Denials {
             event = "denied",
             principal = %principal.escape_debug(),
             host,
-            client_id = %client_id.escape_debug(),
+            client_id = %shortened(client_id).escape_debug(),
             %operation,
             resource_type = %on.resource_type,
             resource = %resource.escape_debug(),
@@ -93,7 +134,7 @@ impl Denials {
     /// Counts a denial. Returns whether it should be logged.
     fn note(&self, denial: &Denial, now_ms: i64) -> bool {
         let mut kinds = self.0.lock();
-        if let Some(kept) = kinds.get_mut(denial) {
+        if let Some(kept) = kinds.kept.get_mut(denial) {
             kept.times.count += 1;
             kept.times.last_ms = now_ms;
             let is_due = now_ms - kept.logged_ms >= LOG_INTERVAL_MS;
@@ -102,11 +143,8 @@ impl Denials {
             }
             return is_due;
         }
-        if kinds.len() >= MAX_KINDS {
-            let oldest = kinds.iter().min_by_key(|(_, kept)| kept.times.last_ms);
-            if let Some(oldest) = oldest.map(|(denial, _)| denial.clone()) {
-                kinds.remove(&oldest);
-            }
+        if !kinds.make_room(denial, now_ms) {
+            return false;
         }
         let times = Times {
             count: 1,
@@ -116,7 +154,7 @@ impl Denials {
             times,
             logged_ms: now_ms,
         };
-        kinds.insert(denial.clone(), kept);
+        kinds.kept.insert(denial.clone(), kept);
         true
     }
 
@@ -124,13 +162,14 @@ impl Denials {
     pub fn list(&self) -> Vec<(Denial, Times)> {
         let kinds = self.0.lock();
         kinds
+            .kept
             .iter()
             .map(|(denial, kept)| (denial.clone(), kept.times))
             .collect()
     }
 }
 
-/// The denials of all nodes that answer.
+/// The denials of all nodes that answer, without those that the ACLs allow by now.
 pub(crate) async fn denied_requests(state: &Arc<BrokerState>) -> DeniedRequests {
     let others = state
         .cluster
@@ -151,16 +190,49 @@ pub(crate) async fn denied_requests(state: &Arc<BrokerState>) -> DeniedRequests 
             sum.last_ms = sum.last_ms.max(times.last_ms);
         }
     }
+    let (image, settings) = (state.image(), state.settings());
+    kinds.retain(|denial, _| !is_allowed(&image.security().acls, &settings.access, denial));
     DeniedRequests {
-        kinds: kinds.into_iter().collect(),
+        kinds: without_needless(kinds),
         silent,
     }
 }
 
+/// Whether a request that was denied would be allowed now.
+fn is_allowed(acls: &Acls, settings: &AccessSettings, denial: &Denial) -> bool {
+    let (Ok(principal), Ok(host)) = (denial.principal.parse(), denial.host.parse()) else {
+        return false;
+    };
+    let caller = Caller::new(principal, host);
+    let on = Resource {
+        resource_type: denial.resource_type,
+        name: &denial.resource,
+    };
+    let decision = decide(acls, settings, &caller, denial.operation, on);
+    match denial.operation {
+        Operation::ClusterAction => false,
+        Operation::IdempotentWrite if !decision.is_allowed() => {
+            decide_any_topic(acls, settings, &caller, Operation::Write).is_allowed()
+        }
+        // Some operations are denied in spite of `allow.everyone.if.no.acl.found`.
+        _ => matches!(decision, Decision::Allowed(rule) if rule != AllowRule::NoAclFound),
+    }
+}
+
+/// Leaves out IDEMPOTENT_WRITE of principals that also need WRITE on a topic, which includes it.
+fn without_needless(kinds: BTreeMap<Denial, Times>) -> Vec<(Denial, Times)> {
+    let writes = kinds.keys().filter(|denial| {
+        (denial.operation, denial.resource_type) == (Operation::Write, ResourceType::Topic)
+    });
+    let writers: BTreeSet<_> = writes.map(|denial| denial.principal.clone()).collect();
+    let needed = kinds.into_iter().filter(|(denial, _)| {
+        denial.operation != Operation::IdempotentWrite || !writers.contains(&denial.principal)
+    });
+    needed.collect()
+}
+
 #[cfg(test)]
 mod tests {
-    use dlog_security::acl::ResourceType;
-
     use super::*;
 
     fn denial(resource: usize) -> Denial {
@@ -188,11 +260,52 @@ mod tests {
     #[test]
     fn the_oldest_kind_makes_room() {
         let denials = Denials::default();
-        for (at, now_ms) in (0..=MAX_KINDS).zip(0..) {
+        for (at, now_ms) in (0..=MAX_KINDS).zip((0..).step_by(100)) {
             denials.note(&denial(at), now_ms);
         }
         let kept = denials.list();
         assert_eq!(kept.len(), MAX_KINDS);
         assert!(!kept.iter().any(|(kept, _)| *kept == denial(0)));
+    }
+
+    #[test]
+    fn invented_names_fill_neither_log_nor_memory() {
+        let denials = Denials::default();
+        let logged = |names: std::ops::Range<usize>, now_ms| {
+            names
+                .filter(|name| denials.note(&denial(*name), now_ms))
+                .count()
+        };
+        assert_eq!(logged(0..50_000, 0), MAX_KINDS);
+        assert_eq!(logged(50_000..50_010, 59_999), 0);
+        assert_eq!(logged(50_000..50_010, 60_000), 10);
+        assert_eq!(shortened(&"€".repeat(10_000)), "€".repeat(333) + "…");
+    }
+
+    #[test]
+    fn a_writer_needs_no_right_to_be_idempotent() {
+        let of = |principal: &str, operation| {
+            let denial = Denial {
+                principal: principal.to_owned(),
+                operation,
+                ..denial(0)
+            };
+            (
+                denial,
+                Times {
+                    count: 1,
+                    last_ms: 0,
+                },
+            )
+        };
+        let needed = [
+            of("User:a", Operation::Write),
+            of("User:b", Operation::IdempotentWrite),
+        ];
+        let all = needed
+            .iter()
+            .cloned()
+            .chain([of("User:a", Operation::IdempotentWrite)]);
+        assert_eq!(without_needless(all.collect()), needed);
     }
 }

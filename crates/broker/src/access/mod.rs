@@ -16,6 +16,7 @@ mod quotas;
 pub(crate) mod tokens;
 
 use std::sync::Arc;
+#[cfg(debug_assertions)]
 use std::sync::atomic::Ordering;
 
 use arc_swap::Guard;

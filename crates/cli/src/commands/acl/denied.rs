@@ -59,6 +59,10 @@ fn command(denial: &Denial) -> String {
             "# no ACL allows {principal} to change the password of {user}, a super user"
         );
     }
+    // Clients choose names, and in an ACL this one stands for all.
+    if denial.resource == "*" {
+        return format!("# {principal} used the name *, and an ACL for it would allow all names");
+    }
     let resource = match denial.resource_type {
         ResourceType::Cluster => "--cluster".to_owned(),
         kind => {
@@ -131,6 +135,10 @@ mod tests {
             (
                 denial("User:a", ResourceType::Cluster, "kafka-cluster"),
                 "dlog acl add --allow=User:a --operation alter-configs --cluster",
+            ),
+            (
+                denial("User:a", ResourceType::Group, "*"),
+                "# User:a used the name *, and an ACL for it would allow all names",
             ),
             (
                 denial("User:a", ResourceType::User, "admin"),
