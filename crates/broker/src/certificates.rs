@@ -34,6 +34,8 @@ struct PortTls {
     server: TlsServer,
     /// For listeners that ask clients for their certificates.
     with_client_auth: Option<TlsServer>,
+    /// The same for the gRPC and HTTP ports. They never require a certificate, because probes of the health have none.
+    with_optional_auth: Option<TlsServer>,
     /// Connects to other nodes, with the name that the certificate of each node has.
     client: Option<(TlsClient, String)>,
     current: Mutex<Current>,
@@ -61,7 +63,7 @@ impl NodeTls {
     /// When they are missing, or cannot be used. An expired certificate is only logged.
     pub fn open(config: &BrokerConfig, now_ms: i64) -> Result<Self> {
         let given = BrokerValues::given(&config.settings);
-        let (values, server) = (given.security, given.server);
+        let (values, other_port) = (given.security, other_port(&given.server));
         let missing = |name, port: &str| BrokerError::Config {
             name,
             reason: format!(
@@ -74,7 +76,7 @@ impl NodeTls {
         let listener = config.listeners.iter().find(|one| has_tls(&one.name));
         let port = match listener {
             Some(listener) => Some(format!("the listener {}", listener.name)),
-            None => other_port(&server),
+            None => other_port.clone(),
         };
         if let Some(port) = port {
             let dir = values.tls_dir.as_ref();
@@ -87,11 +89,14 @@ impl NodeTls {
                 "requested" => Some(ClientAuth::Requested),
                 _ => None,
             };
+            let optional = (client_auth.is_some() && other_port.is_some())
+                .then(|| TlsServer::new(&certificates, ClientAuth::Requested));
             let client_auth =
                 client_auth.filter(|_| config.has_listener(|one| one == Protocol::Ssl));
             let asking = client_auth.map(|asked| TlsServer::new(&certificates, asked));
             ports.push(PortTls {
                 with_client_auth: asking.transpose()?,
+                with_optional_auth: optional.transpose()?,
                 ..PortTls::new(CLIENTS, server, None, certificates)
             });
         }
@@ -122,7 +127,13 @@ impl NodeTls {
 
     /// The TLS of the gRPC and HTTP ports.
     pub(crate) fn for_clients(&self) -> Option<TlsServer> {
-        self.port(CLIENTS).map(|port| port.server.clone())
+        let port = self.port(CLIENTS)?;
+        Some(
+            port.with_optional_auth
+                .as_ref()
+                .unwrap_or(&port.server)
+                .clone(),
+        )
     }
 
     /// The TLS of the listeners with a protocol. As in Kafka, `ssl.client.auth` counts for SSL alone.
@@ -220,6 +231,7 @@ impl PortTls {
             name,
             server,
             with_client_auth: None,
+            with_optional_auth: None,
             client,
             current: Mutex::new(Current {
                 certificates,
@@ -249,7 +261,7 @@ impl PortTls {
             new.check_for_nodes(name)?;
             client.replace(&new)?;
         }
-        if let Some(server) = &self.with_client_auth {
+        for server in self.with_client_auth.iter().chain(&self.with_optional_auth) {
             server.replace(&new)?;
         }
         self.server.replace(&new)?;

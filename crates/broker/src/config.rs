@@ -179,6 +179,15 @@ impl BrokerConfig {
         })
     }
 
+    /// Whether a listener serves clients that have neither a login nor a certificate.
+    pub fn admits_anonymous(&self) -> bool {
+        let client_auth = BrokerValues::given(&self.settings).security.ssl_client_auth;
+        self.has_listener(|protocol| {
+            protocol == Protocol::Plaintext
+                || (protocol == Protocol::Ssl && client_auth != "required")
+        })
+    }
+
     /// Whether clients of a listener with this protocol say who they are: with a login, or with a certificate.
     pub fn authenticates(&self, protocol: Protocol) -> bool {
         let client_auth = BrokerValues::given(&self.settings).security.ssl_client_auth;

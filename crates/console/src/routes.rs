@@ -65,6 +65,7 @@ async fn with_login(
         authorization: authorization.map(|value| Secret::new(value.as_bytes().to_vec())),
         host: peer.host,
         is_encrypted: peer.is_encrypted,
+        certificate: peer.certificate,
     };
     match state.check_login(login).await {
         Some(Ok(())) => next.run(request).await,
@@ -80,8 +81,12 @@ fn refuse(refusal: Refusal) -> Response {
     let text = format!("{refusal}\n");
     match refusal {
         // This header makes browsers ask for a password.
-        Refusal::NoLogin | Refusal::WrongPassword => {
+        Refusal::NoLogin | Refusal::WrongPassword | Refusal::WrongCertificate => {
             let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"dlog\"")];
+            (challenge, no_store(StatusCode::UNAUTHORIZED, text)).into_response()
+        }
+        Refusal::WrongToken => {
+            let challenge = [(header::WWW_AUTHENTICATE, "Bearer error=\"invalid_token\"")];
             (challenge, no_store(StatusCode::UNAUTHORIZED, text)).into_response()
         }
         Refusal::NoTls | Refusal::Forbidden => no_store(StatusCode::FORBIDDEN, text),

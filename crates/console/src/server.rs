@@ -131,12 +131,14 @@ impl Console {
 }
 
 /// The client's end of a connection.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Peer {
     /// Its address.
     pub host: IpAddr,
     /// Whether the connection is encrypted.
     pub is_encrypted: bool,
+    /// Its certificate in DER, if it showed one.
+    pub certificate: Option<Arc<[u8]>>,
 }
 
 struct Port {
@@ -162,6 +164,7 @@ impl Port {
                         peer: Peer {
                             host,
                             is_encrypted: self.tls.is_some(),
+                            certificate: None,
                         },
                         router: self.router.clone(),
                         limits: self.limits.clone(),
@@ -198,10 +201,12 @@ struct Connection {
 
 impl Connection {
     /// Serves a connection, after its TLS handshake if the port has TLS.
-    async fn serve(self, stream: TcpStream, tls: Option<TlsServer>) {
+    async fn serve(mut self, stream: TcpStream, tls: Option<TlsServer>) {
         let Some(tls) = tls else {
             return self.answer(stream).await;
         };
+        // An error means that the client has disconnected, and the handshake reports that.
+        let _ = stream.set_nodelay(true);
         let (patience, closing) = (self.limits.head_timeout, self.limits.closing_timeout);
         let accepting = tls.accept(Stream::Tcp(stream), self.limits.max_age);
         let accepted = tokio::select! {
@@ -210,6 +215,7 @@ impl Connection {
         };
         match accepted {
             Ok(accepted) => {
+                self.peer.certificate = accepted.certificate.map(Arc::from);
                 let relay = tokio::spawn(accepted.relay.run());
                 let (read, write) = accepted.stream.into_split();
                 self.answer(join(read, write)).await;
@@ -221,9 +227,9 @@ impl Connection {
     }
 
     async fn answer(&self, stream: impl AsyncRead + AsyncWrite + Unpin) {
-        let (router, peer) = (TowerToHyperService::new(self.router.clone()), self.peer);
+        let (router, peer) = (TowerToHyperService::new(self.router.clone()), &self.peer);
         let service = service_fn(move |mut request: Request<Incoming>| {
-            request.extensions_mut().insert(peer);
+            request.extensions_mut().insert(peer.clone());
             router.call(request)
         });
         let connection = http1::Builder::new()

@@ -7,6 +7,7 @@ use kafka_protocol::ResponseError::TopicAuthorizationFailed;
 use tonic::{Request, Response, Status};
 
 use crate::backend::Backend;
+use crate::login::admitted;
 use crate::status::{About, invalid, status};
 use crate::v1::admin_service_server::AdminService;
 use crate::v1::{
@@ -61,7 +62,7 @@ impl AdminService for Admin {
         &self,
         request: Request<CreateTopicRequest>,
     ) -> Result<Response<CreateTopicResponse>, Status> {
-        let (caller, request) = self.backend.admit(request).await?;
+        let (caller, request) = admitted(request)?;
         let about = About::topic(&request.name);
         let wrong = |error: ClientError| status(&error, about);
         // In Kafka's protocol, -1 lets the cluster choose the number.
@@ -105,7 +106,7 @@ impl AdminService for Admin {
         &self,
         request: Request<DeleteTopicRequest>,
     ) -> Result<Response<DeleteTopicResponse>, Status> {
-        let (caller, request) = self.backend.admit(request).await?;
+        let (caller, request) = admitted(request)?;
         let name = request.name;
         let wrong = |error: ClientError| status(&error, About::topic(&name));
         let client = self.backend.lease(&caller).await?;
@@ -122,7 +123,7 @@ impl AdminService for Admin {
         &self,
         request: Request<ListTopicsRequest>,
     ) -> Result<Response<ListTopicsResponse>, Status> {
-        let (caller, request) = self.backend.admit(request).await?;
+        let (caller, request) = admitted(request)?;
         let size = match usize::try_from(request.page_size) {
             Ok(0) => MAX_TOPICS,
             Ok(size) => size.min(MAX_TOPICS),
@@ -149,7 +150,7 @@ impl AdminService for Admin {
         &self,
         request: Request<GetTopicRequest>,
     ) -> Result<Response<GetTopicResponse>, Status> {
-        let (caller, request) = self.backend.admit(request).await?;
+        let (caller, request) = admitted(request)?;
         let name = request.name;
         let wrong = |error: ClientError| status(&error, About::topic(&name));
         let client = self.backend.lease(&caller).await?;
@@ -174,7 +175,7 @@ impl AdminService for Admin {
         &self,
         request: Request<AlterTopicConfigsRequest>,
     ) -> Result<Response<AlterTopicConfigsResponse>, Status> {
-        let (caller, request) = self.backend.admit(request).await?;
+        let (caller, request) = admitted(request)?;
         let set = request.set.into_iter();
         let set = set.map(|(name, value)| (name, Some(value)));
         let reset = request.reset.into_iter().map(|name| (name, None));
@@ -197,7 +198,7 @@ impl AdminService for Admin {
         &self,
         request: Request<GetClusterRequest>,
     ) -> Result<Response<GetClusterResponse>, Status> {
-        let (caller, _) = self.backend.admit(request).await?;
+        let (caller, _) = admitted(request)?;
         let client = self.backend.lease(&caller).await?;
         let cluster = client.cluster().await;
         let cluster = cluster.map_err(|error| status(&error, About::default()))?;

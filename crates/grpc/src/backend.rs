@@ -18,7 +18,8 @@ use dlog_security::http::{HttpLogin, Refusal};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tonic::{Request, Status};
+use tonic::Status;
+use tonic::codegen::http::request::Parts;
 
 use crate::connections::Peer;
 use crate::status::{About, refused, status};
@@ -33,8 +34,8 @@ pub trait Node: Send + Sync + 'static {
     /// Checks the login of a call. Returns how its caller reaches the cluster.
     fn admit<'a>(&'a self, login: &'a HttpLogin) -> Answer<'a, Result<ClientConfig, Refusal>>;
 
-    /// Waits until the user of a caller is removed.
-    fn until_removed<'a>(&'a self, caller: &'a ActFor) -> Answer<'a, ()>;
+    /// Waits until the login of a caller ends: its token expires, or its user is removed.
+    fn until_ended<'a>(&'a self, caller: &'a ActFor) -> Answer<'a, ()>;
 
     /// The version of the metadata. Topics do not change while it stays the same.
     fn metadata_version(&self) -> u64;
@@ -103,33 +104,32 @@ impl Backend {
         &*self.node
     }
 
-    /// Checks the login of a call. Returns its caller and its message.
+    /// Checks the login of a call.
     ///
     /// # Errors
     /// A [`Status`] if the login is wrong or missing.
-    pub async fn admit<T>(&self, request: Request<T>) -> Result<(Caller, T), Status> {
-        let (metadata, extensions, message) = request.into_parts();
-        let peer = extensions.get::<Peer>();
+    pub async fn admit(&self, head: &Parts) -> Result<Caller, Status> {
+        let (metadata, peer) = (&head.headers, head.extensions.get::<Peer>());
         let authorization = metadata.get("authorization");
         let login = HttpLogin {
             authorization: authorization.map(|value| Secret::new(value.as_bytes().to_vec())),
             // Each connection has an address. Without one, no password would be accepted.
             host: peer.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.address.ip()),
             is_encrypted: peer.is_some_and(|peer| peer.is_encrypted),
+            certificate: peer.and_then(|peer| peer.certificate.clone()),
         };
         let admitted = self.node.admit(&login).await;
         let config = admitted.map_err(|refusal| unauthenticated(&refusal.to_string()))?;
         let software = metadata.get("user-agent");
         let software = software.and_then(|software| software.to_str().ok());
         let description = describe(peer, software.unwrap_or_default());
-        let caller = Caller {
+        Ok(Caller {
             config,
             description,
-        };
-        Ok((caller, message))
+        })
     }
 
-    /// Does the work of a call or a stream, and ends it when the user of the caller is removed. To the clients of the cluster this
+    /// Does the work of a call or a stream, and ends it with the login of the caller. To the clients of the cluster a removed user
     /// looks like a node that fails, so they would try again.
     ///
     /// # Errors
@@ -142,9 +142,13 @@ impl Backend {
         let Some(client) = caller.rights() else {
             return work.await;
         };
+        let reason = match client.token_ends_ms {
+            Some(_) => "the token has expired",
+            None => "the user was removed",
+        };
         tokio::select! {
             biased;
-            () = self.node.until_removed(client) => Err(unauthenticated("the user was removed")),
+            () = self.node.until_ended(client) => Err(unauthenticated(reason)),
             done = work => done,
         }
     }

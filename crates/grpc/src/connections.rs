@@ -31,12 +31,14 @@ pub const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The client's end of a connection.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Peer {
     /// Its address.
     pub address: SocketAddr,
     /// Whether the connection is encrypted.
     pub is_encrypted: bool,
+    /// Its certificate in DER, if it showed one.
+    pub certificate: Option<Arc<[u8]>>,
 }
 
 /// A connection. It counts towards the limit until it is dropped.
@@ -105,12 +107,15 @@ async fn accept_all(
         let (tls, opened) = (tls.clone(), opened.clone());
         // A task of its own, because a slow handshake must not delay other clients.
         tokio::spawn(async move {
-            let peer = Peer {
-                address,
-                is_encrypted: tls.is_some(),
-            };
+            let is_encrypted = tls.is_some();
             match open(stream, tls, patience).await {
-                Ok((read, write)) => {
+                Ok((stream, certificate)) => {
+                    let (read, write) = stream.into_split();
+                    let peer = Peer {
+                        address,
+                        is_encrypted,
+                        certificate,
+                    };
                     let connection = Connection {
                         read,
                         write,
@@ -130,28 +135,28 @@ async fn accept_all(
     }
 }
 
-/// Does the TLS handshake, if the port has TLS.
+/// Does the TLS handshake, if the port has TLS. Returns the certificate of the client, too.
 async fn open(
     stream: TcpStream,
     tls: Option<TlsServer>,
     patience: Duration,
-) -> io::Result<(ReadHalf, WriteHalf)> {
+) -> io::Result<(Stream, Option<Arc<[u8]>>)> {
     // Ignore an error here: the client has already disconnected, and reading reports that.
     let _ = stream.set_nodelay(true);
     let stream = Stream::Tcp(stream);
     let Some(tls) = tls else {
-        return Ok(stream.into_split());
+        return Ok((stream, None));
     };
     let accepted = timeout(patience, tls.accept(stream, STALL_TIMEOUT)).await??;
     tokio::spawn(accepted.relay.run());
-    Ok(accepted.stream.into_split())
+    Ok((accepted.stream, accepted.certificate.map(Arc::from)))
 }
 
 impl Connected for Connection {
     type ConnectInfo = Peer;
 
     fn connect_info(&self) -> Peer {
-        self.peer
+        self.peer.clone()
     }
 }
 

@@ -3,7 +3,8 @@
 //!
 //! * `server`: the port itself, with health and reflection.
 //! * `producer`, `consumer`, `admin`: one module for each service.
-//! * `backend`: logins, and Kafka clients through which the services reach the cluster.
+//! * `login`: the check before each call.
+//! * `backend`: Kafka clients through which the services reach the cluster.
 //! * `status`: errors.
 //!
 //! Invariants: the memory of each stream is bounded. A client that does not read delays only itself. Invalid input ends only its
@@ -15,6 +16,7 @@ mod admin;
 mod backend;
 mod connections;
 mod consumer;
+mod login;
 mod producer;
 mod server;
 mod status;

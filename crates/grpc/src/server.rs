@@ -17,6 +17,7 @@ use crate::admin::Admin;
 use crate::backend::Backend;
 use crate::connections::{self, PREFACE_TIMEOUT};
 use crate::consumer::Consumers;
+use crate::login::WithLogin;
 use crate::producer::Producers;
 use crate::v1;
 use crate::v1::admin_service_server::AdminServiceServer;
@@ -25,6 +26,8 @@ use crate::v1::producer_service_server::ProducerServiceServer;
 
 /// Size limit of a message from a client, in bytes.
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
+/// The same for health and reflection, which need no login.
+const MAX_OPEN_BYTES: usize = 4 << 10;
 /// Limit of concurrent calls on one connection. Further calls wait.
 const MAX_CALLS_PER_CONNECTION: u32 = 64;
 /// Time limit for receiving a call and starting its answer. Streams may continue after that.
@@ -89,25 +92,32 @@ impl GrpcPort {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .http2_keepalive_interval(Some(PING_INTERVAL))
             .http2_keepalive_timeout(Some(PING_TIMEOUT))
-            .add_service(health_service)
-            .add_optional_service(reflection_v1)
-            .add_optional_service(reflection_v1alpha)
+            .add_service(health_service.max_decoding_message_size(MAX_OPEN_BYTES))
+            .add_optional_service(
+                reflection_v1.map(|it| it.max_decoding_message_size(MAX_OPEN_BYTES)),
+            )
+            .add_optional_service(
+                reflection_v1alpha.map(|it| it.max_decoding_message_size(MAX_OPEN_BYTES)),
+            )
             // The size limit also applies to the decompressed message.
-            .add_service(
+            .add_service(WithLogin::new(
+                &backend,
                 ProducerServiceServer::new(producers)
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .accept_compressed(CompressionEncoding::Gzip),
-            )
-            .add_service(
+            ))
+            .add_service(WithLogin::new(
+                &backend,
                 ConsumerServiceServer::new(consumers)
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .accept_compressed(CompressionEncoding::Gzip),
-            )
-            .add_service(
-                AdminServiceServer::new(Admin::new(backend))
+            ))
+            .add_service(WithLogin::new(
+                &backend,
+                AdminServiceServer::new(Admin::new(backend.clone()))
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .accept_compressed(CompressionEncoding::Gzip),
-            );
+            ));
         let tls = tls.map(TlsServer::for_http2);
         let incoming = connections::accept(self.listener, tls, PREFACE_TIMEOUT);
         let stopped = stop.clone();

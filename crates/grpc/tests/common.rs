@@ -35,7 +35,7 @@ impl dlog_grpc::Node for Open {
         Box::pin(async { Ok(ClientConfig::new(&self.kafka)) })
     }
 
-    fn until_removed<'a>(&'a self, _: &'a ActFor) -> Answer<'a, ()> {
+    fn until_ended<'a>(&'a self, _: &'a ActFor) -> Answer<'a, ()> {
         Box::pin(std::future::pending())
     }
 

@@ -20,6 +20,9 @@ pub struct ActFor {
     /// The credential that the client logged in with: the mechanism and the number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     credential: Option<(ScramMechanism, u64)>,
+    /// When the token of the client ends, in Unix ms. The node that the client is connected to ends its calls then.
+    #[serde(skip)]
+    pub token_ends_ms: Option<i64>,
 }
 
 impl ActFor {
@@ -35,7 +38,11 @@ impl ActFor {
             host,
             credential: login.and_then(|login| match login.proof {
                 Proof::Password { mechanism, number } => Some((mechanism, number)),
-                Proof::Token { .. } => None,
+                Proof::Token { .. } | Proof::Certificate => None,
+            }),
+            token_ends_ms: login.and_then(|login| match login.proof {
+                Proof::Token { ends_ms } => Some(ends_ms),
+                Proof::Password { .. } | Proof::Certificate => None,
             }),
         }
     }

@@ -1,10 +1,13 @@
-//! Logins on the gRPC and HTTP ports: a client shows its user and password with each request (RFC 7617).
+//! Logins on the gRPC and HTTP ports: a client shows a password (RFC 7617) or a token (RFC 6750) with each request, or a
+//! certificate with its connection.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::oauth::TokenMessage;
 use crate::plain::PlainMessage;
 use crate::secret::Secret;
 
@@ -17,6 +20,19 @@ pub struct HttpLogin {
     pub host: IpAddr,
     /// Whether the connection is encrypted.
     pub is_encrypted: bool,
+    /// The certificate that the client showed in the TLS handshake, in DER.
+    pub certificate: Option<Arc<[u8]>>,
+}
+
+/// The credentials of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Credentials {
+    /// A user with a password.
+    Password(PlainMessage),
+    /// A token of an identity provider.
+    Token(TokenMessage),
+    /// A certificate in DER. TLS has checked its authority.
+    Certificate(Arc<[u8]>),
 }
 
 /// Why a client of these ports is refused.
@@ -30,6 +46,12 @@ pub enum Refusal {
     /// The user is unknown, or the password is wrong.
     #[error("wrong user or password")]
     WrongPassword,
+    /// The token is not valid here.
+    #[error("the token is refused; the log of the server has the reason")]
+    WrongToken,
+    /// The certificate names no user.
+    #[error("ssl.principal.mapping.rules makes no user from the subject of the certificate")]
+    WrongCertificate,
     /// Others could read the password on its way.
     #[error(
         "logins from other machines need TLS: start the server with tls:// before the address of this port"
@@ -41,21 +63,25 @@ pub enum Refusal {
 }
 
 impl HttpLogin {
-    /// The user with the password; `None` without the header. *A password that others could read on its way is refused*, so that it
-    /// does not seem to work.
+    /// The credentials, if there are any. The header counts before the certificate, which may be that of a proxy. *A secret that
+    /// others could read on its way is refused*, so that it does not seem to work.
     ///
     /// # Errors
     /// [`Refusal`].
-    pub fn read(&self) -> Result<Option<PlainMessage>, Refusal> {
+    pub fn read(&self) -> Result<Option<Credentials>, Refusal> {
         let Some(header) = &self.authorization else {
-            return Ok(None);
+            return Ok(self.certificate.clone().map(Credentials::Certificate));
         };
         if !self.is_private() {
             return Err(Refusal::NoTls);
         }
+        if let Some(token) = after_scheme(header.expose(), "Bearer ") {
+            let token = TokenMessage::of_token(Secret::new(token.to_vec()));
+            return Ok(Some(Credentials::Token(token)));
+        }
         let (user, password) = parse(header.expose()).ok_or(Refusal::NoLogin)?;
-        let message = PlainMessage::new(&user, password);
-        message.map(Some).map_err(|_| Refusal::WrongPassword)
+        let message = PlainMessage::new(&user, password).map_err(|_| Refusal::WrongPassword)?;
+        Ok(Some(Credentials::Password(message)))
     }
 
     /// The refusal of a client that needs a login and shows none. It asks for a password only where one would be accepted.
@@ -72,13 +98,17 @@ impl HttpLogin {
     }
 }
 
+/// The rest of a header that begins with this scheme.
+fn after_scheme<'a>(header: &'a [u8], scheme: &str) -> Option<&'a [u8]> {
+    let (found, rest) = header.split_at_checked(scheme.len())?;
+    found
+        .eq_ignore_ascii_case(scheme.as_bytes())
+        .then(|| rest.trim_ascii())
+}
+
 /// Reads `Basic base64(user:password)`. A password may contain colons.
 fn parse(header: &[u8]) -> Option<(String, Secret)> {
-    let (scheme, encoded) = header.split_at_checked("Basic ".len())?;
-    if !scheme.eq_ignore_ascii_case(b"Basic ") {
-        return None;
-    }
-    let decoded = Secret::new(STANDARD.decode(encoded.trim_ascii()).ok()?);
+    let decoded = Secret::new(STANDARD.decode(after_scheme(header, "Basic ")?).ok()?);
     let (user, password) = std::str::from_utf8(decoded.expose())
         .ok()?
         .split_once(':')?;
@@ -94,6 +124,7 @@ mod tests {
             authorization: (!header.is_empty()).then(|| Secret::from(header)),
             host: host.parse().unwrap(),
             is_encrypted,
+            certificate: None,
         }
     }
 
@@ -102,7 +133,10 @@ mod tests {
         let read = |header: &str| login(header, "127.0.0.1", false).read();
         let basic = |text: &[u8]| format!("Basic {}", STANDARD.encode(text));
         let billing = PlainMessage::new("billing", Secret::from("pen:cil")).unwrap();
-        assert_eq!(read(&basic(b"billing:pen:cil")), Ok(Some(billing)));
+        assert_eq!(
+            read(&basic(b"billing:pen:cil")),
+            Ok(Some(Credentials::Password(billing)))
+        );
         assert!(read(&basic(b"a:b").replace("Basic", "basic")).is_ok_and(|read| read.is_some()));
         assert_eq!(read(""), Ok(None));
         for (header, refusal) in [
@@ -113,7 +147,7 @@ mod tests {
             (basic(b"billing"), Refusal::NoLogin),
             (basic(b"billing:\xff"), Refusal::NoLogin),
             ("Basic ?".to_owned(), Refusal::NoLogin),
-            ("Bearer pencil".to_owned(), Refusal::NoLogin),
+            ("Digest pencil".to_owned(), Refusal::NoLogin),
             ("x".to_owned(), Refusal::NoLogin),
         ] {
             assert_eq!(read(&header), Err(refusal), "{header}");
@@ -133,6 +167,10 @@ mod tests {
             let read = login("Basic YTpi", host, is_encrypted).read();
             assert_eq!(read.is_ok(), is_accepted, "{host} {is_encrypted}");
             assert_eq!(read.is_err(), read == Err(Refusal::NoTls));
+            assert_eq!(
+                login("Bearer x", host, is_encrypted).read().is_ok(),
+                is_accepted
+            );
             let missing = login("", host, is_encrypted).missing();
             assert_eq!(missing == Refusal::NoLogin, is_accepted, "{host}");
         }

@@ -370,6 +370,14 @@ pub struct TokenMessage {
 }
 
 impl TokenMessage {
+    /// A token that comes without a message, as in HTTP.
+    pub(crate) fn of_token(token: Secret) -> Self {
+        Self {
+            authzid: None,
+            token,
+        }
+    }
+
     /// Reads a message. Extensions are ignored.
     pub(crate) fn parse(message: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(message).ok()?;

@@ -47,14 +47,16 @@ pub enum Proof {
         /// When it ends, in Unix ms.
         ends_ms: i64,
     },
+    /// A certificate, which needs no credential either.
+    Certificate,
 }
 
 impl Login {
-    /// The rest of the token's time; `None` for a password.
+    /// The rest of the token's time; `None` without a token.
     #[must_use]
     pub fn rest_ms(&self, now_ms: i64) -> Option<i64> {
         match self.proof {
-            Proof::Password { .. } => None,
+            Proof::Password { .. } | Proof::Certificate => None,
             Proof::Token { ends_ms } => Some(ends_ms.saturating_sub(now_ms)),
         }
     }
@@ -105,7 +107,7 @@ impl Users {
             Proof::Password { mechanism, number } => self
                 .get(&login.user, mechanism)
                 .is_some_and(|found| found.number == number),
-            Proof::Token { .. } => true,
+            Proof::Token { .. } | Proof::Certificate => true,
         }
     }
 

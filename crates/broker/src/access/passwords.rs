@@ -1,6 +1,7 @@
 //! Passwords that arrive as text: with PLAIN, and over gRPC and HTTP.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use dlog_env::{Env, spawn_blocking};
 use dlog_security::plain::PasswordCheck;
@@ -14,7 +15,7 @@ use tokio::sync::Semaphore;
 pub(crate) struct Passwords {
     threads: Threads,
     /// Room to hash on half of the processors at most. The other half serves clients that are logged in.
-    room: Semaphore,
+    room: Arc<Semaphore>,
     /// Random for each process, so that the remembered hashes are of no use elsewhere.
     key: Secret,
     /// The fingerprint of the last password that was right. *A changed credential has another fingerprint.*
@@ -25,7 +26,7 @@ impl Passwords {
     pub(crate) fn new(process: &Env) -> Self {
         Self {
             threads: process.threads.clone(),
-            room: Semaphore::new((process.threads.parallelism() / 2).max(1)),
+            room: Arc::new(Semaphore::new((process.threads.parallelism() / 2).max(1))),
             key: Secret::new(process.random.bytes::<32>().to_vec()),
             known: Mutex::default(),
         }
@@ -38,8 +39,13 @@ impl Passwords {
             return check.accept();
         }
         let user = check.user().clone();
-        let _room = self.room.acquire().await;
-        let checked = spawn_blocking(&self.threads, move || check.run()).await;
+        let room = self.room.clone().acquire_owned().await;
+        let hashing = move || {
+            // The hashing goes on when the client disconnects, and keeps its room.
+            let _room = room;
+            check.run()
+        };
+        let checked = spawn_blocking(&self.threads, hashing).await;
         let checked = checked.unwrap_or_else(|_| {
             Step::Failed(Failure {
                 answer: "Authentication failed: the server stops".to_owned(),

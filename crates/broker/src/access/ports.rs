@@ -1,14 +1,14 @@
-//! Clients of the gRPC and HTTP ports. They show their password with each request, and have the same rights as on Kafka's port.
+//! Clients of the gRPC and HTTP ports. They show their credentials with each request, and have the same rights as on Kafka's port.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_metadata::record::SECURITY_VERSION;
-use dlog_security::AccessMode;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::act_for::ActFor;
-use dlog_security::http::{HttpLogin, Refusal};
+use dlog_security::http::{Credentials, HttpLogin, Refusal};
 use dlog_security::sasl::Step;
+use dlog_security::{AccessMode, Login, Proof};
 
 use crate::config::Protocol;
 use crate::state::BrokerState;
@@ -19,6 +19,8 @@ pub struct PortLogins {
     state: Arc<BrokerState>,
     /// Whether a listener of this node asks for logins or speaks TLS.
     has_secured_listener: bool,
+    /// Whether a listener of this node admits clients without a login. *These ports are never more open than the listeners.*
+    admits_anonymous: bool,
 }
 
 impl PortLogins {
@@ -28,6 +30,7 @@ impl PortLogins {
         Self {
             state: state.clone(),
             has_secured_listener: state.config.has_listener(is_secured),
+            admits_anonymous: state.config.admits_anonymous(),
         }
     }
 
@@ -39,37 +42,60 @@ impl PortLogins {
         let image = self.state.image();
         let (mode, host) = (image.security().mode, request.host);
         let is_secured = mode != AccessMode::Off || self.has_secured_listener;
-        // A node of an earlier release does not know for whom this one acts.
-        if !is_secured || !image.readers_below(SECURITY_VERSION).is_empty() {
+        // A node of an earlier release cannot serve the calls that this one passes on.
+        let has_older_node = || !image.readers_below(SECURITY_VERSION).is_empty();
+        if !is_secured || (self.admits_anonymous && has_older_node()) {
             return Ok(None);
         }
-        let Some(message) = request.read()? else {
-            return match mode {
-                // A local proxy makes all requests look local, so their address grants nothing.
-                AccessMode::On => Err(request.missing()),
-                AccessMode::Off | AccessMode::Watch => Ok(Some(ActFor::new(None, host))),
+        let Some(credentials) = request.read()? else {
+            // A local proxy makes all requests look local, so their address grants nothing.
+            return match self.admits_anonymous && mode != AccessMode::On {
+                true => Ok(Some(ActFor::new(None, host))),
+                false => Err(request.missing()),
             };
         };
         let state = &self.state;
-        let check = message.check(&image.security().users);
-        match state.passwords.check(check).await {
-            Step::Done { login, .. } => {
-                state.metrics.login(true);
-                Ok(Some(ActFor::new(Some(&login), host)))
+        let checked = self.check(credentials).await;
+        state.metrics.login(checked.is_ok());
+        let (refusal, reason) = match checked {
+            Ok(login) => return Ok(Some(ActFor::new(Some(&login), host))),
+            Err(failure) => failure,
+        };
+        // Before the delay: the request is dropped when its client disconnects.
+        if state.connections.failed_logins.is_due() {
+            tracing::warn!(target: "audit", event = "login_failed", peer = %host, reason = %reason.escape_debug(), "a client of the gRPC or HTTP port could not log in");
+        }
+        let delay_ms = state
+            .settings()
+            .security
+            .connection_failed_authentication_delay_ms;
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        Err(refusal)
+    }
+
+    /// Checks credentials. The error has the answer for the client, and the reason for the log.
+    async fn check(&self, credentials: Credentials) -> Result<Login, (Refusal, String)> {
+        let state = &self.state;
+        match credentials {
+            Credentials::Password(message) => {
+                let check = message.check(&state.image().security().users);
+                match state.passwords.check(check).await {
+                    Step::Done { login, .. } => Ok(login),
+                    Step::Failed(failure) => Err((Refusal::WrongPassword, failure.cause)),
+                    _ => Err((Refusal::WrongPassword, "it was not checked".to_owned())),
+                }
             }
-            Step::Failed(failure) => {
-                let delay_ms = {
-                    let settings = state.settings();
-                    settings.security.connection_failed_authentication_delay_ms
-                };
-                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-                state.metrics.login(false);
-                let reason = failure.cause.escape_debug().to_string();
-                tracing::warn!(target: "audit", event = "login_failed", peer = %host, reason, "a client of the gRPC or HTTP port could not log in");
-                Err(Refusal::WrongPassword)
+            Credentials::Token(token) => {
+                let values = &state.settings().security;
+                let checked = state.tokens.check(&token, values, state.now_ms());
+                checked.map_err(|failure| (Refusal::WrongToken, failure.cause))
             }
-            Step::Continue(_) | Step::CheckPassword(_) | Step::CheckToken(_) => {
-                Err(Refusal::WrongPassword)
+            Credentials::Certificate(certificate) => {
+                let user = state.settings().certificate_rules.user(&certificate);
+                Ok(Login {
+                    user: user.map_err(|error| (Refusal::WrongCertificate, error.to_string()))?,
+                    proof: Proof::Certificate,
+                })
             }
         }
     }
@@ -102,8 +128,13 @@ impl PortLogins {
         }
     }
 
-    /// Waits until the user of a client is removed. The server has closed its connections by then, or is about to.
-    pub async fn until_removed(&self, client: &ActFor) {
+    /// Waits until the login of a client ends: its token expires, or its user is removed.
+    pub async fn until_ended(&self, client: &ActFor) {
+        if let Some(ends_ms) = client.token_ends_ms {
+            let rest_ms = ends_ms.saturating_sub(self.state.now_ms());
+            let rest = Duration::from_millis(u64::try_from(rest_ms).unwrap_or(0));
+            return tokio::time::sleep(rest).await;
+        }
         let login = client.caller().ok().and_then(|(_, login)| login);
         if let Some(login) = login {
             let mut states = self.state.cluster.controller.watch();

@@ -117,11 +117,11 @@ impl Tokens {
         values: &SecurityValues,
         now_ms: i64,
     ) -> std::result::Result<Login, Failure> {
-        let keys = self.0.lock().keys.clone();
+        let keys = self.0.lock().keys.clone().filter(|_| is_enabled(values));
         let issuer = values.sasl_oauthbearer_expected_issuer.as_deref();
         // The settings are checked before they apply.
         let (Some(keys), Some(issuer)) = (keys, issuer) else {
-            let cause = "the server has no keys for tokens".to_owned();
+            let cause = "tokens need OAUTHBEARER in sasl.enabled.mechanisms".to_owned();
             return Err(Failure {
                 answer: format!("Authentication failed: {cause}"),
                 cause,

@@ -19,6 +19,10 @@ pub struct ConnectionCounts {
     last_id: AtomicU64,
     /// Limits the log lines about refused connections.
     pub(super) refusals: LogLimit,
+    /// The same for failed logins, on all ports.
+    pub(crate) failed_logins: LogLimit,
+    /// The same for failed TLS handshakes.
+    pub(super) failed_handshakes: LogLimit,
 }
 
 #[derive(Debug, Default)]
@@ -54,6 +58,8 @@ impl ConnectionCounts {
             inner: Mutex::default(),
             last_id: AtomicU64::default(),
             refusals: LogLimit::default(),
+            failed_logins: LogLimit::default(),
+            failed_handshakes: LogLimit::default(),
         }
     }
 

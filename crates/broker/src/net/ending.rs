@@ -22,15 +22,21 @@ pub(super) fn log_end(state: &BrokerState, info: &ConnectionInfo, ended: &Ended)
             state.metrics.login(false);
             // The reason may contain text of the client.
             let reason = ended.to_string();
-            tracing::warn!(target: "audit", event = "login_failed", connection, %peer, listener, reason = %reason.escape_debug(), "a client could not log in");
+            if state.connections.failed_logins.is_due() {
+                tracing::warn!(target: "audit", event = "login_failed", connection, %peer, listener, reason = %reason.escape_debug(), "a client could not log in");
+            }
         }
         Ended::Frame(FrameError::Size(size))
             if tls::is_handshake(size.claimed.to_be_bytes()[0]) =>
         {
-            tracing::warn!(event = "protocol_mismatch", connection, %peer, listener, "the client speaks TLS, and this listener does not: {}", suggestion(state, info.protocol, true));
+            if state.connections.failed_handshakes.is_due() {
+                tracing::warn!(event = "protocol_mismatch", connection, %peer, listener, "the client speaks TLS, and this listener does not: {}", suggestion(state, info.protocol, true));
+            }
         }
         Ended::Handshake(error) => {
-            tracing::warn!(event = "handshake_failed", connection, %peer, listener, %error, "the TLS handshake failed: {}", why_no_handshake(state, info.protocol, error));
+            if state.connections.failed_handshakes.is_due() {
+                tracing::warn!(event = "handshake_failed", connection, %peer, listener, %error, "the TLS handshake failed: {}", why_no_handshake(state, info.protocol, error));
+            }
         }
         _ => tracing::info!(connection, %peer, reason = %ended, "connection closed"),
     }

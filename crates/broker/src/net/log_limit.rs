@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Most lines of one kind in an interval.
-const MAX_LINES: u32 = 20;
+const MAX_LINES: u32 = 100;
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Counts the lines of one kind: the start of the current interval, and the lines in it.
@@ -36,8 +36,8 @@ mod tests {
     fn each_interval_has_a_limited_number_of_lines() {
         let (limit, start) = (LogLimit::default(), Instant::now());
         let lines = |at| (0..1000).filter(|_| limit.is_due_at(at)).count();
-        assert_eq!(lines(start), 20);
+        assert_eq!(lines(start), 100);
         assert_eq!(lines(start + INTERVAL / 2), 0);
-        assert_eq!(lines(start + INTERVAL), 20);
+        assert_eq!(lines(start + INTERVAL), 100);
     }
 }

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::backend::{Backend, Caller};
+use crate::login::admitted;
 use crate::status::{About, invalid, refused, status, stopping};
 use crate::v1::consumer_service_server::ConsumerService;
 use crate::v1::position::At;
@@ -123,7 +124,7 @@ impl ConsumerService for Consumers {
         &self,
         request: Request<FetchRequest>,
     ) -> Result<Response<FetchResponse>, Status> {
-        let (caller, request) = self.backend.admit(request).await?;
+        let (caller, request) = admitted(request)?;
         let fetching = self.fetch_once(&caller, request);
         // A fetch that waits for records must not delay the shutdown of this node.
         tokio::select! {
@@ -139,7 +140,7 @@ impl ConsumerService for Consumers {
         &self,
         request: Request<Streaming<SubscribeRequest>>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
-        let (caller, requests) = self.backend.admit(request).await?;
+        let (caller, requests) = admitted(request)?;
         let (answers, out) = mpsc::channel(QUEUE);
         let (backend, stop) = (self.backend.clone(), self.stop.clone());
         tokio::spawn(async move {
@@ -158,7 +159,7 @@ impl ConsumerService for Consumers {
         &self,
         request: Request<CommitRequest>,
     ) -> Result<Response<CommitResponse>, Status> {
-        let (caller, request) = self.backend.admit(request).await?;
+        let (caller, request) = admitted(request)?;
         if request.group.is_empty() {
             return Err(invalid("group is missing"));
         }

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::backend::{Backend, Caller, Rights};
+use crate::login::admitted;
 use crate::status::{invalid, stopping, unreadable};
 use crate::v1::produce_stream_request::Request as RequestKind;
 use crate::v1::producer_service_server::ProducerService;
@@ -106,7 +107,7 @@ impl ProducerService for Producers {
         &self,
         request: Request<ProduceRequest>,
     ) -> Result<Response<ProduceResponse>, Status> {
-        let (caller, request) = self.backend.admit(request).await?;
+        let (caller, request) = admitted(request)?;
         if request.records.is_empty() {
             return Err(invalid("records is empty"));
         }
@@ -134,7 +135,7 @@ impl ProducerService for Producers {
         &self,
         request: Request<Streaming<ProduceStreamRequest>>,
     ) -> Result<Response<Self::ProduceStreamStream>, Status> {
-        let (caller, messages) = self.backend.admit(request).await?;
+        let (caller, messages) = admitted(request)?;
         let (answers, out) = mpsc::channel(QUEUE);
         let (backend, stop) = (self.backend.clone(), self.stop.clone());
         tokio::spawn(async move {

@@ -90,8 +90,8 @@ impl Node for ThisNode {
         })
     }
 
-    fn until_removed<'a>(&'a self, caller: &'a ActFor) -> Answer<'a, ()> {
-        Box::pin(self.logins.until_removed(caller))
+    fn until_ended<'a>(&'a self, caller: &'a ActFor) -> Answer<'a, ()> {
+        Box::pin(self.logins.until_ended(caller))
     }
 
     fn metadata_version(&self) -> u64 {
