@@ -215,7 +215,11 @@ impl LoginState {
         };
         let Some(mechanism) = mechanism.filter(allowed) else {
             let cause = match previous {
-                None => format!("the mechanism `{}` is not enabled", wanted.escape_debug()),
+                None => {
+                    // RFC 4422 allows 20 characters.
+                    let wanted: String = wanted.chars().take(20).collect();
+                    format!("the mechanism `{}` is not enabled", wanted.escape_debug())
+                }
                 Some((old, _)) => format!("a later login needs the mechanism {old} again"),
             };
             return Reaction::UnsupportedMechanism { cause };

@@ -151,6 +151,8 @@ fn the_last_message_must_belong_to_the_first() {
             last.replace(",p=", ",x=1,p="),
             "the password of the user `a=b,c` is wrong",
         ),
+        // The right proof, with a byte behind it.
+        (format!("{}A", last.trim_end_matches('=')), "a wrong length"),
         (last.replace(",p=", ",x,p="), "an extension is invalid"),
     ];
     for (message, cause) in cases {

@@ -98,7 +98,9 @@ fn answer(
         if !is_software_word(name) || !is_software_word(version) {
             return refusal(ResponseError::InvalidRequest, ctx.version);
         }
-        let software = (name.to_string(), version.to_string());
+        // They are kept for each connection, also before its login.
+        let short = |word: &str| word.chars().take(200).collect::<String>();
+        let software = (short(name), short(version));
         tracing::debug!(connection = ctx.connection.id, name = %software.0, version = %software.1, "client software");
         // A client may send ApiVersions again. Keep the first name.
         let _ = ctx.connection.software.set(software);

@@ -167,6 +167,9 @@ impl Asked {
             TopicError::new(ResponseError::UnsupportedSaslMechanism, message)
         })?;
         check_may_change(&ctx.rights(), &user)?;
+        if matches!(self, Self::Remove(_)) {
+            check_stays_removed(ctx, image, &user)?;
+        }
         match self {
             Self::Remove(_) => match image.security().users.get(&user, mechanism) {
                 Some(found) => Ok(CredentialChange::Remove {
@@ -185,6 +188,22 @@ impl Asked {
             }
         }
     }
+}
+
+/// Refuses to remove the last super user with a password while `dlog.admin.file` would bring its first password back.
+fn check_stays_removed(
+    ctx: &Context,
+    image: &MetadataImage,
+    user: &UserName,
+) -> Result<(), TopicError> {
+    let settings = ctx.state.settings();
+    let supers = settings.access.super_users.iter();
+    let with_password = supers.filter(|one| image.security().users.contains(one));
+    if settings.security.dlog_admin_file.is_none() || !with_password.eq([user]) {
+        return Ok(());
+    }
+    let reason = "this is the last super user with a password, and dlog.admin.file would create it again: add another super user first";
+    Err(TopicError::new(ResponseError::PolicyViolation, reason))
 }
 
 fn credential(

@@ -176,7 +176,7 @@ impl Clients {
     /// Ends these connections.
     pub(crate) fn end_plaintext_peers(&self) {
         for connection in self.plaintext_peers() {
-            connection.stop.cancel();
+            connection.revoke();
         }
     }
 

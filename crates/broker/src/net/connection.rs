@@ -59,8 +59,11 @@ pub enum Ended {
     /// The TLS handshake failed.
     #[error("no TLS: {0}")]
     Handshake(#[source] std::io::Error),
-    /// The user of the connection was removed.
-    #[error("the user was removed")]
+    /// The client did not log in again in time.
+    #[error("the login has expired")]
+    Expired,
+    /// The user of the connection was removed, or nodes must use TLS now.
+    #[error("the caller is no longer admitted")]
     Revoked,
     /// The bytes are no frame.
     #[error(transparent)]
@@ -174,8 +177,12 @@ impl Reading<'_> {
             }
             let frame = match self.next_frame(stop).await {
                 Ok(frame) => frame,
-                Err(ended) => return ended,
+                Err(ended) => return self.beginning.failure().unwrap_or(ended),
             };
+            // A client that keeps its socket full never waits, and so would not notice `stop`.
+            if self.info.is_revoked.load(Ordering::Relaxed) {
+                return Ended::Shutdown;
+            }
             self.info.call_hook(Next::Request);
             match self.handle(frame, &replies, stop).await {
                 Ok(()) => {}

@@ -67,6 +67,19 @@ pub(super) enum Beginning {
     Node,
 }
 
+impl Beginning {
+    /// The failure of a login whose token was refused. A client may disconnect before it has asked for the error.
+    pub(super) fn failure(&self) -> Option<Ended> {
+        let Self::Login(login) = self else {
+            return None;
+        };
+        match &login.conversation {
+            Some(SaslServer::TokenRefused(failure)) => Some(Ended::Login(failure.cause.clone())),
+            _ => None,
+        }
+    }
+}
+
 /// How a token arrived. The answer has the same form.
 enum TokenForm {
     /// As a SaslAuthenticate request.
@@ -368,6 +381,7 @@ impl Reading<'_> {
 
 fn refused(reaction: Reaction) -> Ended {
     match reaction {
+        Reaction::Close { expired: true, .. } => Ended::Expired,
         Reaction::Close { cause, .. } => Ended::Login(cause),
         _ => Ended::Login("the frame does not belong to a login".to_owned()),
     }
@@ -389,8 +403,7 @@ pub(crate) async fn end_revoked(state: std::sync::Arc<BrokerState>) {
                 None => false,
             };
             if is_gone {
-                connection.is_revoked.store(true, Ordering::Relaxed);
-                connection.stop.cancel();
+                connection.revoke();
             }
         }
     }

@@ -59,7 +59,7 @@ pub struct ConnectionInfo {
     pub stop: CancellationToken,
     /// Whether a node sends the requests, for a client of its gRPC or HTTP port.
     pub is_for_client: AtomicBool,
-    /// Whether the connection ends because its user was removed.
+    /// Whether the connection ends because its caller is no longer admitted.
     pub is_revoked: AtomicBool,
     /// The protocol of the listener.
     pub protocol: Protocol,
@@ -108,6 +108,12 @@ impl ConnectionInfo {
         static NOBODY: LazyLock<Caller> =
             LazyLock::new(|| Caller::new(Principal::Anonymous, Ipv4Addr::UNSPECIFIED.into()));
         self.caller.get().unwrap_or(&NOBODY)
+    }
+
+    /// Ends the connection, without executing further requests that have arrived.
+    pub(super) fn revoke(&self) {
+        self.is_revoked.store(true, Ordering::Relaxed);
+        self.stop.cancel();
     }
 
     /// Pauses reading from the connection for this long, after the current request was executed. This slows

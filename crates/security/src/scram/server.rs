@@ -109,6 +109,9 @@ impl ScramServer {
         let auth = auth_message(bare, server_first, last.without_proof);
         let credential = &exchange.candidate.credential;
         let hash = self.mechanism.hash();
+        if last.proof.len() != credential.stored_key.expose().len() {
+            return Err(self.invalid("its proof has a wrong length"));
+        }
         let client_key = hash.proof(&Secret::new(last.proof), &credential.stored_key, &auth);
         let proven = hash.stored_key(&client_key) == credential.stored_key;
         let signature = hash.hmac(&credential.server_key, auth.as_bytes());
