@@ -358,7 +358,8 @@ fn only_nodes_learn_anything_at_the_peer_port() {
     Connection::open(port).unwrap_err();
     wait_for("the reasons in the log", || {
         let log = node.server.log().unwrap();
-        (log.matches("peer_refused").count() == 4).then_some(())
+        let counts = ["peer_refused", "was issued by"].map(|text| log.matches(text).count());
+        (counts == [4, 2]).then_some(())
     })
     .unwrap();
 }

@@ -254,6 +254,9 @@ impl Broker {
             served.ready.set(0);
         });
         opening::create_first_user(&state).await?;
+        for gap in opening::security::gaps(&state.config, state.image().security().mode) {
+            tracing::warn!(event = "security_incomplete", "{gap}");
+        }
         let mut addresses = Vec::new();
         for sockets in &listeners {
             let first = sockets.first();
@@ -331,6 +334,7 @@ impl Broker {
     /// When a setting is invalid. Then nothing changes.
     pub fn reload(&self, settings: &StaticConfigs) -> Result<Reloaded> {
         opening::check_settings(settings)?;
+        opening::security::check_reload(&self.state.config, settings)?;
         let security = BrokerValues::given(settings).security;
         tokens::check(&*self.state.env.disk, &security)?;
         let reloaded = self.state.give_settings(settings);

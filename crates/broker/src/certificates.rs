@@ -15,7 +15,7 @@ use dlog_metadata::configs::broker::{BrokerValues, ServerValues};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{BrokerConfig, Protocol, TLS_SCHEME};
+use crate::config::{BrokerConfig, MIGRATE, Protocol, TLS_SCHEME};
 use crate::error::{BrokerError, Result};
 use crate::metrics::Metrics;
 
@@ -45,11 +45,20 @@ struct Current {
     certificates: Certificates,
     /// The reason why the newest files are not in use.
     refused: Option<String>,
+    /// Whether the certificate had expired at the last check.
+    has_expired: bool,
 }
 
-/// Values of `peer.security` with TLS.
-const MIGRATE: &str = "migrate";
-const TLS: &str = "tls";
+impl Current {
+    /// Logs once that the certificate has expired.
+    fn warn_of_expiry(&mut self, port: &str, now_ms: i64) {
+        let has_expired = self.certificates.expires_ms < now_ms;
+        if has_expired && !self.has_expired {
+            tracing::error!(event = "certificate_expired", port, dir = %self.certificates.dir.display(), "the certificate has expired, and others refuse it: replace its files, and this server takes them without a restart");
+        }
+        self.has_expired = has_expired;
+    }
+}
 
 /// The label of the port for clients.
 const CLIENTS: &str = "clients";
@@ -100,8 +109,7 @@ impl NodeTls {
                 ..PortTls::new(CLIENTS, server, None, certificates)
             });
         }
-        let has_peer_tls = matches!(&*values.peer_security, MIGRATE | TLS);
-        if config.peer.is_some() && has_peer_tls {
+        if config.has_peer_tls() {
             let dir = values.peer_tls_dir.or(values.tls_dir);
             let dir = dir.ok_or_else(|| missing("tls.dir", "the peer port"))?;
             let (certificates, name) = (Certificates::read(Path::new(&dir))?, values.peer_tls_name);
@@ -113,10 +121,7 @@ impl NodeTls {
             ports.push(PortTls::new(PEERS, server, client, certificates));
         }
         for port in &ports {
-            let current = port.current.lock();
-            if current.certificates.expires_ms < now_ms {
-                tracing::error!(event = "certificate_expired", port = port.name, dir = %current.certificates.dir.display(), "the certificate has expired, and others refuse it: replace its files, and this server takes them without a restart");
-            }
+            port.current.lock().warn_of_expiry(port.name, now_ms);
         }
         Ok(Self { ports })
     }
@@ -155,18 +160,10 @@ impl NodeTls {
         client.map(|(client, _)| client.plaintext())
     }
 
-    /// Applies a changed `peer.security`. Only `migrate` and `tls` can replace each other without a restart.
+    /// Applies a changed `peer.security`.
     pub(crate) fn change_peer_security(&self, security: &str) {
-        match (self.plaintext_peers(), security) {
-            (Some(plaintext), MIGRATE | TLS) => plaintext.allow(security == MIGRATE),
-            (None, MIGRATE | TLS) | (Some(_), _) => {
-                tracing::warn!(
-                    event = "settings_not_applied",
-                    security,
-                    "this change of peer.security needs a restart"
-                );
-            }
-            (None, _) => {}
+        if let Some(plaintext) = self.plaintext_peers() {
+            plaintext.allow(security == MIGRATE);
         }
     }
 
@@ -196,6 +193,7 @@ impl NodeTls {
                 refused.is_some(),
             );
             current.refused = refused;
+            current.warn_of_expiry(port.name, now_ms);
         }
     }
 
@@ -236,6 +234,7 @@ impl PortTls {
             current: Mutex::new(Current {
                 certificates,
                 refused: None,
+                has_expired: false,
             }),
         }
     }

@@ -81,7 +81,7 @@ impl Protocol {
     fn named(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
-            .find(|protocol| protocol.name() == name)
+            .find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
 
     /// The protocol of the listener with this name. A listener that has the name of a protocol uses it. Others are in
@@ -103,7 +103,7 @@ impl Protocol {
                     "{entry} is not NAME:PROTOCOL; the protocols are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL"
                 )
             })?;
-            if listener == name {
+            if listener.eq_ignore_ascii_case(name) {
                 mapped = Some(protocol);
             }
         }
@@ -118,7 +118,9 @@ impl Protocol {
                 let is_set = |name: &String| {
                     broker::find(name).is_some_and(|def| def.section == Section::Security)
                 };
-                let looks_secure = ["SSL", "SASL"].iter().any(|part| name.contains(part));
+                let looks_secure = ["SSL", "SASL"]
+                    .iter()
+                    .any(|part| name.to_ascii_uppercase().contains(part));
                 match looks_secure || settings.keys().any(is_set) {
                     true => Err(format!(
                         "the listener {name} has no protocol: add {name}:SASL_SSL, or another one of PLAINTEXT, SSL and SASL_PLAINTEXT"
@@ -140,6 +142,9 @@ pub(crate) fn protocol(listener: &str, settings: &StaticConfigs) -> Result<Proto
         reason,
     })
 }
+
+/// The value of `peer.security` with which nodes use TLS, and accept connections without it.
+pub(crate) const MIGRATE: &str = "migrate";
 
 /// Whether the server gives this name to a listener without one.
 fn is_own_name(name: &str) -> bool {
@@ -177,6 +182,12 @@ impl BrokerConfig {
         self.listeners.iter().any(|listener| {
             Protocol::of_listener(&listener.name, &self.settings).is_ok_and(&is_wanted)
         })
+    }
+
+    /// Whether there is a peer port with TLS.
+    pub(crate) fn has_peer_tls(&self) -> bool {
+        let security = BrokerValues::given(&self.settings).security.peer_security;
+        self.peer.is_some() && matches!(&*security, MIGRATE | "tls")
     }
 
     /// Whether a listener serves clients that have neither a login nor a certificate.
@@ -233,6 +244,7 @@ mod tests {
         for (name, settings, protocol) in [
             ("SASL_SSL", &[][..], Protocol::SaslSsl),
             ("SSL", &[], Protocol::Ssl),
+            ("sasl_ssl", &[], Protocol::SaslSsl),
             ("INSIDE", &[], Protocol::Plaintext),
             ("PLAINTEXT_2", &[("tls.dir", "/tls")], Protocol::Plaintext),
             (
@@ -245,6 +257,7 @@ mod tests {
         }
         for (name, settings, reason) in [
             ("SASL_SLL", &[][..], "add SASL_SLL:SASL_SSL"),
+            ("sasl_sll", &[], "has no protocol"),
             ("INSIDE", &[("tls.dir", "/tls")], "has no protocol"),
             (
                 "INSIDE",

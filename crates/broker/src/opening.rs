@@ -15,7 +15,7 @@ mod folder;
 pub(crate) mod port;
 mod rejoin;
 mod renewal;
-mod security;
+pub(crate) mod security;
 mod waiting;
 
 use std::path::Path;
@@ -573,7 +573,7 @@ fn log_limits(env: &LogEnv, max_connections: u32) {
 /// [`dlog_storage::disk::BoundedDisk`].
 pub(crate) fn reserve_files(config: &BrokerConfig, open_files: u64) -> u32 {
     // A connection with TLS has a socket, and a socket pair for the decrypted bytes.
-    let of_connection = match config.has_listener(Protocol::has_tls) {
+    let of_connection = match config.has_listener(Protocol::has_tls) || config.has_peer_tls() {
         true => 3,
         false => 1,
     };
@@ -668,7 +668,15 @@ fn found(config: &BrokerConfig, node_id: i32, endpoints: &[Endpoint]) -> Vec<(St
         ("listeners", listeners.join(",")),
         ("advertised.listeners", advertised.join(",")),
     ];
-    found.map(|(name, value)| (name.to_owned(), value)).into()
+    let peer = config
+        .peer
+        .as_ref()
+        .map(|peer| ("peer", peer.bind.to_string()));
+    found
+        .into_iter()
+        .chain(peer)
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect()
 }
 
 /// Closes all logs, on several threads, since each one syncs.

@@ -1,10 +1,11 @@
 //! Checks whether the settings of security fit each other, before the server opens a port.
 
+use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_metadata::{MetadataImage, MetadataRecord};
 use dlog_security::AccessMode;
 
-use crate::config::{BrokerConfig, Protocol, protocol};
+use crate::config::{BrokerConfig, MIGRATE, Protocol, protocol};
 use crate::error::{BrokerError, Result};
 
 /// Checks the protocols of the listeners, and that no port lets strangers pass by the logins.
@@ -27,6 +28,45 @@ pub(super) fn check(config: &BrokerConfig) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Checks the new `peer.security` of a running server. *The setting never promises more than the port does.*
+pub(crate) fn check_reload(config: &BrokerConfig, settings: &StaticConfigs) -> Result<()> {
+    let name = "peer.security";
+    let mut next = config.clone();
+    next.set(name, BrokerValues::given(settings).security.peer_security);
+    if next.has_peer_tls() != config.has_peer_tls() {
+        let reason = "turning TLS on or off for the peer port needs a restart".to_owned();
+        return Err(BrokerError::Config { name, reason });
+    }
+    check(&next)
+}
+
+/// Warnings about settings that protect less than they seem to. They are steps on the way to a secured cluster.
+pub(crate) fn gaps(config: &BrokerConfig, mode: AccessMode) -> Vec<&'static str> {
+    let values = BrokerValues::given(&config.settings).security;
+    let is_readable = config.listeners.iter().any(|listener| {
+        let protocol = Protocol::of_listener(&listener.name, &config.settings);
+        protocol == Ok(Protocol::SaslPlaintext) && !listener.bind.ip().is_loopback()
+    });
+    let mut mechanisms = values.sasl_enabled_mechanisms.iter();
+    let gaps = [
+        (
+            mode == AccessMode::Off && config.has_listener(|one| config.authenticates(one)),
+            "clients log in, but each user may do everything: `dlog acl mode` turns ACLs on",
+        ),
+        (
+            mode != AccessMode::Off && values.peer_security == MIGRATE,
+            "the peer port accepts connections without a certificate, and ACLs do not limit them: set peer.security=tls",
+        ),
+        (
+            is_readable && mechanisms.any(|name| !name.starts_with("SCRAM")),
+            "PLAIN and OAUTHBEARER send their secrets unencrypted on a SASL_PLAINTEXT listener: use SASL_SSL",
+        ),
+    ];
+    gaps.into_iter()
+        .filter_map(|(is_open, text)| is_open.then_some(text))
+        .collect()
 }
 
 /// A listener whose clients say who they are, if there is one.
@@ -68,4 +108,83 @@ pub(super) fn first_image(config: &BrokerConfig) -> Result<MetadataImage> {
         })?;
     }
     Ok(image)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::PEER_LISTENER;
+    use crate::config::ListenerConfig;
+
+    fn config(listener: &str, ip: [u8; 4], peer_security: &str) -> BrokerConfig {
+        let named = |name: &str| ListenerConfig {
+            name: name.to_owned(),
+            bind: (ip, 0).into(),
+            advertised_host: None,
+            advertised_port: None,
+        };
+        let mut config = BrokerConfig {
+            listeners: vec![named(listener)],
+            peer: Some(named(PEER_LISTENER)),
+            ..BrokerConfig::default()
+        };
+        config.set("peer.security", peer_security);
+        config
+    }
+
+    #[test]
+    fn logins_need_a_protected_peer_port_and_an_administrator() {
+        for (listener, ip, peer_security, starts) in [
+            ("SASL_SSL", [0; 4], "open", false),
+            ("SASL_SSL", [127, 0, 0, 1], "open", true),
+            ("SASL_SSL", [0; 4], "trusted-network", true),
+            ("PLAINTEXT", [0; 4], "open", true),
+        ] {
+            let checked = check(&config(listener, ip, peer_security));
+            assert_eq!(checked.is_ok(), starts, "{listener} {ip:?} {peer_security}");
+        }
+        let mut new = config("SASL_SSL", [0; 4], "tls");
+        assert!(first_image(&new).is_err());
+        new.set("super.users", "User:admin");
+        assert_eq!(first_image(&new).unwrap().security().mode, AccessMode::On);
+        let reserved = crate::opening::check(&config(PEER_LISTENER, [0; 4], "open"));
+        assert!(reserved.unwrap_err().to_string().contains("reserved"));
+    }
+
+    #[test]
+    fn a_reload_neither_turns_tls_on_nor_opens_the_peer_port() {
+        for (from, to, is_applied) in [
+            ("migrate", "tls", true),
+            ("tls", "migrate", true),
+            ("trusted-network", "tls", false),
+            ("tls", "trusted-network", false),
+            ("trusted-network", "open", false),
+        ] {
+            let [from, to] = [from, to].map(|value| config("SASL_SSL", [0; 4], value));
+            assert_eq!(
+                check_reload(&from, &to.settings).is_ok(),
+                is_applied,
+                "{to:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn unfinished_security_is_named() {
+        for (listener, peer_security, mode, gap) in [
+            ("PLAINTEXT", "open", AccessMode::Off, ""),
+            ("SASL_SSL", "tls", AccessMode::On, ""),
+            ("SASL_SSL", "tls", AccessMode::Off, "may do everything"),
+            ("SASL_SSL", "migrate", AccessMode::On, "the peer port"),
+            ("SASL_PLAINTEXT", "tls", AccessMode::On, "unencrypted"),
+        ] {
+            let mut config = config(listener, [0; 4], peer_security);
+            config.set("sasl.enabled.mechanisms", "PLAIN");
+            let found = gaps(&config, mode).concat();
+            assert!(
+                found.contains(gap) && found.is_empty() == gap.is_empty(),
+                "{found}"
+            );
+        }
+    }
 }

@@ -108,7 +108,7 @@ pub struct Certificates {
     pub identity: Identity,
     /// The trusted certificate authorities.
     pub authorities: Vec<CertificateDer<'static>>,
-    /// When the first certificate of the chain expires, as Unix time in ms.
+    /// When the first certificate of the chain expires, its authority included, as Unix time in ms.
     pub expires_ms: i64,
     /// When all certificates of the chain have become valid, as Unix time in ms.
     pub begins_ms: i64,
@@ -139,7 +139,8 @@ impl Certificates {
             let (_, certificate) = X509Certificate::from_der(der)
                 .map_err(|_| unusable("tls.crt has a damaged certificate"))?;
             let end_ms = certificate.validity().not_after.timestamp() * 1000;
-            expires_ms = expires_ms.min(end_ms);
+            let issuer_ms = end_of_issuer_ms(&certificate, &authorities);
+            expires_ms = expires_ms.min(end_ms).min(issuer_ms.unwrap_or(i64::MAX));
             begins_ms = begins_ms.max(certificate.validity().not_before.timestamp() * 1000);
             if at == 0 {
                 names = names_of(&certificate);
@@ -171,6 +172,32 @@ impl Certificates {
     pub fn names(&self) -> &[String] {
         &self.names
     }
+}
+
+/// When the issuer of a certificate expires, as Unix time in ms, if it is one of these authorities. The newest of that name counts.
+fn end_of_issuer_ms(
+    certificate: &X509Certificate<'_>,
+    authorities: &[CertificateDer<'_>],
+) -> Option<i64> {
+    let authorities = authorities
+        .iter()
+        .filter_map(|der| X509Certificate::from_der(der).ok());
+    let issuers =
+        authorities.filter(|(_, one)| one.subject().as_raw() == certificate.issuer().as_raw());
+    issuers
+        .map(|(_, one)| one.validity().not_after.timestamp() * 1000)
+        .max()
+}
+
+/// Subject, issuer and end of a stranger's certificate, for the log.
+pub(super) fn describe(der: &[u8]) -> Option<String> {
+    let (_, certificate) = X509Certificate::from_der(der).ok()?;
+    let [subject, issuer] = [certificate.subject(), certificate.issuer()]
+        .map(|name| name.to_string().chars().take(200).collect::<String>());
+    let end = certificate.validity().not_after;
+    Some(format!(
+        "the certificate of {subject:?} was issued by {issuer:?}, and is valid until {end}"
+    ))
 }
 
 /// The alternative names of a certificate that are host names or addresses.

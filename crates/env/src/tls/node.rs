@@ -34,7 +34,7 @@ impl Certificates {
             let reason = "ca.crt is missing, which has the authority of the nodes' certificates";
             return Err(unusable(dir, reason));
         };
-        let last_ms = u64::try_from(self.expires_ms).unwrap_or_default();
+        let last_ms = u64::try_from(self.expires_ms.max(self.begins_ms)).unwrap_or_default();
         let last = UnixTime::since_unix_epoch(Duration::from_millis(last_ms));
         let checked = of_clients
             .verify_client_cert(own, chain, last)

@@ -1,5 +1,6 @@
 //! The server's side of TLS.
 
+use std::cell::Cell;
 use std::fmt;
 use std::io;
 use std::path::Path;
@@ -18,7 +19,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsAcceptor;
 
-use super::files::{CertificateError, Certificates};
+use super::files::{CertificateError, Certificates, describe};
 use super::relay::Relay;
 use crate::net::Stream;
 
@@ -109,7 +110,14 @@ impl TlsServer {
             Arc::make_mut(&mut config).alpn_protocols = vec![protocol.to_vec()];
         }
         let acceptor = TlsAcceptor::from(config);
-        let stream = acceptor.accept(stream).await?;
+        let accepting = async {
+            let accepted = acceptor.accept(stream).await;
+            accepted.map_err(|error| match REFUSED.with(Cell::take) {
+                Some(refused) => io::Error::new(error.kind(), format!("{error}; {refused}")),
+                None => error,
+            })
+        };
+        let stream = REFUSED.scope(Cell::default(), accepting).await?;
         let (_, connection): (&TcpStream, _) = stream.get_ref();
         let certificates = connection.peer_certificates();
         let certificate = certificates.and_then(|chain| Some(chain.first()?.as_ref().to_vec()));
@@ -185,14 +193,17 @@ fn config(
             let verifier = verifier
                 .build()
                 .map_err(|error| unusable(dir, error.to_string()))?;
-            builder.with_client_cert_verifier(match asked {
-                ClientAuth::Named(name) => Arc::new(NodeVerifier {
-                    chain: verifier,
-                    name: ServerName::try_from(name.clone())
+            let name = match asked {
+                ClientAuth::Named(name) => Some(
+                    ServerName::try_from(name.clone())
                         .map_err(|_| unusable(dir, format!("{name} is not a DNS name")))?,
-                }),
-                _ => verifier,
-            })
+                ),
+                _ => None,
+            };
+            builder.with_client_cert_verifier(Arc::new(ClientVerifier {
+                chain: verifier,
+                name,
+            }))
         }
     };
     let identity = certificates.identity.clone();
@@ -204,14 +215,24 @@ fn config(
     Ok(config)
 }
 
-/// Accepts clients whose certificate has the name of nodes.
-#[derive(Debug)]
-struct NodeVerifier {
-    chain: Arc<dyn ClientCertVerifier>,
-    name: ServerName<'static>,
+tokio::task_local! {
+    /// The description of the certificate that the current handshake has refused. The library's error does not have it.
+    static REFUSED: Cell<Option<String>>;
 }
 
-impl ClientCertVerifier for NodeVerifier {
+/// Checks the certificates of clients.
+#[derive(Debug)]
+struct ClientVerifier {
+    chain: Arc<dyn ClientCertVerifier>,
+    /// The name that the certificate must have: that of nodes.
+    name: Option<ServerName<'static>>,
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.chain.client_auth_mandatory()
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -224,9 +245,17 @@ impl ClientCertVerifier for NodeVerifier {
     ) -> Result<ClientCertVerified, rustls::Error> {
         let verified = self
             .chain
-            .verify_client_cert(end_entity, intermediates, now)?;
-        verify_server_name(&ParsedCertificate::try_from(end_entity)?, &self.name)?;
-        Ok(verified)
+            .verify_client_cert(end_entity, intermediates, now);
+        let verified = verified.and_then(|verified| {
+            if let Some(name) = &self.name {
+                verify_server_name(&ParsedCertificate::try_from(end_entity)?, name)?;
+            }
+            Ok(verified)
+        });
+        if verified.is_err() {
+            let _ = REFUSED.try_with(|refused| refused.set(describe(end_entity)));
+        }
+        verified
     }
 
     fn verify_tls12_signature(

@@ -3,7 +3,7 @@
 //! *Their records are written only while every registered broker can read them.*
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use dlog_env::Random;
 use dlog_metadata::record::SECURITY_VERSION;
@@ -128,10 +128,12 @@ impl SecurityChange {
     pub(crate) fn check(&self, planner: &Planner<'_>) -> Result<(), TopicError> {
         let broker = planner.image.broker(planner.node_id);
         let peer = broker.and_then(|broker| broker.endpoint(PEER_LISTENER));
+        // A port that is advertised on loopback may be bound to all addresses.
+        let bound = planner.settings.given.get("peer");
+        let bound = bound.and_then(|at| Some(at.parse::<SocketAddr>().ok()?.ip().to_string()));
+        let host = peer.map(|peer| bound.as_deref().unwrap_or(&peer.host));
         let peer_security = &planner.settings.security.peer_security;
-        if !matches!(self, Self::Quotas(_))
-            && !accepts_secrets(peer_security, peer.map(|peer| &*peer.host))
-        {
+        if !matches!(self, Self::Quotas(_)) && !accepts_secrets(peer_security, host) {
             return Err(TopicError::new(
                 ResponseError::SecurityDisabled,
                 format!(
