@@ -531,3 +531,37 @@ async fn quotas_are_stored_and_selected_as_in_kafka() {
     let stored = quotas(&mut server.client().await, &[], false).await.1;
     assert_eq!(stored.len(), 3);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_large_fetches_nor_new_connections_exceed_a_quota() {
+    let (server, mut anyone, mut admin) = server().await;
+    let id = anyone.topic("t").await;
+    let value = "x".repeat(10_000);
+    for _ in 0..3 {
+        assert_eq!(anyone.produce("t", 0, batch(&[&value])).await.error, 0);
+    }
+    let fetch = async || {
+        let answer = server
+            .client()
+            .await
+            .call(12, &fetch_request("t", id, 0, 0))
+            .await;
+        let bytes = answer.responses[0].partitions[0].records.clone();
+        (
+            records(bytes.unwrap_or_default()).len(),
+            answer.throttle_time_ms,
+        )
+    };
+    let mut limit = async |key, rate| {
+        assert_eq!(
+            alter_quotas(&mut admin, &[("user", None)], &[(key, rate)]).await,
+            0
+        );
+    };
+    limit("consumer_byte_rate", 10.0).await;
+    assert_eq!(fetch().await, (1, 15_000));
+    assert_eq!(fetch().await, (0, 15_000));
+    // A change counts while the debt lasts.
+    limit("consumer_byte_rate", 1e9).await;
+    assert_eq!(fetch().await, (3, 0));
+}

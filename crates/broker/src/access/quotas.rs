@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use dlog_security::bucket::Bucket;
+use dlog_security::bucket::{Bucket, MAX_PAUSE};
 use dlog_security::quota::{self, QuotaEntity};
 use parking_lot::Mutex;
 
@@ -11,6 +11,15 @@ use crate::api::Context;
 
 /// Maximum number of buckets. Clients choose their ids, so further ones share a bucket.
 const MAX_BUCKETS: usize = 10_000;
+
+/// Bytes of a client id that select its quota. Requests may have ids of 32 KiB.
+const MAX_ID_BYTES: usize = 1_000;
+
+/// Shortest time between two searches for idle buckets, in ms.
+const SWEEP_INTERVAL_MS: i64 = 1_000;
+
+/// Seconds of its rate that a client gets with one fetch, unless a single batch is larger.
+const FETCH_SECONDS: f64 = 3.0;
 
 /// The traffic that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -33,7 +42,13 @@ impl Traffic {
 
 /// The bytes that the clients of this node have left.
 #[derive(Debug, Default)]
-pub struct Quotas(Mutex<HashMap<(Traffic, QuotaEntity), Bucket>>);
+pub struct Quotas(Mutex<Buckets>);
+
+#[derive(Debug, Default)]
+struct Buckets {
+    buckets: HashMap<(Traffic, QuotaEntity), Bucket>,
+    next_sweep_ms: i64,
+}
 
 impl Quotas {
     fn take(
@@ -43,8 +58,12 @@ impl Quotas {
         rate: f64,
         now_ms: i64,
     ) -> Duration {
-        let mut buckets = self.0.lock();
-        if buckets.len() >= MAX_BUCKETS && !buckets.contains_key(&clients) {
+        let Buckets {
+            buckets,
+            next_sweep_ms,
+        } = &mut *self.0.lock();
+        if buckets.len() >= MAX_BUCKETS && now_ms >= *next_sweep_ms {
+            *next_sweep_ms = now_ms + SWEEP_INTERVAL_MS;
             buckets.retain(|_, bucket| !bucket.is_idle(now_ms));
         }
         let clients = match buckets.len() >= MAX_BUCKETS && !buckets.contains_key(&clients) {
@@ -61,10 +80,27 @@ impl Quotas {
 impl Context {
     /// Counts bytes against the quota of the client. Returns how long the client has to pause before its next request.
     pub fn charge(&self, traffic: Traffic, bytes: usize) -> Duration {
+        self.take(traffic, bytes)
+            .map_or(Duration::ZERO, |(pause, _)| pause)
+    }
+
+    /// The most bytes that the next answer to a fetch may have. `None` while the debt of the client is larger than its longest pause:
+    /// the answer must have no records then, or large batches and new connections would exceed each quota.
+    pub fn fetch_allowance(&self) -> Option<usize> {
+        let most = self.state.settings().clients.fetch_max_bytes as usize;
+        match self.take(Traffic::Fetched, 0) {
+            None => Some(most),
+            Some((pause, _)) if pause >= MAX_PAUSE => None,
+            Some((_, rate)) => Some(most.min((rate * FETCH_SECONDS).ceil() as usize)),
+        }
+    }
+
+    /// As [`Context::charge`], with the rate. `None` for a client without a quota.
+    fn take(&self, traffic: Traffic, bytes: usize) -> Option<(Duration, f64)> {
         let image = self.state.image();
         let security = image.security();
         if !security.has_quotas() || self.is_from_node() {
-            return Duration::ZERO;
+            return None;
         }
         let principal = self.caller().principal().to_string();
         let user = principal.strip_prefix("User:").unwrap_or(&principal);
@@ -73,15 +109,10 @@ impl Context {
             value.parse::<f64>().ok().filter(|rate| *rate > 0.0)
         };
         let id = self.client_id.as_deref().unwrap_or_default();
-        match quota::find(user, id, rate) {
-            Some((clients, rate)) => {
-                let now_ms = self.state.monotonic_ms();
-                self.state
-                    .quotas
-                    .take((traffic, clients), bytes, rate, now_ms)
-            }
-            None => Duration::ZERO,
-        }
+        let id = &id[..id.floor_char_boundary(MAX_ID_BYTES)];
+        let (clients, rate) = quota::find(user, id, rate)?;
+        let (quotas, now_ms) = (&self.state.quotas, self.state.monotonic_ms());
+        Some((quotas.take((traffic, clients), bytes, rate, now_ms), rate))
     }
 
     /// Counts fetched bytes, and pauses the client if it is above its quota. Returns the pause in ms, for the answer.
@@ -115,7 +146,7 @@ mod tests {
         }
         assert_eq!(of(MAX_BUCKETS), Duration::from_secs(1));
         assert_eq!(of(MAX_BUCKETS + 1), Duration::from_secs(2));
-        assert!(quotas.0.lock().len() <= MAX_BUCKETS + 1);
+        assert!(quotas.0.lock().buckets.len() <= MAX_BUCKETS + 1);
     }
 
     #[test]

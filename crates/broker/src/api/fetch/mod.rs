@@ -201,10 +201,12 @@ async fn evaluate(
     targets: Vec<Target>,
     waits: &mut Waits,
 ) -> Evaluation {
+    let allowance = ctx.fetch_allowance();
     let most = usize::try_from(request.max_bytes)
         .unwrap_or(0)
-        .min(ctx.state.settings().clients.fetch_max_bytes as usize);
+        .min(allowance.unwrap_or(0));
     let limits = Limits {
+        first_batch_is_whole: allowance.is_some(),
         max_bytes: most,
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(most),
         up_to: match request.isolation_level {

@@ -24,6 +24,8 @@ const FAR_BEHIND: i64 = 50_000;
 /// Bounds of a whole fetch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
+    /// Whether the first batch is sent even if it is larger than the limits.
+    pub(super) first_batch_is_whole: bool,
     pub(super) max_bytes: usize,
     pub(super) min_bytes: usize,
     pub(super) up_to: ReadLimit,
@@ -289,7 +291,8 @@ impl Evaluation {
         };
         for target in targets {
             let left = limits.max_bytes.saturating_sub(evaluation.bytes);
-            let looked = target.look(left, evaluation.bytes == 0, limits.up_to);
+            let is_first = limits.first_batch_is_whole && evaluation.bytes == 0;
+            let looked = target.look(left, is_first, limits.up_to);
             evaluation.bytes += looked.len();
             evaluation.is_urgent |= looked.is_urgent();
             evaluation.results.push(looked);

@@ -329,6 +329,7 @@ mod tests {
         Evaluation::of(
             &[],
             super::super::read::Limits {
+                first_batch_is_whole: true,
                 max_bytes: 0,
                 min_bytes: 0,
                 up_to: dlog_storage::ReadLimit::Acknowledged,

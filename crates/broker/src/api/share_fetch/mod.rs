@@ -294,7 +294,7 @@ struct RequestLimits {
 impl RequestLimits {
     fn new(ctx: &Context, key: &SessionKey, request: &ShareFetchRequest) -> Self {
         let settings = ctx.state.group_settings(&key.group);
-        let most = ctx.state.settings().clients.fetch_max_bytes as usize;
+        let most = ctx.fetch_allowance().unwrap_or(0);
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(most);
         Self {
             mode: if request.acquire_mode == 1 {
