@@ -4,8 +4,11 @@
 use std::future::Future;
 use std::sync::Arc;
 
+use dlog_security::Caller;
+
 tokio::task_local! {
     static ID: Arc<str>;
+    static CALLER: Caller;
 }
 
 /// Runs the work of the request with this id.
@@ -16,4 +19,18 @@ pub(crate) async fn during<T>(id: Arc<str>, work: impl Future<Output = T>) -> T 
 /// The id of the request that the current task works on, if it has one.
 pub fn current() -> Option<Arc<str>> {
     ID.try_with(Arc::clone).ok()
+}
+
+/// As [`during`], on the node that has received the request from its caller.
+pub(crate) fn for_caller<F: Future>(
+    id: Arc<str>,
+    caller: Caller,
+    work: F,
+) -> impl Future<Output = F::Output> {
+    CALLER.scope(caller, ID.scope(id, work))
+}
+
+/// The caller of the request that the current task works on, for the audit log.
+pub(crate) fn caller() -> Option<Caller> {
+    CALLER.try_with(Caller::clone).ok()
 }

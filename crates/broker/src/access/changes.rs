@@ -1,4 +1,4 @@
-//! Changes of users, ACLs, the access mode and quotas: who may make them, and their lines in the audit log.
+//! Changes of users, ACLs, the access mode and quotas, and the rights that they need.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl Context {
         Ok(rights.image().clone())
     }
 
-    /// Carries out a change of users, ACLs, the access mode or quotas, and logs it. Returns when the nodes that serve have it.
+    /// Carries out a change of users, ACLs, the access mode or quotas. Returns when the nodes that serve have it.
     ///
     /// # Errors
     /// When the change is refused, or there is no controller.
@@ -39,38 +39,11 @@ impl Context {
         if change.is_empty() {
             return Ok(());
         }
-        let parts = change.parts();
-        let command = Command::ChangeSecurity(change);
-        let result = self.state.cluster.submit(command).await.map(drop);
-        match &result {
-            Ok(()) => {
-                self.audit(&parts, "done");
-                // Clients do not retry a failed login or a denied request.
-                self.state.cluster.until_spread().await;
-            }
-            // The controller may have carried it out all the same.
-            Err(error) if error.code == ResponseError::RequestTimedOut => {
-                self.audit(&parts, "unknown");
-            }
-            Err(_) => {}
-        }
-        result
-    }
-
-    fn audit(&self, changes: &[String], result: &str) {
-        let caller = self.caller();
-        let principal = caller.principal().to_string();
-        for change in changes {
-            tracing::info!(
-                target: "audit",
-                event = "security_changed",
-                principal = %principal.escape_debug(),
-                host = %caller.host(),
-                change = %change.escape_debug(),
-                result,
-                "users, ACLs, the access mode or quotas were changed"
-            );
-        }
+        let cluster = &self.state.cluster;
+        cluster.submit(Command::ChangeSecurity(change)).await?;
+        // Clients do not retry a failed login or a denied request.
+        cluster.until_spread().await;
+        Ok(())
     }
 }
 

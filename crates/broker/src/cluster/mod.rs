@@ -2,6 +2,7 @@
 //!
 //! * `command`: changes of the metadata as data, and their records; `isr` has those of in-sync replicas.
 //! * `bootstrap`: how a node with an empty data folder founds a cluster or joins one.
+//! * `audit`: logs the changes that callers ask for.
 //! * `locate`: finds members that have moved to other addresses.
 //! * `majority`: whether most voters can be reached.
 //! * `outdated`: whether the data folder of a node that starts was restored from a backup.
@@ -16,6 +17,7 @@
 //!
 //! *When a client gets an answer, the node that it asked has the change in its metadata.*
 
+mod audit;
 pub(crate) mod bootstrap;
 pub(crate) mod command;
 mod ends;
@@ -180,7 +182,8 @@ impl Cluster {
             self.stopping.cancelled().await;
             tokio::time::sleep(STOP_TIMEOUT).await;
         };
-        tokio::select! {
+        let audited = audit::Audited::of(&command, &self.image());
+        let result = tokio::select! {
             biased;
             // In a box, or the futures of all that asks grow by this one.
             answer = Box::pin(self.submit_with_retries(command)) => answer,
@@ -188,7 +191,11 @@ impl Cluster {
                 let reason = "this node is stopping, and no controller has answered: ask another node";
                 Err(TopicError::new(ResponseError::RequestTimedOut, reason))
             }
+        };
+        if let Some(audited) = audited {
+            audited.log(&result);
         }
+        result
     }
 
     async fn submit_with_retries(&self, mut command: Command) -> Result<Answer, TopicError> {

@@ -220,7 +220,8 @@ impl Reading<'_> {
         if let Some((correlation_id, question)) = admin::request_in(&frame) {
             let timer = self.state.metrics.request(ApiKey::Envelope);
             let context = Context::new(self.state.clone(), self.info.clone(), 0, None);
-            let answer = Box::pin(admin::answer(&context, question)).await;
+            let answer = Box::pin(admin::answer(&context, question));
+            let answer = self.with_id(correlation_id, answer).await;
             let reply = own_reply(correlation_id, &answer)?;
             let queued = Queued::new(Outcome::Ready(reply), timer, self.backlog);
             return replies.send(queued).await.map_err(|_| Ended::ByPeer);
@@ -285,9 +286,14 @@ impl Reading<'_> {
         if is_frequent(raw.api) {
             return dispatched.await;
         }
+        self.with_id(raw.correlation_id, dispatched).await
+    }
+
+    /// Gives the work of a request its id and its caller.
+    fn with_id<F: Future>(&self, correlation_id: i32, work: F) -> impl Future<Output = F::Output> {
         let (node, connection) = (self.state.node_id(), self.info.id);
-        let id = format!("{node}-{connection}-{}", raw.correlation_id);
-        request_id::during(id.into(), dispatched).await
+        let id = format!("{node}-{connection}-{correlation_id}");
+        request_id::for_caller(id.into(), self.info.caller().clone(), work)
     }
 
     /// Answers an ApiVersions request whose version is not served. The answer has version 0, which every
