@@ -47,7 +47,7 @@ pub fn rows(resolved: Option<&Resolved>) -> Vec<Row> {
             kind: setting.def.form(),
             default: setting.default.clone(),
             value: given
-                .map(|given| given.value.clone())
+                .map(|given| setting.def.shown(&given.value))
                 .or_else(|| setting.default.clone()),
             source: given.map_or_else(|| "default".to_owned(), |given| given.origin.to_string()),
             doc: setting.def.documentation(),

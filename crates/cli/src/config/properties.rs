@@ -156,7 +156,11 @@ fn translated(name: &str, values: &BTreeMap<&str, &str>) -> Option<Converted> {
     }
     let wanted = if name == "broker.id" { "node.id" } else { name };
     let Some(def) = broker::find(wanted) else {
-        return remark("dlog has no such setting".to_owned());
+        return remark(
+            resolve::instead_of(wanted)
+                .unwrap_or("dlog has no such setting")
+                .to_owned(),
+        );
     };
     match def.served {
         Served::No(why) => remark(why.to_owned()),
@@ -168,7 +172,7 @@ fn translated(name: &str, values: &BTreeMap<&str, &str>) -> Option<Converted> {
     }
 }
 
-/// The addresses for clients: those of controllers and those with encryption or passwords are left out.
+/// The addresses for clients: those of controllers are left out.
 fn listeners(values: &BTreeMap<&str, &str>) -> Vec<Converted> {
     let value = |name| values.get(name).copied().unwrap_or_default();
     // Without `listeners` Kafka takes all addresses, this server only the one for clients on the same machine.
@@ -192,11 +196,10 @@ fn listeners(values: &BTreeMap<&str, &str>) -> Vec<Converted> {
             continue;
         }
         let protocol = protocols.get(name).copied().unwrap_or(name);
-        if matches!(protocol, "SSL" | "SASL_SSL" | "SASL_PLAINTEXT") {
+        if matches!(protocol, "SSL" | "SASL_SSL") {
             lines.push(Converted::Remark(format!(
-                "{one} is left out: dlog supports neither TLS nor SASL ({protocol})"
+                "{one} needs PEM files in tls.dir"
             )));
-            continue;
         }
         let host = if address.starts_with(':') {
             "0.0.0.0"
@@ -267,9 +270,9 @@ mod tests {
                 newer,
                 &[
                     "\"node.id\" = 4\n",
-                    "\"kafka\" = \"PLAINTEXT://0.0.0.0:9092,OUT://10.0.0.1:9094\"\n",
+                    "\"kafka\" = \"PLAINTEXT://0.0.0.0:9092,OUT://10.0.0.1:9094,TLS://0.0.0.0:9095\"\n",
                     "\"advertised.listeners\" = \"PLAINTEXT://kafka.example:9092\"\n",
-                    "# TLS://:9095 is left out",
+                    "# TLS://:9095 needs PEM files",
                     "\"num.partitions\" = 6\n",
                     "\"log.retention.hours\" = 24\n",
                     "# log.dirs: \"/var/lib/kafka\" holds the data of Kafka",

@@ -128,7 +128,7 @@ fn invalid(
     ConfigError::Invalid {
         origin: one.map_or(Origin::Default, |one| one.origin.clone()),
         name: def.name,
-        value: one.map(|one| one.value.clone()).unwrap_or_default(),
+        value: one.map(|one| def.shown(&one.value)).unwrap_or_default(),
         reason,
     }
 }
@@ -209,11 +209,55 @@ pub fn hint_for(name: &str) -> String {
     if let Some(Served::Renamed(here)) = broker::find(&wanted).map(|def| def.served) {
         return format!("; the name here is {here}");
     }
+    if let Some(instead) = instead_of(&wanted) {
+        return format!("; {instead}");
+    }
     if let Some(default) = default_of_topics(&wanted) {
         return format!("; it belongs to topics, and {default} sets its default");
     }
     let names = SETTINGS.iter().map(|setting| setting.def.name);
     closest(&wanted, names).map_or_else(String::new, |name| format!("; did you mean {name}?"))
+}
+
+/// The replacement for one of Kafka's security settings that this server lacks.
+pub fn instead_of(name: &str) -> Option<&'static str> {
+    const FILES: &str = "certificates and keys are PEM files in tls.dir";
+    const REPLACEMENTS: [(&str, &str); 9] = [
+        ("ssl.key", FILES),
+        ("ssl.truststore.", FILES),
+        (
+            "listener.name.",
+            "all listeners have the same settings, and the certificate in tls.dir",
+        ),
+        (
+            "sasl.jaas.",
+            "`dlog user add` creates users, and dlog.admin.file the first one",
+        ),
+        (
+            "sasl.kerberos.",
+            "Kerberos is not supported: use SCRAM, tokens or certificates",
+        ),
+        (
+            "delegation.token.",
+            "delegation tokens are not supported: use SCRAM or OAUTHBEARER",
+        ),
+        (
+            "authorizer.",
+            "ACLs are built in, and `dlog acl mode` turns them on",
+        ),
+        (
+            "security.inter.broker.",
+            "peer.security protects the connections between nodes",
+        ),
+        (
+            "sasl.mechanism.",
+            "nodes know each other by certificates: see peer.security",
+        ),
+    ];
+    let found = REPLACEMENTS
+        .iter()
+        .find(|(prefix, _)| name.starts_with(prefix));
+    found.map(|(_, instead)| *instead)
 }
 
 /// The broker setting that gives the default of a topic setting, if it has another name.

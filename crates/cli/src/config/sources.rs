@@ -210,7 +210,7 @@ pub fn from_environment(
         let value = value.into_string().map_err(|value| ConfigError::Invalid {
             origin: origin.clone(),
             name: setting.def.name,
-            value: value.to_string_lossy().into_owned(),
+            value: setting.def.shown(&value.to_string_lossy()),
             reason: "not Unicode text".to_owned(),
         })?;
         given.push(Given {

@@ -112,6 +112,10 @@ fn an_unknown_name_is_an_error_that_helps() {
             "dlog.toml:2: unknown setting log.retension.ms; did you mean log.retention.ms?",
         ),
         (
+            "ssl.keystore.location = 'x'",
+            "dlog.toml:1: unknown setting ssl.keystore.location; certificates and keys are PEM files in tls.dir",
+        ),
+        (
             "data_dir = \"x\"",
             "dlog.toml:1: unknown setting data_dir; did you mean data.dir?",
         ),

@@ -178,6 +178,16 @@ impl ConfigDef {
         self.kind == ConfigKind::Password
     }
 
+    /// A value as messages and lists may show it.
+    pub fn shown(&self, value: &str) -> String {
+        if self.is_sensitive() {
+            "[hidden]"
+        } else {
+            value
+        }
+        .to_owned()
+    }
+
     /// A valid value in Kafka's notation: ` 05 ` becomes `5`, and `TRUE` becomes `true`.
     pub fn canonical(&self, value: &str) -> String {
         let value = value.trim();

@@ -76,7 +76,13 @@ fn command(denial: &Denial) -> String {
         .name()
         .to_ascii_lowercase()
         .replace('_', "-");
-    format!("dlog acl add --allow={principal} --operation {operation} {resource}")
+    // Operators run the whole list, and each client can add to it.
+    let warning = match (denial.operation, denial.resource_type) {
+        _ if denial.principal == "User:ANONYMOUS" => "# for all clients without a login: ",
+        (Operation::Alter, ResourceType::Cluster) => "# lets the user change all ACLs: ",
+        _ => "",
+    };
+    format!("{warning}dlog acl add --allow={principal} --operation {operation} {resource}")
 }
 
 /// Quotes a text for a shell. Clients choose names, so control characters must not reach the terminal.
@@ -130,7 +136,7 @@ mod tests {
             ),
             (
                 denial("User:ANONYMOUS", ResourceType::TransactionalId, "a\n'\x1b"),
-                r"dlog acl add --allow=User:ANONYMOUS --operation alter-configs --transactional-id=$'a\U0000000a\'\U0000001b'",
+                r"# for all clients without a login: dlog acl add --allow=User:ANONYMOUS --operation alter-configs --transactional-id=$'a\U0000000a\'\U0000001b'",
             ),
             (
                 denial("User:a", ResourceType::Cluster, "kafka-cluster"),

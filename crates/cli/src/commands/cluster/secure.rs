@@ -6,6 +6,7 @@
 use std::fs;
 use std::io::{self, Write as _};
 use std::net::IpAddr;
+use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -111,6 +112,9 @@ pub fn run(arguments: &SecureArgs) -> Result<ExitCode> {
         true => Authority::create(&dir)?,
         false => Authority::open(&dir)?,
     };
+    // An added node joins the earlier ones. With its own address it would found another cluster.
+    let founders = Some(existing_nodes(&dir)?).filter(|earlier| !earlier.is_empty());
+    let founders = founders.as_ref().unwrap_or(&nodes);
     let admin = &arguments.admin;
     // The other nodes of an existing cluster know its users.
     let password = is_new.then(|| generate(&Random::System));
@@ -124,7 +128,7 @@ pub fn run(arguments: &SecureArgs) -> Result<ExitCode> {
         if let Some(password) = &password {
             create_secret(&folder.join(ADMIN), &format!("{admin}:{password}\n"))?;
         }
-        let config = config(&folder, node, &nodes, admin, is_local, is_new);
+        let config = config(&folder, node, founders, admin, is_local, is_new);
         create_public(&folder.join(CONFIG), &config)?;
     }
     if let Some(password) = &password {
@@ -165,31 +169,36 @@ fn issue(authority: &Authority, node: &Node) -> Result<Issued> {
     authority.issue(&node.name, &names)
 }
 
+/// The nodes that have a certificate in the folder, by name.
+fn existing_nodes(dir: &Path) -> Result<Vec<Node>> {
+    let mut nodes = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if !entry.path().join(CERTIFICATE).exists() {
+            continue;
+        }
+        let old = Certificates::read(&entry.path())?;
+        let is_own = |name: &&String| Some(name.as_str()) != SecurityValues::peer_tls_name.default;
+        let hosts: Vec<_> = old.names().iter().filter(is_own).cloned().collect();
+        // A certificate without the name of nodes belongs to a client.
+        if !hosts.is_empty() && hosts.len() < old.names().len() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            nodes.push(Node { name, hosts });
+        }
+    }
+    nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(nodes)
+}
+
 /// Replaces the certificates of these nodes, or of all.
 fn renew(dir: &Path, named: &[Node]) -> Result<()> {
     let authority = Authority::open(dir)?;
-    let mut nodes = named.to_vec();
-    if nodes.is_empty() {
-        for entry in fs::read_dir(dir)? {
-            let folder = entry?.path();
-            if !folder.join(CERTIFICATE).exists() {
-                continue;
-            }
-            let hint = "to renew this node, name it with --node NAME=HOST";
-            let old = Certificates::read(&folder).context(hint)?;
-            let is_own =
-                |name: &&String| Some(name.as_str()) != SecurityValues::peer_tls_name.default;
-            nodes.push(Node {
-                name: folder
-                    .file_name()
-                    .unwrap_or_default()
-                    .to_string_lossy()
-                    .into_owned(),
-                hosts: old.names().iter().filter(is_own).cloned().collect(),
-            });
+    let nodes = match named {
+        [] => {
+            existing_nodes(dir).context("to renew single nodes, name them with --node NAME=HOST")?
         }
-        nodes.sort_by(|a, b| a.name.cmp(&b.name));
-    }
+        named => named.to_vec(),
+    };
     ensure!(!nodes.is_empty(), "{} has no nodes", dir.display());
     for node in &nodes {
         let folder = dir.join(&node.name);
@@ -198,6 +207,13 @@ fn renew(dir: &Path, named: &[Node]) -> Result<()> {
         for (name, text) in [(KEY, &issued.key), (CERTIFICATE, &issued.certificate)] {
             let (path, new) = (folder.join(name), folder.join(format!("{name}.new")));
             create_secret(&new, text)?;
+            // The server may run under another account than this command.
+            if let Ok(old) = fs::metadata(&path) {
+                chown(&new, Some(old.uid()), Some(old.gid()))
+                    .and_then(|()| fs::set_permissions(&new, old.permissions()))
+                    .inspect_err(|_| drop(fs::remove_file(&new)))
+                    .with_context(|| format!("cannot keep the owner of {}", path.display()))?;
+            }
             fs::rename(&new, &path)
                 .with_context(|| format!("cannot replace {}", path.display()))?;
         }
@@ -218,7 +234,7 @@ fn at(host: &str, port: u16) -> String {
 fn config(
     folder: &Path,
     node: &Node,
-    all: &[Node],
+    founders: &[Node],
     admin: &UserName,
     is_local: bool,
     has_admin_file: bool,
@@ -233,7 +249,7 @@ fn config(
         settings.push(("kafka", format!("SASL_SSL://0.0.0.0:{KAFKA_PORT}")));
         settings.push(("advertised.listeners", advertised));
         settings.push(("peer", at("0.0.0.0", PEER_PORT)));
-        let peers: Vec<_> = all
+        let peers: Vec<_> = founders
             .iter()
             .map(|node| at(&node.hosts[0], PEER_PORT))
             .collect();
@@ -390,7 +406,12 @@ mod tests {
         assert!(error.to_string().contains("n2 exists already"), "{error}");
         run(&arguments(dir, &["n3=d"], false)).unwrap();
         assert!(!dir.join("n3/admin").exists());
+        let added = String::from_utf8(read("n3/dlog.toml")).unwrap();
+        assert!(added.contains(r#""join" = "a:9093,b:9093""#), "{added}");
+        let key = dir.join("n1/tls.key");
+        fs::set_permissions(&key, fs::Permissions::from_mode(0o640)).unwrap();
         run(&arguments(dir, &[], true)).unwrap();
+        assert_eq!(fs::metadata(key).unwrap().mode() & 0o777, 0o640);
         let new = Certificates::read(&dir.join("n1")).unwrap();
         assert!(new.names() == old.names() && new.identity != old.identity);
         assert_eq!(read("ca.crt"), authority);
