@@ -40,11 +40,17 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.segment.delete.delay.ms", "1000"),
 ];
 
+/// Further settings of a secured run.
+const SECURED: &[(&str, &str)] = &[
+    ("peer.security", "trusted-network"),
+    ("super.users", "User:admin"),
+];
+
 /// The port that clients connect to.
 const PORT: u16 = 9092;
 
 /// The port for other nodes.
-const PEER_PORT: u16 = 9093;
+pub const PEER_PORT: u16 = 9093;
 
 /// The time of a simulation, in ms since its beginning.
 pub type SimTime = Arc<AtomicU64>;
@@ -57,6 +63,8 @@ pub struct Machine {
     nodes: Vec<IpAddr>,
     /// Whether the machine belongs to the cluster, and so should run a server.
     pub is_in_use: bool,
+    /// Whether its clients log in.
+    pub is_secured: bool,
     /// Error of its time of day, in ms.
     clock_is_off_by: Arc<AtomicI64>,
     net: SimNet,
@@ -90,6 +98,7 @@ impl Machine {
             ip,
             nodes: nodes.to_vec(),
             is_in_use: false,
+            is_secured: false,
             clock_is_off_by: Arc::default(),
             net: net.clone(),
             now: now.clone(),
@@ -121,12 +130,17 @@ impl Machine {
         };
         let join = self.nodes.iter();
         let join: Vec<_> = join.map(|ip| format!("{ip}:{PEER_PORT}")).collect();
-        let peer = (!join.is_empty()).then(|| listener(PEER_LISTENER, PEER_PORT));
-        let settings = SETTINGS.iter();
+        let peer =
+            (!join.is_empty() || self.is_secured).then(|| listener(PEER_LISTENER, PEER_PORT));
+        let (protocol, further) = match self.is_secured {
+            true => ("SASL_PLAINTEXT", SECURED),
+            false => ("PLAINTEXT", &[][..]),
+        };
+        let settings = SETTINGS.iter().chain(further);
         let settings = settings.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         BrokerConfig {
             data_dir: PathBuf::from("/data"),
-            listeners: vec![listener("PLAINTEXT", PORT)],
+            listeners: vec![listener(protocol, PORT)],
             peer,
             join,
             settings: settings.collect(),

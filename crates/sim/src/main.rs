@@ -41,6 +41,9 @@ struct Arguments {
     /// Simulated seconds in which clients work and faults happen.
     #[arg(long, default_value_t = 30)]
     work: u64,
+    /// Let clients log in with SCRAM, and give them ACLs and quotas.
+    #[arg(long)]
+    secure: bool,
     /// Write the operations and results of all clients to this file, as JSON lines. Only for a single seed.
     #[arg(long, conflicts_with_all = ["seeds", "minutes"])]
     history: Option<PathBuf>,
@@ -106,6 +109,7 @@ fn main() -> Result<ExitCode> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["--seed", &(first + tried).to_string()]);
         command.args(["--work", &arguments.work.to_string()]);
+        command.args(arguments.secure.then_some("--secure"));
         if let Some(nodes) = arguments.nodes {
             command.args(["--nodes", &nodes.to_string()]);
         }
@@ -142,8 +146,9 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
         .init();
     let nodes = arguments.nodes.unwrap_or_else(|| nodes_of(seed));
     let repeat = format!(
-        "repeat it: cargo xtask sim --seed {seed} --nodes {nodes} --work {}",
-        arguments.work
+        "repeat it: cargo xtask sim --seed {seed} --nodes {nodes} --work {}{}",
+        arguments.work,
+        if arguments.secure { " --secure" } else { "" }
     );
     let hint = repeat.clone();
     thread::spawn(move || {
@@ -158,6 +163,7 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
     plant(arguments)?;
     let work_ms = arguments.work * 1000;
     let outcome = simulate(Options {
+        is_secured: arguments.secure,
         seed,
         nodes,
         work_ms,

@@ -13,10 +13,11 @@ use dlog_env::{Net, SimNet, SplitMix, TraceEvent};
 use dlog_history::{Event, check};
 use tokio::task::JoinHandle;
 
+use crate::clients::secure;
 use crate::clients::{self, Load, Machines, Order, RecreatedTopic, Route, ShareGroup, Shared};
 use crate::entropy;
 use crate::faults::{Fault, FaultEvent, FaultInjector};
-use crate::machine::{Machine, SimTime};
+use crate::machine::{Machine, PEER_PORT, SimTime};
 use crate::panics;
 use crate::process::Process;
 use crate::watch::{self, Watch};
@@ -57,6 +58,8 @@ pub struct Options {
     pub nodes: u8,
     /// Time in which clients work and faults happen, in simulated ms.
     pub work_ms: u64,
+    /// Whether clients log in, and have ACLs and quotas.
+    pub is_secured: bool,
 }
 
 /// The result of a simulation.
@@ -139,12 +142,18 @@ impl World {
         };
         let machines = ips.iter();
         let machines = machines.map(|ip| Machine::new(*ip, cluster, &net, &now, random.next()));
-        let machines: Vec<_> = machines.collect();
+        let mut machines: Vec<_> = machines.collect();
+        for machine in &mut machines {
+            machine.is_secured = options.is_secured;
+        }
         let addresses = machines.iter().map(|machine| machine.address().to_string());
         let hosts = ips.iter().copied().chain([CLIENTS]).collect();
         let config = ClientConfig {
             timeout: Duration::from_secs(5),
             net: Net::Sim(net.host(CLIENTS)),
+            login: options
+                .is_secured
+                .then(|| secure::login(secure::WORKER, options.seed)),
             ..ClientConfig::new(addresses.collect::<Vec<_>>().join(","))
         };
         Ok(Self {
@@ -270,15 +279,34 @@ impl World {
         })
     }
 
+    /// Creates the users. Returns the client of a user without rights.
+    fn secure(&mut self) -> Result<Task> {
+        let address = format!("{}:{PEER_PORT}", self.machines[0].ip);
+        let node = ClientConfig {
+            // The first machine founds the cluster, and so is node 1.
+            own: Some((1, address.clone())),
+            net: self.shared.config.net.clone(),
+            ..ClientConfig::new(address)
+        };
+        let setting_up = self.begin(
+            "the administrator",
+            secure::set_up(self.shared.clone(), node),
+        );
+        self.finish(&[setting_up], "creating the users")?;
+        Ok(self.begin("the guest", secure::trespass(self.shared.clone())))
+    }
+
     fn work(&mut self) -> Result<()> {
         for machine in self.machines.iter_mut().take(FOUNDERS) {
             machine.is_in_use = true;
             machine.start()?;
         }
+        let guest = self.options.is_secured.then(|| self.secure()).transpose()?;
         let setting_up = set_up(self.shared.clone(), self.group.clone());
         let setting_up = self.begin("the first client", setting_up);
         self.finish(&[setting_up], "creating the topics")?;
-        let working = self.begin_work();
+        let mut working = self.begin_work();
+        working.extend(guest);
         let until_ms = self.now_ms() + self.options.work_ms;
         while self.now_ms() < until_ms {
             self.step()?;

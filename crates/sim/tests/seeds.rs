@@ -10,14 +10,18 @@ fn simulation() -> Command {
 }
 
 /// Runs a seed twice, and compares every byte on the network and the whole history.
-fn is_repeated(nodes: &str) {
+fn is_repeated(nodes: &str, further: &[&str]) {
     let folder = tempfile::tempdir().unwrap();
     let run = |name: &str| {
         let file = |kind: &str| folder.path().join(format!("{name}.{kind}"));
         let (history, trace) = (file("history"), file("trace"));
         let mut command = simulation();
         command.args(["--seed", "7", "--nodes", nodes, "--work", "5", "--history"]);
-        command.arg(&history).arg("--trace").arg(&trace);
+        command
+            .arg(&history)
+            .arg("--trace")
+            .arg(&trace)
+            .args(further);
         assert!(command.status().unwrap().success());
         let read = |path: &Path| std::fs::read_to_string(path).unwrap();
         (read(&history), read(&trace))
@@ -42,12 +46,17 @@ fn find_nothing(nodes: &str, first: Option<&str>, seeds: &str) {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    is_repeated("1");
+    is_repeated("1", &[]);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_run_of_a_cluster() {
-    is_repeated("3");
+    is_repeated("3", &[]);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_run_with_logins_acls_and_quotas() {
+    is_repeated("3", &["--secure"]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod operate;
 mod produce;
 mod read;
 pub mod recreated;
+pub mod secure;
 mod share;
 mod transaction;
 mod transform;
