@@ -4,7 +4,7 @@ use std::fmt::{self, Write as _};
 use std::str::FromStr;
 
 use regex::Regex;
-use x509_parser::asn1_rs::{Tag, ToDer as _};
+use x509_parser::asn1_rs::{Any, Class, Oid, Tag, ToDer as _};
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
@@ -15,6 +15,26 @@ const DEFAULT: &str = "DEFAULT";
 
 /// The beginning of the other rules.
 const RULE: &str = "RULE:";
+
+/// Escapes that mean something else in Java, with the syntax of `regex` for that meaning. Java's classes have only ASCII.
+const JAVA_ESCAPES: &[(&str, &str)] = &[
+    (r"\w", "[[:word:]]"),
+    (r"\W", "[[:^word:]]"),
+    (r"\d", "[[:digit:]]"),
+    (r"\D", "[[:^digit:]]"),
+    (r"\s", "[[:space:]]"),
+    (r"\S", "[[:^space:]]"),
+    (r"\p{Alpha}", "[[:alpha:]]"),
+    (r"\p{Alnum}", "[[:alnum:]]"),
+    (r"\p{Digit}", "[[:digit:]]"),
+    (r"\p{Lower}", "[[:lower:]]"),
+    (r"\p{Upper}", "[[:upper:]]"),
+    (r"\b", r"(?-u:\b)"),
+    (r"\<", "<"),
+    (r"\>", ">"),
+    // An escaped backslash does not begin an escape.
+    (r"\\", r"\\"),
+];
 
 /// The reason why a certificate has no user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -140,8 +160,9 @@ impl Rule {
             pattern: pattern.to_owned(),
             reason: reason(&error),
         };
+        let pattern = from_java(pattern);
         // Alone first: parentheses that are not balanced could become so below.
-        Regex::new(pattern).map_err(unsupported)?;
+        Regex::new(&pattern).map_err(unsupported)?;
         let whole = Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(unsupported)?;
         let name = parts(replacement, whole.captures_len())?;
         let rule = Self::Replace {
@@ -151,6 +172,21 @@ impl Rule {
         };
         Ok((rule, rest))
     }
+}
+
+/// Translates the [`JAVA_ESCAPES`] of a pattern.
+fn from_java(pattern: &str) -> String {
+    let (mut translated, mut rest) = (String::new(), pattern);
+    while let Some(at) = rest.find('\\') {
+        let (before, escape) = rest.split_at(at);
+        let known = JAVA_ESCAPES
+            .iter()
+            .find(|(java, _)| escape.starts_with(java));
+        let (java, ours) = known.copied().unwrap_or((r"\", r"\"));
+        translated.extend([before, ours]);
+        rest = &escape[java.len()..];
+    }
+    translated + rest
 }
 
 /// The text before and behind the first slash without a backslash before it.
@@ -267,7 +303,7 @@ fn subject(name: &X509Name<'_>) -> String {
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
-    let id = attribute.attr_type().to_id_string();
+    let id = dotted(attribute.attr_type());
     let keyword = match &*id {
         "2.5.4.3" => "CN",
         "2.5.4.6" => "C",
@@ -281,18 +317,9 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         _ => "",
     };
     let value = attribute.attr_value();
-    let is_text = matches!(
-        value.tag(),
-        Tag::Utf8String
-            | Tag::PrintableString
-            | Tag::TeletexString
-            | Tag::Ia5String
-            | Tag::GeneralString
-            | Tag::BmpString
-    );
-    if !keyword.is_empty() && is_text {
-        // Java reads all these types as UTF-8.
-        let text = String::from_utf8_lossy(value.as_bytes());
+    if !keyword.is_empty()
+        && let Some(text) = text(value)
+    {
         return format!("{keyword}={}", Escaped(&text));
     }
     let name = if keyword.is_empty() { &*id } else { keyword };
@@ -302,6 +329,49 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         let _ = write!(printed, "{byte:02x}");
     }
     printed
+}
+
+/// An object identifier as numbers with dots. The library misprints identifiers from 2.40 on, and those with a UUID.
+fn dotted(id: &Oid<'_>) -> String {
+    let number = |bytes: &[u8]| {
+        let add_digit =
+            |number: u128, byte: &u8| Some(number.checked_mul(0x80)? | u128::from(byte & 0x7f));
+        bytes.iter().try_fold(0, add_digit)
+    };
+    let encoded = id.as_bytes().split_inclusive(|byte| byte & 0x80 == 0);
+    let numbers: Option<Vec<u128>> = encoded.map(number).collect();
+    let Some([first, rest @ ..]) = numbers.as_deref() else {
+        return id.to_id_string();
+    };
+    // The first number encodes two arcs: 40 × root + second, with root ≤ 2.
+    let root = (first / 40).min(2);
+    let mut printed = format!("{root}.{}", first - 40 * root);
+    for arc in rest {
+        let _ = write!(printed, ".{arc}");
+    }
+    printed
+}
+
+/// The text of a value, if Java prints its type as text and its bytes are valid.
+///
+/// Java 25.0.3 decodes each type by its own character set. Java 17.0.15 reads all types as UTF-8, and both replace invalid
+/// bytes. Either would give different subjects the same user.
+fn text(value: &Any<'_>) -> Option<String> {
+    if value.class() != Class::Universal || value.header.is_constructed() {
+        return None;
+    }
+    let bytes = value.as_bytes();
+    match value.tag() {
+        Tag::Utf8String => String::from_utf8(bytes.to_vec()).ok(),
+        Tag::PrintableString | Tag::TeletexString | Tag::Ia5String | Tag::GeneralString => {
+            Some(bytes.iter().copied().map(char::from).collect())
+        }
+        Tag::BmpString => bytes
+            .chunks(2)
+            .map(|pair| char::from_u32(u16::from_be_bytes(pair.try_into().ok()?).into()))
+            .collect(),
+        _ => None,
+    }
 }
 
 /// A value in which backslashes stand before special characters, and before spaces at both ends.
@@ -327,128 +397,79 @@ impl fmt::Display for Escaped<'_> {
 
 #[cfg(test)]
 mod tests {
+    //! Java and Apache Kafka wrote the fixture. These commands write it again, in `tests/compat/java`, with Java 25.0.3 or later:
+    //!
+    //! ```sh
+    //! mvn -q -P kafka4 dependency:build-classpath -Dmdep.outputFile=/tmp/classpath
+    //! java -Dstdout.encoding=UTF-8 -cp "$(cat /tmp/classpath)" oracle/Subjects.java \
+    //!     > ../../../crates/security/testdata/subjects.jsonl
+    //! ```
+
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
+    use serde::de::DeserializeOwned;
+
     use super::*;
 
-    /// Type, tag and value of an attribute.
-    type Attribute<'a> = (&'a [u8], u8, &'a [u8]);
-
-    const CN: &[u8] = &[0x55, 4, 3];
-    const SERIAL: &[u8] = &[0x55, 4, 5];
-    const C: &[u8] = &[0x55, 4, 6];
-    const L: &[u8] = &[0x55, 4, 7];
-    const ST: &[u8] = &[0x55, 4, 8];
-    const STREET: &[u8] = &[0x55, 4, 9];
-    const O: &[u8] = &[0x55, 4, 10];
-    const OU: &[u8] = &[0x55, 4, 11];
-    const UID: &[u8] = &[9, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1];
-    const DC: &[u8] = &[9, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25];
-    const EMAIL: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
-
-    const UTF8: u8 = 12;
-    const PRINTABLE: u8 = 19;
-    const IA5: u8 = 22;
-
-    fn der(tag: u8, content: &[u8]) -> Vec<u8> {
-        let len = u8::try_from(content.len()).unwrap();
-        assert!(len < 0x80);
-        [&[tag, len], content].concat()
+    /// The lines of the fixture whose first element is `kind`, without that element.
+    fn cases<T: DeserializeOwned>(kind: &str) -> Vec<T> {
+        let begin = format!("[\"{kind}\",");
+        let cases: Vec<T> = include_str!("../testdata/subjects.jsonl")
+            .lines()
+            .filter_map(|line| line.strip_prefix(&begin))
+            .map(|rest| serde_json::from_str(&format!("[{rest}")).unwrap())
+            .collect();
+        assert!(!cases.is_empty());
+        cases
     }
 
-    fn name(parts: &[&[Attribute<'_>]]) -> Vec<u8> {
-        let attribute =
-            |&(id, tag, value): &Attribute<'_>| der(0x30, &[der(6, id), der(tag, value)].concat());
-        let part = |part: &&[Attribute<'_>]| {
-            let attributes: Vec<Vec<u8>> = part.iter().map(attribute).collect();
-            der(0x31, &attributes.concat())
-        };
-        let parts: Vec<Vec<u8>> = parts.iter().map(part).collect();
-        der(0x30, &parts.concat())
+    fn printed(der: &[u8]) -> String {
+        subject(&X509Name::from_der(der).unwrap().1)
     }
 
-    /// The texts are what `new X500Principal(der).getName()` returned in Java 17.
     #[test]
     fn a_subject_is_printed_as_java_prints_it() {
-        let cases: &[(&[&[Attribute<'_>]], &str)] = &[
-            (
-                &[
-                    &[(C, PRINTABLE, b"DE")],
-                    &[(O, UTF8, b"Example")],
-                    &[(CN, UTF8, b"ops")],
-                ],
-                "CN=ops,O=Example,C=DE",
-            ),
-            (
-                &[
-                    &[(DC, IA5, b"com")],
-                    &[(DC, IA5, b"example")],
-                    &[(ST, UTF8, b"BY")],
-                    &[(L, UTF8, b"M")],
-                    &[(STREET, UTF8, b"S 1")],
-                    &[(OU, UTF8, b"u")],
-                    &[(UID, UTF8, b"7")],
-                ],
-                "UID=7,OU=u,STREET=S 1,L=M,ST=BY,DC=example,DC=com",
-            ),
-            (
-                &[&[(CN, UTF8, b"a")], &[(EMAIL, IA5, b"a@b.c")]],
-                "1.2.840.113549.1.9.1=#16056140622e63,CN=a",
-            ),
-            (&[&[(SERIAL, PRINTABLE, b"1")]], "2.5.4.5=#130131"),
-            (
-                &[
-                    &[(O, UTF8, b"Example")],
-                    &[(CN, UTF8, b"ops"), (UID, UTF8, b"7")],
-                ],
-                "CN=ops+UID=7,O=Example",
-            ),
-            (
-                &[&[(CN, UTF8, br#"a,b+c"d\e<f>g;h=i#j/k"#)]],
-                r#"CN=a\,b\+c\"d\\e\<f\>g\;h\=i\#j/k"#,
-            ),
-            (&[&[(CN, UTF8, b"  a  b  ")]], r"CN=\ \ a  b\ \ "),
-            (&[&[(CN, UTF8, b" ")]], r"CN=\ "),
-            (&[&[(CN, UTF8, b"a, ")]], r"CN=a\,\ "),
-            (
-                &[&[(CN, UTF8, b"\ra\r")], &[(O, UTF8, b"\na\n")]],
-                "O=\na\n,CN=\\\ra\\\r",
-            ),
-            (&[&[(CN, UTF8, "Jürgen 名".as_bytes())]], "CN=Jürgen 名"),
-            (&[&[(CN, UTF8, b"a\0b")]], r"CN=a\00b"),
-            (&[&[(CN, 30, b"\0a\0\xfc")]], "CN=\\00a\\00\u{fffd}"),
-            (&[&[(CN, 20, b"a\xfc")]], "CN=a\u{fffd}"),
-            (&[&[(CN, 27, b"g")]], "CN=g"),
-            (&[&[(CN, 18, b"12")]], "CN=#12023132"),
-            (&[&[(CN, 28, b"\0\0\0a")]], "CN=#1c0400000061"),
-            (&[&[(CN, UTF8, b"")]], "CN="),
-            (&[], ""),
-        ];
-        for (parts, printed) in cases {
-            let der = name(parts);
-            let (_, name) = X509Name::from_der(&der).unwrap();
-            assert_eq!(subject(&name), *printed);
+        let differences: Vec<_> = cases::<(String, String)>("subject")
+            .into_iter()
+            .map(|(der, java)| (printed(&BASE64_STANDARD.decode(der).unwrap()), java))
+            .filter(|(ours, java)| ours != java)
+            .collect();
+        assert_eq!(differences, []);
+    }
+
+    #[test]
+    fn invalid_text_is_printed_as_bytes() {
+        // A subject with only a CN, up to its value of four bytes.
+        let begin = b"\x30\x0d\x31\x0b\x30\x09\x06\x03\x55\x04\x03".as_slice();
+        assert_eq!(printed(&[begin, b"\x0c\x02a\xfc"].concat()), "CN=#0c0261fc");
+        assert_eq!(
+            printed(&[begin, b"\x1e\x02\xd8\0"].concat()),
+            "CN=#1e02d800"
+        );
+    }
+
+    /// The user here, in the cases where Kafka makes another one.
+    fn known_difference(rules: &str, subject: &str) -> Option<&'static str> {
+        match (rules, subject) {
+            // After the whole subject has matched, Kafka searches it again and replaces each match. It makes `guestguest`
+            // and `Opsa/b,O=Example`. Patterns between `^` and `$` have no such difference.
+            ("RULE:.*/guest/", _) => Some("guest"),
+            ("RULE:CN=(.*?),OU=(.*?)/$1/", "CN=Ops,OU=a/b,O=Example") => Some("Ops"),
+            // Java ignores the case of ASCII letters only, so its `k` does not match the Kelvin sign.
+            ("RULE:(?i)^CN=(kim)$/$1/", "CN=\u{212a}im") => Some("\u{212a}im"),
+            _ => None,
         }
     }
 
     #[test]
-    fn the_first_rule_that_matches_the_whole_subject_makes_the_name() {
-        let subject = "CN=Ops,OU=a/b,O=Example";
-        for (rules, name) in [
-            ("DEFAULT", Some(subject)),
-            (r"RULE:^CN=(.*?),OU=.*$/$1/", Some("Ops")),
-            (
-                r"RULE:CN=(.*?),OU=(.*?),.*/$1@$2/L, DEFAULT",
-                Some("ops@a/b"),
-            ),
-            (
-                r"RULE:CN=(.*?),OU=a\/b,.*/$1\/$12$7\$/U",
-                Some("OPS/OPS2$7$"),
-            ),
-            ("RULE:CN=Ops/x/,RULE:.*Example/y/", Some("y")),
-            ("RULE:a|CN=.*/x/\n, DEFAULT", Some("x")),
-            ("RULE:CN=ops.*/x/", None),
-        ] {
-            let found = rules.parse::<CertificateRules>().unwrap().apply(subject);
-            assert_eq!(found.as_deref(), name, "{rules}");
+    fn rules_make_the_same_users_as_in_kafka() {
+        let cases = cases::<(String, String, Option<String>)>("user");
+        for same_rules in cases.chunk_by(|a, b| a.0 == b.0) {
+            let parsed: CertificateRules = same_rules[0].0.parse().unwrap();
+            for (rules, subject, kafka) in same_rules {
+                let expected = known_difference(rules, subject).or(kafka.as_deref());
+                let user = parsed.apply(subject);
+                assert_eq!(user.as_deref(), expected, "{rules} on {subject}");
+            }
         }
     }
 
