@@ -233,3 +233,26 @@ async fn a_node_that_listens_everywhere_keeps_its_address_when_it_starts_again()
         broker.shutdown().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fenced_node_names_a_listed_broker_as_the_controller() {
+    let nodes = Nodes::start(2).await;
+    let (state, mut client) = (nodes.node(1).broker.state(), nodes.client(1).await);
+    let node = state.node_id();
+    // The controller soon admits the node again.
+    for _ in 0..100 {
+        let epoch = state.image().broker(node).unwrap().epoch;
+        let life = BrokerLife::Fenced;
+        state
+            .cluster
+            .submit(Command::ChangeLife { node, epoch, life })
+            .await
+            .unwrap();
+        let request = kafka_protocol::messages::MetadataRequest::default();
+        let answer = client.call(12, &request).await;
+        if let [only] = &answer.brokers[..] {
+            return assert_eq!(answer.controller_id, only.node_id);
+        }
+    }
+    panic!("the node was never left out");
+}

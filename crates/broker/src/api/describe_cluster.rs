@@ -44,7 +44,7 @@ pub async fn handle(ctx: &Context, request: DescribeClusterRequest) -> DescribeC
     DescribeClusterResponse::default()
         .with_endpoint_type(BROKERS)
         .with_cluster_id(StrBytes::from_string(ctx.state.identity.cluster_id.clone()))
-        .with_controller_id(BrokerId(ctx.state.node_id()))
+        .with_controller_id(super::metadata::controller_for(ctx, rights.image()))
         .with_brokers(brokers.collect())
         .with_cluster_authorized_operations(authorized::operations(
             &rights,

@@ -60,7 +60,7 @@ pub async fn handle(ctx: &Context, request: MetadataRequest) -> MetadataResponse
         .with_cluster_id(Some(StrBytes::from_string(
             ctx.state.identity.cluster_id.clone(),
         )))
-        .with_controller_id(BrokerId(ctx.state.node_id()))
+        .with_controller_id(controller_for(ctx, &image))
         .with_cluster_authorized_operations(authorized::operations(
             &rights,
             wants_operations,
@@ -88,6 +88,14 @@ fn brokers(ctx: &Context, image: &MetadataImage) -> Vec<MetadataResponseBroker> 
             .with_rack(broker.rack.clone().map(StrBytes::from_string))
     });
     reachable.collect()
+}
+
+/// The broker that clients send their changes to. Each node passes them on, so it is this one, unless the answer does not list it.
+pub(super) fn controller_for(ctx: &Context, image: &MetadataImage) -> BrokerId {
+    let own = ctx.state.node_id();
+    let listed = reachable_brokers(ctx, image).map(|(broker, _)| broker.node_id);
+    let best = listed.min_by_key(|node| (*node != own, !image.is_active(*node)));
+    BrokerId(best.unwrap_or(own))
 }
 
 /// The brokers that clients may connect to, with the endpoint for this client.
