@@ -119,7 +119,7 @@ OVERVIEW = Board(
                             "{{api}}: {{cause}} 99%",
                         ),
                     ],
-                    "disk: a flush here, or old records that have to be read. replicas: in-sync replicas, after that. quota: the disk is nearly full.",
+                    "disk: a flush here, or old records that have to be read. replicas: in-sync replicas, after that. quota: a client is above its quota, or the disk is nearly full.",
                 ),
                 Graph("Connections", "short", [(f"dlog_connections{{{HERE}}}", "{{instance}}")]),
                 Graph(

@@ -94,6 +94,8 @@ pub struct Metrics {
     /// Records that could not be written or read back.
     pub(crate) probe_failures: Counter,
     logins: Counter,
+    /// Connections that ended because their login had expired.
+    pub(crate) logins_expired: Counter,
     login_failures: Counter,
     certificate_expiry: Family<PortLabel, Gauge>,
     certificates_refused: Family<PortLabel, Gauge>,
@@ -133,6 +135,7 @@ impl Metrics {
             probe_seconds: LatencyHistogram::default(),
             probe_failures: Counter::default(),
             logins: Counter::default(),
+            logins_expired: Counter::default(),
             login_failures: Counter::default(),
             certificate_expiry: Family::default(),
             certificates_refused: Family::default(),
@@ -194,6 +197,11 @@ impl Metrics {
                 &self.probe_failures,
             ),
             ("logins", "Clients that logged in", &self.logins),
+            (
+                "logins_expired",
+                "Connections that ended because their login had expired",
+                &self.logins_expired,
+            ),
             (
                 "login_failures",
                 "Clients that could not log in",

@@ -18,6 +18,10 @@ pub(super) fn log_end(state: &BrokerState, info: &ConnectionInfo, ended: &Ended)
         Ended::ByPeer | Ended::Idle | Ended::Shutdown => {
             tracing::debug!(connection, %peer, reason = %ended, "connection closed");
         }
+        Ended::Expired => {
+            state.metrics.logins_expired.inc();
+            tracing::info!(connection, %peer, reason = %ended, "connection closed");
+        }
         Ended::Login(_) => {
             state.metrics.login(false);
             // The reason may contain text of the client.

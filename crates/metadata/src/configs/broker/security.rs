@@ -20,13 +20,13 @@ settings! {
     /// DNS name that the certificate of each node must have for the peer port.
     peer_tls_name: String = ("peer.tls.name", Some("node.dlog.internal"), Any, ReadOnly);
 
-    /// Which connections the peer port accepts. open: all, so no listener may ask for a login. trusted-network: all, because the
-    /// network lets only nodes through. tls: those of nodes, which show their certificates. migrate: as open, with TLS where both
+    /// Which connections the peer port accepts. open: all, so logins need a peer port on loopback. trusted-network: all, because
+    /// the network lets only nodes through. tls: those of nodes, which show their certificates. migrate: all, with TLS where both
     /// sides have it; a server changes between migrate and tls without a restart.
     peer_security: String = ("peer.security", Some("open"), OneOf(&["open", "trusted-network", "migrate", "tls"]), OnReload);
 
     /// Whether listeners with the protocol SSL ask clients for a certificate, whose subject is the user. With requested, clients
-    /// without one are User:ANONYMOUS.
+    /// without one are User:ANONYMOUS. With both, the gRPC and HTTP ports accept certificates, too.
     ssl_client_auth: String = ("ssl.client.auth", Some("none"), OneOf(&["none", "requested", "required"]), ReadOnly);
 
     /// Rules that make the user name from the subject of a client's certificate: DEFAULT for the whole subject, or

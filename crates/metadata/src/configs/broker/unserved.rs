@@ -163,7 +163,18 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         PerBroker,
         (
             "Password of the key store.",
-            "connections are not encrypted",
+            "keys are unencrypted PEM files in tls.dir",
+        ),
+    ),
+    unserved(
+        Clients,
+        ("sasl.kerberos.min.time.before.relogin", Long),
+        Some("60000"),
+        Any,
+        PerBroker,
+        (
+            "Time between two attempts to renew a Kerberos login, in ms.",
+            "Kerberos is not supported",
         ),
     ),
     unserved(
