@@ -322,6 +322,27 @@ pub fn decode_change(bytes: &[u8]) -> Result<Vec<MetadataRecord>, MetadataError>
     Ok(change.records.into_owned())
 }
 
+/// The JSON of a change without the keys of users, for dumps. `None` if the bytes have no such keys, or are no change.
+pub fn without_secrets(json: &[u8]) -> Option<Vec<u8>> {
+    #[derive(Serialize, Deserialize)]
+    struct Change {
+        v: u32,
+        records: Vec<MetadataRecord>,
+    }
+    let mut change: Change = serde_json::from_slice(json).ok()?;
+    let secrets = change.records.iter_mut().flat_map(|record| match record {
+        MetadataRecord::CredentialSet { credential, .. } => {
+            vec![&mut credential.stored_key, &mut credential.server_key]
+        }
+        MetadataRecord::LoginSecretSet { secret } => vec![secret],
+        _ => Vec::new(),
+    });
+    match secrets.map(std::mem::take).count() {
+        0 => None,
+        _ => serde_json::to_vec(&change).ok(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use dlog_messages::{check, check_with, newer};

@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use anyhow::{Result, ensure};
+use dlog_metadata::record::without_secrets;
 use dlog_storage::StorageError;
 use dlog_storage::offline::{self, DumpedFrame};
 use dlog_storage::record::control::EndTxnMarker;
@@ -299,7 +300,7 @@ fn kind(frame: &DumpedFrame) -> &'static str {
     }
 }
 
-/// The records of a batch, or the one of a v1 message.
+/// The records of a batch, or the one of a v1 message. The keys of users in the metadata are left out.
 pub(super) fn decode(frame: &DumpedFrame) -> Result<Vec<Record>, RecordError> {
     if frame.header.is_none() {
         let message = v1::decode(&frame.content)?;
@@ -312,7 +313,22 @@ pub(super) fn decode(frame: &DumpedFrame) -> Result<Vec<Record>, RecordError> {
             headers: Vec::new(),
         }]);
     }
-    Batch::from_bytes(frame.content.clone())?
+    let hide_keys = |mut record: Record| {
+        if let Some(hidden) = record.value.as_deref().and_then(without_keys) {
+            record.value = Some(hidden.into());
+        }
+        record
+    };
+    let batch = Batch::from_bytes(frame.content.clone())?;
+    batch
         .records()?
+        .map(|record| record.map(hide_keys))
         .collect()
+}
+
+/// An entry of Raft's log without the keys of users, if it has some. Its JSON follows a binary head.
+fn without_keys(value: &[u8]) -> Option<Vec<u8>> {
+    const HEAD_BYTES: usize = 10;
+    let (head, json) = value.split_at_checked(HEAD_BYTES)?;
+    Some([head, &without_secrets(json)?].concat())
 }
