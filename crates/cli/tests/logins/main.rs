@@ -1,7 +1,11 @@
 //! Servers whose clients log in: with certificates, and on the gRPC and HTTP ports.
 #![allow(missing_docs, clippy::unwrap_used)] // A test that cannot go on has failed.
 
+#[path = "../common/mod.rs"]
 mod common;
+mod matrix;
+mod secrets;
+mod tokens;
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -76,8 +80,8 @@ fn write_secrets(dir: &Path, hosts: &[&str]) -> Issuer {
     authority
 }
 
-/// The network of a client that shows a certificate with this subject.
-fn with_certificate(authority: &Issuer, name: &str, organisation: &str) -> Net {
+/// The certificate and the key of a client with this subject, in PEM.
+fn issue(authority: &Issuer, name: &str, organisation: &str) -> (String, String) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -86,10 +90,22 @@ fn with_certificate(authority: &Issuer, name: &str, organisation: &str) -> Net {
     subject.push(DnType::CommonName, name);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     let certificate = params.signed_by(&key, authority).unwrap();
+    (certificate.pem(), key.serialize_pem())
+}
+
+/// The network of a client that shows a certificate with this subject.
+fn with_certificate(authority: &Issuer, name: &str, organisation: &str) -> Net {
+    let (certificate, key) = issue(authority, name, organisation);
     let pem = |text: String| Pem::of_setting("test", &text);
-    let identity = Identity::new(&pem(certificate.pem()), &pem(key.serialize_pem())).unwrap();
+    let identity = Identity::new(&pem(certificate), &pem(key)).unwrap();
     let trusted = TrustedRoots::Text(pem(authority.pem()));
     Net::Tls(TlsClient::new(&trusted, Some(identity), true).unwrap())
+}
+
+/// The network of a client without a certificate.
+fn encrypted(dir: &Path) -> Net {
+    let trusted = TrustedRoots::File(dir.join("ca.crt"));
+    Net::Tls(TlsClient::new(&trusted, None, true).unwrap())
 }
 
 /// A node with logins, whose gRPC and HTTP ports have TLS. The secrets are in `dir`.
@@ -103,6 +119,23 @@ fn serve(dir: &Path, data: &str, host: &str) -> Command {
     command.arg("--tls-dir").arg(dir);
     command.arg("--dlog-admin-file").arg(dir.join("admin"));
     command
+}
+
+/// Runs a command as the administrator. Returns all that it printed.
+fn as_admin(dir: &Path, server: &Server, words: &[&str]) -> String {
+    let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n\
+        sasl.username=admin\nsasl.password=admin-secret\n";
+    fs::write(dir.join("admin.conf"), login).unwrap();
+    let mut command = dlog();
+    command
+        .args(words)
+        .args(["--bootstrap", server.field("kafka")]);
+    printed(command.arg("--command-config").arg(dir.join("admin.conf")))
+}
+
+fn printed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
 /// A Kafka client with a login.
@@ -137,8 +170,12 @@ async fn allow(admin: &Client, user: &str, operation: Operation, on: (ResourceTy
 
 /// A gRPC connection with TLS.
 async fn channel(dir: &Path, server: &Server) -> Channel {
+    channel_with(dir, server, ClientTlsConfig::new()).await
+}
+
+async fn channel_with(dir: &Path, server: &Server, tls: ClientTlsConfig) -> Channel {
     let authority = Certificate::from_pem(fs::read(dir.join("ca.crt")).unwrap());
-    let tls = ClientTlsConfig::new().ca_certificate(authority);
+    let tls = tls.ca_certificate(authority);
     let endpoint = Endpoint::from_shared(format!("https://{}", server.field("grpc"))).unwrap();
     let endpoint = endpoint.tls_config(tls).unwrap();
     endpoint.connect().await.unwrap()
@@ -150,9 +187,16 @@ fn basic((user, password): (&str, &str)) -> String {
 
 /// A call with a login.
 fn with<T>(login: (&str, &str), message: T) -> Request<T> {
+    with_header(Some(&basic(login)), message)
+}
+
+fn with_header<T>(authorization: Option<&str>, message: T) -> Request<T> {
     let mut request = Request::new(message);
-    let value = basic(login).parse().unwrap();
-    request.metadata_mut().insert("authorization", value);
+    if let Some(value) = authorization {
+        request
+            .metadata_mut()
+            .insert("authorization", value.parse().unwrap());
+    }
     request
 }
 
@@ -161,10 +205,8 @@ fn code<T: Debug>(answer: Result<Response<T>, Status>) -> Code {
 }
 
 /// Status and body of a path on the HTTP port.
-async fn get(net: &Net, server: &Server, path: &str, login: Option<(&str, &str)>) -> (u16, String) {
-    let login = login.map_or_else(String::new, |login| {
-        format!("authorization: {}\r\n", basic(login))
-    });
+async fn get(net: &Net, server: &Server, path: &str, login: Option<&str>) -> (u16, String) {
+    let login = login.map_or_else(String::new, |login| format!("authorization: {login}\r\n"));
     let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\n{login}connection: close\r\n\r\n");
     let (mut read, mut write) = net.connect(server.field("http")).await.unwrap();
     write.write_all(request.as_bytes()).await.unwrap();
@@ -271,8 +313,7 @@ async fn the_subject_of_a_certificate_is_the_user() {
     .await;
     billing.create_topic("bills", 1, 1, &[]).await.unwrap();
 
-    let trusted = TrustedRoots::File(dir.join("ca.crt"));
-    let without = Net::Tls(TlsClient::new(&trusted, None, true).unwrap());
+    let without = encrypted(dir);
     assert!(connect(without).await.is_err(), "without a certificate");
     let other = with_certificate(&authority, "ops", "Other");
     assert!(
@@ -297,8 +338,7 @@ async fn both_ports_know_their_callers_and_a_removed_user_is_none() {
     let admin = kafka(server.field("kafka"), ADMIN).await;
     add_user(&admin, BILLING).await;
 
-    let trusted = TrustedRoots::File(dir.join("ca.crt"));
-    let https = Net::Tls(TlsClient::new(&trusted, None, true).unwrap());
+    let https = encrypted(dir);
     for (login, status) in [
         (None, 401),
         (Some((BILLING.0, "wrong")), 401),
@@ -306,17 +346,11 @@ async fn both_ports_know_their_callers_and_a_removed_user_is_none() {
         (Some(BILLING), 403),
         (Some(ADMIN), 200),
     ] {
-        let (found, body) = get(&https, &server, "/metrics", login).await;
+        let (found, body) = get(&https, &server, "/metrics", login.map(basic).as_deref()).await;
         assert_eq!(found, status, "{login:?}: {body}");
     }
     assert_eq!(get(&https, &server, "/health/ready", None).await.0, 200);
-    let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n\
-        sasl.username=admin\nsasl.password=admin-secret\n";
-    fs::write(dir.join("admin.conf"), login).unwrap();
-    let mut denied = dlog();
-    denied.args(["acl", "denied", "--bootstrap", server.field("kafka")]);
-    denied.arg("--command-config").arg(dir.join("admin.conf"));
-    let mut denied = || String::from_utf8(denied.output().unwrap().stdout).unwrap();
+    let denied = || as_admin(dir, &server, &["acl", "denied"]);
     let commands = denied();
     assert!(
         commands.contains("dlog acl add --allow=User:billing --operation describe --cluster"),
@@ -412,6 +446,70 @@ async fn both_ports_know_their_callers_and_a_removed_user_is_none() {
     assert_eq!(ended.unwrap_err().code(), Code::Unauthenticated);
     let again = produce(&channel, BILLING, "orders").await;
     assert_eq!(code(again), Code::Unauthenticated);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_is_a_login_on_both_ports() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let authority = write_secrets(dir, &["127.0.0.1"]);
+    let mut command = serve(dir, "data", "127.0.0.1");
+    command.arg("--ssl-client-auth=required");
+    command.arg("--ssl-principal-mapping-rules=RULE:CN=(.*),O=Example/$1/");
+    let server = Server::start(command);
+    for (name, organisation, status, code) in [
+        ("admin", "Example", 200, Code::Ok),
+        ("guest", "Example", 403, Code::PermissionDenied),
+        ("admin", "Other", 401, Code::Unauthenticated),
+    ] {
+        let https = with_certificate(&authority, name, organisation);
+        assert_eq!(get(&https, &server, "/metrics", None).await.0, status);
+        let (certificate, key) = issue(&authority, name, organisation);
+        let identity = tonic::transport::Identity::from_pem(certificate, key);
+        let channel = channel_with(dir, &server, ClientTlsConfig::new().identity(identity)).await;
+        assert_eq!(
+            matrix::outcome(&channel, "CreateTopic", None, name).await,
+            code
+        );
+    }
+    // The header counts before the certificate.
+    let https = with_certificate(&authority, "admin", "Example");
+    assert_eq!(
+        get(&https, &server, "/", Some(&basic(BILLING))).await.0,
+        401
+    );
+    assert_eq!(
+        get(&encrypted(dir), &server, "/health/live", None).await.0,
+        200
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_acls_both_ports_still_need_the_login_that_all_listeners_need() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    write_secrets(dir, &["127.0.0.1"]);
+    let server = Server::start(serve(dir, "data", "127.0.0.1"));
+    add_user(&kafka(server.field("kafka"), ADMIN).await, BILLING).await;
+    as_admin(dir, &server, &["acl", "mode", "off", "--yes"]);
+    let https = encrypted(dir);
+    assert_eq!(
+        get(&https, &server, "/", Some(&basic(BILLING))).await.0,
+        200
+    );
+    assert_eq!(get(&https, &server, "/", None).await.0, 401);
+    // The message of this call never arrives, so the refusal comes before it is read.
+    let mut client = tonic::client::Grpc::new(channel(dir, &server).await);
+    client.ready().await.unwrap();
+    let path = "/distributedlog.v1.ProducerService/Produce"
+        .parse()
+        .unwrap();
+    let codec = tonic_prost::ProstCodec::<ProduceRequest, ProduceResponse>::default();
+    let call = client.client_streaming(Request::new(tokio_stream::pending()), path, codec);
+    assert_eq!(
+        code(timeout(EVENT_TIMEOUT, call).await.unwrap()),
+        Code::Unauthenticated
+    );
 }
 
 async fn next(stream: &mut Streaming<dlog_grpc::v1::SubscribeResponse>) -> Result<Answer, Status> {

@@ -1,0 +1,81 @@
+//! Tokens of an identity provider on the gRPC and HTTP ports.
+
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use dlog_storage::system_time_ms;
+use rcgen::SigningKey as _;
+
+use super::*;
+
+/// An identity provider.
+pub struct Provider(KeyPair);
+
+impl Provider {
+    /// A new provider, which the server of this command trusts.
+    pub fn of(command: &mut Command, dir: &Path) -> Self {
+        let key = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+        let public = URL_SAFE_NO_PAD.encode(key.public_key_raw());
+        let keys = format!(r#"{{"keys":[{{"kty":"OKP","crv":"Ed25519","x":"{public}"}}]}}"#);
+        fs::write(dir.join("keys"), keys).unwrap();
+        command.args([
+            "--sasl-enabled-mechanisms=SCRAM-SHA-256,SCRAM-SHA-512,PLAIN,OAUTHBEARER",
+            "--sasl-oauthbearer-expected-issuer=test",
+            "--sasl-oauthbearer-expected-audience=dlog",
+            "--sasl-oauthbearer-clock-skew-seconds=0",
+            &format!(
+                "--sasl-oauthbearer-jwks-endpoint-url=file://{}/keys",
+                dir.display()
+            ),
+        ]);
+        Self(key)
+    }
+
+    /// `Bearer TOKEN`.
+    pub fn bearer(&self, user: &str, audience: &str, lifetime_s: i64) -> String {
+        let end = system_time_ms() / 1000 + lifetime_s;
+        let claims = format!(r#"{{"iss":"test","aud":"{audience}","sub":"{user}","exp":{end}}}"#);
+        let signed = [r#"{"alg":"EdDSA"}"#, &claims]
+            .map(|part| URL_SAFE_NO_PAD.encode(part))
+            .join(".");
+        let signature = URL_SAFE_NO_PAD.encode(self.0.sign(signed.as_bytes()).unwrap());
+        format!("Bearer {signed}.{signature}")
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_is_a_login_on_both_ports_until_it_expires() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    write_secrets(dir, &["127.0.0.1"]);
+    let mut command = serve(dir, "data", "127.0.0.1");
+    let provider = Provider::of(&mut command, dir);
+    let server = Server::start(command);
+    let (https, channel) = (encrypted(dir), channel(dir, &server).await);
+    for (token, status, code) in [
+        (provider.bearer("admin", "dlog", 600), 200, Code::Ok),
+        (
+            provider.bearer("guest", "dlog", 600),
+            403,
+            Code::PermissionDenied,
+        ),
+        (
+            provider.bearer("admin", "other", 600),
+            401,
+            Code::Unauthenticated,
+        ),
+        (
+            provider.bearer("admin", "dlog", -1),
+            401,
+            Code::Unauthenticated,
+        ),
+    ] {
+        assert_eq!(get(&https, &server, "/", Some(&token)).await.0, status);
+        assert_eq!(
+            matrix::outcome(&channel, "CreateTopic", Some(&token), "empty").await,
+            code
+        );
+    }
+    // The topic has no records, so only the end of the token ends this stream.
+    let token = provider.bearer("admin", "dlog", 3);
+    let ended = matrix::outcome(&channel, "Subscribe", Some(&token), "empty");
+    assert_eq!(ended.await, Code::Unauthenticated);
+}
