@@ -1,6 +1,8 @@
 //! Secured servers while something goes wrong: certificates are replaced, users are removed, the server stops, and clients stop
 //! within a handshake, speak another protocol, or try the port of the nodes.
 
+mod runbooks;
+
 use std::fs;
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -16,8 +18,10 @@ use dlog_system_tests::produce::{
 use dlog_system_tests::secured::Secured;
 use dlog_system_tests::server::{Server, ServerOptions, binary};
 use dlog_system_tests::users::{self, Operation, PASSWORD, add_acls, allow};
-use dlog_system_tests::wire::Connection;
+use dlog_system_tests::wire::{Connection, encode};
 use dlog_system_tests::{tls, wait_for};
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
+use kafka_protocol::messages::{AlterUserScramCredentialsRequest, ApiKey, CreateAclsRequest};
 use tempfile::TempDir;
 
 const NAME: &str = "secured";
@@ -211,6 +215,31 @@ fn a_removed_user_loses_its_connections_to_all_nodes() {
     }
     println!("all connections ended within {:?}", removed.elapsed());
     admin.api_versions().unwrap();
+}
+
+#[test]
+fn requests_that_wait_behind_the_removal_of_their_user_are_not_executed() {
+    let node = Single::start("", &[]);
+    let mut admin = node.secured.log_in(node.server.kafka).unwrap();
+    users::create_by(&mut admin, ["ann"]).unwrap();
+    let alter = allow("ann", Operation::Alter, users::CLUSTER, "kafka-cluster");
+    add_acls(&mut admin, vec![alter]).unwrap();
+    let mut ann = node.secured.connect(node.server.kafka).unwrap();
+    ann.authenticate("ann", PASSWORD).unwrap();
+    // Each request waits for a flush, and the next one is in the receive buffer by then.
+    let deletion = ScramCredentialDeletion::default()
+        .with_name("ann".into())
+        .with_mechanism(1);
+    let removal = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
+    let mut frames = encode(ApiKey::AlterUserScramCredentials, 0, 0, &removal).unwrap();
+    for id in 1..=1000 {
+        let acl = allow("ann", Operation::Read, users::TOPIC, &id.to_string());
+        let request = CreateAclsRequest::default().with_creations(vec![acl]);
+        frames.extend(encode(ApiKey::CreateAcls, 3, id, &request).unwrap());
+    }
+    ann.write_raw(&frames).unwrap();
+    let answers = std::iter::from_fn(|| ann.read_frame().ok()?).count();
+    assert!(answers < 500, "{answers}");
 }
 
 #[test]

@@ -234,3 +234,21 @@ fn plain_uses_the_credential_that_the_user_has() {
         users.remove(&user, mechanism);
     }
 }
+
+#[test]
+fn a_login_outlives_a_change_of_its_password_but_not_a_removal() {
+    let mechanism = ScramMechanism::Sha256;
+    let begun = Login::new(mechanism, "a=b,c", "pencil");
+    let mut server = SaslServer::new(Mechanism::Scram(mechanism), NONCE);
+    server.step(&begun.first, &USERS);
+    let (mut users, user) = (USERS.clone(), UserName::new("a=b,c").unwrap());
+    let new = Credential::new(mechanism, &Secret::from("pen"), Iterations::MIN, [6; 17]).unwrap();
+    users.set(user.clone(), new.clone(), 8);
+    let Step::Done { login, .. } = server.step(begun.last.as_bytes(), &users) else {
+        panic!("the password of the first message counts");
+    };
+    assert!(users.is_valid(&login));
+    users.remove(&user, mechanism);
+    users.set(user, new, 9);
+    assert!(!users.is_valid(&login));
+}

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
@@ -50,11 +51,20 @@ pub fn certificate(file: &Path) -> Result<CertificateDer<'static>> {
 /// # Errors
 /// When a file cannot be read or written.
 pub fn issue(authority: &Path, dir: &Path, names: &[&str]) -> Result<()> {
+    issue_for(authority, dir, names, Duration::from_secs(86_400))
+}
+
+/// As [`issue`], for a certificate that expires after this time.
+///
+/// # Errors
+/// As [`issue`].
+pub fn issue_for(authority: &Path, dir: &Path, names: &[&str], time: Duration) -> Result<()> {
     let key = KeyPair::from_pem(&fs::read_to_string(authority.join("ca.key"))?)?;
     let pem = fs::read_to_string(authority.join("ca.crt"))?;
     let issuer = Issuer::from_ca_cert_pem(&pem, key)?;
     let names: Vec<_> = names.iter().map(|&name| name.to_owned()).collect();
     let mut params = CertificateParams::new(names)?;
+    params.not_after = (SystemTime::now() + time).into();
     params.extended_key_usages = vec![
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,

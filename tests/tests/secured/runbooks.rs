@@ -1,0 +1,125 @@
+//! The runbooks for expired certificates, leaked keys, lost disks and lost passwords.
+
+use std::process::Command;
+use std::time::Duration;
+
+use super::*;
+
+/// Sends SIGHUP to a node until its log has a text.
+fn reload_until(cluster: &mut Cluster, node: usize, text: &str) {
+    let logged = wait_for(text, || {
+        cluster.hang_up(node).unwrap();
+        thread::sleep(Duration::from_millis(100));
+        cluster.log(node).unwrap().contains(text).then_some(())
+    });
+    logged.unwrap();
+}
+
+#[test]
+fn nodes_outlive_their_certificates_and_an_emptied_one_joins_again() {
+    let folder = TempDir::new().unwrap();
+    let (mut cluster, secured, addresses) = cluster(&folder);
+    cluster.until_whole().unwrap();
+    let before = leader(&cluster);
+    let mut open = secured.log_in(before).unwrap();
+    let mut write = || {
+        let request = produce_request(NAME, 0, plain_batch(&[vec![7]]).unwrap(), -1);
+        produced_at(&open.call(9, &request).unwrap())
+    };
+    wait_for("the first write", || write().ok()).unwrap();
+    for (node, address) in addresses.iter().enumerate() {
+        let names = [&*address.ip().to_string(), NODE_NAME];
+        let time = Duration::from_secs(10);
+        tls::issue_for(&secured.dir, &secured.certificates(node), &names, time).unwrap();
+        cluster.hang_up(node).unwrap();
+    }
+    for node in 0..NODES {
+        reload_until(&mut cluster, node, "certificate_expired");
+    }
+    wait_for("a refusal", || secured.connect(before).err()).unwrap();
+    // Open connections go on, and refused ones move no leader.
+    write().unwrap();
+    let emptied = addresses.iter().position(|one| *one != before).unwrap();
+    cluster.kill(emptied).unwrap();
+    fs::remove_dir_all(cluster.data_dir(emptied)).unwrap();
+    cluster.launch(emptied).unwrap();
+
+    secured.renew(&binary().unwrap()).unwrap();
+    cluster.until_whole().unwrap();
+    let mut again = secured.log_in(leader(&cluster)).unwrap();
+    wait_for("the records", || {
+        read_all(&mut again, NAME, 0)
+            .ok()
+            .filter(|read| read.len() >= 2)
+    })
+    .unwrap();
+    secured.log_in(addresses[emptied]).unwrap();
+}
+
+#[test]
+fn a_leaked_key_is_of_no_use_after_its_authority_was_replaced() {
+    let node = Single::start("", &[]);
+    let (old, port) = (&node.secured, node.addresses("peer")[0]);
+    let (own, hosts) = (old.certificates(0), ["127.0.0.1".to_owned()]);
+    let new = Secured::create(&binary().unwrap(), &node.folder.path().join("new"), &hosts).unwrap();
+    let leaked = tls::client(&new.authority(), Some(&own)).unwrap();
+    let fresh = tls::client(&new.authority(), Some(&new.certificates(0))).unwrap();
+    let until_admitted = |expected: [bool; 2]| {
+        node.server.hang_up().unwrap();
+        let ask = |config| Connection::connect_tls(port, config)?.api_versions();
+        let admitted = || [leaked.clone(), fresh.clone()].map(|config| ask(config).is_ok());
+        wait_for("the new files", || (admitted() == expected).then_some(())).unwrap();
+    };
+    let both = [old, &new].map(|one| fs::read(one.authority()).unwrap());
+    fs::write(own.join("ca.crt"), both.concat()).unwrap();
+    for file in ["tls.crt", "tls.key"] {
+        fs::copy(new.certificates(0).join(file), own.join(file)).unwrap();
+    }
+    until_admitted([true, true]);
+    fs::copy(new.authority(), own.join("ca.crt")).unwrap();
+    until_admitted([false, true]);
+}
+
+#[test]
+fn only_the_files_of_the_server_end_a_lockout() {
+    let folder = TempDir::new().unwrap();
+    let file = |name: &str| folder.path().join(name);
+    let administer = |user: &str| {
+        fs::write(file("dlog.toml"), format!("'super.users' = 'User:{user}'")).unwrap();
+        fs::write(file("admin"), format!("{user}:{PASSWORD}")).unwrap();
+    };
+    administer("first");
+    let options = ServerOptions::new(file("data"))
+        .set("kafka", "SASL_PLAINTEXT://127.0.0.1:0")
+        .set(MECHANISMS.0, MECHANISMS.1)
+        .set("config", file("dlog.toml").display())
+        .set("dlog.admin.file", file("admin").display());
+    let server = options.start().unwrap();
+    administer("rescue");
+    server.hang_up().unwrap();
+    wait_for("the new user", || {
+        users::log_in(server.kafka, "rescue").ok()
+    })
+    .unwrap();
+
+    let login = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=rescue\nsasl.password={PASSWORD}"
+    );
+    fs::write(file("login"), login).unwrap();
+    let run = |words: &str| {
+        let mut command = Command::new(binary().unwrap());
+        command
+            .args(words.split(' '))
+            .args(["-b", &server.kafka.to_string()]);
+        must(command.arg("--command-config").arg(file("login")))
+            .map_err(|error| format!("{error:#}"))
+    };
+    run("user remove first").unwrap();
+    assert!(
+        run("user remove rescue")
+            .unwrap_err()
+            .contains("last super user")
+    );
+    run("config set log.retention.ms=1d").unwrap();
+    run("config set super.users=User:other").unwrap_err();
+}
