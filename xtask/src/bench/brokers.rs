@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use dlog_test_clients::cluster::Cluster;
 use dlog_test_clients::kafka::{BrokerOptions, Distribution, KafkaBroker};
+use dlog_test_clients::secured::Secured;
 use dlog_test_clients::server::{Server, ServerOptions};
 
 /// How long a broker may take to answer after its start; recovery is part of it.
@@ -134,6 +135,8 @@ pub struct Brokers {
     nodes: usize,
     /// Settings of both brokers, by Kafka's names. All others have their defaults.
     settings: Vec<(&'static str, &'static str)>,
+    /// The certificate and the user of both, if clients log in over TLS.
+    secured: Option<Secured>,
 }
 
 impl Brokers {
@@ -142,7 +145,7 @@ impl Brokers {
     /// # Errors
     /// An I/O error.
     pub fn new(folder: &Path, program: PathBuf, distribution: Distribution) -> Result<Self> {
-        for name in ["dlog", "kafka"] {
+        for name in ["dlog", "kafka", "tls"] {
             let data = folder.join(name);
             if data.exists() {
                 fs::remove_dir_all(&data)?;
@@ -154,6 +157,7 @@ impl Brokers {
             folder: folder.to_path_buf(),
             nodes: 1,
             settings: Vec::new(),
+            secured: None,
         })
     }
 
@@ -162,6 +166,16 @@ impl Brokers {
     pub fn with(mut self, settings: &[(&'static str, &'static str)]) -> Self {
         self.settings.extend_from_slice(settings);
         self
+    }
+
+    /// The same with TLS and a login, for single nodes.
+    ///
+    /// # Errors
+    /// When the certificates cannot be created.
+    pub fn secured(mut self) -> Result<Self> {
+        let (dir, hosts) = (self.folder.join("tls"), ["127.0.0.1".to_owned()]);
+        self.secured = Some(Secured::create(&self.program, &dir, &hosts)?);
+        Ok(self)
     }
 
     /// The same with this many nodes that replicate to each other.
@@ -203,6 +217,9 @@ impl Brokers {
                 for (name, value) in &self.settings {
                     options = options.set(name, value);
                 }
+                if let Some(secured) = &self.secured {
+                    options = secured.server(0, "127.0.0.1:0", options);
+                }
                 let server = options.start()?;
                 (server.kafka.to_string(), Process::Dlog(server))
             }
@@ -213,6 +230,9 @@ impl Brokers {
                     .with("log.segment.delete.delay.ms", "1000");
                 for (name, value) in &self.settings {
                     options = options.with(name, value);
+                }
+                if let Some(secured) = &self.secured {
+                    options = options.secured(secured)?;
                 }
                 if self.nodes > 1 {
                     // The same as dlog's default for three replicas: one node may be missing.
@@ -233,7 +253,10 @@ impl Brokers {
             Process::Dlog(_) | Process::DlogNodes(_) | Process::KafkaNodes(_) => Duration::ZERO,
             Process::Kafka(broker) => started.elapsed().saturating_sub(broker.start_up),
         };
-        address.split(',').try_for_each(wait_for_answer)?;
+        match &self.secured {
+            None => address.split(',').try_for_each(wait_for_answer)?,
+            Some(secured) => drop(secured.connect(address.parse()?)?.api_versions()?),
+        }
         Ok(Broker {
             kind,
             address,
@@ -247,7 +270,9 @@ impl Brokers {
     /// # Errors
     /// When it fails.
     pub fn dlog(&self, broker: &Broker, arguments: &[&str]) -> Result<String> {
+        let login = self.secured.as_ref().map(Secured::for_java);
         let output = Command::new(&self.program)
+            .envs(login.map(|file| ("DLOG_COMMAND_CONFIG", file)))
             .args(arguments)
             .args(["--bootstrap", &broker.address])
             .output()

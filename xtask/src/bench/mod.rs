@@ -2,7 +2,8 @@
 //! clients.
 //!
 //! [`brokers`] starts both, and [`load`] runs one load against one of them. [`mod@duties`] measures other work of a broker, with
-//! [`compaction`] and [`offsets`] in modules of their own. [`machine`] describes the machine and keeps the page cache as full as
+//! [`compaction`] and [`offsets`] in modules of their own, and [`tls`] the cost of encryption.
+//! [`machine`] describes the machine and keeps the page cache as full as
 //! after a long uptime. [`report`] makes medians, ratios and tables. Both brokers run all the time. In each round, a load runs
 //! against one after the other, so that changes in the speed of the machine affect both.
 
@@ -13,6 +14,7 @@ mod load;
 mod machine;
 mod offsets;
 mod report;
+mod tls;
 
 use std::fs;
 use std::path::Path;
@@ -66,6 +68,9 @@ pub struct BenchOptions {
     /// Measure three nodes of each that replicate to each other, instead of one.
     #[arg(long, conflicts_with = "duties")]
     pub cluster: bool,
+    /// Measure both brokers with TLS and a login, and without.
+    #[arg(long, conflicts_with_all = ["duties", "cluster"])]
+    pub tls: bool,
     /// Write the tables into docs/PERFORMANCE.md.
     #[arg(long)]
     pub write: bool,
@@ -85,6 +90,9 @@ pub fn run(root: &Path, options: &BenchOptions) -> Result<()> {
     }
     let program = server::build_for_distribution(root)?;
     let distribution = Distribution::fetch(root, ReleaseLine::Newest)?;
+    if options.tls {
+        return tls::run(root, &folder, &program, &distribution, options);
+    }
     let mut brokers = Brokers::new(&folder, program, distribution)?;
     if options.cluster {
         brokers = brokers.of_nodes(3);

@@ -181,7 +181,12 @@ pub fn write_duties(root: &Path, markdown: &str) -> Result<()> {
     replace_in_docs(root, (DUTIES_BEGIN, DUTIES_END), markdown)
 }
 
-fn replace_in_docs(root: &Path, (begin, end): (&str, &str), markdown: &str) -> Result<()> {
+/// Replaces the part of the documentation between two marks.
+pub(super) fn replace_in_docs(
+    root: &Path,
+    (begin, end): (&str, &str),
+    markdown: &str,
+) -> Result<()> {
     let path = root.join("docs/PERFORMANCE.md");
     let text = fs::read_to_string(&path).context("docs/PERFORMANCE.md")?;
     fs::write(&path, replace_between(&text, begin, end, markdown)?)?;
