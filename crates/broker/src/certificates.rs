@@ -38,6 +38,8 @@ struct PortTls {
     with_optional_auth: Option<TlsServer>,
     /// Connects to other nodes, with the name that the certificate of each node has.
     client: Option<(TlsClient, String)>,
+    /// The listeners with TLS, each with the host that its clients connect to.
+    hosts: Vec<(String, String)>,
     current: Mutex<Current>,
 }
 
@@ -91,7 +93,8 @@ impl NodeTls {
             let dir = values.tls_dir.as_ref();
             let dir = dir.ok_or_else(|| missing("tls.dir", &port))?;
             let certificates = Certificates::read(Path::new(dir))?;
-            warn_of_names(config, &certificates);
+            let hosts = advertised_hosts(config);
+            warn_of_names(&hosts, &certificates);
             let server = TlsServer::new(&certificates, ClientAuth::None)?;
             let client_auth = match &*values.ssl_client_auth {
                 "required" => Some(ClientAuth::Required),
@@ -106,6 +109,7 @@ impl NodeTls {
             ports.push(PortTls {
                 with_client_auth: asking.transpose()?,
                 with_optional_auth: optional.transpose()?,
+                hosts,
                 ..PortTls::new(CLIENTS, server, None, certificates)
             });
         }
@@ -230,6 +234,7 @@ impl PortTls {
             server,
             with_client_auth: None,
             with_optional_auth: None,
+            hosts: Vec::new(),
             client,
             current: Mutex::new(Current {
                 certificates,
@@ -259,6 +264,8 @@ impl PortTls {
         if let Some((client, name)) = &self.client {
             new.check_for_nodes(name)?;
             client.replace(&new)?;
+        } else {
+            new.check_replaces(current, self.hosts.iter().map(|(_, host)| &**host))?;
         }
         for server in self.with_client_auth.iter().chain(&self.with_optional_auth) {
             server.replace(&new)?;
@@ -281,19 +288,29 @@ fn other_port(server: &ServerValues) -> Option<String> {
     secured.next().map(|(name, at)| format!("{name}={at}"))
 }
 
+/// The listeners with TLS, each with the host that its clients connect to, if that is known.
+fn advertised_hosts(config: &BrokerConfig) -> Vec<(String, String)> {
+    let with_tls = config.listeners.iter().filter(|listener| {
+        Protocol::of_listener(&listener.name, &config.settings).is_ok_and(Protocol::has_tls)
+    });
+    let hosts = with_tls.filter_map(|listener| {
+        let ip = Some(listener.bind.ip()).filter(|ip| !ip.is_unspecified());
+        let host = listener
+            .advertised_host
+            .clone()
+            .or(ip.map(|ip| ip.to_string()));
+        Some((listener.name.clone(), host?))
+    });
+    hosts.collect()
+}
+
 /// Warns if clients would refuse the certificate, because it lacks the host that they connect to.
-fn warn_of_names(config: &BrokerConfig, certificates: &Certificates) {
-    for listener in &config.listeners {
-        let is_tls =
-            Protocol::of_listener(&listener.name, &config.settings).is_ok_and(Protocol::has_tls);
-        let host = listener.advertised_host.clone().or_else(|| {
-            let ip = listener.bind.ip();
-            (!ip.is_unspecified()).then(|| ip.to_string())
-        });
-        if let Some(host) = host.filter(|host| is_tls && !certificates.names_host(host)) {
+fn warn_of_names(hosts: &[(String, String)], certificates: &Certificates) {
+    for (listener, host) in hosts {
+        if !certificates.names_host(host) {
             tracing::warn!(
                 event = "certificate_lacks_host",
-                listener = listener.name,
+                listener,
                 host,
                 names = certificates.names().join(","),
                 "clients will refuse the certificate, because it lacks the host that they connect to: create a certificate with that name, or set advertised.listeners to one that it has"

@@ -451,3 +451,20 @@ fn unusable_files_are_refused_with_the_solution() {
     let expected = "the private key does not belong to the first certificate";
     assert!(error.to_string().contains(expected), "{error}");
 }
+
+#[test]
+fn a_new_certificate_keeps_the_host_and_a_trusted_authority() {
+    let (first, second) = (authority(), authority());
+    let old = issued(&first, &["a"]);
+    let replaces = |new: &Certificates| new.check_replaces(&old, ["a", "b"]).is_ok();
+    assert!(replaces(&issued(&first, &["a"])));
+    assert!(!replaces(&issued(&first, &["b"])));
+    let (mut new, mut same) = (issued(&second, &["a"]), old.clone());
+    assert!(replaces(&new));
+    std::mem::swap(&mut new.authorities, &mut same.authorities);
+    assert!(!replaces(&new), "ca.crt has not arrived yet");
+    assert!(
+        replaces(&same),
+        "an authority of clients can always be removed"
+    );
+}

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 /// The file with the certificate and those between it and its authority.
 const CERTIFICATE: &str = "tls.crt";
@@ -83,8 +83,18 @@ impl Identity {
             // The command for a key store must keep both.
             certificate.refuse_binary("x509", "-nodes")?;
         }
+        let chain = certificate.certificates()?;
+        let own = chain
+            .first()
+            .and_then(|der| X509Certificate::from_der(der).ok());
+        if own.is_some_and(|(_, own)| own.version() != X509Version::V3) {
+            return Err(CertificateError::Format {
+                path: certificate.name.clone(),
+                fault: "is not X.509 version 3: issue it with an extension, for example with `openssl x509 -req -extfile FILE`".to_owned(),
+            });
+        }
         Ok(Self {
-            chain: certificate.certificates()?,
+            chain,
             key: key.private_key()?,
         })
     }

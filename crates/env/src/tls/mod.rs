@@ -13,10 +13,10 @@
 //! - On the peer port each side shows a certificate that has the name of nodes. A certificate of a client lacks it.
 //! - A simulation uses no TLS, because the library reads random bytes past it.
 
+mod checks;
 mod client;
 mod failure;
 mod files;
-mod node;
 mod plaintext;
 mod relay;
 mod server;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_env::Stream;
-use dlog_env::tls::{PlaintextPeers, is_handshake};
+use dlog_env::tls::{PlaintextPeers, is_handshake, is_no_tls};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -168,7 +168,13 @@ impl Connections {
         if is_broken(error) {
             tracing::debug!(%peer, %error, "a connection to the peer port ended during its handshake");
         } else if self.refusals.is_due() {
-            tracing::warn!(event = "peer_refused", %peer, %error, "a connection to the peer port was refused: only nodes with a certificate of this cluster may use it. If it comes from a node that has none yet, set peer.security=migrate until all have one");
+            let solution = match error {
+                Ended::Handshake(error) if is_no_tls(error) => {
+                    "If it comes from a node that has none yet, set peer.security=migrate until all have one"
+                }
+                _ => "If it comes from a node, compare tls.crt and ca.crt of both nodes",
+            };
+            tracing::warn!(event = "peer_refused", %peer, %error, "a connection to the peer port was refused: only nodes with a certificate of this cluster may use it. {solution}");
         }
     }
 }
