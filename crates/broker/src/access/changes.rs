@@ -19,7 +19,7 @@ impl Context {
     /// When the caller may not change them, or no controller answers.
     pub async fn begin_change(&self) -> Result<Arc<MetadataImage>, TopicError> {
         // First, so that a right counts no longer once it was taken away.
-        let is_newest = self.state.cluster.catch_up().await;
+        let is_newest = self.state.cluster.catch_up_for_command().await;
         let rights = self.rights();
         if !rights.may_secure(Operation::Alter, Resource::CLUSTER) {
             return Err(rights.refusal(Operation::Alter, Resource::CLUSTER));

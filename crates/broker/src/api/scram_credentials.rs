@@ -199,10 +199,12 @@ fn check_stays_removed(
     let settings = ctx.state.settings();
     let supers = settings.access.super_users.iter();
     let with_password = supers.filter(|one| image.security().users.contains(one));
-    if settings.security.dlog_admin_file.is_none() || !with_password.eq([user]) {
+    // The settings of other nodes are unknown here.
+    let may_have_file = settings.security.dlog_admin_file.is_some() || image.brokers().count() > 1;
+    if !may_have_file || !with_password.eq([user]) {
         return Ok(());
     }
-    let reason = "this is the last super user with a password, and dlog.admin.file would create it again: add another super user first";
+    let reason = "this is the last super user with a password, and dlog.admin.file would create it again: add another super user first, or take this one out of super.users";
     Err(TopicError::new(ResponseError::PolicyViolation, reason))
 }
 

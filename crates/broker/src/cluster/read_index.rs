@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::message::{PeerAnswer, PeerRequest};
-use super::{Cluster, RETRY_PAUSE};
+use super::{COMMAND_TIMEOUT, Cluster, RETRY_PAUSE};
 
 /// Time limit of a read, which may have to wait for an election.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,6 +55,18 @@ impl Cluster {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         false
+    }
+
+    /// As [`Cluster::catch_up`], but waits for a controller as long as a command does.
+    pub(crate) async fn catch_up_for_command(&self) -> bool {
+        let deadline = Instant::now() + COMMAND_TIMEOUT;
+        while !self.catch_up().await {
+            let has_stopped = self.stopping.is_cancelled() || self.controller.stopped().is_some();
+            if has_stopped || Instant::now() >= deadline {
+                return false;
+            }
+        }
+        true
     }
 
     /// Waits until the other nodes that serve have the metadata of this one, at most for [`SPREAD_TIMEOUT`].
