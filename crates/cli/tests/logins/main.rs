@@ -546,7 +546,7 @@ async fn a_topic_on_three_nodes_is_served_by_each_of_them() {
     let starting = hosts.iter().map(|host| {
         let mut command = serve(dir, host, host);
         command.args(["--peer-security", "tls", "--join", &peers]);
-        command.args(["--max-connections", "200"]);
+        command.args(["--max-connections=200", "--broker-session-timeout-ms=30000"]);
         command.arg(format!("--peer={host}:9093"));
         thread::spawn(|| Server::start(command))
     });
@@ -557,6 +557,17 @@ async fn a_topic_on_three_nodes_is_served_by_each_of_them() {
         .collect();
 
     let first = channel(dir, &servers[0]).await;
+    let mut service = AdminServiceClient::new(first.clone());
+    let all_serve = async {
+        loop {
+            let cluster = service.get_cluster(with(ADMIN, GetClusterRequest {})).await;
+            let nodes = cluster.unwrap().into_inner().nodes;
+            if nodes.len() == servers.len() {
+                return nodes;
+            }
+        }
+    };
+    let nodes = timeout(EVENT_TIMEOUT, all_serve).await.unwrap().into_iter();
     create(&first, "orders", 3).await;
     let idle = fill(servers[1].field("kafka")).await;
     assert_eq!(idle.len(), 100);
@@ -586,9 +597,6 @@ async fn a_topic_on_three_nodes_is_served_by_each_of_them() {
         }
     }
 
-    let mut service = AdminServiceClient::new(first);
-    let cluster = service.get_cluster(with(ADMIN, GetClusterRequest {})).await;
-    let nodes = cluster.unwrap().into_inner().nodes.into_iter();
     let nodes: BTreeSet<_> = nodes.map(|node| node.address).collect();
     let kafka: BTreeSet<_> = servers
         .iter()
