@@ -215,7 +215,8 @@ pub(crate) async fn connected_here(state: &BrokerState) -> Connected {
                 Principal::User(name) => Some(name.to_string()),
                 _ => None,
             },
-            protocol: Some(connection.protocol.name().to_owned()),
+            // A connection from inside this process has no port, and uses no listener.
+            protocol: (connection.peer.port() != 0).then(|| connection.protocol.name().to_owned()),
             topics,
             has_more_topics,
             connected_s: connection.since.elapsed().as_secs(),

@@ -65,8 +65,30 @@ pub fn run(arguments: ClientArgs) -> Result<ExitCode> {
 }
 
 fn print(connected: &Connected) -> Result<()> {
+    let is_secured = |client: &ConnectedClient| {
+        client
+            .protocol
+            .as_ref()
+            .is_some_and(|name| name != "PLAINTEXT")
+    };
+    // User and protocol are left out while they are the same for all.
+    let columns = if connected.clients.iter().any(is_secured) {
+        8
+    } else {
+        6
+    };
     let rows: Vec<_> = connected.clients.iter().map(row).collect();
-    let head = ["node", "address", "client id", "software", "in/s", "out/s"].map(str::to_owned);
+    let head = [
+        "node",
+        "address",
+        "client id",
+        "software",
+        "in/s",
+        "out/s",
+        "user",
+        "protocol",
+    ]
+    .map(str::to_owned);
     let mut widths = head.clone().map(|title| title.chars().count());
     for (cells, _) in &rows {
         for (width, cell) in widths.iter_mut().zip(cells) {
@@ -76,7 +98,7 @@ fn print(connected: &Connected) -> Result<()> {
     let mut out = io::stdout().lock();
     let head = (head, "topics".to_owned());
     for (cells, topics) in [&head].into_iter().chain(&rows) {
-        for (cell, width) in cells.iter().zip(widths) {
+        for (cell, width) in cells.iter().zip(widths).take(columns) {
             write!(out, "{cell:<width$}  ")?;
         }
         writeln!(out, "{topics}")?;
@@ -85,16 +107,24 @@ fn print(connected: &Connected) -> Result<()> {
 }
 
 /// The cells of a client's row. Topics are separate, because the last column needs no width.
-fn row(client: &ConnectedClient) -> ([String; 6], String) {
+fn row(client: &ConnectedClient) -> ([String; 8], String) {
     let software = client.software.as_ref();
     let software = software.map(|(name, version)| format!("{name} {version}"));
+    // Clients choose these texts, so control characters must not reach the terminal.
+    let shown = |text: &Option<String>| {
+        text.as_deref()
+            .unwrap_or("-")
+            .replace(char::is_control, "\u{fffd}")
+    };
     let cells = [
         client.node.to_string(),
         client.address.clone(),
-        client.client_id.clone().unwrap_or_else(|| "-".to_owned()),
-        software.unwrap_or_else(|| "-".to_owned()),
+        shown(&client.client_id),
+        shown(&software),
         bytes(client.received_per_s),
         bytes(client.sent_per_s),
+        shown(&client.user),
+        shown(&client.protocol),
     ];
     let more = if client.has_more_topics { ",…" } else { "" };
     (cells, client.topics.join(",") + more)

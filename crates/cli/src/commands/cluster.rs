@@ -239,10 +239,20 @@ pub(super) async fn ask(client: &Client, question: &Question) -> Result<Reply> {
         Reply::Refused { code, message } if code == ResponseError::BrokerIdNotRegistered.code() => {
             Err(NotFound(message).into())
         }
+        Reply::Refused { code, message }
+            if code == ResponseError::ClusterAuthorizationFailed.code() =>
+        {
+            Err(Denied(message).into())
+        }
         Reply::Refused { message, .. } => bail!("{message}"),
         reply => Ok(reply),
     }
 }
+
+/// The caller lacks a right, so a retry is of no use.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Denied(String);
 
 /// The state of the cluster as known to the node that answers.
 pub(super) async fn status(client: &Client) -> Result<Status> {

@@ -359,6 +359,8 @@ async fn both_ports_know_their_callers_and_a_removed_user_is_none() {
     let cluster = (ResourceType::Cluster, "kafka-cluster");
     allow(&admin, BILLING.0, Operation::Describe, cluster).await;
     assert_eq!(denied(), "");
+    let clients = as_admin(dir, &server, &["client", "list"]);
+    assert!(clients.contains("admin  SASL_PLAINTEXT"), "{clients}");
     let mut health = dlog();
     health.env("DLOG_TLS_DIR", dir);
     health

@@ -20,6 +20,7 @@ use dlog_security::UserName;
 
 use super::authority::{self, Authority, Issued, create_public, create_secret};
 use crate::commands::password::generate;
+use crate::commands::remote::{client_file, note};
 use crate::commands::user::user_name;
 use crate::config::print::literal;
 
@@ -112,9 +113,14 @@ pub fn run(arguments: &SecureArgs) -> Result<ExitCode> {
         true => Authority::create(&dir)?,
         false => Authority::open(&dir)?,
     };
-    // An added node joins the earlier ones. With its own address it would found another cluster.
-    let founders = Some(existing_nodes(&dir)?).filter(|earlier| !earlier.is_empty());
-    let founders = founders.as_ref().unwrap_or(&nodes);
+    let join = match is_new {
+        true => addresses(&nodes, PEER_PORT),
+        // An added node joins the earlier ones. With its own address it would found another cluster.
+        false => earlier_peers(&dir).unwrap_or_else(|| {
+            note("the folder names no earlier nodes: if there are some, set join in each new dlog.toml to their addresses");
+            addresses(&nodes, PEER_PORT)
+        }),
+    };
     let admin = &arguments.admin;
     // The other nodes of an existing cluster know its users.
     let password = is_new.then(|| generate(&Random::System));
@@ -128,15 +134,11 @@ pub fn run(arguments: &SecureArgs) -> Result<ExitCode> {
         if let Some(password) = &password {
             create_secret(&folder.join(ADMIN), &format!("{admin}:{password}\n"))?;
         }
-        let config = config(&folder, node, founders, admin, is_local, is_new);
+        let config = config(&folder, node, &join, admin, is_local, is_new);
         create_public(&folder.join(CONFIG), &config)?;
     }
     if let Some(password) = &password {
-        let servers: Vec<_> = nodes
-            .iter()
-            .map(|node| at(&node.hosts[0], KAFKA_PORT))
-            .collect();
-        let servers = servers.join(",");
+        let servers = addresses(&nodes, KAFKA_PORT);
         let text = for_java(&servers, admin, password, &authority.pem);
         create_secret(&dir.join(FOR_JAVA), &text)?;
         let text = for_librdkafka(&servers, admin, password, &dir.join(authority::CERTIFICATE));
@@ -167,6 +169,24 @@ fn issue(authority: &Authority, node: &Node) -> Result<Issued> {
     let mut names = node.hosts.clone();
     names.extend(SecurityValues::peer_tls_name.default.map(str::to_owned));
     authority.issue(&node.name, &names)
+}
+
+/// The list of the nodes' addresses with this port.
+fn addresses(nodes: &[Node], port: u16) -> String {
+    let all = nodes.iter().map(|node| at(&node.hosts[0], port));
+    all.collect::<Vec<_>>().join(",")
+}
+
+/// The peer addresses of the nodes that the folder was created for. Their own folders may have moved to their machines.
+fn earlier_peers(dir: &Path) -> Option<String> {
+    let servers = client_file::read(&dir.join(FOR_JAVA)).ok()?.bootstrap?;
+    let hosts = servers
+        .split(',')
+        .filter_map(|one| one.trim().rsplit_once(':'));
+    let peers: Vec<_> = hosts
+        .map(|(host, _)| format!("{host}:{PEER_PORT}"))
+        .collect();
+    (!peers.is_empty()).then(|| peers.join(","))
 }
 
 /// The nodes that have a certificate in the folder, by name.
@@ -234,7 +254,7 @@ fn at(host: &str, port: u16) -> String {
 fn config(
     folder: &Path,
     node: &Node,
-    founders: &[Node],
+    join: &str,
     admin: &UserName,
     is_local: bool,
     has_admin_file: bool,
@@ -249,11 +269,7 @@ fn config(
         settings.push(("kafka", format!("SASL_SSL://0.0.0.0:{KAFKA_PORT}")));
         settings.push(("advertised.listeners", advertised));
         settings.push(("peer", at("0.0.0.0", PEER_PORT)));
-        let peers: Vec<_> = founders
-            .iter()
-            .map(|node| at(&node.hosts[0], PEER_PORT))
-            .collect();
-        settings.push(("join", peers.join(",")));
+        settings.push(("join", join.to_owned()));
     }
     settings.push(("peer.security", "tls".to_owned()));
     settings.push(("tls.dir", folder.to_string_lossy().into_owned()));
@@ -350,7 +366,6 @@ mod tests {
     use dlog_env::tls::{ClientAuth, TlsServer};
 
     use super::*;
-    use crate::commands::remote::client_file;
     use crate::config::{resolve, sources};
 
     fn arguments(dir: &Path, nodes: &[&str], renew: bool) -> SecureArgs {

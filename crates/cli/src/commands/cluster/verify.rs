@@ -115,7 +115,9 @@ async fn verify(
         } = match ask(client, &question).await {
             Ok(Reply::Verified(verified)) => verified,
             Ok(other) => bail!("unexpected answer: {other:?}"),
-            Err(error) if tries == MAX_ATTEMPTS => return Err(error),
+            Err(error) if tries == MAX_ATTEMPTS || error.is::<super::Denied>() => {
+                return Err(error);
+            }
             Err(_) => {
                 tries += 1;
                 tokio::time::sleep(STATUS_INTERVAL).await;
