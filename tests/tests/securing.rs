@@ -276,10 +276,13 @@ fn an_open_cluster_is_secured_under_load() {
         login: Some(login),
     };
     let writer = Writer::start(&clients, next);
-    let denied = wait_for("a denial", || {
+    // WRITE is the last right that a producer asks for.
+    let denied = wait_for("the denial of a write", || {
         thread::sleep(Duration::from_millis(100));
-        let denied = admin.run(&["acl", "denied"]);
-        denied.contains("writer").then_some(denied)
+        // The command fails when a busy node does not report in time.
+        let denied = must(&mut admin.command(&["acl", "denied"])).ok()?;
+        let is_complete = denied.contains("User:writer --operation write ");
+        is_complete.then_some(denied)
     });
     let denied = denied.unwrap();
     // The commands in the list allow what was denied.
