@@ -25,8 +25,8 @@ pub mod transactions;
 
 pub use dlog_history as history;
 pub use dlog_test_clients::{
-    CONDITION_TIMEOUT, cluster, mount, network, process, secured, server, skip, tls, usage, users,
-    wait_for, wire,
+    CONDITION_TIMEOUT, cluster, mount, network, operator, process, retry, secured, securing,
+    server, skip, tls, usage, users, wait_for, wire,
 };
 
 /// The seed of a randomised test: from `DLOG_SEED`, else from the operating system. Printed, so that

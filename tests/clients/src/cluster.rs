@@ -15,6 +15,7 @@ use rustix::process::Signal;
 use serde::Deserialize;
 
 use crate::network::Network;
+use crate::operator::Operator;
 use crate::process::{ended, must, signal};
 use crate::secured::Secured;
 use crate::server::{Launched, ServerOptions};
@@ -153,7 +154,9 @@ impl Cluster {
                 .set("join", peers.join(","));
             let kafka = format!("{ip}:9092");
             let options = match &secured {
-                Some(secured) => secured.server(place, &kafka, options),
+                Some(secured) => secured
+                    .server(place, &kafka, options)
+                    .set("grpc", format!("tls://{ip}:9640")),
                 None => options
                     .set("kafka", kafka)
                     .set("grpc", format!("{ip}:9640")),
@@ -382,8 +385,7 @@ impl Cluster {
     }
 
     fn until_right(&mut self, wrong: impl Fn(&Status, usize) -> Vec<String>) -> Result<Duration> {
-        let (commands, addresses) = (self.commands(), self.bootstrap());
-        until_right(&commands, &addresses, wrong, || self.must_run())
+        until_right(&self.operator(), wrong, || self.must_run())
     }
 
     /// The state of the cluster.
@@ -391,7 +393,7 @@ impl Cluster {
     /// # Errors
     /// When no node answers.
     pub fn status(&self) -> Result<Status> {
-        Status::ask(&self.commands(), &self.bootstrap())
+        Status::ask(&self.operator())
     }
 
     /// The node with the active controller, if there is one.
@@ -462,12 +464,18 @@ impl Cluster {
 
     /// A command of the program for this cluster, which prints JSON.
     pub fn command(&self, words: &[&str]) -> Command {
-        self.commands().at(&self.bootstrap(), words)
+        let mut command = command_at(&self.program, &self.bootstrap(), words);
+        if let Some(secured) = &self.secured {
+            command.arg("--command-config").arg(secured.for_java());
+        }
+        command
     }
 
-    fn commands(&self) -> Commands {
-        Commands {
+    /// Commands for this cluster, with the administrator's login if it needs one.
+    pub fn operator(&self) -> Operator {
+        Operator {
             program: self.program.clone(),
+            bootstrap: self.bootstrap(),
             login: self.secured.as_ref().map(Secured::for_java),
         }
     }
@@ -493,7 +501,7 @@ impl Cluster {
 }
 
 /// Waits for the end of a node that was asked to stop.
-fn in_order(place: usize, process: &mut Launched) -> Result<()> {
+pub(crate) fn in_order(place: usize, process: &mut Launched) -> Result<()> {
     let status = ended(process.child()).with_context(|| format!("node {place}"))?;
     ensure!(
         status.success(),
@@ -508,27 +516,32 @@ fn in_order(place: usize, process: &mut Launched) -> Result<()> {
 /// # Errors
 /// After a timeout, with the reasons.
 pub fn until_whole(program: &Path, addresses: &str) -> Result<Duration> {
-    let commands = Commands {
+    until_whole_for(&Operator {
         program: program.to_owned(),
+        bootstrap: addresses.to_owned(),
         login: None,
-    };
-    until_right(&commands, addresses, Status::not_whole, || Ok(()))
+    })
+}
+
+/// As [`until_whole`], with the addresses and the login of an operator.
+pub(crate) fn until_whole_for(operator: &Operator) -> Result<Duration> {
+    until_right(operator, Status::not_whole, || Ok(()))
 }
 
 fn until_right(
-    commands: &Commands,
-    addresses: &str,
+    operator: &Operator,
     wrong: impl Fn(&Status, usize) -> Vec<String>,
     mut must_run: impl FnMut() -> Result<()>,
 ) -> Result<Duration> {
     let begun = Instant::now();
+    let addresses = &operator.bootstrap;
     let size = addresses.split(',').count();
     loop {
         must_run()?;
         // Asks every node, because one that has just come back may still report an old state.
         let told = addresses
             .split(',')
-            .map(|address| match Status::ask(commands, address) {
+            .map(|address| match Status::ask(&operator.at(address)) {
                 Ok(status) => wrong(&status, size),
                 Err(error) => vec![format!("{error:#}")],
             });
@@ -555,27 +568,9 @@ pub(crate) fn command_at(program: &Path, bootstrap: &str, words: &[&str]) -> Com
     command
 }
 
-/// The program whose commands ask a cluster.
-struct Commands {
-    program: PathBuf,
-    /// File with the administrator's login.
-    login: Option<PathBuf>,
-}
-
-impl Commands {
-    fn at(&self, bootstrap: &str, words: &[&str]) -> Command {
-        let mut command = command_at(&self.program, bootstrap, words);
-        if let Some(file) = &self.login {
-            command.arg("--command-config").arg(file);
-        }
-        command
-    }
-}
-
 impl Status {
-    fn ask(commands: &Commands, bootstrap: &str) -> Result<Self> {
-        let words = ["cluster", "status", "--timeout", "5"];
-        let text = must(&mut commands.at(bootstrap, &words))?;
+    fn ask(operator: &Operator) -> Result<Self> {
+        let text = operator.run("cluster status --timeout 5 --json")?;
         serde_json::from_str(&text).with_context(|| text.clone())
     }
 

@@ -4,7 +4,8 @@
 //! * [`process`], [`server`], [`kafka`]: starting, killing and stopping programs. All other tests use these, too.
 //! * [`cluster`], [`network`]: several servers, each on its own host that can be cut off; [`replicas`]: compares the replicas
 //!   of partitions.
-//! * [`secured`]: certificates and an administrator.
+//! * [`secured`]: certificates and an administrator; [`operator`]: commands for users and ACLs; [`securing`]: the steps from an
+//!   open cluster to a secured one.
 //! * [`mount`]: a small file system that can be filled.
 //! * [`compat`]: every client does the same steps, against this server or Apache Kafka.
 //! * [`dataset`]: a real data set through real clients, while the server is killed.
@@ -34,10 +35,12 @@ pub mod grpc;
 pub mod kafka;
 pub mod mount;
 pub mod network;
+pub mod operator;
 pub mod permissions;
 pub mod process;
 pub mod replicas;
 pub mod secured;
+pub mod securing;
 pub mod server;
 pub mod share;
 pub mod steps;
@@ -51,7 +54,7 @@ pub mod wire;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 
 /// Timeout for a single condition. It is long, so that a loaded machine does not fail a test.
 pub const CONDITION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -83,5 +86,20 @@ pub fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> Resu
             bail!("waited {CONDITION_TIMEOUT:?} for {what}");
         }
         std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// Repeats `attempt` until it succeeds. The pauses are long enough for attempts that start a process.
+///
+/// # Errors
+/// The last error, after [`CONDITION_TIMEOUT`].
+pub fn retry<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let begin = Instant::now();
+    loop {
+        let result = attempt();
+        if result.is_ok() || begin.elapsed() > CONDITION_TIMEOUT {
+            return result.with_context(|| format!("waited {CONDITION_TIMEOUT:?} for {what}"));
+        }
+        std::thread::sleep(Duration::from_millis(200));
     }
 }

@@ -398,12 +398,7 @@ impl Server {
     /// When the server does not answer, or has no such metric.
     pub fn metric(&self, name: &str) -> Result<f64> {
         let text = self.metrics("/metrics")? + &self.metrics("/metrics/partitions")?;
-        let value = text.lines().find_map(|line| {
-            let (found, value) = line.rsplit_once(' ')?;
-            (found == name).then_some(value)
-        });
-        let value = value.with_context(|| format!("there is no {name} in\n{text}"))?;
-        Ok(value.parse()?)
+        value_in(&text, name)
     }
 
     /// The metrics at a path of the HTTP port.
@@ -411,15 +406,7 @@ impl Server {
     /// # Errors
     /// When the server does not answer.
     pub fn metrics(&self, path: &str) -> Result<String> {
-        let mut stream = TcpStream::connect(self.http.context("the server has an HTTP port")?)?;
-        stream.set_read_timeout(Some(CONDITION_TIMEOUT))?;
-        write!(
-            stream,
-            "GET {path} HTTP/1.1\r\nHost: dlog\r\nConnection: close\r\n\r\n"
-        )?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text)?;
-        Ok(text)
+        metrics_at(self.http.context("the server has an HTTP port")?, path)
     }
 
     /// The process.
@@ -538,6 +525,29 @@ impl Drop for Server {
             eprintln!("the server's log ends with:\n{}", tail(&self.stderr));
         }
     }
+}
+
+/// The metrics at a path of an HTTP port.
+pub(crate) fn metrics_at(http: SocketAddr, path: &str) -> Result<String> {
+    let mut stream = TcpStream::connect(http)?;
+    stream.set_read_timeout(Some(CONDITION_TIMEOUT))?;
+    write!(
+        stream,
+        "GET {path} HTTP/1.1\r\nHost: dlog\r\nConnection: close\r\n\r\n"
+    )?;
+    let mut text = String::new();
+    stream.read_to_string(&mut text)?;
+    Ok(text)
+}
+
+/// The value of a metric in the answer of an HTTP port.
+pub(crate) fn value_in(text: &str, name: &str) -> Result<f64> {
+    let value = text.lines().find_map(|line| {
+        let (found, value) = line.rsplit_once(' ')?;
+        (found == name).then_some(value)
+    });
+    let value = value.with_context(|| format!("there is no {name} in\n{text}"))?;
+    Ok(value.parse()?)
 }
 
 fn must_run(child: &mut Child, log: &Path) -> Result<()> {
