@@ -8,6 +8,7 @@ import (
 
 	"github.com/IBM/sarama"
 	"github.com/twmb/franz-go/pkg/kgo"
+	saslplain "github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 	xdg "github.com/xdg-go/scram"
 )
@@ -40,8 +41,11 @@ func connected(bootstrap string, more ...kgo.Opt) []kgo.Opt {
 	if given := givenLogin(); given != nil {
 		auth := scram.Auth{User: given.user, Pass: given.password}
 		mechanism := auth.AsSha512Mechanism()
-		if given.mechanism == "SCRAM-SHA-256" {
+		switch given.mechanism {
+		case "SCRAM-SHA-256":
 			mechanism = auth.AsSha256Mechanism()
+		case "PLAIN":
+			mechanism = saslplain.Auth{User: given.user, Pass: given.password}.AsMechanism()
 		}
 		options = append(options, kgo.DialTLSConfig(given.tls), kgo.SASL(mechanism))
 	}

@@ -1,5 +1,5 @@
 // The Go clients against a broker: `LIBRARY run BOOTSTRAP PREFIX` and `LIBRARY login BOOTSTRAP PREFIX`, LIBRARY being franz or
-// sarama, and `eos MODE ...`, franz-go's part of `cargo xtask eos`.
+// sarama; `eos MODE ...`, franz-go's part of `cargo xtask eos`; and `franz steady ...`, its part of `cargo xtask security`.
 package main
 
 import (
@@ -12,6 +12,12 @@ func main() {
 		if err := runEos(os.Args[2:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(exitCode(err))
+		}
+		return
+	}
+	if len(os.Args) == 8 && os.Args[2] == "steady" {
+		if err := runSteady(os.Args[3:]); err != nil {
+			fmt.Println("error", err)
 		}
 		return
 	}

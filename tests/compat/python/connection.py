@@ -13,14 +13,28 @@ def librdkafka(bootstrap):
     """For confluent-kafka and kcat."""
     settings = {"bootstrap.servers": bootstrap, "log_level": 3}
     if CA:
-        settings |= {
-            "security.protocol": "SASL_SSL",
-            "ssl.ca.location": CA,
-            "sasl.mechanism": os.environ["COMPAT_MECHANISM"],
-            "sasl.username": os.environ["COMPAT_USER"],
-            "sasl.password": os.environ["COMPAT_PASSWORD"],
-        }
+        settings |= {"ssl.ca.location": CA} | librdkafka_login()
     return settings
+
+
+def librdkafka_login() -> dict[str, str]:
+    """The settings for a certificate, a token or a password."""
+    if folder := os.environ.get("COMPAT_CERTIFICATE"):
+        return {
+            "security.protocol": "SSL",
+            "ssl.certificate.location": f"{folder}/tls.crt",
+            "ssl.key.location": f"{folder}/tls.key",
+        }
+    mechanism, user, password = (os.environ[f"COMPAT_{name}"] for name in ("MECHANISM", "USER", "PASSWORD"))
+    sasl = {"security.protocol": "SASL_SSL", "sasl.mechanism": mechanism}
+    if mechanism == "OAUTHBEARER":
+        return sasl | {
+            "sasl.oauthbearer.method": "oidc",
+            "sasl.oauthbearer.token.endpoint.url": os.environ["COMPAT_ISSUER"],
+            "sasl.oauthbearer.client.id": user,
+            "sasl.oauthbearer.client.secret": password,
+        }
+    return sasl | {"sasl.username": user, "sasl.password": password}
 
 
 def plain_python(bootstrap):

@@ -56,6 +56,7 @@ final class StreamsApp {
 
     private static Properties settings(String bootstrap, String prefix, String id, String state) {
         Properties all = new Properties();
+        all.putAll(Login.settings());
         all.put(StreamsConfig.APPLICATION_ID_CONFIG, prefix + "-streams");
         all.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, bootstrap);
         all.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2);
