@@ -17,8 +17,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use dlog_test_clients::steps::{self, Steps};
 use dlog_test_clients::{
-    chaos, compat, containers, dataset, eos, failover, grpc, kafka, permissions, share, upgrade,
-    watch,
+    chaos, compat, containers, dataset, eos, failover, grpc, kafka, permissions, security, share,
+    upgrade, watch,
 };
 
 /// Automation of this repository.
@@ -55,6 +55,8 @@ enum Command {
     Grpc(grpc::GrpcOptions),
     /// Tries every request with and without the rights that it needs.
     Permissions(permissions::PermissionsOptions),
+    /// Runs real clients against logins, ACLs and quotas, and secures a cluster under their load.
+    Security(security::SecurityOptions),
     /// Runs the Java share consumer, and kills it and the server meanwhile (KIP-932).
     Share(share::ShareOptions),
     /// Lets a real Prometheus scrape three nodes: every panel of the dashboards must show data, and alerts must fire and clear.
@@ -97,6 +99,7 @@ fn main() -> ExitCode {
         Command::Failover(options) => failover::run(&mut steps, &options),
         Command::Grpc(options) => grpc::run(&mut steps, &options),
         Command::Permissions(options) => permissions::run(&mut steps, &options, docs::served),
+        Command::Security(options) => security::run(&mut steps, &options),
         Command::Share(options) => share::run(&mut steps, &options),
         Command::Watch(options) => watch::run(&mut steps, &options),
         Command::Sim(options) => sim::run(&mut steps, &options),

@@ -1,7 +1,7 @@
 //! `cargo xtask test`: builds everything, runs unit, documentation, property and system tests, tries a release
 //! archive, then the real clients that can run on this machine, some of them also against a cluster with logins, the permissions of all
-//! requests, part of the real data set, short runs of transactions, share groups and a cluster with kills, and the queries of the
-//! dashboards.
+//! requests, part of the real data set, short runs of transactions, share groups and a cluster with kills, the queries of the
+//! dashboards, and real clients with further logins and few rights.
 
 use std::path::PathBuf;
 
@@ -13,6 +13,7 @@ use dlog_test_clients::dataset::{self, DatasetOptions};
 use dlog_test_clients::eos::{self, EosOptions};
 use dlog_test_clients::grpc::{self, GrpcOptions};
 use dlog_test_clients::permissions::{self, PermissionsOptions};
+use dlog_test_clients::security::{self, SecurityOptions};
 use dlog_test_clients::share::{self, ShareOptions};
 use dlog_test_clients::steps::{Outcome, Steps, cargo};
 use dlog_test_clients::watch::{self, WatchOptions};
@@ -119,6 +120,8 @@ pub fn run(steps: &mut Steps, options: &TestOptions) {
     );
     let program = built_program(steps);
     watch::run(steps, &WatchOptions::quick(program, options.all));
+    let program = built_program(steps);
+    security::run(steps, &SecurityOptions::quick(program, options.all));
     let program = built_program(steps);
     chaos::run(steps, &ChaosOptions::quick(program, options.all));
 }

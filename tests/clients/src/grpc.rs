@@ -88,8 +88,8 @@ pub fn run(steps: &mut Steps, options: &GrpcOptions) {
     });
 }
 
-/// Installs the dependencies of the programs into the target folder.
-fn prepare(root: &Path) -> Result<[Example; 2]> {
+/// Installs the dependencies of the example in Python into the target folder. Returns the interpreter.
+pub(crate) fn python(root: &Path) -> Result<PathBuf> {
     let examples = root.join("examples");
     let target = root.join("target/compat/grpc");
     let wanted = std::fs::read_to_string(examples.join("python/requirements.txt"))?;
@@ -108,11 +108,17 @@ fn prepare(root: &Path) -> Result<[Example; 2]> {
         must(install.arg(examples.join("python/requirements.txt")))?;
         std::fs::write(&installed, wanted)?;
     }
-    let python = python.display().to_string();
+    Ok(python)
+}
+
+/// Installs the dependencies of the programs into the target folder.
+fn prepare(root: &Path) -> Result<[Example; 2]> {
+    let examples = root.join("examples");
+    let python = python(root)?.display().to_string();
     // Python's package has a protoc, too.
     let protoc = format!("{python} -m grpc_tools.protoc");
     must(Command::new(examples.join("go/generate.sh")).env("PROTOC", protoc))?;
-    let program = target.join("lines-go");
+    let program = root.join("target/compat/grpc/lines-go");
     let mut build = Command::new("go");
     build
         .args(["build", "-mod=readonly", "-o"])

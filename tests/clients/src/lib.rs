@@ -15,13 +15,14 @@
 //! * [`failover`]: how long writes wait after a node has failed.
 //! * [`grpc`]: the examples of gRPC clients, in Python and Go, while a node is killed.
 //! * [`permissions`]: which rights each request needs, tried against this server and Apache Kafka.
+//! * [`security`]: real clients against logins, ACLs and quotas.
 //! * [`wire`]: a connection that sends single requests; [`users`]: logins and ACLs for it; [`tls`]: its encryption.
 //! * [`share`]: the Java share consumer, with kills.
 //! * [`watch`]: metrics, dashboards and alerts, with a real Prometheus.
 //! * [`containers`]: `docker compose up`, and clients on the host and in containers.
 //! * [`steps`]: the steps of a run, and the summary at its end.
 //!
-//! `cargo xtask compat|dataset|eos|chaos|upgrade|failover|grpc|permissions|share|watch|containers` start them. The judges decide only from
+//! `cargo xtask compat|dataset|eos|chaos|upgrade|failover|grpc|permissions|security|share|watch|containers` start them. The judges decide only from
 //! recorded histories, and have their own tests.
 
 pub mod chaos;
@@ -41,6 +42,7 @@ pub mod process;
 pub mod replicas;
 pub mod secured;
 pub mod securing;
+pub mod security;
 pub mod server;
 pub mod share;
 pub mod steps;

@@ -143,7 +143,8 @@ pub fn prepare(root: &Path, client: Client) -> Result<Prepared> {
     }
 }
 
-fn missing_tool(client: Client) -> Option<String> {
+/// Names a toolchain that the client needs and this machine lacks.
+pub(crate) fn missing_tool(client: Client) -> Option<String> {
     let needed: &[(&str, &str)] = match client {
         Client::Java4 | Client::Java3 | Client::Tools4 | Client::Tools3 => &[
             ("java", "-version"),

@@ -24,7 +24,8 @@ pub fn of_client(secured: &Secured, client: Client) -> Environment {
     environment(secured, &secured.password, mechanism, tls)
 }
 
-fn environment(secured: &Secured, password: &str, mechanism: &str, tls: &str) -> Environment {
+/// The login of `secured.user` with this password, mechanism and version of TLS.
+pub fn environment(secured: &Secured, password: &str, mechanism: &str, tls: &str) -> Environment {
     vec![
         ("COMPAT_CA", secured.authority().display().to_string()),
         ("COMPAT_USER", secured.user.clone()),

@@ -9,6 +9,15 @@ use anyhow::{Context, Result};
 use crate::compat::clients::{self, Client, Prepared};
 use crate::kafka::{Distribution, ReleaseLine};
 
+/// Flags of the JVM. Many short-lived processes share few cores, so the optimising compiler would only slow them.
+pub(crate) const JAVA_FLAGS: [&str; 4] = [
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UseSerialGC",
+    "-Xmx256m",
+    // With TLS, the client looks up the names of all brokers, and a host that is kept apart reaches no name server.
+    "-Djdk.net.hosts.file=/dev/null",
+];
+
 /// The clients' programs.
 pub struct Programs {
     /// Kafka's jars, Streams among them.
@@ -134,13 +143,5 @@ impl Programs {
 fn java(root: &Path, distribution: &Distribution) -> Result<Vec<OsString>> {
     let classes = root.join(format!("target/compat/java/eos-{}", distribution.version));
     let sources = ["eos", "src/Login.java"].map(|name| root.join("tests/compat/java").join(name));
-    // Many short-lived processes share few cores, so the optimising compiler would only slow them.
-    let flags = [
-        "-XX:TieredStopAtLevel=1",
-        "-XX:+UseSerialGC",
-        "-Xmx256m",
-        // With TLS, the client looks up the names of all brokers, and a host that is kept apart reaches no name server.
-        "-Djdk.net.hosts.file=/dev/null",
-    ];
-    distribution.compile(&sources, &classes, &flags, "EosMain")
+    distribution.compile(&sources, &classes, &JAVA_FLAGS, "EosMain")
 }

@@ -9,7 +9,7 @@ mod alerts;
 mod dashboards;
 mod disks;
 mod flushes;
-mod prometheus;
+pub(crate) mod prometheus;
 mod texts;
 
 use std::path::{Path, PathBuf};

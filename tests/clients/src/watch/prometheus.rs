@@ -16,14 +16,14 @@ use crate::wait_for;
 const RULES: &str = "deploy/prometheus";
 
 /// Prometheus with its tool.
-pub(super) struct Programs {
+pub(crate) struct Programs {
     prometheus: PathBuf,
     promtool: PathBuf,
 }
 
 impl Programs {
     /// Finds the programs on this machine, or unpacks Debian's package into the target folder. `None` where neither is available.
-    pub(super) fn find(root: &Path) -> Result<Option<Self>> {
+    pub(crate) fn find(root: &Path) -> Result<Option<Self>> {
         if is_installed("prometheus", "--version") && is_installed("promtool", "--version") {
             return Ok(Some(Self {
                 prometheus: "prometheus".into(),
@@ -92,7 +92,7 @@ fn quicken(rules: &str) -> String {
 }
 
 /// A running Prometheus.
-pub(super) struct Prometheus {
+pub(crate) struct Prometheus {
     port: u16,
     _child: Guarded,
 }
@@ -125,6 +125,11 @@ impl Prometheus {
             "rule_files": ["alerts.yaml"],
             "scrape_configs": [job("dlog", "/metrics"), job("dlog-partitions", "/metrics/partitions")],
         });
+        Self::with_config(programs, folder, &config)
+    }
+
+    /// Starts Prometheus with this configuration.
+    pub(crate) fn with_config(programs: &Programs, folder: &Path, config: &Value) -> Result<Self> {
         let file = folder.join("prometheus.yaml");
         std::fs::write(&file, config.to_string())?;
         let port = free_port()?;
@@ -153,7 +158,7 @@ impl Prometheus {
     ///
     /// # Errors
     /// When Prometheus does not understand it.
-    pub(super) fn query(&self, expression: &str) -> Result<Vec<Value>> {
+    pub(crate) fn query(&self, expression: &str) -> Result<Vec<Value>> {
         let answer = self.get(&format!("/api/v1/query?query={}", escaped(expression)))?;
         let series = answer["data"]["result"].as_array();
         Ok(series.context("a result")?.clone())
@@ -171,6 +176,17 @@ impl Prometheus {
             is_firing: alert["state"] == "firing",
         };
         Ok(alerts.iter().map(alert).collect())
+    }
+
+    /// The error of a job's last scrape; empty if there was none.
+    pub(crate) fn last_error(&self, job: &str) -> Result<String> {
+        let answer = self.get("/api/v1/targets")?;
+        let targets = answer["data"]["activeTargets"]
+            .as_array()
+            .context("targets")?;
+        let target = targets.iter().find(|target| target["scrapePool"] == job);
+        let error = target.and_then(|target| target["lastError"].as_str());
+        Ok(error.context("the job has no target")?.to_owned())
     }
 
     fn get(&self, path: &str) -> Result<Value> {
