@@ -302,8 +302,8 @@ fn a_handshake_that_stops_ends_and_delays_nobody() {
         .unwrap()
         .api_versions()
         .unwrap();
-    // They had not ended before, so they could have delayed others.
-    assert!(node.server.open_sockets().unwrap() > stopped.len() / 2);
+    // The newest ones have not ended yet, so they could have delayed others.
+    assert!(node.server.open_sockets().unwrap() > sockets + 50);
     for mut stream in stopped {
         // The server may reset the connection.
         let _ = stream.read_to_end(&mut Vec::new());

@@ -570,9 +570,9 @@ async fn a_topic_on_three_nodes_is_served_by_each_of_them() {
         }
     };
     let nodes = timeout(EVENT_TIMEOUT, all_serve).await.unwrap().into_iter();
-    create(&first, "orders", 3).await;
     let idle = fill(servers[1].field("kafka")).await;
     assert_eq!(idle.len(), 100);
+    create(&first, "orders", 3).await;
     let records = (0..3).map(|partition| OutgoingRecord {
         value: Some("one".into()),
         partition: Some(partition),
@@ -605,4 +605,15 @@ async fn a_topic_on_three_nodes_is_served_by_each_of_them() {
         .map(|server| server.field("kafka").to_owned())
         .collect();
     assert_eq!(nodes, kafka);
+    let (_, metrics) = get(
+        &encrypted(dir),
+        &servers[1],
+        "/metrics",
+        Some(&basic(ADMIN)),
+    )
+    .await;
+    assert!(
+        metrics.contains("\ndlog_connections_refused_total 1\n"),
+        "only the last client without a login was refused"
+    );
 }
