@@ -17,10 +17,10 @@ fuzz_target!(|data: &[u8]| {
     };
     let mut data = data.to_vec();
     if flags & 1 == 1 {
-        dlog_fuzz::repair_batches(&mut data);
+        dlog_fuzz::storage::repair_batches(&mut data);
     }
     if flags & 2 == 2 {
-        dlog_fuzz::repair_messages(&mut data);
+        dlog_fuzz::storage::repair_messages(&mut data);
     }
     let _ = detect_format(&data);
     let data = Bytes::from(data);

@@ -3,7 +3,7 @@
 
 use std::sync::OnceLock;
 
-use dlog_fuzz::{DIR, config, env, segment_file};
+use dlog_fuzz::storage::{DIR, config, env, segment_file};
 use dlog_storage::disk::{Disk, SimDisk};
 use dlog_storage::{Format, Log, NewRecord};
 use libfuzzer_sys::fuzz_target;

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use dlog_fuzz::{
+use dlog_fuzz::storage::{
     DIR, config, env, repair_batches, repair_checkpoint, repair_messages, segment_file,
 };
 use dlog_storage::disk::{Disk, SimDisk};

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use dlog_fuzz::{DIR, config, env, segment_file};
+use dlog_fuzz::storage::{DIR, config, env, segment_file};
 use dlog_storage::disk::{Disk, SimDisk};
 use dlog_storage::record::{BatchBuilder, Compression, Header, v1};
 use dlog_storage::{Format, Log, NewRecord};
