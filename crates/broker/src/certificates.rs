@@ -385,7 +385,7 @@ mod tests {
             ExtendedKeyUsagePurpose::ClientAuth,
         ] {
             issue_with(dir, name, |new| {
-                new.extended_key_usages = vec![usage.clone()]
+                new.extended_key_usages = vec![usage.clone()];
             });
             is_refused("both usages");
         }
