@@ -9,6 +9,7 @@
 //! | wall clock, for timestamps only | the system's | simulated time |
 //! | monotonic time, timers | tokio's `Instant` and `sleep`; [`Threads::now`] without a runtime | tokio's paused clock |
 //! | network | TCP, or TLS over it ([`tls`]) | [`SimNet`] |
+//! | object storage | S3, GCS, Azure or a folder | [`dlog_objects::SimObjects`] |
 //! | randomness | the system's | from the seed |
 //! | work that waits for the disk | threads | done at once, except flushes, which take simulated time |
 //!
@@ -27,6 +28,7 @@ use dlog_storage::disk::{BoundedDisk, Disk, RealDisk};
 use dlog_storage::{Clock, Flusher, LogEnv, Threads, system_time_ms};
 use tokio::task::JoinHandle;
 
+pub use dlog_objects::Stores;
 pub use dlog_storage::disk::SplitMix;
 pub use net::sim::{SimHost, SimNet, TraceEvent};
 pub use net::{Halves, Inside, Listener, Net, ReadHalf, Stream, WriteHalf, pair};
@@ -45,6 +47,8 @@ pub struct Env {
     pub random: Random,
     /// Connections.
     pub net: Net,
+    /// Object storage.
+    pub stores: Stores,
     /// Id of the machine's current boot. If it has changed, the machine may have lost its power.
     pub boot: Arc<str>,
 }
@@ -58,6 +62,7 @@ impl Env {
             threads: Threads::System,
             random: Random::System,
             net: Net::Tcp,
+            stores: Stores::Real,
             boot: boot_id(),
         }
     }

@@ -167,6 +167,7 @@ impl Machine {
             threads: Threads::Simulated(Arc::new(threads)),
             random: Random::seeded(self.random.next()),
             net: Net::Sim(self.net.host(self.ip)),
+            stores: dlog_env::Stores::Real,
             boot: self.boots.to_string().into(),
         };
         let config = self.config();

@@ -214,6 +214,14 @@ impl Disk for BoundedDisk {
         self.open_with(|| self.disk.remove_dir_all(path))
     }
 
+    fn remove_empty_dir(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_empty_dir(path)
+    }
+
+    fn modified_ms(&self, path: &Path) -> io::Result<Option<i64>> {
+        self.disk.modified_ms(path)
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         self.open_with(|| self.disk.list(dir))
     }

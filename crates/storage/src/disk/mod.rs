@@ -133,6 +133,24 @@ pub trait Disk: Send + Sync + Debug {
     /// # Errors
     /// The operating system's error.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
+    /// Removes a folder if it is empty. Does nothing on a disk that cannot check that in the same step.
+    ///
+    /// # Errors
+    /// The operating system's error, also if the folder is not empty.
+    fn remove_empty_dir(&self, path: &Path) -> io::Result<()> {
+        let _ = path;
+        Ok(())
+    }
+
+    /// The time of the last write to a file, in Unix ms. `None` on a disk without times.
+    ///
+    /// # Errors
+    /// The operating system's error.
+    fn modified_ms(&self, path: &Path) -> io::Result<Option<i64>> {
+        let _ = path;
+        Ok(None)
+    }
+
     /// Lists a folder, sorted by name.
     ///
     /// # Errors

@@ -64,6 +64,19 @@ impl Disk for RealDisk {
         fs::remove_dir_all(path)
     }
 
+    fn remove_empty_dir(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir(path)
+    }
+
+    fn modified_ms(&self, path: &Path) -> io::Result<Option<i64>> {
+        let since = fs::metadata(path)?
+            .modified()?
+            .duration_since(std::time::UNIX_EPOCH);
+        Ok(since
+            .ok()
+            .and_then(|since| since.as_millis().try_into().ok()))
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
         for entry in fs::read_dir(dir)? {

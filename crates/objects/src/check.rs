@@ -1,0 +1,194 @@
+//! Tries all operations of a store on one small object, and whether the store refuses what it must refuse.
+
+use bytes::Bytes;
+use dlog_storage::Clock;
+use serde::{Deserialize, Serialize};
+
+use crate::backend::Version;
+use crate::error::{ErrorKind, StoreError};
+use crate::store::Store;
+
+/// Largest difference between the clocks of a node and its store with which the node deletes objects, in ms.
+pub const MAX_CLOCK_ERROR_MS: i64 = 60_000;
+
+/// The effect of a problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// The step has succeeded.
+    Ok,
+    /// Copies are made, but they are less safe than they seem.
+    Warning,
+    /// Copies are made, but nothing is deleted.
+    NoDeletion,
+    /// The store cannot be used.
+    Unusable,
+}
+
+/// The result of one step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The step.
+    pub step: String,
+    /// The effect.
+    pub severity: Severity,
+    /// The cause and the way out; empty without a problem.
+    pub problem: String,
+}
+
+/// The result of a check. It ends with the first step after which the store is unusable.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checked {
+    /// The steps, in their order.
+    pub findings: Vec<Finding>,
+    /// The time of the store less that of this machine, in ms.
+    pub store_ahead_ms: i64,
+    /// Whether the store has made a write that it had to refuse.
+    pub ignores_conditions: bool,
+}
+
+impl Checked {
+    /// The result of a check that could not begin.
+    pub fn unusable(step: &str, problem: &impl ToString) -> Self {
+        let mut checked = Self::default();
+        checked.require(step, Err::<(), _>(problem.to_string()));
+        checked
+    }
+
+    /// The first finding of the highest severity, if there is a problem.
+    pub fn worst(&self) -> Option<&Finding> {
+        let problems = self
+            .findings
+            .iter()
+            .filter(|one| one.severity > Severity::Ok);
+        problems.rev().max_by_key(|one| one.severity)
+    }
+
+    /// Adds whether the folder of the store is on the disk of the data folder.
+    pub fn note_disk(&mut self, is_shared: bool) {
+        let problem = "the store is a folder on the same disk as the data, and is lost with that disk: use another disk or a bucket";
+        self.note(
+            "another disk",
+            Severity::Warning,
+            if is_shared { Err(problem) } else { Ok(()) },
+        );
+    }
+
+    /// Adds the result of a step, and returns its value.
+    fn note<T>(
+        &mut self,
+        step: &str,
+        severity: Severity,
+        result: Result<T, impl ToString>,
+    ) -> Option<T> {
+        let problem = result.as_ref().err().map(ToString::to_string);
+        self.findings.push(Finding {
+            step: step.to_owned(),
+            severity: problem.as_ref().map_or(Severity::Ok, |_| severity),
+            problem: problem.unwrap_or_default(),
+        });
+        result.ok()
+    }
+
+    fn require<T>(&mut self, step: &str, result: Result<T, impl ToString>) -> Option<T> {
+        self.note(step, Severity::Unusable, result)
+    }
+}
+
+/// Checks a store with an object of this name, which must be new and in a folder. The object is deleted afterwards.
+pub async fn check(store: &Store, name: &str, clock: &Clock) -> Checked {
+    let mut checked = Checked::default();
+    let began_ms = clock();
+    let Some(first) = checked.require("create", store.create(name, text("first")).await) else {
+        return checked;
+    };
+    let created = began_ms..=clock();
+    if let Some(written_ms) = try_object(store, name, first, &mut checked).await {
+        // Stores round their times to seconds. A time within the request counts as right.
+        checked.store_ahead_ms =
+            written_ms - written_ms.clamp(*created.start(), *created.end().max(created.start()));
+        checked.note(
+            "clock",
+            Severity::NoDeletion,
+            judge_clock(checked.store_ahead_ms),
+        );
+        checked.note("delete", Severity::NoDeletion, store.delete(name).await);
+    } else {
+        // The first problem is the one to report.
+        let _ = store.delete(name).await;
+    }
+    checked
+}
+
+fn text(text: &'static str) -> Bytes {
+    Bytes::from_static(text.as_bytes())
+}
+
+/// Returns the time at which the store created the object.
+async fn try_object(
+    store: &Store,
+    name: &str,
+    first: Version,
+    checked: &mut Checked,
+) -> Option<i64> {
+    let read = store
+        .read_range(name, 1..4)
+        .await
+        .map_err(|error| error.to_string());
+    let read = read.and_then(|found| {
+        found
+            .filter(|object| object.bytes == "irs")
+            .ok_or_else(|| inconsistent("read"))
+    });
+    let written_ms = checked.require("read a range", read)?.written_ms;
+
+    let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
+    let listed = store.list(folder).await.map_err(|error| error.to_string());
+    let listed = listed.and_then(|all| {
+        all.into_iter()
+            .find(|one| one.name == name)
+            .ok_or_else(|| inconsistent("list"))
+    });
+    checked.require("list", listed)?;
+
+    let again = store.create(name, text("second")).await;
+    checked.ignores_conditions = again.is_ok();
+    checked.require("refuse a second create", refused(again))?;
+    checked.require(
+        "replace",
+        store.replace(name, text("third"), first.clone()).await,
+    )?;
+    let stale = store.replace(name, text("fourth"), first).await;
+    checked.ignores_conditions = stale.is_ok();
+    checked.require("refuse a stale replace", refused(stale))?;
+    Some(written_ms)
+}
+
+fn inconsistent(operation: &str) -> String {
+    format!(
+        "a {operation} does not show an object that was just written: use a store with consistent reads and lists, without a cache before it"
+    )
+}
+
+fn refused(result: Result<Version, StoreError>) -> Result<(), String> {
+    match result {
+        Err(error) if error.kind == ErrorKind::Conflict => Ok(()),
+        Err(error) => Err(error.to_string()),
+        Ok(_) => Err("the store ignores conditional writes, so a deposed leader could destroy copies: use another store, or a newer version of this one".to_owned()),
+    }
+}
+
+fn judge_clock(store_ahead_ms: i64) -> Result<(), String> {
+    if store_ahead_ms.abs() <= MAX_CLOCK_ERROR_MS {
+        return Ok(());
+    }
+    Err(format!(
+        "the clock of this machine is {} s {} that of the store, so this node deletes nothing there: set the clock",
+        store_ahead_ms.abs() / 1000,
+        if store_ahead_ms > 0 {
+            "behind"
+        } else {
+            "ahead of"
+        }
+    ))
+}

@@ -1,0 +1,115 @@
+//! The keys of a store, from a file or from the environment.
+//!
+//! A file has lines of the form `NAME=value`, with the names of the environment. Files of shells, of systemd and
+//! `~/.aws/credentials` have this form. The JSON file of a Google service account is accepted, too.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use dlog_storage::disk::{RealDisk, read_file};
+
+use crate::error::{ErrorKind, Failure};
+use crate::location::Credentials;
+
+/// Largest file with keys.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// The name under which a JSON file is kept.
+pub(crate) const GOOGLE_KEY: &str = "GOOGLE_SERVICE_ACCOUNT_KEY";
+
+/// Values by their names in capitals.
+#[derive(Default, PartialEq, Eq)]
+pub(crate) struct Keys(BTreeMap<String, String>);
+
+impl Keys {
+    /// Reads the current keys. Waits for the disk.
+    pub(crate) fn load(credentials: &Credentials) -> Result<Self, Failure> {
+        let mut keys = match credentials {
+            Credentials::File(path) => Self::parse(&read(path)?),
+            Credentials::Environment | Credentials::Instance => Self::of_environment(),
+        };
+        let path = keys.get("GOOGLE_APPLICATION_CREDENTIALS").map(Path::new);
+        if let Some(Ok(json)) = path.map(read) {
+            keys.0.entry(GOOGLE_KEY.to_owned()).or_insert(json);
+        }
+        Ok(keys)
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
+    }
+
+    fn of_environment() -> Self {
+        let all = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        let is_of_store = |name: &str| {
+            ["AWS_", "AZURE_", "GOOGLE_"]
+                .iter()
+                .any(|start| name.starts_with(start))
+        };
+        Self(all.filter(|(name, _)| is_of_store(name)).collect())
+    }
+
+    /// Of a file with several profiles, only `[default]` counts.
+    fn parse(text: &str) -> Self {
+        let text = text.trim_start_matches('\u{feff}').trim();
+        if text.starts_with('{') {
+            return Self([(GOOGLE_KEY.to_owned(), text.to_owned())].into());
+        }
+        let lines = text.lines().map(str::trim);
+        let has_profiles = lines.clone().filter(|line| line.starts_with('[')).count() > 1;
+        let (mut keys, mut counts) = (Self::default(), true);
+        for line in lines.filter(|line| !line.starts_with(['#', ';'])) {
+            if line.starts_with('[') {
+                counts = !has_profiles || line == "[default]";
+            } else if let Some((name, value)) = line.split_once('=').filter(|_| counts) {
+                let name = name.trim_start_matches("export ").trim();
+                let value = value.trim().trim_matches(['"', '\'']);
+                keys.0.insert(name.to_ascii_uppercase(), value.to_owned());
+            }
+        }
+        keys
+    }
+}
+
+fn read(path: &Path) -> Result<String, Failure> {
+    let failed = |reason: &str| {
+        let detail = format!("the keys in {} cannot be read: {reason}", path.display());
+        Failure::new(ErrorKind::NoKeys, detail)
+    };
+    let bytes =
+        read_file(&RealDisk, path, MAX_FILE_BYTES).map_err(|error| failed(&error.to_string()))?;
+    let text = String::from_utf8(bytes)
+        .ok()
+        .filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| failed("save the file as UTF-8"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_of_shells_and_of_aws_are_read() {
+        for text in [
+            "AWS_ACCESS_KEY_ID=id=1",
+            "\u{feff}# keys\r\nexport AWS_ACCESS_KEY_ID=\"id=1\"\r\n",
+            "[backup]\naws_access_key_id = id=1\n",
+            "[a]\naws_access_key_id = a\n[default]\naws_access_key_id = id=1\n[b]\naws_access_key_id = b\n",
+        ] {
+            assert_eq!(
+                Keys::parse(text).get("AWS_ACCESS_KEY_ID"),
+                Some("id=1"),
+                "{text}"
+            );
+        }
+        assert_eq!(
+            Keys::parse(" {\"a\": \"b=c\"}\n").get(GOOGLE_KEY),
+            Some("{\"a\": \"b=c\"}")
+        );
+    }
+}

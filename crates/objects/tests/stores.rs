@@ -1,0 +1,142 @@
+//! The operations on a folder and on the simulated store. `cargo xtask backup` tries the stores of clouds.
+#![allow(clippy::unwrap_used)] // A test that cannot go on has failed.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use dlog_objects::{
+    ErrorKind, Folder, Location, Operation, Severity, SimFaults, SimObjects, Store, Stores, check,
+};
+use dlog_storage::disk::SimDisk;
+use dlog_storage::{Clock, system_time_ms};
+
+fn clock() -> Clock {
+    Arc::new(system_time_ms)
+}
+
+fn folder(dir: &Path) -> Store {
+    Stores::Real.open(&Location::parse(dir.to_str().unwrap(), "").unwrap())
+}
+
+fn simulated(faults: SimFaults) -> Store {
+    let objects = SimObjects::new(1, clock());
+    objects.set_faults(faults);
+    Store::new("s3://simulated", objects)
+}
+
+#[tokio::test]
+async fn both_stores_have_the_same_operations() {
+    let dir = tempfile::tempdir().unwrap();
+    for store in [
+        folder(&dir.path().join("new")),
+        simulated(SimFaults::default()),
+    ] {
+        assert_eq!(check(&store, "checks/1", &clock()).await.worst(), None);
+        for name in ["a/b/1", "a/2", "ab/3"] {
+            store.create(name, "12345".into()).await.unwrap();
+        }
+        let listed = store.list("a").await.unwrap();
+        let listed: Vec<_> = listed
+            .iter()
+            .map(|one| (&*one.name, one.size_bytes))
+            .collect();
+        assert_eq!(listed, [("a/2", 5), ("a/b/1", 5)]);
+        assert_eq!(store.folders("").await.unwrap(), ["a", "ab"]);
+        for (range, bytes) in [(3..9, "45"), (7..9, "")] {
+            assert_eq!(
+                store.read_range("a/2", range).await.unwrap().unwrap().bytes,
+                bytes
+            );
+        }
+        let version = store.read("a/b/1").await.unwrap().unwrap().version;
+        for _ in 0..2 {
+            store.delete("a/b/1").await.unwrap();
+        }
+        let gone = store
+            .replace("a/b/1", "6".into(), version)
+            .await
+            .unwrap_err();
+        assert_eq!(gone.kind, ErrorKind::Conflict);
+        assert!(store.folders("a").await.unwrap().is_empty());
+        assert!(store.read("a/../ab/3").await.unwrap().is_none());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_many_replacements_in_a_folder_succeeds() {
+    let dir = tempfile::tempdir().unwrap();
+    let version = folder(dir.path()).create("a/b", "0".into()).await.unwrap();
+    let writes = (1..=16).map(|number| {
+        let (store, version) = (folder(dir.path()), version.clone());
+        async move {
+            store
+                .replace("a/b", number.to_string().into(), version)
+                .await
+        }
+    });
+    let results = futures_util::future::join_all(writes).await;
+    assert_eq!(results.iter().filter(|result| result.is_ok()).count(), 1);
+}
+
+#[tokio::test]
+async fn confirmed_writes_to_a_folder_survive_a_power_loss() {
+    let on = |disk: &SimDisk| {
+        Store::new(
+            "file:///store",
+            Arc::new(Folder::on(Arc::new(disk.clone()), Path::new("/store"))),
+        )
+    };
+    for seed in 0..50 {
+        let disk = SimDisk::new();
+        let version = on(&disk).create("a/b/c", "old".into()).await.unwrap();
+        on(&disk)
+            .replace("a/b/c", "new".into(), version)
+            .await
+            .unwrap();
+        let found = on(&disk.power_loss(seed)).read("a/b/c").await.unwrap();
+        assert_eq!(found.unwrap().bytes, "new", "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_names_each_fault() {
+    let fine = SimFaults::default();
+    for (faults, severity, cause) in [
+        (
+            SimFaults {
+                ignores_conditions: true,
+                ..fine
+            },
+            Severity::Unusable,
+            "ignores conditional writes",
+        ),
+        (
+            SimFaults {
+                is_unreachable: true,
+                ..fine
+            },
+            Severity::Unusable,
+            "no answer for 30 s",
+        ),
+        (
+            SimFaults {
+                denies_deletion: true,
+                ..fine
+            },
+            Severity::NoDeletion,
+            "cannot delete s3://simulated/checks/1",
+        ),
+    ] {
+        let checked = check(&simulated(faults), "checks/1", &clock()).await;
+        let worst = checked.worst().unwrap();
+        assert!(
+            worst.severity == severity && worst.problem.contains(cause),
+            "{worst:?}"
+        );
+    }
+    let (store, ahead): (_, Clock) = (simulated(fine), Arc::new(|| system_time_ms() + 90_500));
+    let checked = check(&store, "checks/1", &ahead).await;
+    assert!(checked.worst().unwrap().problem.contains("90 s ahead of"));
+    let creates = store.counts().of(Operation::Create);
+    assert_eq!((creates.requests, creates.failed), (2, 0));
+}
