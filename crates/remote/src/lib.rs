@@ -1,4 +1,4 @@
-//! The rules for copies of partitions in object storage, without stores or clocks.
+//! The formats and rules for copies of partitions in object storage, without stores or clocks.
 //!
 //! | term | meaning |
 //! |---|---|
@@ -7,6 +7,20 @@
 //! | remote end | the offset up to which the manifest lists all records |
 //! | garbage | remote segments that the manifest lists for deletion |
 //! | orphan | a remote segment that the manifest does not name |
+//! | [`Tail`] | an object with the newest committed batches of many partitions |
+//! | tail end | the offset up to which a partition is in remote segments or tails |
+//! | lineage | a random number in the manifest; only tails with this number continue its segments |
+//! | [`Piece`] | the batches of one partition in one object |
+//!
+//! | module | job |
+//! |---|---|
+//! | [`names`], [`object`] | the names of all objects, and their common end |
+//! | `manifest`, `writer` | the content of a manifest, and the steps of a change |
+//! | `agreement` | compares a manifest with the log of a new leader |
+//! | `progress` | decides what a leader copies next |
+//! | `tail` | the directory of a tail, and how tails continue the segments |
+//! | `backup` | the objects of a backup |
+//! | `periods` | all intervals, from three settings |
 //!
 //! # Invariant
 //! *Each remote segment that the stored manifest lists is in the store*, also while a deposed leader goes on, answers get lost and
@@ -16,8 +30,26 @@
 //! 2. Only garbage of a stored manifest is deleted. An orphan becomes garbage first.
 //! 3. A segment has the id of its change in its name. So a later change cannot list the upload of a refused one.
 
+mod agreement;
+mod backup;
 mod manifest;
+pub mod names;
+pub mod object;
+mod periods;
+mod progress;
+mod tail;
 mod writer;
 
-pub use manifest::{Manifest, NotContiguous, RemoteSegment, SegmentName};
+pub use agreement::{Agreement, LogFacts, compare, needs_whole_copy};
+pub use backup::{
+    Backup, BackupKind, BackupPart, DeletedMark, MetadataFooter, PartEntry, PartitionCopy,
+    PartitionId, Piece, RecoveredMark,
+};
+pub use manifest::{
+    Content, EpochStart, LastBatch, Manifest, NotContiguous, Origin, RemoteSegment, SegmentFooter,
+    SegmentName, TopicFacts,
+};
+pub use periods::Periods;
+pub use progress::{Limits, Marks, Observed, Progress, Wanted};
+pub use tail::{Tail, TailEntry, join};
 pub use writer::{Fenced, ManifestWriter, Outcome};

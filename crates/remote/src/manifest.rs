@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Age from which a segment that the manifest does not name counts as an orphan, in ms. No change takes that long.
-const ORPHAN_AGE_MS: i64 = 24 * 60 * 60 * 1000;
+use crate::backup::PartitionId;
+use crate::object::{Footer, Kind};
 
 /// The name of a remote segment within its partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SegmentName {
     /// The first offset that the segment covers.
     pub base_offset: i64,
@@ -17,15 +19,126 @@ pub struct SegmentName {
     pub change: Uuid,
 }
 
+/// The last batch of a remote segment. A new leader compares it with its log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LastBatch {
+    /// Its leader epoch; -1 for messages of the original format.
+    pub epoch: i32,
+    /// The checksum in its header.
+    pub crc32c: u32,
+}
+
+/// The bytes of a remote segment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Content {
+    /// Size of the object.
+    pub size_bytes: u64,
+    /// Size of the batches, with which the object begins.
+    pub batch_bytes: u64,
+    /// Checksum of the batches.
+    pub crc32c: u32,
+    /// The last batch.
+    pub last: LastBatch,
+}
+
 /// A remote segment, as the manifest lists it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RemoteSegment {
     /// Its name.
+    #[serde(flatten)]
     pub name: SegmentName,
     /// The offset after its last record that counts. After a truncation the object has further ones.
     pub end_offset: i64,
-    /// Size of the object.
-    pub size_bytes: u64,
+    /// Its bytes.
+    #[serde(flatten)]
+    pub content: Content,
+}
+
+/// The footer of a remote segment. With it, a segment can be identified and checked without a manifest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentFooter {
+    /// The partition.
+    #[serde(flatten)]
+    pub id: PartitionId,
+    /// The offsets that it covers.
+    pub offsets: Range<i64>,
+    /// Checksum of the batches.
+    pub crc32c: u32,
+}
+
+impl Footer for SegmentFooter {
+    const KIND: Kind = Kind::Segment;
+}
+
+/// The first offset of a leader epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct EpochStart {
+    /// The leader epoch.
+    pub epoch: i32,
+    /// Its first offset.
+    pub offset: i64,
+}
+
+/// The definition of a topic. With it, a deleted topic can be created again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TopicFacts {
+    /// Its name.
+    pub name: String,
+    /// Its number of partitions.
+    pub partitions: i32,
+    /// Its number of replicas, if that was chosen explicitly.
+    pub replicas: Option<u16>,
+    /// The settings that were set on it.
+    pub configs: BTreeMap<String, String>,
+}
+
+/// The log that was copied, as of the last change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Origin {
+    /// Its topic.
+    pub topic: Arc<TopicFacts>,
+    /// Its leader epochs, in ascending order.
+    pub epochs: Vec<EpochStart>,
+    /// Its committed end. Records from the remote end to here were waiting.
+    pub log_end: i64,
+    /// Only tails with this number continue the segments; 0 if none do.
+    pub lineage: u32,
+    /// Offsets before this may be missing in the segments.
+    pub holes_before: i64,
+    /// The segments may lack values that a record before this offset has replaced.
+    pub compacted_before: i64,
+    /// The segments may lack tombstones and end markers before this offset.
+    pub deleted_before: i64,
+    /// The time at which the whole log was last copied, in Unix ms.
+    pub copied_whole_ms: i64,
+}
+
+/// A segment that waits for its deletion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct Garbage {
+    /// The time at which it became garbage, in Unix ms.
+    since_ms: i64,
+    size_bytes: u64,
+}
+
+/// JSON has no maps with structs as keys.
+mod as_pairs {
+    use serde::{Deserializer, Serializer};
+
+    use super::*;
+
+    pub(super) fn serialize<S: Serializer>(
+        map: &BTreeMap<SegmentName, Garbage>,
+        out: S,
+    ) -> Result<S::Ok, S::Error> {
+        out.collect_seq(map)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        written: D,
+    ) -> Result<BTreeMap<SegmentName, Garbage>, D::Error> {
+        Vec::deserialize(written).map(BTreeMap::from_iter)
+    }
 }
 
 /// A segment that is empty, or does not begin at the remote end.
@@ -41,17 +154,66 @@ pub struct NotContiguous {
 /// The remote segments of a partition. The default stands for a partition without a stored manifest.
 ///
 /// The segments cover all offsets from the log start to the remote end. Garbage never becomes a listed segment again.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Manifest {
     pub(crate) leader_epoch: i32,
     pub(crate) change: Uuid,
+    /// The log that was copied.
+    #[serde(flatten)]
+    pub origin: Origin,
     log_start: i64,
     segments: Vec<RemoteSegment>,
-    /// With the time at which each segment became garbage, in Unix ms.
-    garbage: BTreeMap<SegmentName, i64>,
+    #[serde(with = "as_pairs")]
+    garbage: BTreeMap<SegmentName, Garbage>,
+}
+
+impl Footer for Manifest {
+    const KIND: Kind = Kind::Manifest;
 }
 
 impl Manifest {
+    /// The leader epoch of the last change.
+    pub fn leader_epoch(&self) -> i32 {
+        self.leader_epoch
+    }
+
+    /// Whether this manifest was read from a store, and is not the default.
+    pub fn exists(&self) -> bool {
+        !self.change.is_nil()
+    }
+
+    /// The size of the listed segments.
+    pub fn size_bytes(&self) -> u64 {
+        self.segments.iter().map(|one| one.content.size_bytes).sum()
+    }
+
+    /// The size of the garbage.
+    pub fn garbage_bytes(&self) -> u64 {
+        self.garbage.values().map(|one| one.size_bytes).sum()
+    }
+
+    /// The time at which the oldest garbage became garbage, in Unix ms.
+    pub fn oldest_garbage_ms(&self) -> Option<i64> {
+        self.garbage.values().map(|one| one.since_ms).min()
+    }
+
+    /// The offsets of the records with this leader epoch. Those of the newest epoch have no end.
+    pub fn offsets_of_epoch(&self, epoch: i32) -> Range<i64> {
+        let epochs = &self.origin.epochs;
+        let after = epochs.partition_point(|start| start.epoch <= epoch);
+        let end = epochs.get(after).map_or(i64::MAX, |next| next.offset);
+        match after.checked_sub(1).map(|at| epochs[at]) {
+            Some(start) if start.epoch == epoch => start.offset..end,
+            _ => 0..0,
+        }
+    }
+
+    /// Makes all segments garbage. The next one begins at this offset.
+    pub fn restart_at(&mut self, offset: i64, now_ms: i64) {
+        self.retire(0..self.segments.len(), now_ms);
+        self.log_start = offset;
+    }
+
     /// The id of the last change.
     pub fn change(&self) -> Uuid {
         self.change
@@ -82,7 +244,7 @@ impl Manifest {
     pub fn append(
         &mut self,
         offsets: Range<i64>,
-        size_bytes: u64,
+        content: Content,
     ) -> Result<SegmentName, NotContiguous> {
         let remote_end = self.remote_end();
         if offsets.start != remote_end || offsets.is_empty() {
@@ -100,7 +262,7 @@ impl Manifest {
         self.segments.push(RemoteSegment {
             name,
             end_offset: offsets.end,
-            size_bytes,
+            content,
         });
         Ok(name)
     }
@@ -130,16 +292,21 @@ impl Manifest {
         }
     }
 
-    /// Lists the orphans among the objects of the partition as garbage. Each object comes with the time of its upload.
+    /// Lists the orphans among the objects of the partition as garbage. Each object comes with its size and the time of its
+    /// upload. Younger ones than `age_ms` may belong to a change that is under way.
     pub fn retire_orphans(
         &mut self,
-        objects: impl IntoIterator<Item = (SegmentName, i64)>,
+        objects: impl IntoIterator<Item = (SegmentName, u64, i64)>,
         now_ms: i64,
+        age_ms: i64,
     ) {
         let listed: BTreeSet<_> = self.segments.iter().map(|one| one.name).collect();
-        for (name, uploaded_ms) in objects {
-            if now_ms.saturating_sub(uploaded_ms) >= ORPHAN_AGE_MS && !listed.contains(&name) {
-                self.garbage.entry(name).or_insert(now_ms);
+        for (name, size_bytes, uploaded_ms) in objects {
+            if now_ms.saturating_sub(uploaded_ms) >= age_ms && !listed.contains(&name) {
+                self.garbage.entry(name).or_insert(Garbage {
+                    since_ms: now_ms,
+                    size_bytes,
+                });
             }
         }
     }
@@ -154,13 +321,18 @@ impl Manifest {
         let due = self
             .garbage
             .iter()
-            .filter(move |(_, since_ms)| **since_ms <= time_ms);
+            .filter(move |(_, garbage)| garbage.since_ms <= time_ms);
         due.map(|(name, _)| *name)
     }
 
     fn retire(&mut self, places: Range<usize>, now_ms: i64) {
         let retired = self.segments.drain(places);
-        self.garbage.extend(retired.map(|one| (one.name, now_ms)));
+        let garbage = |size_bytes| Garbage {
+            since_ms: now_ms,
+            size_bytes,
+        };
+        self.garbage
+            .extend(retired.map(|one| (one.name, garbage(one.content.size_bytes))));
     }
 }
 
@@ -172,7 +344,9 @@ mod tests {
     fn three_segments() -> Manifest {
         let mut manifest = Manifest::default();
         for base in [0, 10, 20] {
-            manifest.append(base..base + 10, 1).unwrap();
+            manifest
+                .append(base..base + 10, Content::default())
+                .unwrap();
         }
         manifest.raise_log_start(3, 0);
         manifest
@@ -192,7 +366,9 @@ mod tests {
     #[test]
     fn a_segment_continues_at_the_remote_end() {
         for offsets in [29..40, 31..40, 30..30] {
-            three_segments().append(offsets, 1).unwrap_err();
+            three_segments()
+                .append(offsets, Content::default())
+                .unwrap_err();
         }
     }
 
@@ -222,7 +398,9 @@ mod tests {
             let mut manifest = three_segments();
             manifest.truncate(offset, 0);
             assert_eq!(summary(&manifest), (offsets.clone(), garbage));
-            let name = manifest.append(offsets.end..50, 1).unwrap();
+            let name = manifest
+                .append(offsets.end..50, Content::default())
+                .unwrap();
             assert!(!manifest.garbage.contains_key(&name));
         }
     }
@@ -234,8 +412,15 @@ mod tests {
             base_offset,
             change: Uuid::nil(),
         };
-        manifest.retire_orphans([(name(10), 0), (name(30), 0), (name(40), 1)], ORPHAN_AGE_MS);
-        manifest.retire_orphans([(name(30), 0)], 2 * ORPHAN_AGE_MS);
-        assert_eq!(manifest.garbage, [(name(30), ORPHAN_AGE_MS)].into());
+        manifest.retire_orphans(
+            [(name(10), 1, 0), (name(30), 2, 0), (name(40), 4, 1)],
+            100,
+            100,
+        );
+        manifest.retire_orphans([(name(30), 2, 0)], 200, 100);
+        assert_eq!(
+            (manifest.garbage_bytes(), manifest.oldest_garbage_ms()),
+            (2, Some(100))
+        );
     }
 }

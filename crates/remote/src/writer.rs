@@ -56,11 +56,21 @@ impl ManifestWriter {
         self.draft.as_ref()
     }
 
+    /// As [`draft`](Self::draft), for further steps of the change.
+    pub fn draft_mut(&mut self) -> Option<&mut Manifest> {
+        self.draft.as_mut()
+    }
+
     /// Begins a change, and drops an unfinished one. `change` must be a new random id.
     pub fn begin(&mut self, change: Uuid) -> &mut Manifest {
         let draft = self.draft.insert(self.stored.clone());
         (draft.leader_epoch, draft.change) = (self.leader_epoch, change);
         draft
+    }
+
+    /// Drops a change that was not sent to the store.
+    pub fn abandon(&mut self) {
+        self.draft = None;
     }
 
     /// Ends the change, because the store has confirmed the write.
@@ -97,12 +107,13 @@ impl ManifestWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Content;
 
     fn writer(leader_epoch: i32, change: u128) -> ManifestWriter {
         let mut writer = ManifestWriter::new(leader_epoch, Manifest::default()).unwrap();
         writer
             .begin(Uuid::from_u128(change))
-            .append(0..1, 1)
+            .append(0..1, Content::default())
             .unwrap();
         writer
     }

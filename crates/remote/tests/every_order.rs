@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use dlog_remote::{Manifest, ManifestWriter, Outcome, SegmentName};
+use dlog_remote::{Content, Manifest, ManifestWriter, Outcome, SegmentName};
 use uuid::Uuid;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
@@ -98,7 +98,7 @@ impl World {
     fn upload(&mut self, at: usize) -> Option<()> {
         let draft = self.begin(at, 0)?;
         let end = draft.remote_end();
-        let name = draft.append(end..end + 1, 1).unwrap();
+        let name = draft.append(end..end + 1, Content::default()).unwrap();
         self.objects.insert(name, self.now_ms);
         self.leaders[at]
             .upload
@@ -114,10 +114,11 @@ impl World {
     }
 
     fn handle_orphans(&mut self, at: usize, without: Option<Rule>) -> Option<()> {
-        let (now_ms, objects) = (self.now_ms, self.objects.clone());
+        let objects = self.objects.clone().into_iter();
+        let (now_ms, objects) = (self.now_ms, objects.map(|(name, ms)| (name, 0, ms)));
         let draft = self.begin(at, 2)?;
         let before = draft.clone();
-        draft.retire_orphans(objects, now_ms);
+        draft.retire_orphans(objects, now_ms, DAY_MS);
         if *draft == before {
             return None;
         }
@@ -176,7 +177,10 @@ impl World {
             });
         match writer.found(self.manifest.clone()) {
             Ok(Outcome::Dropped) if upload_fits && without == Some(Rule::NewNames) => {
-                writer.begin(change).append(end..end + 1, 1).unwrap();
+                writer
+                    .begin(change)
+                    .append(end..end + 1, Content::default())
+                    .unwrap();
             }
             Ok(_) => {}
             Err(_) => leader.writer = None,

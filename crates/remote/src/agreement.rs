@@ -1,0 +1,212 @@
+//! Compares a manifest with the log of its leader. Where they differ, the log wins.
+//!
+//! They differ after an unclean election, and after a log has lost its end. A data folder that was restored from a copy reuses
+//! leader epochs, so the checksums of batches are compared, too.
+
+use crate::manifest::{Manifest, RemoteSegment};
+use crate::periods::Periods;
+use crate::progress::Marks;
+
+/// Size below which the copies of a compacted log are not replaced for being too large.
+const MIN_BLOATED_BYTES: u64 = 1 << 20;
+
+/// The state of a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogFacts {
+    /// Its log start.
+    pub start: i64,
+    /// Its size.
+    pub size_bytes: u64,
+    /// Whether its policy is to compact.
+    pub is_compacted: bool,
+    /// Compaction may have removed records before this offset.
+    pub holes_before: i64,
+    /// Compaction has removed tombstones or end markers before this offset.
+    pub deleted_before: i64,
+}
+
+impl LogFacts {
+    /// Whether compaction has passed an offset. A copy that continues there would lack the tombstones of copied values, or values
+    /// whose successors are not copied yet.
+    pub fn has_passed(&self, offset: i64) -> bool {
+        let offset = offset.max(self.start);
+        self.deleted_before > offset || (self.is_compacted && self.holes_before > offset)
+    }
+}
+
+/// The result of a comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Agreement {
+    /// The end of the last segment that the log has, too. `None` if there is no such segment.
+    pub common_end: Option<i64>,
+    /// Whether the store has records that the log lacks.
+    pub is_lost: bool,
+    /// The offset at which tails continue, if the tails in the store are known to reach it.
+    pub tail_end: Option<i64>,
+}
+
+/// Compares a manifest with a log.
+///
+/// `epoch_end` is the offset up to which the log has the leader epoch of the manifest, or earlier ones. `marks` are the last known
+/// ones of the partition. `has_last_batch` tells whether the log has the last batch of a segment, or has deleted it by its policy.
+///
+/// # Errors
+/// That of `has_last_batch`.
+pub fn compare<E>(
+    manifest: &Manifest,
+    epoch_end: i64,
+    marks: Option<Marks>,
+    mut has_last_batch: impl FnMut(&RemoteSegment) -> Result<bool, E>,
+) -> Result<Agreement, E> {
+    let mut common_end = None;
+    for segment in manifest.segments().iter().rev() {
+        if segment.end_offset <= epoch_end && has_last_batch(segment)? {
+            common_end = Some(segment.end_offset);
+            break;
+        }
+    }
+    let writer = (manifest.leader_epoch(), manifest.origin.lineage);
+    let marks =
+        marks.filter(|marks| (marks.manifest_epoch, marks.lineage) == writer && marks.lineage != 0);
+    let tail_end = marks.map(|marks| marks.tail_end.max(manifest.remote_end()));
+    let committed = manifest.origin.log_end.max(tail_end.unwrap_or(0));
+    let lacks_segments = common_end != manifest.segments().last().map(|last| last.end_offset);
+    let is_lost = lacks_segments || epoch_end < committed;
+    Ok(Agreement {
+        common_end,
+        is_lost,
+        tail_end: tail_end.filter(|_| !is_lost),
+    })
+}
+
+/// Whether all segments must be replaced by a new copy of the log.
+pub fn needs_whole_copy(
+    manifest: &Manifest,
+    log: &LogFacts,
+    periods: &Periods,
+    now_ms: i64,
+) -> bool {
+    // A deposed leader has deleted records that this log keeps.
+    let lacks_start = manifest.log_start() > log.start;
+    let is_bloated = log.is_compacted
+        && manifest.size_bytes() >= MIN_BLOATED_BYTES.max(2 * log.size_bytes)
+        && now_ms.saturating_sub(manifest.origin.copied_whole_ms) >= periods.day_ms();
+    log.has_passed(manifest.remote_end()) || lacks_start || is_bloated
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Content;
+
+    /// Segments of 1 MiB that end at 10, 20 and 30. The log had 35 records.
+    fn manifest() -> Manifest {
+        let mut manifest = Manifest::default();
+        for base in [0, 10, 20] {
+            manifest
+                .append(
+                    base..base + 10,
+                    Content {
+                        size_bytes: 1 << 20,
+                        ..Content::default()
+                    },
+                )
+                .unwrap();
+        }
+        (manifest.origin.log_end, manifest.origin.lineage) = (35, 7);
+        manifest
+    }
+
+    #[test]
+    fn tails_continue_only_if_the_log_has_all_that_the_store_has() {
+        let marks = |lineage| {
+            Some(Marks {
+                manifest_epoch: 0,
+                lineage,
+                remote_end: 20,
+                tail_end: 40,
+            })
+        };
+        for (epoch_end, marks, same_until, expected) in [
+            (50, marks(7), 50, (Some(30), false, Some(40))),
+            (50, marks(8), 50, (Some(30), false, None)),
+            (50, None, 50, (Some(30), false, None)),
+            (38, marks(7), 50, (Some(30), true, None)),
+            (32, None, 50, (Some(30), true, None)),
+            (25, marks(7), 50, (Some(20), true, None)),
+            (50, None, 15, (Some(10), true, None)),
+            (0, None, 0, (None, true, None)),
+        ] {
+            let has_last_batch =
+                |segment: &RemoteSegment| Ok::<_, ()>(segment.end_offset <= same_until);
+            let found = compare(&manifest(), epoch_end, marks, has_last_batch).unwrap();
+            assert_eq!((found.common_end, found.is_lost, found.tail_end), expected);
+        }
+    }
+
+    #[test]
+    fn a_log_is_copied_whole_when_compaction_has_passed_the_copies_or_halved_it() {
+        let periods = Periods {
+            tail_ms: 1,
+            max_age_ms: 1,
+            delete_delay_ms: 800,
+        };
+        let log = LogFacts {
+            size_bytes: 2 << 20,
+            is_compacted: true,
+            holes_before: 30,
+            ..LogFacts::default()
+        };
+        for (log, now_ms, expected) in [
+            (log, 100, false),
+            (
+                LogFacts {
+                    holes_before: 31,
+                    ..log
+                },
+                0,
+                true,
+            ),
+            (
+                LogFacts {
+                    holes_before: 31,
+                    is_compacted: false,
+                    ..log
+                },
+                0,
+                false,
+            ),
+            (
+                LogFacts {
+                    deleted_before: 31,
+                    is_compacted: false,
+                    ..log
+                },
+                0,
+                true,
+            ),
+            (
+                LogFacts {
+                    size_bytes: 1 << 20,
+                    ..log
+                },
+                99,
+                false,
+            ),
+            (
+                LogFacts {
+                    size_bytes: 1 << 20,
+                    ..log
+                },
+                100,
+                true,
+            ),
+        ] {
+            assert_eq!(
+                needs_whole_copy(&manifest(), &log, &periods, now_ms),
+                expected,
+                "{log:?}"
+            );
+        }
+    }
+}

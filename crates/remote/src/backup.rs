@@ -1,0 +1,215 @@
+//! The objects of a backup, and the small objects that mark a state.
+//!
+//! A backup names pieces of other objects, and has no batches of its own. Recoveries and restores write their plans in this form,
+//! too.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::manifest::{Manifest, RemoteSegment};
+use crate::names::Names;
+use crate::object::{Footer, Kind};
+
+/// A partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct PartitionId {
+    /// The id of its topic.
+    pub topic: Uuid,
+    /// Its index.
+    pub partition: i32,
+}
+
+impl From<(Uuid, i32)> for PartitionId {
+    fn from((topic, partition): (Uuid, i32)) -> Self {
+        Self { topic, partition }
+    }
+}
+
+/// Consecutive batches of one partition, in a remote segment or in a tail.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Piece {
+    /// The name of the object.
+    pub object: Arc<str>,
+    /// The size of the object.
+    pub object_bytes: u64,
+    /// The place of the batches in the object.
+    pub bytes: Range<u64>,
+    /// The checksum of these bytes.
+    pub crc32c: u32,
+    /// The offsets that count. The bytes may have batches before and after them.
+    pub offsets: Range<i64>,
+}
+
+impl Piece {
+    /// The size of the batches.
+    pub fn size_bytes(&self) -> u64 {
+        self.bytes.end.saturating_sub(self.bytes.start)
+    }
+}
+
+/// The records of a partition at one time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionCopy {
+    /// The partition.
+    #[serde(flatten)]
+    pub id: PartitionId,
+    /// Its log start, and the offset after its last record.
+    pub offsets: Range<i64>,
+    /// Clients may have seen the offsets before this one, although the copy lacks them.
+    pub used_end: i64,
+    /// The newest leader epoch in the manifest.
+    pub leader_epoch: i32,
+    /// Offsets before this may be missing.
+    pub holes_before: i64,
+    /// Tombstones and end markers before this offset may be missing.
+    pub deleted_before: i64,
+    /// The batches, by offset.
+    pub pieces: Vec<Piece>,
+}
+
+impl PartitionCopy {
+    /// The records in the segments of a manifest.
+    pub fn of_manifest(names: &Names, id: PartitionId, manifest: &Manifest) -> Self {
+        let piece = |segment: &RemoteSegment| Piece {
+            object: names.segment(id, segment.name).into(),
+            object_bytes: segment.content.size_bytes,
+            bytes: 0..segment.content.batch_bytes,
+            crc32c: segment.content.crc32c,
+            offsets: segment.name.base_offset..segment.end_offset,
+        };
+        let origin = &manifest.origin;
+        Self {
+            id,
+            offsets: manifest.log_start()..manifest.remote_end(),
+            used_end: origin.log_end.max(manifest.remote_end()),
+            leader_epoch: manifest.leader_epoch(),
+            holes_before: origin.holes_before,
+            deleted_before: origin.deleted_before,
+            pieces: manifest.segments().iter().map(piece).collect(),
+        }
+    }
+
+    /// Leaves out the records from an offset on.
+    pub fn cut(&mut self, end: i64) {
+        let end = end.min(self.offsets.end).max(self.offsets.start);
+        self.offsets.end = end;
+        let is_empty = self.offsets.is_empty();
+        self.pieces
+            .retain(|piece| !is_empty && piece.offsets.start < end);
+        if let Some(last) = self.pieces.last_mut() {
+            last.offsets.end = last.offsets.end.min(end);
+        }
+    }
+
+    /// The size of the batches.
+    pub fn size_bytes(&self) -> u64 {
+        self.pieces.iter().map(Piece::size_bytes).sum()
+    }
+}
+
+/// The origin of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupKind {
+    /// The cluster made it at its interval.
+    Automatic,
+    /// An operator asked for it.
+    Manual,
+    /// It was copied from another store, and never expires.
+    Copy,
+    /// It is the plan of a recovery or of a restore. Lists leave it out.
+    Plan,
+}
+
+/// A part, as its backup lists it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartEntry {
+    /// The name of the object.
+    pub object: String,
+    /// Its last partition. Parts and their partitions are in ascending order.
+    pub last: PartitionId,
+}
+
+/// The footer of the object that completes a backup. The body has the metadata of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    /// A random id, by which a repeated request finds its result.
+    pub id: Uuid,
+    /// Its name.
+    pub name: String,
+    /// Its origin.
+    pub kind: BackupKind,
+    /// The time of its state, in Unix ms.
+    pub created_ms: i64,
+    /// The time until which its segments are certainly kept, in Unix ms.
+    pub expires_ms: Option<i64>,
+    /// Whether each transaction is in it completely or not at all.
+    pub is_atomic: bool,
+    /// Its number of topics.
+    pub topics: usize,
+    /// The size of all batches.
+    pub size_bytes: u64,
+    /// The parts, which have the partitions.
+    pub parts: Vec<PartEntry>,
+    /// The checksum of the body.
+    pub crc32c: u32,
+}
+
+impl Backup {
+    /// The part that has a partition, if any part has it.
+    pub fn part_of(&self, id: PartitionId) -> Option<&PartEntry> {
+        self.parts
+            .get(self.parts.partition_point(|part| part.last < id))
+    }
+}
+
+/// Some partitions of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupPart {
+    /// The partitions, in ascending order.
+    pub partitions: Vec<PartitionCopy>,
+}
+
+/// The footer of the metadata of a cluster. The body has the changes that make them, one a line, compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MetadataFooter {
+    /// The checksum of the body.
+    pub crc32c: u32,
+}
+
+/// The mark of a deleted topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedMark {
+    /// The time at which the controller noticed the deletion, in Unix ms.
+    pub noticed_ms: i64,
+}
+
+/// The mark of a cluster that was recovered elsewhere.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveredMark {
+    /// The id of the new cluster.
+    pub cluster: String,
+}
+
+impl Footer for Backup {
+    const KIND: Kind = Kind::Backup;
+}
+
+impl Footer for BackupPart {
+    const KIND: Kind = Kind::BackupPart;
+}
+
+impl Footer for MetadataFooter {
+    const KIND: Kind = Kind::Metadata;
+}
+
+impl Footer for DeletedMark {
+    const KIND: Kind = Kind::Deleted;
+}
+
+impl Footer for RecoveredMark {
+    const KIND: Kind = Kind::Recovered;
+}
