@@ -51,6 +51,13 @@ impl LeaderEpochs {
         later.map(|start| start.start_offset).collect()
     }
 
+    /// Each epoch with its first offset.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (i32, i64)> {
+        self.starts
+            .iter()
+            .map(|start| (start.epoch, start.start_offset))
+    }
+
     /// First offset of an epoch.
     pub(crate) fn start_of(&self, epoch: i32) -> Option<i64> {
         let found = self.starts.iter().rfind(|start| start.epoch == epoch);

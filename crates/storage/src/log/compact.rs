@@ -75,7 +75,9 @@ impl LogCore {
         let bounds = Bounds {
             log_start,
             compacted_before,
-            last_stable: self.last_stable_offset(),
+            last_stable: self
+                .last_stable_offset()
+                .min(self.compaction_limit.load(Ordering::Acquire)),
             now_ms,
             min_lag_ms: config.min_compaction_lag_ms,
         };
@@ -96,6 +98,12 @@ impl LogCore {
             found.note_lag(first_ms, now_ms, config.max_compaction_lag_ms);
         }
         Ok(found)
+    }
+
+    /// Keeps compaction from changing segments with records from this offset on, until the next call. A run that reaches further
+    /// ends after the group of segments that it is replacing. A log opens without a limit.
+    pub fn limit_compaction(&self, offset: i64) {
+        self.compaction_limit.store(offset, Ordering::Release);
     }
 
     /// End of the section that earlier runs have compacted.
@@ -440,6 +448,7 @@ impl LogCore {
     /// Whether the log was not truncated since the run began and still has these segments.
     fn is_undisturbed(&self, run: &Run<'_>, inputs: &[Input]) -> bool {
         self.ends.lock().truncations == run.truncations
+            && run.range.end <= self.compaction_limit.load(Ordering::Acquire)
             && inputs.iter().all(|input| self.has(input))
     }
 

@@ -295,6 +295,8 @@ pub struct LogCore {
     /// Offset up to which the log was compacted: the end of the cleaned section.
     compacted_before: AtomicI64,
     deleted_before: AtomicI64,
+    /// Compaction leaves records from this offset on as they are.
+    compaction_limit: AtomicI64,
     /// Bytes appended since the log was opened.
     appended_bytes: AtomicU64,
     /// Value of `appended_bytes` when retention last ran.
@@ -545,6 +547,11 @@ impl LogCore {
     pub fn end_offset_for_epoch(&self, epoch: i32) -> Option<(i32, i64)> {
         let writer = self.writer.lock();
         writer.epochs.end_offset(epoch, writer.next_offset)
+    }
+
+    /// The leader epochs of the log, each with its first offset, in ascending order.
+    pub fn leader_epochs(&self) -> Vec<(i32, i64)> {
+        self.writer.lock().epochs.all().collect()
     }
 
     /// The leader epoch of the record at `offset`.

@@ -179,6 +179,22 @@ impl LogCore {
         }
     }
 
+    /// The size of the log from the batch with this offset to its end, in bytes.
+    ///
+    /// # Errors
+    /// An I/O error or [`StorageError::Damaged`].
+    pub fn size_from(&self, offset: i64) -> Result<u64> {
+        self.retry_if_replaced(|segments| {
+            let Some((segment, frame)) =
+                self.frame_at(segments, offset.max(self.log_start_offset()))?
+            else {
+                return Ok(0);
+            };
+            let before = segments.bytes_before(segments.containing(segment.base_offset()));
+            Ok(segments.bytes().saturating_sub(before + frame.position))
+        })
+    }
+
     /// Runs a read on the current segment list. Tries again when the read failed and the list has changed
     /// since: a trim, truncation or compaction may have removed the files during the read.
     pub(super) fn retry_if_replaced<T>(

@@ -216,7 +216,7 @@ impl LogCore {
     }
 
     /// Has a flusher thread flush soon. One flush serves all requests made before it starts.
-    pub(super) fn request_flush(&self) {
+    pub fn request_flush(&self) {
         if self.flush_queue.request() {
             self.env.flusher.submit(self.this.clone(), Work::Flush);
         }

@@ -16,6 +16,22 @@ pub struct Batch {
     bytes: Bytes,
 }
 
+impl BatchHeader {
+    /// Compares the CRC with that of the whole batch that begins with this header.
+    ///
+    /// # Errors
+    /// [`RecordError::CrcMismatch`].
+    pub fn verify_crc(&self, batch: &[u8]) -> Result<(), RecordError> {
+        match crc32c(batch.get(ATTRIBUTES_OFFSET..).unwrap_or_default()) {
+            actual if actual == self.crc => Ok(()),
+            actual => Err(RecordError::CrcMismatch {
+                stored: self.crc,
+                actual,
+            }),
+        }
+    }
+}
+
 impl Batch {
     /// Takes one whole batch off the front of `bytes`, sharing them.
     ///
@@ -85,14 +101,7 @@ impl Batch {
     /// # Errors
     /// [`RecordError::CrcMismatch`].
     pub fn verify_crc(&self) -> Result<(), RecordError> {
-        let actual = crc32c(&self.bytes[ATTRIBUTES_OFFSET..]);
-        if actual == self.header.crc {
-            return Ok(());
-        }
-        Err(RecordError::CrcMismatch {
-            stored: self.header.crc,
-            actual,
-        })
+        self.header.verify_crc(&self.bytes)
     }
 
     /// The batch's records, decompressed once to at most [`DEFAULT_MAX_UNCOMPRESSED_BYTES`].
