@@ -57,6 +57,9 @@ impl TransactionCoordinator {
             check_end_v1(&now, entry.is_busy(), request)?
         };
         if matches!(verdict, Verdict::Decide) {
+            if request.committed && self.holds_commits(time) {
+                return Err(TransactionError::CoordinatorLoadInProgress);
+            }
             let version = if bumps {
                 request.client_version
             } else {

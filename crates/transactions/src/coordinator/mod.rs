@@ -4,6 +4,7 @@ mod add;
 mod admin;
 mod end;
 mod expiry;
+mod hold;
 mod init;
 mod load;
 mod markers;
@@ -51,6 +52,8 @@ pub struct TransactionCoordinator {
     asked_for_ids: bool,
     sweep: Sweep,
     counts: TransactionCounts,
+    /// The backups that hold commits back, each with the end of its hold by the monotonic clock.
+    holds: BTreeMap<u128, i64>,
 }
 
 /// The work for the shell besides answers and writes.
@@ -131,6 +134,7 @@ impl TransactionCoordinator {
             asked_for_ids: false,
             sweep: Sweep::default(),
             counts: TransactionCounts::default(),
+            holds: BTreeMap::new(),
         }
     }
 
