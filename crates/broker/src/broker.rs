@@ -30,6 +30,7 @@ use crate::observe::probe;
 use crate::opening::{self, BackgroundThreads, Entered, Folder, Peers};
 use crate::settings::Reloaded;
 use crate::state::BrokerState;
+use crate::{backup, remote};
 use crate::{internal_topics, reconcile};
 
 /// A running server. Dropping it without [`Broker::shutdown`] is a crash: nothing acknowledged is lost,
@@ -237,6 +238,8 @@ impl Broker {
             Ok((entered, opened))
         })
         .await?;
+        tasks.spawn(remote::run(state.host.clone()));
+        state.remote.until_mark_is_read().await;
         entered.serve().await?;
         tasks.spawn(reconcile::follow(state.host.clone()));
         entered.port.serve(state.clone());
@@ -274,6 +277,8 @@ impl Broker {
         let warming = state.clone();
         tasks.spawn(async move { internal_topics::repair_all(&warming).await });
         tasks.spawn(login::end_revoked(state.clone()));
+        tasks.spawn(accept::end_when_superseded(state.clone()));
+        tasks.spawn(backup::run(state.clone()));
         tasks.spawn(tokens::watch(state.clone()));
         let first = endpoints.into_iter().zip(&addresses).next();
         let inside = first.map(|(endpoint, (_, address))| {
@@ -372,6 +377,7 @@ impl Broker {
     /// # Errors
     /// The first log that did not close cleanly; the others are closed all the same.
     pub async fn shutdown(&self) -> Result<()> {
+        self.state.remote.write_last_tail(&self.state).await;
         self.state.cluster.leave().await;
         self.state.stopping.cancel();
         self.stop.cancel();

@@ -15,6 +15,9 @@ pub type Result<T, E = BrokerError> = std::result::Result<T, E>;
 /// Why the server could not start or stop properly.
 #[derive(Debug, thiserror::Error)]
 pub enum BrokerError {
+    /// The objects of a recovery cannot be used.
+    #[error(transparent)]
+    Recovery(#[from] dlog_backup::Error),
     /// A setting is invalid.
     #[error("invalid setting {name}: {reason}")]
     Config {

@@ -19,6 +19,7 @@ use crate::guard::DiskGuard;
 use crate::metrics::Metrics;
 use crate::node::{NodeState, UpkeepWork};
 use crate::partitions::{FlushedPartitions, HostedTopic, Opener, Partition, Partitions, TopicRef};
+use crate::remote::Remote;
 use crate::replication::{AlertReceivers, Replication};
 use crate::upkeep::Deletions;
 
@@ -44,6 +45,8 @@ pub struct HostState {
     pub replication: Replication,
     /// The state that the compaction threads share.
     pub compaction: Compaction,
+    /// Copies partitions to object storage, and restores them.
+    pub remote: Remote,
     /// The partitions whose folders must exist.
     pub flushed: Arc<FlushedPartitions>,
     /// Folders of deleted topics that wait to be removed.
@@ -96,6 +99,7 @@ impl HostState {
             partitions: Partitions::new(alerts),
             replication,
             compaction: Compaction::new(&node.random),
+            remote: Remote::new(cluster.stores.clone()),
             flushed: Arc::new(flushed),
             deletions: Deletions::default(),
             users_removed: Notify::new(),

@@ -11,6 +11,8 @@
 //!   their state.
 //! * [`topics`]: creates, grows, configures and deletes topics, for every API that does so.
 //! * `reconcile`: opens, leads, follows and closes partitions as the metadata say.
+//! * [`backup`]: makes backups, cleans the store, and answers operators about both.
+//! * [`remote`]: copies partitions to object storage, and restores them from there.
 //! * [`replication`]: copies partitions from their leaders, and tells leaders how far their followers are.
 //! * [`compaction`], [`upkeep`]: background threads for compaction, retention, the disk and deleted topics.
 //! * [`cluster`]: the metadata, the controller and the other nodes.
@@ -28,6 +30,7 @@
 
 pub mod access;
 pub mod api;
+pub mod backup;
 pub mod broker;
 mod certificates;
 pub mod cluster;
@@ -51,6 +54,8 @@ pub mod partitions;
 pub mod producer_ids;
 mod reconcile;
 pub mod recover;
+pub mod refound;
+pub mod remote;
 pub mod replication;
 pub mod request_id;
 pub mod runs;

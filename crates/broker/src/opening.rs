@@ -66,7 +66,7 @@ use crate::state::BrokerState;
 use crate::upkeep::{self, Upkeep};
 pub(crate) use admin_file::create_first_user;
 use folder::Owner;
-pub(crate) use folder::{Folder, mark_stopped};
+pub(crate) use folder::{Folder, found_cluster, mark_stopped};
 use port::PeerPort;
 use rejoin::{History, Returned, Returning};
 pub(crate) use rejoin::{finish as finish_rejoining, newer as newer_metadata};
@@ -474,6 +474,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         quotas: Quotas::default(),
         passwords: Passwords::new(&folder.process),
         tokens: Tokens::default(),
+        backups: crate::backup::Backups::default(),
     });
     state.reload_token_keys();
     observe::register(&state);
@@ -631,6 +632,7 @@ pub(crate) fn check_settings(settings: &StaticConfigs) -> Result<()> {
             return wrong(def.name, error.reason);
         }
     }
+    crate::remote::location(&BrokerValues::given(settings).remote)?;
     let topics = BrokerValues::given(settings).topics;
     if topics.num_partitions > topics.max_partitions_per_topic {
         return wrong(

@@ -325,6 +325,7 @@ pub(crate) fn settings_of_logs(state: &Arc<HostState>) {
             partition.changed();
         }
     }
+    state.remote.settings_changed();
     if let Err(error) = compaction::adjust_threads(state) {
         tracing::warn!(event = "settings_not_applied", %error, "fewer compaction threads run than log.cleaner.threads asks for");
     }

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::access::{Denials, Passwords, Quotas, Tokens};
 use crate::api::fetch::{FetchSessions, FollowerSessions};
+use crate::backup::Backups;
 use crate::coordinator::CoordinatorState;
 use crate::loggers::Loggers;
 use crate::net::clients::Clients;
@@ -35,6 +36,8 @@ pub struct BrokerState {
     pub(crate) passwords: Passwords,
     /// Checks the tokens of an identity provider.
     pub(crate) tokens: Tokens,
+    /// Backups, and the tasks of operators in the store.
+    pub backups: Backups,
 }
 
 impl Deref for BrokerState {

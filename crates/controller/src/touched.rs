@@ -53,6 +53,7 @@ impl Touched {
             | MetadataRecord::AccessModeChanged { .. }
             | MetadataRecord::QuotaChanged { .. }
             | MetadataRecord::ClusterId { .. }
+            | MetadataRecord::RestoreChanged { .. }
             | MetadataRecord::DeletedTopicForgotten { .. }
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::LevelRaised { .. }

@@ -14,6 +14,7 @@ use uuid::Uuid;
 use crate::record::{
     BrokerLife, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionState,
 };
+use crate::restore::Restore;
 use crate::security::SecurityImage;
 
 /// Result of a metadata operation.
@@ -174,6 +175,8 @@ pub struct MetadataImage {
     level: u32,
     last_broker_epoch: i64,
     security: SecurityImage,
+    /// The topics with partitions that are not restored yet.
+    restores: RedBlackTreeMapSync<Uuid, Restore>,
 }
 
 /// The name of a topic in metrics, where `a.b` and `a_b` are equal. `None` if no other name can collide with it.
@@ -326,6 +329,17 @@ impl MetadataImage {
         &self.security
     }
 
+    /// The topics that are being restored, with their sources.
+    pub fn restores(&self) -> impl Iterator<Item = (&Arc<TopicImage>, &Restore)> {
+        let restores = self.restores.iter();
+        restores.filter_map(|(id, restore)| Some((self.topic_by_id(*id)?, restore)))
+    }
+
+    /// The source of a topic that is being restored.
+    pub fn restore(&self, topic_id: Uuid) -> Option<&Restore> {
+        self.restores.get(&topic_id)
+    }
+
     /// The registered brokers that cannot read a version of the encoding.
     pub fn readers_below(&self, version: u32) -> Vec<i32> {
         let older = self.brokers().filter(|broker| broker.reads < version);
@@ -461,6 +475,9 @@ impl MetadataImage {
                 self.next_producer_id = *next;
                 Ok(())
             }
+            MetadataRecord::RestoreChanged { topic_id, restore } => {
+                self.change_restore(*topic_id, restore.as_ref())
+            }
             of_security => {
                 self.security.apply(of_security);
                 Ok(())
@@ -493,6 +510,16 @@ impl MetadataImage {
         Ok(())
     }
 
+    fn change_restore(&mut self, id: Uuid, restore: Option<&Restore>) -> Result<()> {
+        self.topic_by_id(id)
+            .ok_or(MetadataError::UnknownTopicId(id))?;
+        match restore {
+            Some(restore) => self.restores.insert_mut(id, restore.clone()),
+            None => drop(self.restores.remove_mut(&id)),
+        }
+        Ok(())
+    }
+
     fn delete_topic(&mut self, id: Uuid) -> Result<()> {
         let topic = self
             .topic_by_id(id)
@@ -503,6 +530,7 @@ impl MetadataImage {
         }
         self.partition_count -= topic.partitions.len();
         self.names_by_id.remove_mut(&id);
+        self.restores.remove_mut(&id);
         self.topics.remove_mut(&topic.name);
         let replicas = topic.partitions.iter().flat_map(|one| &one.replicas);
         let nodes = replicas.copied().collect();

@@ -5,6 +5,7 @@
 //!   immutable; readers hold an `Arc` and never wait for a writer.
 //! * [`configs`]: every topic and broker setting with type, default, validation and documentation.
 //! * [`renewal`]: a new run id for a running broker.
+//! * [`restore`]: the source of a topic that is restored from object storage.
 //! * [`security`]: users, ACLs and quotas.
 //! * [`snapshot`]: an image as a file, so that old parts of the log can be deleted.
 //! * [`checksum`]: finds nodes whose images differ.
@@ -21,6 +22,7 @@ pub mod configs;
 pub mod image;
 pub mod record;
 pub mod renewal;
+pub mod restore;
 pub mod security;
 pub mod snapshot;
 

@@ -17,9 +17,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::image::MetadataError;
+use crate::restore::Restore;
 
 /// Newest version of the encoding that this release can read.
-pub const ENCODING_VERSION: u32 = 4;
+pub const ENCODING_VERSION: u32 = 5;
 
 /// The newest version to which [`LevelRaised`](MetadataRecord::LevelRaised) raises a cluster. Records of [`SECURITY_VERSION`] do
 /// without, so that a cluster that has none of them can go back to an older release.
@@ -28,6 +29,9 @@ pub const NEWEST_LEVEL: u32 = 3;
 /// The first version of the encoding with users, ACLs and quotas. *These records are written only while every registered broker
 /// reads it*: the level of the image does not suffice, because a broker may return to an older release.
 pub const SECURITY_VERSION: u32 = 4;
+
+/// The first version of the encoding with restores from object storage. The rule of [`SECURITY_VERSION`] applies to it, too.
+pub const RESTORE_VERSION: u32 = 5;
 
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -243,6 +247,13 @@ pub enum MetadataRecord {
         /// The new value, a number; `None` removes the quota.
         value: Option<String>,
     },
+    /// The restore of a topic from object storage began, or all its partitions are restored.
+    RestoreChanged {
+        /// The topic.
+        topic_id: Uuid,
+        /// The source of its records; `None` at the end.
+        restore: Option<Restore>,
+    },
 }
 
 impl MetadataRecord {
@@ -257,6 +268,7 @@ impl MetadataRecord {
             | Self::AclRemoved { .. }
             | Self::AccessModeChanged { .. }
             | Self::QuotaChanged { .. } => SECURITY_VERSION,
+            Self::RestoreChanged { .. } => RESTORE_VERSION,
             Self::BrokerLifeChanged { .. }
             | Self::BrokerLeaving { .. }
             | Self::BrokerRemoved { .. }

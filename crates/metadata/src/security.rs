@@ -131,7 +131,8 @@ mod tests {
     #[test]
     fn a_snapshot_has_users_acls_and_quotas() {
         let mut image = MetadataImage::default();
-        for sample in dlog_messages::newer("MetadataRecord") {
+        let samples = dlog_messages::newer("MetadataRecord").into_iter();
+        for sample in samples.filter(|sample| sample["type"] != "restore_changed") {
             image
                 .apply(&serde_json::from_value(sample).unwrap())
                 .unwrap();

@@ -279,6 +279,12 @@ pub fn changes(image: &MetadataImage) -> impl Iterator<Item = Vec<MetadataRecord
         topic_changes(topic).chain([deletion.into_iter().chain(gone).collect()])
     });
     let topics = image.topics().flat_map(|topic| topic_changes(topic));
+    let restores = image.restores().map(|(topic, restore)| {
+        vec![MetadataRecord::RestoreChanged {
+            topic_id: topic.id,
+            restore: Some(restore.clone()),
+        }]
+    });
     let of_brokers = image
         .all_broker_configs()
         .map(|(node, configs)| set(&ConfigResource::Broker(*node), configs));
@@ -313,6 +319,7 @@ pub fn changes(image: &MetadataImage) -> impl Iterator<Item = Vec<MetadataRecord
         .chain(brokers)
         .chain(deleted)
         .chain(topics)
+        .chain(restores)
         .chain(of_brokers)
         .chain(of_groups)
         .chain(of_subscriptions)

@@ -252,7 +252,7 @@ fn changes_survive_their_encoding_and_newer_ones_are_refused() {
     let bytes = encode_change(&records).unwrap();
     assert_eq!(decode_change(&bytes).unwrap(), records);
     assert!(
-        decode_change(br#"{"v":5,"records":[]}"#)
+        decode_change(br#"{"v":6,"records":[]}"#)
             .unwrap_err()
             .to_string()
             .contains("newer")

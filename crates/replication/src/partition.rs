@@ -30,6 +30,9 @@ pub struct PartitionState {
     /// Rises with each change.
     #[serde(default)]
     pub partition_epoch: i32,
+    /// The only replica copies the records from object storage. The partition has no leader and no ISR until it has all.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restoring: bool,
 }
 
 mod written_leader {
@@ -76,6 +79,48 @@ impl PartitionState {
             removing: Vec::new(),
             leader_epoch: 0,
             partition_epoch: 0,
+            is_restoring: false,
+        }
+    }
+
+    /// A partition that waits for a node to restore it. `leader_epoch` is above all epochs of its records.
+    pub fn restoring(leader_epoch: i32) -> Self {
+        Self {
+            leader_epoch,
+            is_restoring: true,
+            ..Self::new(Vec::new())
+        }
+    }
+
+    /// Gives the restore to a node. The new leader epoch ends the work of an earlier one.
+    pub fn restored_by(&self, node: NodeId) -> Self {
+        Self {
+            replicas: vec![node],
+            ..self.next()
+        }
+        .led_by(None)
+    }
+
+    /// Ends the restore: its node leads, and `others` copy the partition from there.
+    pub fn restored(&self, others: &[NodeId]) -> Self {
+        let next = Self {
+            replicas: [&self.replicas, others].concat(),
+            adding: others.to_vec(),
+            isr: self.replicas.iter().copied().collect(),
+            is_restoring: false,
+            ..self.next()
+        };
+        next.led_by(self.replicas.first().copied())
+    }
+
+    /// The same leader, in an epoch above this one.
+    pub fn with_epoch_above(&self, epoch: i32) -> Self {
+        match self.leader_epoch > epoch {
+            true => self.clone(),
+            false => Self {
+                leader_epoch: epoch.saturating_add(1),
+                ..self.next()
+            },
         }
     }
 
@@ -153,7 +198,7 @@ impl PartitionState {
     /// or a command of an operator.
     pub fn elect_unclean(&self, can_lead: impl Fn(NodeId) -> bool) -> Self {
         let clean = self.elect(&can_lead);
-        if clean.leader.is_some() {
+        if clean.leader.is_some() || self.is_restoring {
             return clean;
         }
         let Some(leader) = self.replicas.iter().copied().find(|node| can_lead(*node)) else {

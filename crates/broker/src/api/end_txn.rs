@@ -13,6 +13,9 @@ use super::permission::check_transactional_id;
 /// Clients of version 2 of the transaction protocol send this version.
 const TRANSACTION_V2: i16 = 5;
 
+/// Time between two checks whether a backup still holds commits back.
+const HOLD_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(2);
+
 /// Answers EndTxn.
 pub async fn handle(ctx: &Context, request: EndTxnRequest) -> EndTxnResponse {
     let (code, producer) = match end(ctx, &request).await {
@@ -48,6 +51,10 @@ async fn end(ctx: &Context, request: &EndTxnRequest) -> Result<Producer, Transac
     let shard = transactions
         .shard(&ctx.state, &end.transactional_id)
         .await?;
+    // A backup holds commits for some milliseconds. A client that got an error would wait much longer before its next attempt.
+    while end.committed && shard.read(|machine| machine.holds_commits(ctx.state.time())) {
+        tokio::time::sleep(HOLD_CHECK_INTERVAL).await;
+    }
     let asked = shard.ask_briefly(&ctx.state, |machine, time, token, effects| {
         machine.end_txn(time, &end, token, effects);
     });

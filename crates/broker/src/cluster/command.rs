@@ -22,6 +22,7 @@ use uuid::Uuid;
 use super::isr::{self, IsrProposal};
 use super::moves::{Each, Election, PartitionName};
 use super::plan::{NewTopic, Planner, SecurityChange, TopicError, check_reader};
+use super::restore::RestoreStep;
 use crate::partitions::TopicSettings;
 use crate::runs::Runs;
 
@@ -149,6 +150,15 @@ pub enum Command {
     },
     /// Change users, ACLs, the access mode or quotas.
     ChangeSecurity(SecurityChange),
+    /// Begin, place or end restores from object storage.
+    Restore(RestoreStep),
+    /// Begin a leader epoch above that in a partition's manifest, which is from before the metadata were rolled back.
+    RaiseLeaderEpoch {
+        /// Id of the topic, and index in it.
+        partition: (Uuid, i32),
+        /// The epoch in the manifest.
+        above: i32,
+    },
 }
 
 /// The registration of a broker that has started.
@@ -333,6 +343,10 @@ impl Command {
             }
             Self::RenewRun { node, epoch, run } => done(renew_run(image, *node, *epoch, *run)),
             Self::ChangeSecurity(change) => done(change.plan(planner)?),
+            Self::Restore(step) => done(step.plan(planner)?),
+            Self::RaiseLeaderEpoch { partition, above } => {
+                done(raise_leader_epoch(image, *partition, *above))
+            }
         }
     }
 }
@@ -547,6 +561,20 @@ fn change_life(
         life,
     };
     [changed].into_iter().chain(partitions).collect()
+}
+
+fn raise_leader_epoch(
+    image: &MetadataImage,
+    (id, index): (Uuid, i32),
+    above: i32,
+) -> Vec<MetadataRecord> {
+    let mut changes = super::moves::Changes::default();
+    if let Some(topic) = image.topic_by_id(id)
+        && let Some(now) = topic.partition(index)
+    {
+        changes.add(topic, index, now, now.with_epoch_above(above));
+    }
+    changes.into_records()
 }
 
 fn renew_run(image: &MetadataImage, node: i32, epoch: i64, run: Uuid) -> Vec<MetadataRecord> {

@@ -36,6 +36,10 @@ pub enum Purpose {
     Reports,
     /// Data for metrics and operators.
     Figures,
+    /// How far leaders have copied their partitions to object storage.
+    Copies,
+    /// The steps of backups. Commits wait for some of them.
+    Backups,
 }
 
 /// Time limit for opening a connection. A lost packet is sent again after a second.

@@ -9,6 +9,7 @@
 //! * `members`: the members of the metadata quorum, and its voters; `quorum`: their progress.
 //! * `moves`: moves of replicas and leaders that operators request. `plan`: the records that create, grow and configure
 //!   topics, and that change users, ACLs and quotas.
+//! * `restore`: the records that begin, place and end restores from object storage.
 //! * `supervisor`: the controller's own tasks: it fences silent brokers, admits those that return, and adds replicas.
 //! * `removal`: how a node learns that it was removed.
 //! * `read_index`: reads that include all earlier decisions.
@@ -35,6 +36,7 @@ pub(crate) mod plan;
 mod quorum;
 mod read_index;
 pub(crate) mod removal;
+pub(crate) mod restore;
 pub(crate) mod supervisor;
 
 use std::collections::BTreeSet;
@@ -103,6 +105,8 @@ pub struct Cluster {
     pub identity: Identity,
     /// Source of unique ids.
     pub random: Random,
+    /// The object stores that this process can reach.
+    pub(crate) stores: dlog_env::Stores,
     /// The peer addresses of `--join`. They are used when the cluster has moved to other addresses.
     pub seeds: Vec<String>,
     /// The members that do not answer at their recorded addresses.
@@ -135,6 +139,7 @@ impl Cluster {
             peers: Peers::new(process.net.clone()),
             identity,
             random: process.random.clone(),
+            stores: process.stores.clone(),
             seeds,
             relocations,
             serves: AtomicBool::new(false),

@@ -19,8 +19,8 @@ use uuid::Uuid;
 use crate::partitions::TopicSettings;
 use crate::settings::CurrentSettings;
 pub use request::{NewTopic, TopicError, check_name};
-pub(crate) use security::check_reader;
 pub use security::{CredentialChange, QuotaChange, SecurityChange};
+pub(crate) use security::{check_reader, check_readers};
 
 /// The name that the metadata has as a topic.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -165,7 +165,7 @@ impl Planner<'_> {
 
     /// The number of replicas that a partition gets by default in a cluster of so many nodes. Two would be less available than
     /// one: a write needs both.
-    fn default_replicas(&self, brokers: usize) -> usize {
+    pub(super) fn default_replicas(&self, brokers: usize) -> usize {
         match usize::try_from(self.settings.topics.default_replication_factor) {
             Ok(set) => set.min(brokers).max(1),
             Err(_) if brokers >= DEFAULT_REPLICAS => DEFAULT_REPLICAS,
@@ -482,7 +482,7 @@ impl Planner<'_> {
 }
 
 /// The replicas of the partition with a number, the leader first.
-fn replicas_at(brokers: &[i32], number: usize, replicas: usize) -> Vec<i32> {
+pub(super) fn replicas_at(brokers: &[i32], number: usize, replicas: usize) -> Vec<i32> {
     let count = brokers.len();
     if count == 0 {
         return Vec::new();

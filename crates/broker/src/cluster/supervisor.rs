@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::ends::ProcessWatcher;
 use super::moves::Election;
+use super::restore::Restorers;
 use super::{Answer, Cluster, Command, PeerAnswer, PeerRequest, address_in, ask, members};
 
 /// Interval of the checks.
@@ -53,6 +54,8 @@ struct ControllerState {
     grown_for: Option<BTreeMap<i32, bool>>,
     /// The metadata when preferred leaders were last looked for, and when that was.
     balanced: Option<(Arc<MetadataImage>, Instant)>,
+    /// The nodes that restore partitions, and when they fell silent.
+    restorers: Restorers,
 }
 
 /// Time after which a silent voter loses its vote to a node that has caught up. Otherwise the loss of one more voter
@@ -103,6 +106,7 @@ async fn run_tasks(cluster: &Cluster) {
         {
             memory.grown_for = brokers;
         }
+        memory.restorers.place(cluster, &image).await;
         empty_leaving(cluster, &image).await;
         let is_due = memory.balanced.as_ref().is_none_or(|(last, at)| {
             at.elapsed() >= BALANCE_INTERVAL && !Arc::ptr_eq(last, &image)

@@ -271,7 +271,10 @@ fn update_dirty(state: &HostState) {
     let agendas = &state.partitions.agendas;
     for partition in agendas.take(PeriodicTask::Compaction, now_ms, &state.partitions) {
         // This may read indexes, so the lock is not held.
-        let found = compacted(&partition).map(|taken| taken.log.cleanable(now_ms));
+        let found = compacted(&partition).map(|taken| {
+            state.remote.limit_compaction(state, &partition);
+            taken.log.cleanable(now_ms)
+        });
         let key = partition.key();
         let (found, next_ms) = match found.transpose() {
             Ok(found) => (found, found.and_then(|found| found.next_ms)),

@@ -68,6 +68,24 @@ pub async fn accept(
     }
 }
 
+/// Ends all connections when another cluster has replaced this one. Their records would be missing there.
+pub(crate) async fn end_when_superseded(state: Arc<BrokerState>) {
+    let mut superseded = state.remote.watch_superseded();
+    while let Some(Ok(())) = state
+        .stopping
+        .run_until_cancelled(superseded.changed())
+        .await
+    {
+        if state.remote.is_superseded() {
+            state
+                .clients
+                .all()
+                .iter()
+                .for_each(|connection| connection.revoke());
+        }
+    }
+}
+
 fn is_of_one_connection(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
     matches!(
@@ -220,6 +238,10 @@ fn admit_at(
     stream: Stream,
     peer: SocketAddr,
 ) {
+    if state.remote.is_superseded() {
+        state.metrics.connection_refused();
+        return;
+    }
     let (permit, pending) = match entry.count(state, peer) {
         Ok(counted) => counted,
         Err(limit) => {

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{DeniedRequests, denied_requests};
 use crate::api::Context;
+use crate::backup::{self, StoreResult, StoreTask};
 use crate::cluster::plan::Planner;
 use crate::cluster::{Answer, Cluster, Command, SecurityChange};
 use crate::net::clients::{self, Connected};
@@ -65,6 +66,13 @@ pub enum Question {
     AclMode,
     /// Changes the access mode.
     SetAclMode(AccessMode),
+    /// Begins a task in the cluster's store, or asks again for its result.
+    Store {
+        /// A random id, the same in all repetitions.
+        id: uuid::Uuid,
+        /// The task.
+        task: StoreTask,
+    },
 }
 
 /// The question whether the ACLs allow an operation.
@@ -114,6 +122,8 @@ pub enum Reply {
         /// The ACLs. In the mode `off`, no other request lists them.
         acls: Vec<Acl>,
     },
+    /// To `Store`.
+    Store(Box<StoreResult>),
     /// The command was executed.
     Done,
     /// The command has further steps: send it again.
@@ -169,6 +179,7 @@ fn check_permission(ctx: &Context, question: &Question) -> Result<(), TopicError
             ctx.rights().check(Operation::Alter, Resource::CLUSTER)
         }
         Question::SetAclMode(_) => check_may_set_mode(ctx),
+        Question::Store { task, .. } => ctx.rights().check(task.operation(), Resource::CLUSTER),
     }
 }
 
@@ -250,6 +261,14 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
             is_leaving: !cancel,
         },
         Question::Rebalance => Command::Rebalance,
+        Question::Store { id, task } => {
+            return match backup::work_on(state, id, task).await {
+                Some(result) => {
+                    result.map_or_else(refused, |result| Reply::Store(Box::new(result)))
+                }
+                None => Reply::GoesOn,
+            };
+        }
         Question::Verify {
             topic,
             partition,

@@ -5,13 +5,14 @@
 //! * `lag`: consumer lag by group, for the metrics.
 //! * `probe`: writes a record through this node and reads it back, for the metrics.
 //! * `node`: what `/metrics` reads from the state of this node; `cluster` reads the metadata, `coordinators` groups and
-//!   transactions, `partitions` each partition. `details` has what `/metrics/partitions` shows.
+//!   transactions, `partitions` each partition, `copies` object storage. `details` has what `/metrics/partitions` shows.
 //!
 //! *A scrape waits for no disk and for no other node. `lag` and `probe` pause while nothing scrapes.*
 
 pub mod admin;
 mod cluster;
 mod coordinators;
+mod copies;
 mod details;
 pub mod lag;
 mod node;

@@ -123,6 +123,7 @@ fn find_owner(
         let identity = identify(&image, Some(voter))?;
         return Ok(Owner::Member(identity, Start::Again));
     }
+    crate::refound::check_none_begun(disk, dir)?;
     let old = before_raft::read(logs, dir)?;
     let image = old.unwrap_or_default();
     if image.cluster_id().is_none() {
@@ -151,7 +152,7 @@ fn find_owner(
 }
 
 /// Makes this node the only member of a cluster with these metadata.
-pub(super) fn found_cluster(
+pub(crate) fn found_cluster(
     logs: &LogEnv,
     raft: &Path,
     identity: &Identity,

@@ -280,6 +280,10 @@ impl PeerPort {
                 Some(state) => PeerAnswer::Offline(offline::here(state)),
                 None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),
             },
+            (PeerRequest::Remote(request), Some(_)) => match self.state.get() {
+                Some(state) => PeerAnswer::Remote(crate::backup::answer_node(state, request).await),
+                None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
+            },
             (PeerRequest::Denials, Some(_)) => match self.state.get() {
                 Some(state) => PeerAnswer::Denials(state.denials.list()),
                 None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),

@@ -31,6 +31,8 @@ pub struct TopicSettings {
     pub timestamp_after_max_ms: i64,
     /// Number of in-sync replicas that `acks=all` asks for.
     pub min_insync_replicas: i32,
+    /// Whether the records are copied to object storage, if there is a store.
+    pub is_copied: bool,
     /// Settings of the logs.
     pub log: LogConfig,
 }
@@ -87,6 +89,7 @@ impl TopicSettings {
             timestamp_before_max_ms: topic.message_timestamp_before_max_ms,
             timestamp_after_max_ms: topic.message_timestamp_after_max_ms,
             min_insync_replicas: topic.min_insync_replicas,
+            is_copied: topic.dlog_remote_copy,
             log: log_config(&topic, server),
         }
     }

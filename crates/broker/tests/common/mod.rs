@@ -7,6 +7,7 @@
     reason = "each test program uses its part"
 )]
 
+pub mod bucket;
 pub mod nodes;
 pub mod slow_disk;
 

@@ -106,6 +106,8 @@ pub enum Section {
     Upkeep,
     /// Protection against a full disk.
     Disk,
+    /// Copies and backups in object storage.
+    Remote,
 }
 
 impl Section {
@@ -119,6 +121,7 @@ impl Section {
             Self::Groups => "Consumer groups",
             Self::Transactions => "Transactions",
             Self::Upkeep => "Upkeep",
+            Self::Remote => "Copies in object storage",
             Self::Disk => "Room on the disk",
         }
     }

@@ -1,4 +1,4 @@
-//! The topic settings of Kafka 4, and `dlog.flush`.
+//! The topic settings of Kafka 4, `dlog.flush` and `dlog.remote.copy`.
 
 use std::sync::LazyLock;
 
@@ -96,6 +96,10 @@ settings! {
     /// Guarantee of an acknowledgement: always (on the disk), messages:N, interval:Tms, os. default follows
     /// flush.messages and flush.ms where they are set, and the server's log.flush otherwise.
     dlog_flush: IfOwn<String> = ("dlog.flush", Some("default"), By(flush_policy), Some("log.flush"));
+
+    /// Whether records are copied to the store of `dlog.remote.url`. Without copies, backups and recoveries have the topic
+    /// without records. Existing copies are deleted after `dlog.remote.delete.delay.ms`.
+    dlog_remote_copy: bool = ("dlog.remote.copy", Some("true"), Any, Some("dlog.remote.copy.default"));
 
     /// Time that the folders of a deleted topic stay on the disk, in ms, unless the disk is nearly full. Files of old
     /// segments are deleted as soon as no reader uses them.

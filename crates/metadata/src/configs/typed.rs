@@ -179,6 +179,7 @@ mod tests {
             TransactionValues::rows(),
             UpkeepValues::rows(),
             DiskValues::rows(),
+            RemoteValues::rows(),
             TopicValues::rows(),
             GroupValues::rows(),
         ];

@@ -27,6 +27,11 @@ impl<'a> Refusals<'a> {
         request: &ProduceRequest,
         whole: Option<BatchRefusal>,
     ) -> Self {
+        let whole = whole.or_else(|| {
+            let message = || "this cluster is read-only (dlog.read.only)".to_owned();
+            let is_read_only = ctx.state.settings().remote.dlog_read_only;
+            is_read_only.then(|| BatchRefusal::new(ResponseError::PolicyViolation, message()))
+        });
         let mut denied = Vec::new();
         if whole.is_none() {
             for (place, topic) in request.topic_data.iter().enumerate() {

@@ -4,6 +4,7 @@
 //! says which changes they bear; its samples show what they read.
 
 mod figures;
+pub mod remote;
 
 use std::borrow::Cow;
 
@@ -90,6 +91,8 @@ pub enum PeerRequest {
         /// Index in the topic.
         partition: i32,
     },
+    /// A request about copies in object storage.
+    Remote(remote::RemoteRequest),
 }
 
 /// The identity of the node that answers.
@@ -181,6 +184,8 @@ pub enum PeerAnswer {
     Denials(Vec<(Denial, Times)>),
     /// The answer to `Ahead`, in the same order; `None` where the asked node does not lead.
     Ahead(Vec<Option<Ahead>>),
+    /// The answer to `Remote`.
+    Remote(remote::RemoteAnswer),
     /// The request succeeded and has no result.
     #[serde(rename = "heard")]
     Ack,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use dlog_env::Random;
-use dlog_metadata::record::SECURITY_VERSION;
+use dlog_metadata::record::{RESTORE_VERSION, SECURITY_VERSION};
 use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataImage, MetadataRecord};
 use dlog_security::acl::Acl;
@@ -141,7 +141,7 @@ impl SecurityChange {
                 ),
             ));
         }
-        check_readers(planner.image)
+        check_readers(planner.image, SECURITY_VERSION, "users, ACLs and quotas")
     }
 
     /// The records that carry out the change. What is so already needs none.
@@ -205,16 +205,20 @@ fn accepts_secrets(peer_security: &str, peer_host: Option<&str>) -> bool {
     }
 }
 
-/// Checks that all brokers can read the records. The level of the image does not suffice, because a broker may return to an older
-/// release.
-fn check_readers(image: &MetadataImage) -> Result<(), TopicError> {
-    let old = image.readers_below(SECURITY_VERSION);
+/// Checks that all brokers can read the records of a version, which `what` names. The level of the image does not suffice, because
+/// a broker may return to an older release.
+pub(crate) fn check_readers(
+    image: &MetadataImage,
+    version: u32,
+    what: &str,
+) -> Result<(), TopicError> {
+    let old = image.readers_below(version);
     if old.is_empty() {
         return Ok(());
     }
     let old: Vec<_> = old.iter().map(i32::to_string).collect();
     let message = format!(
-        "users, ACLs and quotas need this release on all nodes, and node {} has an older one: install this release there, or remove the node with `dlog cluster remove`",
+        "{what} need this release on all nodes, and node {} has an older one: install this release there, or remove the node with `dlog cluster remove`",
         old.join(", ")
     );
     Err(TopicError::new(ResponseError::UnsupportedVersion, message))
@@ -223,8 +227,12 @@ fn check_readers(image: &MetadataImage) -> Result<(), TopicError> {
 /// Checks that a broker which registers can read the metadata.
 ///
 /// # Errors
-/// When its release does not know users, ACLs and quotas, and there are some.
+/// When its release does not know users, ACLs and quotas, and there are some; the same for restores.
 pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), TopicError> {
+    if reads < RESTORE_VERSION && image.restores().next().is_some() {
+        let message = "the cluster restores topics from object storage, which this release cannot do: start the release of the other nodes";
+        return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
+    }
     if reads >= SECURITY_VERSION || *image.security() == SecurityImage::default() {
         return Ok(());
     }

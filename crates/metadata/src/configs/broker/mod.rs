@@ -6,6 +6,7 @@
 mod clients;
 mod disk;
 mod groups;
+mod remote;
 mod security;
 mod server;
 mod topics;
@@ -25,6 +26,7 @@ use crate::image::MetadataImage;
 pub use clients::ClientValues;
 pub use disk::DiskValues;
 pub use groups::CoordinatorValues;
+pub use remote::RemoteValues;
 pub use security::SecurityValues;
 pub use server::ServerValues;
 pub use topics::NewTopicValues;
@@ -72,6 +74,8 @@ pub struct BrokerValues {
     pub upkeep: UpkeepValues,
     /// The disk guard.
     pub disk: DiskValues,
+    /// Copies in object storage.
+    pub remote: RemoteValues,
 }
 
 impl BrokerValues {
@@ -87,6 +91,7 @@ impl BrokerValues {
             transactions: TransactionValues::read(&resolve),
             upkeep: UpkeepValues::read(&resolve),
             disk: DiskValues::read(&resolve),
+            remote: RemoteValues::read(&resolve),
         }
     }
 
@@ -115,6 +120,7 @@ pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
         TransactionValues::DEFS,
         UpkeepValues::DEFS,
         DiskValues::DEFS,
+        RemoteValues::DEFS,
         unserved::UNSERVED,
     ]
     .concat();

@@ -1,0 +1,275 @@
+//! Deletes what no manifest owns: old metadata, tails, deleted topics and backups. The controller calls these functions.
+//!
+//! Each function lists first, and **then** gets metadata that are at least as new. So an object that a deposed controller does
+//! not know is never taken for a leftover. Times are those of the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use dlog_metadata::MetadataImage;
+use dlog_objects::Listed;
+use dlog_remote::{
+    BackupKind, DeletedMark, LastBatch, PartitionCopy, PartitionId, Periods, Piece, Tail, join,
+    names,
+};
+use uuid::Uuid;
+
+use crate::archive::{Archive, all};
+use crate::error::{Error, Result};
+use crate::manifests::OpenManifest;
+use crate::newest::piece_of;
+
+/// Number of metadata objects that stay.
+const KEPT_METADATA: usize = 10;
+
+/// Number of tails whose directories are in memory at a time.
+const TAILS_AT_A_TIME: usize = 2000;
+
+/// Size from which a segment that is made of tails is full.
+const FOLDED_SEGMENT_BYTES: usize = 16 << 20;
+
+/// The cluster that cleans its objects.
+pub trait Owner: Sync {
+    /// The metadata with all changes that were committed before the call, and the index of their last entry.
+    fn newest_metadata(&self) -> impl Future<Output = Result<(Arc<MetadataImage>, u64)>> + Send;
+
+    /// The intervals.
+    fn periods(&self) -> Periods;
+
+    /// The time, in Unix ms.
+    fn now_ms(&self) -> i64;
+
+    /// A random id.
+    fn new_id(&self) -> Uuid;
+}
+
+/// Deletes all but the newest metadata. Also deletes metadata with a higher index than the cluster has: they are from before its
+/// data folders were restored, and a recovery would prefer them.
+///
+/// # Errors
+/// When the store fails.
+pub async fn metadata(archive: &Archive, owner: &impl Owner) -> Result<()> {
+    let listed = archive.store.list(&archive.names.all_metadata()).await?;
+    let newest = archive.names.metadata(owner.newest_metadata().await?.1);
+    let (own, later) = listed.split_at(listed.partition_point(|one| one.name <= newest));
+    if !own.is_empty() {
+        archive.delete_all(later).await?;
+    }
+    archive
+        .delete_all(&own[..own.len().saturating_sub(KEPT_METADATA)])
+        .await
+}
+
+/// Deletes expired backups, unfinished ones, and plans that no restore uses.
+///
+/// # Errors
+/// When the store fails.
+pub async fn backups(archive: &Archive, owner: &impl Owner) -> Result<()> {
+    let folders = archive.backup_folders().await?;
+    let (image, _) = owner.newest_metadata().await?;
+    let (periods, now_ms) = (owner.periods(), owner.now_ms());
+    for folder in folders {
+        let age_ms = now_ms
+            - folder
+                .objects
+                .iter()
+                .map(|one| one.written_ms)
+                .max()
+                .unwrap_or(now_ms);
+        let is_due = match &folder.backup {
+            _ if image
+                .restores()
+                .any(|(_, restore)| restore.backup == folder.name) =>
+            {
+                false
+            }
+            Ok(Some(backup)) if backup.kind == BackupKind::Plan => age_ms >= periods.day_ms(),
+            // A shorter delay than at the time of the backup deletes its segments earlier.
+            Ok(Some(backup)) => backup
+                .expires_ms
+                .is_some_and(|ms| now_ms >= ms.min(backup.created_ms + periods.backup_life_ms())),
+            Ok(None) => age_ms >= periods.day_ms(),
+            Err(error) => error.is_damage() && age_ms >= periods.delete_delay_ms,
+        };
+        if is_due {
+            archive.delete_folder(&folder).await?;
+            tracing::info!(
+                backup = folder.name,
+                "an expired or unfinished backup was deleted"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Marks topics that the metadata no longer have, and deletes those whose mark is old enough. `noticed` keeps the times of the
+/// marks between calls.
+///
+/// # Errors
+/// When the store fails.
+pub async fn topics(
+    archive: &Archive,
+    owner: &impl Owner,
+    noticed: &mut BTreeMap<Uuid, i64>,
+) -> Result<()> {
+    let stored = archive.store.folders(&archive.names.topics()).await?;
+    let (image, _) = owner.newest_metadata().await?;
+    let ids = stored.iter().filter_map(|id| id.parse().ok());
+    let deleted: BTreeSet<Uuid> = ids.filter(|id| image.topic_by_id(*id).is_none()).collect();
+    noticed.retain(|id, _| deleted.contains(id));
+    for id in deleted {
+        let name = archive.names.deleted(id);
+        let noticed_ms = match noticed.get(&id) {
+            Some(ms) => *ms,
+            None => match archive
+                .put_first(
+                    &name,
+                    Vec::new(),
+                    DeletedMark {
+                        noticed_ms: owner.now_ms(),
+                    },
+                )
+                .await
+            {
+                // The next round writes it again.
+                Err(error) if error.is_damage() => {
+                    archive.store.delete(&name).await?;
+                    continue;
+                }
+                mark => *noticed.entry(id).or_insert(mark?.noticed_ms),
+            },
+        };
+        let is_needed = image.restores().any(|(_, restore)| restore.topic == id);
+        if owner.now_ms() - noticed_ms >= owner.periods().delete_delay_ms && !is_needed {
+            delete_topic(archive, id).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The manifests go first, so that none names a missing segment. The mark goes last, so that an interrupted deletion goes on.
+async fn delete_topic(archive: &Archive, id: Uuid) -> Result<()> {
+    let mut objects = archive.store.list(&archive.names.topic(id)).await?;
+    objects.retain(|one| names::last_part(&one.name) != names::DELETED);
+    let (segments, manifests): (Vec<_>, Vec<_>) = objects
+        .into_iter()
+        .partition(|one| names::parse_segment(names::last_part(&one.name)).is_some());
+    archive.delete_all(&manifests).await?;
+    archive.delete_all(&segments).await?;
+    tracing::info!(event = "remote_topic_deleted", topic_id = %id, "the copies of a deleted topic were deleted");
+    Ok(archive.store.delete(&archive.names.deleted(id)).await?)
+}
+
+/// Deletes old tails that add nothing to any manifest. A deleted topic has no leader that copies its last records into segments,
+/// so that is done here. Nothing is deleted while a restore may need it.
+///
+/// # Errors
+/// When the store fails.
+pub async fn tails(archive: &Archive, owner: &impl Owner) -> Result<()> {
+    let mut listed = archive.store.list(&archive.names.tails()).await?;
+    listed.retain(|tail| owner.now_ms() - tail.written_ms >= owner.periods().tail_age_ms());
+    listed.sort_by_key(|tail| tail.written_ms);
+    for tails in listed.chunks(TAILS_AT_A_TIME) {
+        let (unneeded, pieces) = sort_tails(archive, owner, tails).await?;
+        let (image, _) = owner.newest_metadata().await?;
+        if image
+            .restores()
+            .any(|(_, restore)| restore.cluster == archive.names.cluster())
+        {
+            return Ok(());
+        }
+        archive.delete_all(&unneeded).await?;
+        for (id, pieces) in pieces
+            .into_iter()
+            .filter(|(id, _)| image.topic_by_id(id.topic).is_none())
+        {
+            match fold(archive, id, pieces, owner.new_id()).await {
+                Err(error) if error.is_damage() => {
+                    tracing::warn!(event = "remote_copy_damaged", %error, "the last records of a deleted topic cannot be read");
+                }
+                folded => folded?,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the tails that are not needed, and the pieces that the others add.
+async fn sort_tails(
+    archive: &Archive,
+    owner: &impl Owner,
+    tails: &[Listed],
+) -> Result<(Vec<Listed>, BTreeMap<PartitionId, Vec<Piece>>)> {
+    let footers = all(tails
+        .iter()
+        .map(async |tail| readable(archive.read_footer::<Tail>(tail).await))
+        .collect())
+    .await?;
+    let entries = footers
+        .iter()
+        .flatten()
+        .flatten()
+        .flat_map(|footer| &footer.entries);
+    let ids: BTreeSet<_> = entries.map(|entry| entry.id).collect();
+    let reads = ids
+        .into_iter()
+        .map(async |id| Ok((id, readable(archive.read_manifest(id).await)?)));
+    let manifests: BTreeMap<_, _> = all(reads.collect()).await?.into_iter().collect();
+    let (mut unneeded, mut pieces) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    for (tail, footer) in tails.iter().zip(&footers) {
+        let name = Arc::from(&*tail.name);
+        let mut is_needed =
+            footer.is_none() && owner.now_ms() - tail.written_ms < owner.periods().delete_delay_ms;
+        for entry in footer.iter().flatten().flat_map(|footer| &footer.entries) {
+            let manifest = manifests.get(&entry.id).and_then(Option::as_ref);
+            let piece = manifest.and_then(|manifest| piece_of(tail, &name, entry, manifest));
+            is_needed |= manifest.is_none() || piece.is_some();
+            if let Some(piece) = piece {
+                pieces.entry(entry.id).or_default().push(piece);
+            }
+        }
+        unneeded.extend((!is_needed).then(|| tail.clone()));
+    }
+    Ok((unneeded, pieces))
+}
+
+/// `None` for an object that cannot be read. One such object must not stop the cleaning of all others.
+fn readable<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Error::Format { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Copies pieces of tails into segments of a deleted topic. The next round deletes these tails.
+async fn fold(archive: &Archive, id: PartitionId, pieces: Vec<Piece>, change: Uuid) -> Result<()> {
+    let leader_epoch = archive.read_manifest(id).await?.leader_epoch();
+    let mut manifest = archive.open_manifest(id, leader_epoch).await?;
+    let mut copy = PartitionCopy::of_manifest(&archive.names, id, manifest.stored());
+    copy.pieces.clear();
+    let mut from = copy.offsets.end;
+    join(&mut copy, pieces);
+    if copy.pieces.is_empty() {
+        return Ok(());
+    }
+    manifest.writer.begin(change);
+    let (mut bytes, mut last) = (Vec::new(), LastBatch::default());
+    for piece in &copy.pieces {
+        for batch in archive.read_piece(piece).await? {
+            bytes.extend_from_slice(batch.bytes());
+            last = LastBatch {
+                epoch: batch.header().partition_leader_epoch,
+                crc32c: batch.header().crc,
+            };
+        }
+        if bytes.len() >= FOLDED_SEGMENT_BYTES || piece.offsets.end == copy.offsets.end {
+            let offsets = std::mem::replace(&mut from, piece.offsets.end)..piece.offsets.end;
+            let (object, content) =
+                OpenManifest::seal_segment(id, offsets.clone(), std::mem::take(&mut bytes), last);
+            archive
+                .put_once(&manifest.add_segment(archive, offsets, content)?, object)
+                .await?;
+        }
+    }
+    manifest.commit(archive).await
+}

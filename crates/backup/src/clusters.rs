@@ -1,0 +1,204 @@
+//! Finds the clusters in a store, tells whether one is alive, and deletes one.
+
+use std::collections::BTreeMap;
+
+use dlog_objects::{Listed, Store};
+use dlog_remote::Tail;
+
+use crate::archive::{Archive, all};
+use crate::error::{Error, Result};
+
+/// Time for which a cluster counts as alive after a write that is no readable tail, in ms.
+const ALIVE_MS: i64 = 120_000;
+
+/// A cluster in a store.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// Its objects.
+    pub archive: Archive,
+    /// The id of the cluster that was recovered from it.
+    pub recovered_as: Option<String>,
+}
+
+/// The last writes of a cluster, in Unix ms by the store's clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    /// The last write of a tail or of the metadata. A copy of a backup has none.
+    pub last_write_ms: Option<i64>,
+    /// Until this time a living cluster may be silent.
+    pub alive_until_ms: i64,
+    /// For each node, the time before which the store has all records that it committed as a leader.
+    pub complete_until_ms: BTreeMap<i32, i64>,
+}
+
+/// The clusters in a store. Other folders are left out.
+///
+/// # Errors
+/// When the store fails.
+pub async fn find(store: &Store) -> Result<Vec<Found>> {
+    let folders = store.folders("").await?;
+    let archives = folders
+        .iter()
+        .filter_map(|folder| Archive::new(store.clone(), folder).ok());
+    let found = archives.map(async |archive| {
+        let parts = store.folders(archive.names.cluster()).await?;
+        if !parts
+            .iter()
+            .any(|part| matches!(&**part, "metadata" | "tails" | "backups"))
+        {
+            return Ok(None);
+        }
+        let recovered_as = archive.recovered_as().await?;
+        Ok(Some(Found {
+            archive,
+            recovered_as,
+        }))
+    });
+    Ok(all(found.collect()).await?.into_iter().flatten().collect())
+}
+
+/// The cluster with this id. Without an id: the only one, not counting those that were recovered.
+///
+/// # Errors
+/// When there is none, or there are several. `shown` writes a time for the list of them.
+pub async fn choose(
+    store: &Store,
+    id: Option<&str>,
+    shown: impl Fn(i64) -> String,
+) -> Result<Archive> {
+    let found = find(store).await?;
+    let mut matching: Vec<_> = found
+        .iter()
+        .filter(|one| id.is_none_or(|id| id == one.archive.names.cluster()))
+        .collect();
+    if matching.len() > 1 {
+        matching.retain(|one| one.recovered_as.is_none());
+    }
+    let url = store.url();
+    match (&matching[..], &found[..]) {
+        ([only], _) => Ok(only.archive.clone()),
+        (_, []) => Err(Error::NotFound(format!(
+            "{url} has no cluster: give the dlog.remote.url of the cluster, without the cluster id at its end"
+        ))),
+        _ => {
+            let mut lines = String::new();
+            for one in &found {
+                lines += &format!("\n  {}", describe(one, &shown).await?);
+            }
+            Err(match id {
+                Some(id) => Error::NotFound(format!(
+                    "{url} has no cluster {id}; choose one with --cluster ID:{lines}"
+                )),
+                None => Error::Refused(format!(
+                    "{url} has several clusters; choose one with --cluster ID:{lines}"
+                )),
+            })
+        }
+    }
+}
+
+async fn describe(found: &Found, shown: impl Fn(i64) -> String) -> Result<String> {
+    let id = found.archive.names.cluster();
+    let objects = found.archive.store.list(id).await?;
+    let last_ms = objects.iter().map(|one| one.written_ms).max().unwrap_or(0);
+    let megabytes = objects.iter().map(|one| one.size_bytes).sum::<u64>() as f64 / 1e6;
+    let recovered = found
+        .recovered_as
+        .as_ref()
+        .map(|new| format!(", recovered as {new}"));
+    Ok(format!(
+        "{id}  last write {}, {megabytes:.1} MB{}",
+        shown(last_ms),
+        recovered.unwrap_or_default()
+    ))
+}
+
+/// Reads the last tail of each node.
+///
+/// # Errors
+/// When the store fails.
+pub async fn activity(archive: &Archive) -> Result<Activity> {
+    let tails = archive.store.list(&archive.names.tails()).await?;
+    let metadata = archive.store.list(&archive.names.all_metadata()).await?;
+    let last_write_ms = tails
+        .iter()
+        .chain(&metadata)
+        .map(|one| one.written_ms)
+        .max();
+    let mut activity = Activity {
+        last_write_ms,
+        ..Activity::default()
+    };
+    let mut last_of_node: BTreeMap<&str, &Listed> = BTreeMap::new();
+    for tail in &tails {
+        let node = tail
+            .name
+            .split('/')
+            .nth(2)
+            .and_then(|run| run.split('-').next());
+        let last = last_of_node.entry(node.unwrap_or_default()).or_insert(tail);
+        if tail.written_ms >= last.written_ms {
+            *last = tail;
+        }
+    }
+    let mut silence_ms = None;
+    for last in last_of_node.into_values() {
+        let tail = match archive.read_footer::<Tail>(last).await {
+            Err(error) if error.is_damage() => None,
+            tail => tail?,
+        };
+        if let Some(tail) = tail {
+            silence_ms = silence_ms.max(Some(tail.next_within_ms.saturating_mul(2)));
+            activity
+                .complete_until_ms
+                .insert(tail.node, tail.complete_until_ms);
+        }
+    }
+    activity.alive_until_ms =
+        last_write_ms.map_or(0, |ms| ms.saturating_add(silence_ms.unwrap_or(ALIVE_MS)));
+    Ok(activity)
+}
+
+/// The objects of a cluster that [`delete`] removes. The mark of a recovery stays, so that old nodes never serve again.
+///
+/// # Errors
+/// When the cluster is alive, or its successor still needs it, or the store fails.
+pub async fn deletable(archive: &Archive, now_ms: i64) -> Result<Vec<Listed>> {
+    let id = archive.names.cluster();
+    if now_ms < activity(archive).await?.alive_until_ms {
+        return Err(Error::Refused(format!(
+            "the cluster {id} has just written to the store: stop its nodes, or remove their dlog.remote.url, and wait for two minutes"
+        )));
+    }
+    if let Some(new) = archive.recovered_as().await? {
+        let successor = Archive::new(archive.store.clone(), &new)?;
+        let is_alive = now_ms < activity(&successor).await?.alive_until_ms;
+        if is_alive && successor.list_backups().await?.backups.is_empty() {
+            return Err(Error::Refused(format!(
+                "the cluster {new} was recovered from {id}, and has no backup of its own yet: wait until `dlog backup list` shows one"
+            )));
+        }
+    }
+    let mut objects = archive.store.list(id).await?;
+    objects.retain(|one| one.name != archive.names.recovered());
+    if objects.is_empty() {
+        return Err(Error::NotFound(format!(
+            "{} has no cluster {id}",
+            archive.store.url()
+        )));
+    }
+    Ok(objects)
+}
+
+/// Deletes the objects of a cluster. Metadata and backups go first, so that no recovery begins with a part of the rest.
+///
+/// # Errors
+/// When the store fails. Another call goes on.
+pub async fn delete(archive: &Archive, objects: Vec<Listed>) -> Result<()> {
+    let (topics, tails) = (archive.names.topics(), archive.names.tails());
+    let (batches, lists): (Vec<_>, Vec<_>) = objects
+        .into_iter()
+        .partition(|one| one.name.starts_with(&topics) || one.name.starts_with(&tails));
+    archive.delete_all(&lists).await?;
+    archive.delete_all(&batches).await
+}

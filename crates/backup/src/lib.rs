@@ -1,0 +1,40 @@
+//! The objects of a cluster in a store: backups, plans for recoveries and restores, verification and cleaning.
+//!
+//! All of it works on a [`Store`](dlog_objects::Store) alone, so the commands work while the cluster is lost. `dlog-remote` has the
+//! formats and the rules, and the broker copies its logs.
+//!
+//! | module | job |
+//! |---|---|
+//! | `archive` | reads and writes single objects of a cluster ([`Archive`]) |
+//! | `manifests` | changes the manifest of a partition ([`OpenManifest`]) |
+//! | `backups` | writes, reads, lists, copies and deletes backups |
+//! | `newest` | the newest state of partitions, from manifests and tails |
+//! | [`clusters`] | finds the clusters in a store, and deletes one |
+//! | [`recovery`], [`refound`] | the plan of a recovery, and the metadata of the new cluster |
+//! | [`topic`] | the plan for the restore of one topic |
+//! | `transactions` | the transactions that a recovery may have in part |
+//! | [`verify`] | reads objects, and compares them with their checksums |
+//! | [`clean`] | deletes tails, topics and backups that are no longer needed |
+//!
+//! Invariants: *no byte from the store is used before its checksum was compared.* Nothing here reads a clock or makes a random
+//! number, so that it runs in simulations.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod archive;
+mod backups;
+pub mod clean;
+pub mod clusters;
+mod error;
+mod manifests;
+mod newest;
+pub mod recovery;
+pub mod refound;
+pub mod topic;
+mod transactions;
+pub mod verify;
+
+pub use archive::{Archive, batches};
+pub use backups::{BackupList, NewBackup};
+pub use error::{Error, Result};
+pub use manifests::OpenManifest;
+pub use transactions::DoubtfulTransaction;

@@ -1,0 +1,85 @@
+//! The newest state of partitions: their segments, continued by tails.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dlog_objects::{Listed, Store};
+use dlog_remote::{Manifest, PartitionCopy, PartitionId, Piece, Tail, TailEntry, join, names};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use crate::archive::{Archive, all};
+use crate::error::Result;
+
+/// Manifests by their partitions.
+pub(crate) type Manifests = BTreeMap<PartitionId, Manifest>;
+
+/// The piece that an entry of a tail adds to a manifest.
+pub(crate) fn piece_of(
+    tail: &Listed,
+    name: &Arc<str>,
+    entry: &TailEntry,
+    manifest: &Manifest,
+) -> Option<Piece> {
+    Some(Piece {
+        offsets: entry.adds_to(manifest)?,
+        object: name.clone(),
+        object_bytes: tail.size_bytes,
+        bytes: entry.bytes.clone(),
+        crc32c: entry.crc32c,
+    })
+}
+
+impl Archive {
+    /// The manifests of these partitions; the default one for a partition that has none.
+    pub(crate) async fn read_manifests(
+        &self,
+        ids: impl IntoIterator<Item = PartitionId>,
+    ) -> Result<Manifests> {
+        let reads = ids
+            .into_iter()
+            .map(async |id| Ok((id, self.read_manifest(id).await?)));
+        Ok(all(reads.collect()).await?.into_iter().collect())
+    }
+
+    /// The partitions that have a manifest among these objects.
+    pub(crate) fn with_manifests(objects: &[Listed]) -> Vec<PartitionId> {
+        let manifests = objects
+            .iter()
+            .filter(|one| names::last_part(&one.name) == names::MANIFEST);
+        manifests
+            .filter_map(|one| names::parse_partition(&one.name))
+            .collect()
+    }
+
+    /// The records in the segments of these manifests, and in all tails that continue them.
+    pub(crate) async fn with_tails(&self, manifests: &Manifests) -> Result<Vec<PartitionCopy>> {
+        let listed = self.store.list(&self.names.tails()).await?;
+        let reads: Vec<_> = listed
+            .iter()
+            .map(async |tail| {
+                self.read_footer::<Tail>(tail)
+                    .await
+                    .map(|footer| (tail, footer))
+            })
+            .collect();
+        let mut tails = stream::iter(reads).buffered(Store::MAX_PARALLEL);
+        let mut pieces: BTreeMap<PartitionId, Vec<Piece>> = BTreeMap::new();
+        while let Some((tail, footer)) = tails.try_next().await? {
+            let name = Arc::from(&*tail.name);
+            for entry in footer.iter().flat_map(|footer| &footer.entries) {
+                if let Some(piece) = manifests
+                    .get(&entry.id)
+                    .and_then(|manifest| piece_of(tail, &name, entry, manifest))
+                {
+                    pieces.entry(entry.id).or_default().push(piece);
+                }
+            }
+        }
+        let copies = manifests.iter().map(|(id, manifest)| {
+            let mut copy = PartitionCopy::of_manifest(&self.names, *id, manifest);
+            join(&mut copy, pieces.remove(id).unwrap_or_default());
+            copy
+        });
+        Ok(copies.collect())
+    }
+}

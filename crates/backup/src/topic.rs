@@ -1,0 +1,174 @@
+//! The plan for the restore of one topic into a running cluster.
+
+use dlog_metadata::MetadataImage;
+use dlog_objects::Listed;
+use dlog_remote::{Manifest, PartitionCopy, TopicFacts, names};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::archive::{Archive, all};
+use crate::backups::NewBackup;
+use crate::error::{Error, Result};
+use crate::newest::Manifests;
+use crate::recovery::note_later_use;
+use crate::refound::facts_of;
+use crate::verify;
+
+/// The state of a topic that an operator asks for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    /// The last topic of this name that was deleted. If there is none, the existing one.
+    Newest,
+    /// The topic in the backup with this name.
+    Backup(String),
+    /// The records that the store had, and that a new leader lacked.
+    Lost,
+}
+
+/// The records of a topic that can be restored.
+#[derive(Debug)]
+pub struct Found {
+    /// The id that the topic had.
+    pub id: Uuid,
+    /// Its definition.
+    pub facts: TopicFacts,
+    /// Whether the cluster no longer has a topic with this id.
+    pub is_deleted: bool,
+    /// The records.
+    pub partitions: Vec<PartitionCopy>,
+}
+
+/// Finds the records of a topic. `image` has the current metadata.
+///
+/// # Errors
+/// When the store has no such topic, an object is missing or damaged, or the store fails.
+pub async fn find(
+    archive: &Archive,
+    image: &MetadataImage,
+    name: &str,
+    source: &Source,
+) -> Result<Found> {
+    let (id, facts, partitions) = match source {
+        Source::Backup(backup) => in_backup(archive, name, backup).await?,
+        Source::Newest | Source::Lost => {
+            let manifests = match source {
+                Source::Lost => lost(archive, image, name).await?,
+                _ => newest(archive, image, name).await?,
+            };
+            // The topic may have grown since some manifests were written.
+            let widest = manifests
+                .iter()
+                .max_by_key(|(_, manifest)| manifest.origin.topic.partitions);
+            let (id, widest) = widest.ok_or_else(|| nothing_of(name, source))?;
+            (
+                id.topic,
+                TopicFacts::clone(&widest.origin.topic),
+                archive.with_tails(&manifests).await?,
+            )
+        }
+    };
+    if let Some((_, error)) = verify::incomplete(archive, &partitions).await?.pop() {
+        return Err(error.or_else("choose another backup"));
+    }
+    Ok(Found {
+        id,
+        facts,
+        is_deleted: image.topic_by_id(id).is_none(),
+        partitions,
+    })
+}
+
+/// Writes the plan for the new topic with this id, and returns its name.
+///
+/// # Errors
+/// When the store fails.
+pub async fn write_plan(
+    archive: &Archive,
+    new_id: Uuid,
+    partitions: Vec<PartitionCopy>,
+    now_ms: i64,
+) -> Result<String> {
+    let plan = NewBackup::plan(format!("restore-{}", new_id.simple()), new_id, now_ms);
+    Ok(archive
+        .write_backup(plan, &MetadataImage::default(), partitions)
+        .await?
+        .name)
+}
+
+fn nothing_of(name: &str, source: &Source) -> Error {
+    Error::NotFound(match source {
+        Source::Lost => format!(
+            "the store has no lost records of the topic {name}: the event remote_records_lost names the topics that have some"
+        ),
+        Source::Backup(backup) => format!(
+            "the backup {backup} has no topic {name}: choose a backup from the time at which the topic existed"
+        ),
+        Source::Newest => format!(
+            "the store has no records of a topic {name}: it had none, was not copied, or was deleted longer ago than dlog.remote.delete.delay.ms"
+        ),
+    })
+}
+
+async fn in_backup(
+    archive: &Archive,
+    name: &str,
+    backup_name: &str,
+) -> Result<(Uuid, TopicFacts, Vec<PartitionCopy>)> {
+    let (backup, image) = archive.read_backup(backup_name).await?;
+    let topic = image
+        .topic(name)
+        .ok_or_else(|| nothing_of(name, &Source::Backup(backup_name.to_owned())))?;
+    let mut partitions = archive.read_partitions(&backup).await?;
+    partitions.retain(|copy| copy.id.topic == topic.id);
+    note_later_use(archive, &mut partitions).await?;
+    Ok((topic.id, facts_of(topic), partitions))
+}
+
+/// The manifests of the last deleted topic with this name, or else of the existing one.
+async fn newest(archive: &Archive, image: &MetadataImage, name: &str) -> Result<Manifests> {
+    let existing = image.topic(name).map(|topic| topic.id);
+    let stored = archive.store.folders(&archive.names.topics()).await?;
+    let deleted = stored
+        .iter()
+        .filter_map(|id| id.parse().ok())
+        .filter(|id| image.topic_by_id(*id).is_none());
+    let candidates = deleted.chain(existing).map(async |id| {
+        let objects = archive.store.list(&archive.names.topic(id)).await?;
+        let ids = Archive::with_manifests(&objects);
+        let Some(first) = ids.first() else {
+            return Ok(None);
+        };
+        let has_name = match archive.read_manifest(*first).await {
+            Err(error) if error.is_damage() && Some(id) != existing => false,
+            manifest => manifest?.origin.topic.name == name,
+        };
+        // Cleaning writes segments for a deleted topic. Its first object tells its age.
+        let first_ms = objects.iter().map(|one| one.written_ms).min();
+        Ok(has_name.then_some(((Some(id) != existing, first_ms), ids)))
+    });
+    let best = all(candidates.collect()).await?.into_iter().flatten().max();
+    archive
+        .read_manifests(best.map(|(_, ids)| ids).unwrap_or_default())
+        .await
+}
+
+/// The newest lost manifest of each partition of an existing topic.
+async fn lost(archive: &Archive, image: &MetadataImage, name: &str) -> Result<Manifests> {
+    let topic = image
+        .topic(name)
+        .ok_or_else(|| nothing_of(name, &Source::Lost))?;
+    let mut objects: Vec<Listed> = archive.store.list(&archive.names.topic(topic.id)).await?;
+    objects.retain(|one| names::last_part(&one.name).starts_with(names::LOST));
+    objects.sort_by_key(|one| one.written_ms);
+    let mut manifests = Manifests::new();
+    for object in &objects {
+        if let (Some(id), Some((manifest, _))) = (
+            names::parse_partition(&object.name),
+            archive.read::<Manifest>(&object.name).await?,
+        ) {
+            manifests.insert(id, manifest);
+        }
+    }
+    Ok(manifests)
+}

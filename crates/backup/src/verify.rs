@@ -1,0 +1,266 @@
+//! Reads objects, and compares them with the sizes and checksums that manifests and backups have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use dlog_objects::Listed;
+use dlog_remote::object::{self, FormatError};
+use dlog_remote::{PartitionCopy, PartitionId, Piece, SegmentFooter, Tail, names};
+use futures_util::{StreamExt, stream};
+use serde::Serialize;
+
+use crate::archive::{Archive, all};
+use crate::backups::{PARALLEL_OBJECTS, objects_of};
+use crate::error::{Error, Result};
+
+/// How much is compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// The names and sizes of objects with batches.
+    Quick,
+    /// All their bytes.
+    Checksums,
+}
+
+/// The result of a verification.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Verified {
+    /// Number of objects with batches.
+    pub objects: usize,
+    /// Their size.
+    pub size_bytes: u64,
+    /// One sentence for each object that is missing or cannot be used.
+    pub problems: Vec<String>,
+}
+
+impl Verified {
+    /// Notes a problem of an object. A failure of the store ends the verification.
+    fn note<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
+        match result {
+            Ok(value) => Ok(Some(value)),
+            Err(error @ Error::Store(_)) => Err(error),
+            Err(error) => {
+                self.problems.push(error.to_string());
+                Ok(None)
+            }
+        }
+    }
+}
+
+/// Verifies one backup. `report` gets the bytes that are done, and all bytes.
+///
+/// # Errors
+/// When there is no such backup, or the store fails.
+pub async fn backup(
+    archive: &Archive,
+    name: &str,
+    depth: Depth,
+    report: impl Fn(u64, u64),
+) -> Result<Verified> {
+    let (backup, _) = archive.read_backup(name).await?;
+    let mut verified = Verified::default();
+    let partitions = verified
+        .note(archive.read_partitions(&backup).await)?
+        .unwrap_or_default();
+    archive
+        .verify_pieces(&objects_of(&partitions), depth, &mut verified, report)
+        .await?;
+    Ok(verified)
+}
+
+/// Verifies all that a recovery or a restore can need: metadata, manifests, segments, tails and backups.
+///
+/// # Errors
+/// When the store fails.
+pub async fn cluster(
+    archive: &Archive,
+    depth: Depth,
+    report: impl Fn(u64, u64),
+) -> Result<Verified> {
+    let mut verified = Verified::default();
+    if verified
+        .note(archive.newest_metadata().await)?
+        .is_some_and(|image| image.is_none())
+    {
+        verified.problems.push(format!(
+            "{} has no metadata",
+            archive.store.url_of(archive.names.cluster())
+        ));
+    }
+    let mut partitions = Vec::new();
+    let ids = Archive::with_manifests(&archive.store.list(&archive.names.topics()).await?);
+    let reads = ids
+        .iter()
+        .map(async |id| Ok((*id, archive.read_manifest(*id).await)));
+    for (id, manifest) in all(reads.collect()).await? {
+        partitions.extend(
+            verified
+                .note(manifest)?
+                .map(|it| PartitionCopy::of_manifest(&archive.names, id, &it)),
+        );
+    }
+    for folder in archive.backup_folders().await? {
+        if let Some(backup) = verified.note(folder.backup)?.flatten() {
+            verified.note(archive.read_backup(&folder.name).await)?;
+            let mut of_backup = verified
+                .note(archive.read_partitions(&backup).await)?
+                .unwrap_or_default();
+            // The plan of a finished restore may name tails that were deleted since.
+            of_backup.retain(|_| backup.kind != dlog_remote::BackupKind::Plan);
+            partitions.extend(of_backup);
+        }
+    }
+    archive.verify_tails(depth, &mut verified).await?;
+    archive
+        .verify_pieces(&objects_of(&partitions), depth, &mut verified, report)
+        .await?;
+    Ok(verified)
+}
+
+/// The partitions among these whose objects are missing or have another size.
+pub(crate) async fn incomplete(
+    archive: &Archive,
+    partitions: &[PartitionCopy],
+) -> Result<Vec<(PartitionId, Error)>> {
+    let clusters: BTreeSet<_> = objects_of(partitions)
+        .into_keys()
+        .filter_map(|name| name.split('/').next())
+        .collect();
+    let mut sizes = BTreeMap::new();
+    for cluster in clusters {
+        sizes.extend(
+            archive
+                .store
+                .list(cluster)
+                .await?
+                .into_iter()
+                .map(|one| (one.name, one.size_bytes)),
+        );
+    }
+    let problem = |piece: &Piece| {
+        archive
+            .check_size(piece, sizes.get(&*piece.object).copied())
+            .err()
+    };
+    let first_problems = partitions
+        .iter()
+        .filter_map(|copy| Some((copy.id, copy.pieces.iter().find_map(problem)?)));
+    Ok(first_problems.collect())
+}
+
+fn check_tail(bytes: &[u8]) -> Result<(), FormatError> {
+    let (tail, body) = object::open::<Tail>(bytes)?;
+    tail.entries
+        .iter()
+        .try_for_each(|entry| check_range(body, &entry.bytes, entry.crc32c))
+}
+
+fn check_range(
+    object: &[u8],
+    range: &std::ops::Range<u64>,
+    crc32c: u32,
+) -> Result<(), FormatError> {
+    let bytes = object.get(range.start as usize..range.end as usize);
+    let bytes = bytes.ok_or_else(|| FormatError::damaged("it is shorter than its batches"))?;
+    object::check_bytes(bytes, bytes.len() as u64, crc32c)
+}
+
+impl Archive {
+    fn check_size(&self, piece: &Piece, size_bytes: Option<u64>) -> Result<()> {
+        match size_bytes.ok_or_else(|| self.missing(&piece.object))? {
+            size_bytes if size_bytes == piece.object_bytes => Ok(()),
+            size_bytes => {
+                let reason = format!(
+                    "it has {size_bytes} bytes in place of {}",
+                    piece.object_bytes
+                );
+                Err(self.unusable(&piece.object)(FormatError::Damaged(reason)))
+            }
+        }
+    }
+
+    /// Reads a whole object, and compares its footer and these pieces of it with their checksums. There is at least one piece.
+    pub(crate) async fn read_checked(&self, name: &str, pieces: &[&Piece]) -> Result<Bytes> {
+        // One more byte shows an object that has grown.
+        let bytes = self
+            .read_bytes(name, 0..pieces[0].object_bytes.saturating_add(1))
+            .await?;
+        self.check_size(pieces[0], Some(bytes.len() as u64))?;
+        let footer = match names::parse_partition(name) {
+            Some(_) => object::open::<SegmentFooter>(&bytes).map(drop),
+            None => object::open::<Tail>(&bytes).map(drop),
+        };
+        let ranges: BTreeSet<_> = pieces
+            .iter()
+            .map(|piece| (piece.bytes.start, piece.bytes.end, piece.crc32c))
+            .collect();
+        let checked = footer.and_then(|()| {
+            ranges
+                .iter()
+                .try_for_each(|(start, end, crc)| check_range(&bytes, &(*start..*end), *crc))
+        });
+        checked.map_err(self.unusable(name))?;
+        Ok(bytes)
+    }
+
+    async fn verify_pieces(
+        &self,
+        objects: &BTreeMap<&str, Vec<&Piece>>,
+        depth: Depth,
+        verified: &mut Verified,
+        report: impl Fn(u64, u64),
+    ) -> Result<()> {
+        // The list comes after the manifests were read, so it has all that they name.
+        let listed = match depth {
+            Depth::Quick => self.store.list(self.names.cluster()).await?,
+            Depth::Checksums => Vec::new(),
+        };
+        let sizes: BTreeMap<_, _> = listed
+            .iter()
+            .map(|one| (&*one.name, one.size_bytes))
+            .collect();
+        let (mut done, total) = (
+            0,
+            objects.values().map(|pieces| pieces[0].object_bytes).sum(),
+        );
+        let checks = objects.iter().map(async |(name, pieces)| {
+            let checked = match depth {
+                Depth::Quick => self.check_size(pieces[0], sizes.get(name).copied()),
+                Depth::Checksums => self.read_checked(name, pieces).await.map(drop),
+            };
+            (pieces[0].object_bytes, checked)
+        });
+        let mut checks = stream::iter(checks).buffered(PARALLEL_OBJECTS);
+        while let Some((size_bytes, checked)) = checks.next().await {
+            verified.note(checked)?;
+            done += size_bytes;
+            report(done, total);
+        }
+        verified.objects += objects.len();
+        verified.size_bytes += total;
+        Ok(())
+    }
+
+    /// A tail that is deleted meanwhile is no problem: segments have its batches.
+    async fn verify_tails(&self, depth: Depth, verified: &mut Verified) -> Result<()> {
+        let tails = self.store.list(&self.names.tails()).await?;
+        let check = async |tail: &Listed| match depth {
+            Depth::Quick => self.read_footer::<Tail>(tail).await.map(drop),
+            Depth::Checksums => match self
+                .store
+                .read_range(&tail.name, 0..tail.size_bytes + 1)
+                .await?
+            {
+                Some(found) => check_tail(&found.bytes).map_err(self.unusable(&tail.name)),
+                None => Ok(()),
+            },
+        };
+        let mut checks = stream::iter(tails.iter().map(check)).buffered(PARALLEL_OBJECTS);
+        while let Some(checked) = checks.next().await {
+            verified.note(checked)?;
+        }
+        verified.objects += tails.len();
+        verified.size_bytes += tails.iter().map(|tail| tail.size_bytes).sum::<u64>();
+        Ok(())
+    }
+}

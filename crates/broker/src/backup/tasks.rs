@@ -1,0 +1,319 @@
+//! The tasks of operators in the cluster's store.
+//!
+//! A task may take longer than a request may. So it runs on its own, and the operator repeats the request until it has a result.
+//! *A task that is begun again with the same id, also on another node, changes nothing more.*
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_backup::refound::LEADER_EPOCH_GAP;
+use dlog_backup::topic::{self, Source};
+use dlog_backup::{BackupList, Error};
+use dlog_metadata::restore::Restore;
+use dlog_objects::Checked;
+use dlog_remote::{Backup, BackupKind, PartitionCopy};
+use dlog_security::acl::Operation;
+use kafka_protocol::ResponseError;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::SetOnce;
+use uuid::Uuid;
+
+use super::status::{CopiesStatus, status};
+use super::{ask_all, make, session};
+use crate::cluster::message::remote::{RemoteAnswer, RemoteRequest};
+use crate::cluster::plan::TopicError;
+use crate::cluster::restore::{RestoreStep, check_new_topic};
+use crate::cluster::{Command, Purpose};
+use crate::coordinator::CoordinatorState;
+use crate::internal_topics;
+use crate::state::BrokerState;
+
+/// How long a request waits for the result of its task.
+const ANSWER_TIME: Duration = Duration::from_millis(500);
+
+/// Largest number of tasks that run on one node.
+const MAX_TASKS: usize = 32;
+
+/// Time limit for the check of a node. Each of its requests may take half a minute.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A task of an operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoreTask {
+    /// Return the state of the copies.
+    Status,
+    /// Have each node try the operations of its store.
+    Check,
+    /// List the backups.
+    ListBackups,
+    /// Make a backup with this name.
+    CreateBackup(String),
+    /// Delete the backup with this name.
+    DeleteBackup(String),
+    /// Create a topic, and begin to restore it.
+    RestoreTopic(RestoreRequest),
+}
+
+/// The choices for the restore of a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreRequest {
+    /// The name that the topic had.
+    pub topic: String,
+    /// The state of it.
+    pub source: Source,
+    /// The name of the new topic.
+    pub new_name: String,
+    /// Each partition ends before its first batch with a later timestamp, in Unix ms.
+    pub until_ms: Option<i64>,
+    /// Settings that replace those that the topic had.
+    pub configs: Vec<(String, String)>,
+}
+
+/// The result of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoreResult {
+    /// Of `Status`.
+    Status(CopiesStatus),
+    /// Of `Check`, for each node; `None` if it did not answer.
+    Checked(Vec<(i32, Option<Checked>)>),
+    /// Of `ListBackups`.
+    Backups(BackupList),
+    /// Of `CreateBackup`.
+    Created(Backup),
+    /// Of `DeleteBackup`.
+    Deleted,
+    /// Of `RestoreTopic`.
+    Restoring(Restoring),
+}
+
+/// A restore that has begun.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restoring {
+    /// Whether the records are those of a topic that was deleted.
+    pub is_of_deleted: bool,
+    /// Their size.
+    pub size_bytes: u64,
+}
+
+impl StoreTask {
+    /// The operation on the cluster that the task needs. A restore shows old records of any topic under a new name, so it needs the
+    /// right that also changes ACLs.
+    pub fn operation(&self) -> Operation {
+        match self {
+            Self::Status | Self::ListBackups => Operation::Describe,
+            Self::Check | Self::CreateBackup(_) | Self::DeleteBackup(_) | Self::RestoreTopic(_) => {
+                Operation::Alter
+            }
+        }
+    }
+}
+
+type Outcome = Result<StoreResult, TopicError>;
+
+/// The tasks that run, or whose results were not fetched yet.
+#[derive(Default)]
+pub(super) struct Tasks(Mutex<BTreeMap<Uuid, Begun>>);
+
+/// A task, and the place of its result.
+type Begun = (StoreTask, Arc<SetOnce<Outcome>>);
+
+/// Begins a task unless it runs, and waits briefly for its result.
+pub(crate) async fn work_on(
+    state: &Arc<BrokerState>,
+    id: Uuid,
+    task: StoreTask,
+) -> Option<Outcome> {
+    if task == StoreTask::Status {
+        return Some(Ok(StoreResult::Status(status(state).await)));
+    }
+    let outcome = match begin(state, id, task) {
+        Ok(outcome) => outcome,
+        Err(error) => return Some(Err(error)),
+    };
+    let result = tokio::time::timeout(ANSWER_TIME, outcome.wait())
+        .await
+        .ok()?
+        .clone();
+    state.backups.tasks.0.lock().remove(&id);
+    Some(result)
+}
+
+fn begin(
+    state: &Arc<BrokerState>,
+    id: Uuid,
+    task: StoreTask,
+) -> Result<Arc<SetOnce<Outcome>>, TopicError> {
+    let mut tasks = state.backups.tasks.0.lock();
+    match tasks.get(&id) {
+        Some((known, outcome)) if *known == task => return Ok(outcome.clone()),
+        Some(_) => {
+            return Err(TopicError::new(
+                ResponseError::InvalidRequest,
+                "another task has this id",
+            ));
+        }
+        None if tasks.len() >= MAX_TASKS => tasks.retain(|_, (_, outcome)| !outcome.initialized()),
+        None => {}
+    }
+    if tasks.len() >= MAX_TASKS {
+        let message = format!(
+            "this node works on {MAX_TASKS} tasks in the store already: wait until some have ended"
+        );
+        return Err(TopicError::new(ResponseError::PolicyViolation, message));
+    }
+    let outcome = Arc::new(SetOnce::new());
+    tasks.insert(id, (task.clone(), outcome.clone()));
+    let (state, own) = (state.clone(), outcome.clone());
+    tokio::spawn(async move {
+        let stopped = || {
+            Err(TopicError::new(
+                ResponseError::RequestTimedOut,
+                "this node is stopping: ask another node",
+            ))
+        };
+        let _ = own.set(
+            state
+                .stopping
+                .run_until_cancelled(run(&state, id, task))
+                .await
+                .unwrap_or_else(stopped),
+        );
+    });
+    Ok(outcome)
+}
+
+impl From<Error> for TopicError {
+    fn from(error: Error) -> Self {
+        let code = match &error {
+            Error::NotFound(_) => ResponseError::ResourceNotFound,
+            _ => ResponseError::InvalidRequest,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+async fn run(state: &Arc<BrokerState>, id: Uuid, task: StoreTask) -> Outcome {
+    Ok(match task {
+        StoreTask::Status => StoreResult::Status(status(state).await),
+        StoreTask::Check => {
+            let answers =
+                ask_all(state, Purpose::Checks, &RemoteRequest::Check, CHECK_TIMEOUT).await;
+            let checked = answers.into_iter().map(|(node, answer)| match answer {
+                Some(RemoteAnswer::Checked(checked)) => (node, Some(checked)),
+                _ => (node, None),
+            });
+            StoreResult::Checked(checked.collect())
+        }
+        StoreTask::ListBackups => {
+            StoreResult::Backups(session(state)?.background.list_backups().await?)
+        }
+        StoreTask::CreateBackup(name) => {
+            let backup =
+                make::make(state, &*session(state)?, id, &name, BackupKind::Manual).await?;
+            let mut newest_ms = state.backups.newest_ms.lock();
+            *newest_ms = newest_ms.map(|ms| ms.max(backup.created_ms));
+            StoreResult::Created(backup)
+        }
+        StoreTask::DeleteBackup(name) => {
+            if let Some((topic, _)) = state
+                .image()
+                .restores()
+                .find(|(_, restore)| restore.backup == name)
+            {
+                return Err(Error::Refused(format!(
+                    "the restore of {} needs {name}: wait for its end",
+                    topic.name
+                ))
+                .into());
+            }
+            session(state)?.background.delete_backup(&name).await?;
+            tracing::info!(
+                event = "backup_deleted",
+                backup = name,
+                "a backup was deleted"
+            );
+            StoreResult::Deleted
+        }
+        StoreTask::RestoreTopic(request) => {
+            StoreResult::Restoring(restore_topic(state, id, request).await?)
+        }
+    })
+}
+
+/// Creates the topic with this id.
+async fn restore_topic(
+    state: &Arc<CoordinatorState>,
+    id: Uuid,
+    request: RestoreRequest,
+) -> Result<Restoring, TopicError> {
+    let RestoreRequest {
+        topic: name,
+        source,
+        new_name,
+        until_ms,
+        configs,
+    } = request;
+    let session = session(state)?;
+    state.cluster.catch_up_for_command().await;
+    let (archive, image) = (&session.background, state.image());
+    match image.topic(&new_name) {
+        Some(topic) if topic.id == id => return Ok(Restoring::default()),
+        _ if internal_topics::is_internal(&new_name) => {
+            let message = format!(
+                "{new_name} is an internal topic: restore it under another name with --as NAME"
+            );
+            return Err(TopicError::new(
+                ResponseError::InvalidTopicException,
+                message,
+            ));
+        }
+        Some(_) => {
+            let message = format!(
+                "the topic {new_name} exists: restore it under another name with --as NAME, or delete it first"
+            );
+            return Err(TopicError::new(ResponseError::TopicAlreadyExists, message));
+        }
+        None => {}
+    }
+    let mut found = topic::find(archive, &image, &name, &source).await?;
+    found.facts.name.clone_from(&new_name);
+    found.facts.configs.extend(configs);
+    check_new_topic(&state.cluster.planner(&image), &found.facts)?;
+
+    let size_bytes = found.partitions.iter().map(PartitionCopy::size_bytes).sum();
+    let leader_epoch = found
+        .partitions
+        .iter()
+        .map(|copy| copy.leader_epoch)
+        .max()
+        .unwrap_or(0);
+    let restore = Restore {
+        url: archive.store.url().to_owned(),
+        cluster: state.identity.cluster_id.clone(),
+        backup: topic::write_plan(archive, id, found.partitions, session.now_ms(state)).await?,
+        topic: found.id,
+        until_ms,
+        // Consumers have positions only under the old name.
+        leaves_gap: new_name == name,
+        replicas: found
+            .facts
+            .replicas
+            .filter(|count| usize::from(*count) <= image.brokers().count()),
+        nodes: 1,
+    };
+    let begin = RestoreStep::Begin {
+        id,
+        topic: found.facts,
+        leader_epoch: leader_epoch.saturating_add(LEADER_EPOCH_GAP),
+        restore,
+    };
+    state.cluster.submit(Command::Restore(begin)).await?;
+    Ok(Restoring {
+        is_of_deleted: found.is_deleted,
+        size_bytes,
+    })
+}

@@ -1,0 +1,186 @@
+//! Founds a new cluster in an empty data folder, from the copies of a lost one. `dlog recover` is the caller.
+//!
+//! 1. The file `recovery` gets the id of the new cluster.
+//! 2. The store gets the mark that the old cluster was recovered, and the plan.
+//! 3. The folder gets the metadata, in which all partitions wait for their restore.
+//!
+//! *An interrupted recovery is repeated with the same folder, and only with that one.* Until step 3 no server starts on the folder.
+
+use std::path::{Path, PathBuf};
+
+use dlog_backup::Archive;
+use dlog_backup::recovery::Recovery;
+use dlog_env::Env;
+use dlog_metadata::configs::broker::BrokerValues;
+use dlog_storage::disk::{self, DirLock, Disk};
+use dlog_storage::lock_dir;
+use serde::{Deserialize, Serialize};
+
+use crate::config::BrokerConfig;
+use crate::error::{BrokerError, Result};
+use crate::identity::{self, Identity};
+use crate::opening;
+
+/// Name of the file in the data folder.
+const FILE: &str = "recovery";
+
+/// Entries that an empty data folder may have.
+const NO_DATA: [&str; 4] = [".lock", ".reserve", "lost+found", "recovery.tmp"];
+
+/// The content of the file `recovery`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Begun {
+    /// The URL of the store.
+    pub url: String,
+    /// The id of the lost cluster.
+    pub old_cluster: String,
+    /// The id of the new one.
+    pub new_cluster: String,
+}
+
+/// A locked data folder that is empty, or has the work of an earlier recovery.
+pub struct RecoveryFolder {
+    env: Env,
+    config: BrokerConfig,
+    begun: Option<Begun>,
+    is_founded: bool,
+    _lock: Box<dyn DirLock>,
+}
+
+fn io(operation: &'static str, path: PathBuf) -> impl FnOnce(std::io::Error) -> BrokerError {
+    move |source| BrokerError::Io {
+        operation,
+        path,
+        source,
+    }
+}
+
+fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Begun>> {
+    let path = dir.join(FILE);
+    match disk::read_file(disk, &path, 64 << 10) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        bytes => bytes
+            .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
+            .map(Some)
+            .map_err(io("read", path)),
+    }
+}
+
+/// Keeps a server from founding an empty cluster in the folder of an interrupted recovery.
+pub(crate) fn check_none_begun(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    match read(disk, dir)? {
+        Some(begun) => Err(BrokerError::Identity {
+            path: dir.join(FILE),
+            reason: format!(
+                "a recovery into this folder was interrupted: run `dlog recover {}` again",
+                begun.url
+            ),
+        }),
+        None => Ok(()),
+    }
+}
+
+impl RecoveryFolder {
+    /// Locks the data folder, and creates it if it is missing. Blocks on the disk.
+    ///
+    /// # Errors
+    /// When the settings are not valid, or the folder has other data, is in use or cannot be read.
+    pub fn open(env: &Env, config: &BrokerConfig) -> Result<Self> {
+        opening::check(config)?;
+        let (disk, dir) = (&*env.disk, &config.data_dir);
+        disk.create_dir_all(dir)
+            .map_err(io("create", dir.clone()))?;
+        let lock = lock_dir(disk, dir)?;
+        let begun = read(disk, dir)?;
+        let entries = disk.list(dir).map_err(io("list", dir.clone()))?;
+        if let Some(entry) = entries
+            .iter()
+            .find(|entry| begun.is_none() && !NO_DATA.contains(&&*entry.name))
+        {
+            return Err(BrokerError::Identity {
+                path: dir.clone(),
+                reason: format!(
+                    "a recovery needs an empty data folder, and this one has {}: choose another one with --data-dir. To restore one topic into a running cluster, use `dlog topic restore`",
+                    entry.name
+                ),
+            });
+        }
+        if BrokerValues::given(&config.settings)
+            .server
+            .cluster_id
+            .is_some_and(|id| begun.as_ref().is_none_or(|it| it.new_cluster != id))
+        {
+            let reason = "a recovered cluster gets a new id, so that old nodes cannot join it: remove this setting on all nodes".to_owned();
+            return Err(BrokerError::Config {
+                name: "cluster.id",
+                reason,
+            });
+        }
+        let is_founded =
+            dlog_controller::voter_of(&env.for_logs(1), &dir.join(dlog_controller::FOLDER))?
+                .is_some();
+        Ok(Self {
+            env: env.clone(),
+            config: config.clone(),
+            begun,
+            is_founded,
+            _lock: lock,
+        })
+    }
+
+    /// The recovery that an earlier command has begun in this folder.
+    pub fn begun(&self) -> Option<&Begun> {
+        self.begun.as_ref()
+    }
+
+    /// Whether that recovery has founded its cluster, so that a server can start.
+    pub fn is_founded(&self) -> bool {
+        self.is_founded
+    }
+
+    /// Founds the new cluster, and returns its id. `store_ms` is the time of the store. Blocks on the disk.
+    ///
+    /// # Errors
+    /// When another recovery came first, or the store or the disk fails.
+    pub async fn found(mut self, recovery: Recovery, store_ms: i64) -> Result<String> {
+        let cluster_id = self.note(recovery.archive())?;
+        let (env, dir) = (&self.env, &self.config.data_dir);
+        let image = recovery
+            .begin(&cluster_id, env.random.uuid(), store_ms)
+            .await?;
+        let node_id = BrokerValues::given(&self.config.settings).server.node_id;
+        let identity = Identity {
+            cluster_id,
+            node_id,
+            directory_id: env.random.uuid(),
+        };
+        identity::write(&*env.disk, dir, &identity)?;
+        // The controller records the peer address when the node has registered.
+        opening::found_cluster(
+            &env.for_logs(1),
+            &dir.join(dlog_controller::FOLDER),
+            &identity,
+            "",
+            image,
+        )?;
+        Ok(identity.cluster_id)
+    }
+
+    /// Writes the id of the new cluster into the folder, unless an earlier attempt has chosen one.
+    fn note(&mut self, archive: &Archive) -> Result<String> {
+        let new_cluster = self.begun.take().map_or_else(
+            || identity::kafka_uuid(self.env.random.uuid()),
+            |begun| begun.new_cluster,
+        );
+        let begun = Begun {
+            url: archive.store.url().to_owned(),
+            old_cluster: archive.names.cluster().to_owned(),
+            new_cluster,
+        };
+        let path = self.config.data_dir.join(FILE);
+        let json = serde_json::to_vec(&begun).map_err(std::io::Error::from);
+        json.and_then(|json| disk::replace_file(&*self.env.disk, &path, &json))
+            .map_err(io("write", path))?;
+        Ok(begun.new_cluster)
+    }
+}

@@ -1,0 +1,211 @@
+//! The copies of one partition that this node leads, in one leader epoch.
+
+use std::sync::Arc;
+
+use dlog_backup::OpenManifest;
+use dlog_remote::{Limits, Manifest, Observed, PartitionCopy, PartitionId, Progress, TopicFacts};
+use dlog_storage::{Log, Role};
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
+
+use super::{Failed, Session, around, periods};
+use crate::cluster::message::remote::{CopyState, NodeCopies, NotedEnd};
+use crate::host::HostState;
+use crate::partitions::Partition;
+
+/// A led partition.
+pub(super) struct Led {
+    pub(super) partition: Arc<Partition>,
+    pub(super) log: Arc<Log>,
+    pub(super) epoch: i32,
+    /// Whether its topic is copied. Otherwise earlier copies become garbage.
+    pub(super) is_copied: bool,
+    pub(super) state: Mutex<LedState>,
+}
+
+/// Times are those of the monotonic clock.
+pub(super) struct LedState {
+    pub(super) progress: Progress,
+    pub(super) topic: Arc<TopicFacts>,
+    /// The manifest for the next change. A change takes it, and a failed one does not return it.
+    pub(super) open: Option<OpenManifest>,
+    /// The last manifest that is known to agree with the log.
+    pub(super) listed: Option<Listed>,
+    /// The change that is under way.
+    pub(super) change: Option<AbortHandle>,
+    /// No change begins before this time.
+    pub(super) not_before_ms: i64,
+    /// The time at which the manifest is read again.
+    pub(super) round_ms: i64,
+    /// No garbage is deleted before this time, because that has failed.
+    pub(super) deletion_ms: i64,
+    pub(super) flushed_ms: i64,
+    /// The segments cannot be continued, or some are missing.
+    pub(super) needs_whole_copy: bool,
+    /// The number of changes that have failed in a row, and the last reason.
+    pub(super) failure: Option<(u32, String)>,
+}
+
+/// A manifest with the figures that are asked for often.
+pub(super) struct Listed {
+    pub(super) manifest: Arc<Manifest>,
+    size_bytes: u64,
+    garbage_bytes: u64,
+    oldest_garbage_ms: Option<i64>,
+}
+
+impl Listed {
+    pub(super) fn new(manifest: &Manifest) -> Self {
+        Self {
+            size_bytes: manifest.size_bytes(),
+            garbage_bytes: manifest.garbage_bytes(),
+            oldest_garbage_ms: manifest.oldest_garbage_ms(),
+            manifest: Arc::new(manifest.clone()),
+        }
+    }
+}
+
+impl Led {
+    /// `None` if this node does not lead the partition, or has no log of it.
+    pub(super) fn new(
+        state: &HostState,
+        partition: &Arc<Partition>,
+        topic: Arc<TopicFacts>,
+        is_copied: bool,
+    ) -> Option<Self> {
+        let log = partition.log().ok()?.clone();
+        let Role::Leader { epoch } = log.role() else {
+            return None;
+        };
+        let now_ms = state.monotonic_ms();
+        let led = LedState {
+            progress: Progress::new(epoch, log.log_end_offset(), now_ms),
+            topic,
+            open: None,
+            listed: None,
+            change: None,
+            not_before_ms: now_ms,
+            round_ms: now_ms + around(state, periods(state).day_ms()),
+            deletion_ms: now_ms,
+            flushed_ms: now_ms,
+            needs_whole_copy: false,
+            failure: None,
+        };
+        Some(Self {
+            partition: partition.clone(),
+            log,
+            epoch,
+            is_copied,
+            state: Mutex::new(led),
+        })
+    }
+
+    pub(super) fn id(&self) -> PartitionId {
+        self.partition.key().into()
+    }
+
+    /// Checks that the log is still that of this leader. Call it after a read: a follower may have truncated the log meanwhile.
+    pub(super) fn check_leads(&self) -> Result<(), Failed> {
+        match self.partition.leads() && self.log.role() == (Role::Leader { epoch: self.epoch }) {
+            true => Ok(()),
+            false => Err(Failed::Changed),
+        }
+    }
+
+    /// Gives the state of the log to the progress, and returns it.
+    pub(super) fn observe(&self, now_ms: i64) -> Observed {
+        let committed = self.log.high_watermark();
+        let log = Observed {
+            start: self.log.log_start_offset(),
+            committed,
+            end: committed.min(self.log.durable_end()),
+            appended_bytes: self.log.appended_bytes(),
+        };
+        if self.is_copied {
+            self.state.lock().progress.observe(log, now_ms);
+        }
+        log
+    }
+
+    /// Whether a change should begin. `store_ms` is the time of the store, if garbage may be deleted.
+    pub(super) fn is_due(&self, limits: &Limits, now_ms: i64, store_ms: Option<i64>) -> bool {
+        let led = self.state.lock();
+        if led.change.is_some() || now_ms < led.not_before_ms {
+            return false;
+        }
+        let Some(listed) = led.listed.as_ref().filter(|_| led.failure.is_none()) else {
+            return true;
+        };
+        // Other changes delete due garbage on their way. So it has a change of its own only after a further hour.
+        let delay_ms = limits.periods.delete_delay_ms + limits.periods.max_age_ms;
+        let garbage = listed
+            .oldest_garbage_ms
+            .zip(store_ms)
+            .filter(|_| now_ms >= led.deletion_ms);
+        let has_other_topic = listed.manifest.exists() && listed.manifest.origin.topic != led.topic;
+        now_ms >= led.round_ms
+            || garbage.is_some_and(|(since_ms, store_ms)| store_ms - since_ms >= delay_ms)
+            || (self.is_copied
+                && (led.needs_whole_copy || has_other_topic || led.progress.is_due(limits, now_ms)))
+    }
+
+    pub(super) fn add_to(&self, status: &mut NodeCopies, now_ms: i64) {
+        let led = self.state.lock();
+        status.partitions += usize::from(self.is_copied);
+        status.lag_ms = status.lag_ms.max(led.progress.lag_ms(now_ms));
+        if let Some(listed) = &led.listed {
+            status.size_bytes += listed.size_bytes;
+            status.garbage_bytes += listed.garbage_bytes;
+        }
+    }
+}
+
+impl Session {
+    /// The copy of a partition up to the end that a backup has noted. The missing segments are requested.
+    pub(crate) fn copy_until(&self, noted: &NotedEnd) -> CopyState {
+        let led = self
+            .led
+            .lock()
+            .get(&(noted.id.topic, noted.id.partition))
+            .cloned();
+        let Some(led) = led.filter(|led| led.check_leads().is_ok()) else {
+            return CopyState::NotLed;
+        };
+        let (log, start) = (&led.log, led.log.log_start_offset());
+        if !led.is_copied || noted.end <= start {
+            let end = noted.end.max(start);
+            let empty =
+                PartitionCopy::of_manifest(&self.archive.names, noted.id, &Manifest::default());
+            return CopyState::Done(PartitionCopy {
+                offsets: end..end,
+                used_end: end,
+                leader_epoch: led.epoch,
+                ..empty
+            });
+        }
+        if log.log_end_offset() < noted.end || log.epoch_at(noted.end - 1) != noted.last_epoch {
+            return CopyState::Gone;
+        }
+        let mut state = led.state.lock();
+        state.progress.need(noted.end);
+        let manifest = state.listed.as_ref().map(|listed| listed.manifest.clone());
+        let manifest = manifest.filter(|it| {
+            it.remote_end() >= noted.end && it.log_start() <= start && !state.needs_whole_copy
+        });
+        let failure = state.failure.clone();
+        drop(state);
+        match (manifest, failure) {
+            (Some(manifest), _) if manifest.origin.compacted_before > noted.end => CopyState::Gone,
+            (Some(manifest), _) => {
+                let mut copy = PartitionCopy::of_manifest(&self.archive.names, noted.id, &manifest);
+                // Records that were deleted a moment ago stay deleted.
+                copy.offsets.start = start;
+                copy.pieces.retain(|piece| piece.offsets.end > start);
+                copy.cut(noted.end);
+                CopyState::Done(copy)
+            }
+            (None, Some((_, reason))) => CopyState::Fails(reason),
+            (None, None) => CopyState::Waits,
+        }
+    }
+}

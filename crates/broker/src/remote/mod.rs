@@ -1,0 +1,313 @@
+//! Copies the partitions that this node leads to object storage, and restores partitions from there.
+//!
+//! ```text
+//!           every second        ┌─► change: uploads segments, then writes the manifest
+//!  logs ──► scan ──► Progress ──┤
+//!                               └─► tails, every 10 s ──► marks, to the followers
+//! ```
+//!
+//! * `session`: the use of one store, from its check until the settings change.
+//! * `scan`: finds the led partitions, and starts their changes; `led`: the state of one of them.
+//! * `change`: one change of a manifest; `compare`: the first look at a manifest; `read`: batches from a log.
+//! * `tails`: writes tails. `marks`: how far partitions are copied, on leaders and followers; compaction stops there.
+//! * `restoring`: restores partitions; `restored_log`: the appends to one of them.
+//!
+//! `dlog-remote` makes the decisions, and `dlog-backup` reads and writes the objects.
+//!
+//! *No worker thread, lock or acknowledgement waits for the store. Only committed and flushed records are copied.*
+
+mod change;
+mod compare;
+mod led;
+mod marks;
+mod read;
+mod restored_log;
+mod restoring;
+mod scan;
+mod session;
+mod tails;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_env::Stores;
+use dlog_metadata::configs::broker::RemoteValues;
+use dlog_objects::Location;
+use dlog_remote::Periods;
+use dlog_storage::StorageError;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, SetOnce, watch};
+
+pub(crate) use self::session::Session;
+use crate::cluster::message::remote::NodeCopies;
+use crate::error::BrokerError;
+use crate::host::HostState;
+
+/// How long a start waits to learn whether another cluster has replaced this one.
+const MARK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a stop waits for the last tail.
+const LAST_TAIL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The first pause after a failure, in ms. It doubles with each further one.
+const FIRST_RETRY_MS: i64 = 1000;
+
+/// The reason why a step of copying or restoring failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failed {
+    #[error(transparent)]
+    Store(#[from] dlog_backup::Error),
+    #[error(transparent)]
+    Log(#[from] StorageError),
+    /// The next attempt begins from the new state.
+    #[error("the log or its leader has changed meanwhile")]
+    Changed,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<dlog_objects::StoreError> for Failed {
+    fn from(error: dlog_objects::StoreError) -> Self {
+        Self::Store(error.into())
+    }
+}
+
+/// The copies and restores of this node.
+pub struct Remote {
+    stores: Stores,
+    session: watch::Sender<Option<Arc<Session>>>,
+    marks: marks::KnownMarks,
+    restores: restoring::Restores,
+    /// The things that fail at the moment, by the name of the work.
+    problems: Mutex<BTreeMap<&'static str, String>>,
+    /// Whether the store says that another cluster has replaced this one.
+    superseded: watch::Sender<bool>,
+    /// Set when the store was asked for that, or there is no store.
+    mark_is_read: SetOnce<()>,
+    settings_changed: Notify,
+}
+
+/// The store that the settings name.
+///
+/// # Errors
+/// When the URL or an option is not valid.
+pub fn location(settings: &RemoteValues) -> Result<Option<Location>, BrokerError> {
+    let wrong = |name| {
+        move |error: dlog_objects::LocationError| BrokerError::Config {
+            name,
+            reason: error.to_string(),
+        }
+    };
+    let options = &settings.dlog_remote_options;
+    Location::check_options(options).map_err(wrong("dlog.remote.options"))?;
+    let url = settings
+        .dlog_remote_url
+        .as_deref()
+        .filter(|url| !url.is_empty());
+    url.map(|url| Location::parse(url, options))
+        .transpose()
+        .map_err(wrong("dlog.remote.url"))
+}
+
+/// The intervals, by the current settings.
+pub(crate) fn periods(state: &HostState) -> Periods {
+    let settings = &state.settings().remote;
+    Periods {
+        tail_ms: settings.dlog_remote_tail_ms,
+        max_age_ms: settings.dlog_remote_copy_max_age_ms,
+        delete_delay_ms: settings.dlog_remote_delete_delay_ms,
+    }
+}
+
+/// Waits for a time in ms.
+pub(crate) async fn sleep_ms(ms: i64) {
+    tokio::time::sleep(Duration::from_millis(ms.max(0).cast_unsigned())).await;
+}
+
+/// A random time between half and one and a half of this one.
+fn around(state: &HostState, ms: i64) -> i64 {
+    let random = u64::from_le_bytes(state.random.bytes()) >> 1;
+    ms / 2 + random.cast_signed() % (ms + 1)
+}
+
+/// The pause after so many failures in a row, in ms.
+fn retry_ms(state: &HostState, failures: u32, most_ms: i64) -> i64 {
+    let first_ms = FIRST_RETRY_MS.min(periods(state).tick_ms());
+    around(
+        state,
+        (first_ms << failures.saturating_sub(1).min(20)).min(most_ms),
+    )
+}
+
+/// Runs work that waits for the disk.
+pub(crate) async fn blocking<T: Send + 'static>(
+    state: &HostState,
+    work: impl FnOnce() -> Result<T, Failed> + Send + 'static,
+) -> Result<T, Failed> {
+    state
+        .spawn_blocking(work)
+        .await
+        .map_err(|error| Failed::Other(error.to_string()))?
+}
+
+impl Remote {
+    pub(crate) fn new(stores: Stores) -> Self {
+        Self {
+            stores,
+            session: watch::Sender::new(None),
+            marks: marks::KnownMarks::default(),
+            restores: restoring::Restores::default(),
+            problems: Mutex::default(),
+            superseded: watch::Sender::new(false),
+            mark_is_read: SetOnce::new(),
+            settings_changed: Notify::new(),
+        }
+    }
+
+    /// The use of the store, if there is one.
+    pub(crate) fn session(&self) -> Option<Arc<Session>> {
+        self.session.borrow().clone()
+    }
+
+    /// Waits until there is a store.
+    pub(crate) async fn until_session(&self) -> Arc<Session> {
+        let mut sessions = self.session.subscribe();
+        loop {
+            if let Some(session) = sessions.borrow_and_update().clone() {
+                return session;
+            }
+            // The sender lives as long as `self`.
+            let _ = sessions.changed().await;
+        }
+    }
+
+    /// Whether another cluster was recovered from the copies of this one. Then this node serves no clients.
+    pub fn is_superseded(&self) -> bool {
+        *self.superseded.borrow()
+    }
+
+    pub(crate) fn watch_superseded(&self) -> watch::Receiver<bool> {
+        self.superseded.subscribe()
+    }
+
+    /// Waits until [`Remote::is_superseded`] is known, but not for a store that is slow or gone.
+    pub(crate) async fn until_mark_is_read(&self) {
+        let _ = tokio::time::timeout(MARK_TIMEOUT, self.mark_is_read.wait()).await;
+    }
+
+    /// Has the store of the current settings used.
+    pub(crate) fn settings_changed(&self) {
+        self.settings_changed.notify_one();
+    }
+
+    /// Copies the newest records before the server stops, if the store answers quickly.
+    pub(crate) async fn write_last_tail(&self, state: &Arc<HostState>) {
+        if let Some(session) = self.session().filter(|session| session.is_writable(state)) {
+            let _ =
+                tokio::time::timeout(LAST_TAIL_TIMEOUT, tails::write_last(state, &session)).await;
+        }
+    }
+
+    /// Notes that some work fails, or no longer. Only the beginning and the end are logged.
+    pub(crate) fn report(&self, work: &'static str, problem: Option<String>) {
+        let mut problems = self.problems.lock();
+        match (problems.remove(work), &problem) {
+            (None, Some(problem)) => tracing::warn!(event = "remote_failing", work, "{problem}"),
+            (Some(_), None) => tracing::info!(
+                event = "remote_working",
+                work,
+                "the problem with object storage is over"
+            ),
+            _ => {}
+        }
+        problems.extend(problem.map(|problem| (work, problem)));
+    }
+
+    /// Drops the problem of work that this node no longer does.
+    pub(crate) fn forget(&self, work: &'static str) {
+        self.problems.lock().remove(work);
+    }
+
+    /// As [`Remote::report`], for a result.
+    pub(crate) fn note<T>(
+        &self,
+        work: &'static str,
+        result: Result<T, impl ToString>,
+    ) -> Option<T> {
+        self.report(work, result.as_ref().err().map(ToString::to_string));
+        result.ok()
+    }
+
+    /// The state of the copies of this node.
+    pub fn status(&self, state: &HostState) -> NodeCopies {
+        let mut status = NodeCopies {
+            options: state.settings().remote.dlog_remote_options.clone(),
+            restored_bytes: self.restores.restored_bytes(),
+            problems: self.problems.lock().values().cloned().collect(),
+            ..NodeCopies::default()
+        };
+        status.problems.dedup();
+        if let Some(session) = self.session() {
+            status.url = Some(session.archive.store.url().to_owned());
+            status.counts = session.archive.store.counts();
+            for led in session.all_led() {
+                led.add_to(&mut status, state.monotonic_ms());
+            }
+        }
+        status
+    }
+}
+
+/// Copies and restores partitions until the server stops.
+pub(crate) async fn run(state: Arc<HostState>) {
+    tokio::select! {
+        biased;
+        () = state.stopping.cancelled() => {}
+        () = follow_settings(&state) => {}
+        () = restoring::run(&state) => {}
+    }
+    state.remote.session.send_replace(None);
+}
+
+/// The settings for which a session lasts.
+fn session_settings(state: &HostState) -> Option<(Location, u64)> {
+    let settings = &state.settings().remote;
+    // The settings were checked when they were given.
+    let location = location(settings)
+        .ok()
+        .flatten()
+        .filter(|_| !settings.dlog_read_only)?;
+    Some((location, settings.dlog_remote_copy_buffer_bytes))
+}
+
+async fn follow_settings(state: &Arc<HostState>) {
+    let remote = &state.remote;
+    loop {
+        let settings = session_settings(state);
+        let session = settings.as_ref().and_then(|(location, buffer_bytes)| {
+            remote
+                .note(session::WORK, Session::new(state, location, *buffer_bytes))
+                .map(Arc::new)
+        });
+        remote.session.send_replace(session.clone());
+        let changed = async {
+            while session_settings(state) == settings {
+                remote.settings_changed.notified().await;
+            }
+        };
+        match &session {
+            Some(session) => tokio::select! {
+                biased;
+                () = changed => {}
+                () = session.run(state) => {}
+            },
+            None => {
+                let _ = remote.mark_is_read.set(());
+                remote.superseded.send_if_modified(std::mem::take);
+                changed.await;
+            }
+        }
+        remote.problems.lock().clear();
+    }
+}

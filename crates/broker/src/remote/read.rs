@@ -1,0 +1,139 @@
+//! Reads committed batches from a log, for a remote segment or a tail. All of it waits for the disk.
+
+use std::ops::Range;
+
+use dlog_remote::{LastBatch, LogFacts, RemoteSegment};
+use dlog_storage::disk::read_exact_at;
+use dlog_storage::record::{BatchHeader, RecordError};
+use dlog_storage::{Log, LogSlice, ReadLimit, SliceBytes, StorageError};
+
+use super::Failed;
+use super::led::Led;
+
+/// The state of a log.
+pub(super) fn facts(log: &Log) -> LogFacts {
+    // A follower takes both offsets from its leader, and may be elected before it has reached them.
+    let end = log.log_end_offset();
+    LogFacts {
+        start: log.log_start_offset(),
+        size_bytes: log.size_bytes(),
+        is_compacted: log.config().cleanup.compact,
+        holes_before: log.holes_before().min(end),
+        deleted_before: log.deleted_before().min(end),
+    }
+}
+
+/// The mark by which a later leader recognises a batch.
+pub(super) fn last_batch(header: &BatchHeader) -> LastBatch {
+    LastBatch {
+        epoch: header.partition_leader_epoch,
+        crc32c: header.crc,
+    }
+}
+
+/// The size of the batches with these offsets.
+pub(super) fn size_bytes(log: &Log, offsets: &Range<i64>) -> Result<u64, StorageError> {
+    // Appends between the two calls count as part of the range.
+    let behind = log.size_from(offsets.end)?;
+    Ok(log.size_from(offsets.start)?.saturating_sub(behind))
+}
+
+/// Whether the log has the last batch of a segment, as far as that can be told.
+pub(super) fn has_last_batch(log: &Log, segment: &RemoteSegment) -> Result<bool, Failed> {
+    let (offset, last) = (segment.end_offset - 1, segment.content.last);
+    // Messages of the original format have no epoch, and become other batches with each read.
+    if offset < log.log_start_offset() || last.epoch < 0 {
+        return Ok(offset < log.log_end_offset());
+    }
+    if offset < log.holes_before() {
+        return Ok(log.epoch_at(offset).is_none_or(|epoch| epoch == last.epoch));
+    }
+    let mut bytes = Vec::new();
+    append(log, &log.read_range(offset, 0, ReadLimit::End)?, &mut bytes)?;
+    Ok(BatchHeader::parse(&bytes)
+        .is_ok_and(|header| last_batch(&header) == last && header.last_offset() == offset))
+}
+
+fn append(log: &Log, slice: &LogSlice, out: &mut Vec<u8>) -> Result<(), Failed> {
+    match &slice.bytes {
+        SliceBytes::Empty => {}
+        SliceBytes::Memory(bytes) => out.extend_from_slice(bytes),
+        SliceBytes::File {
+            file,
+            position,
+            len,
+        } => {
+            let begin = out.len();
+            out.resize(begin + len, 0);
+            let read = read_exact_at(&**file, &mut out[begin..], *position);
+            read.map_err(|error| {
+                Failed::Other(format!("cannot read {}: {error}", log.dir().display()))
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Appends the batches with these offsets to `out`, until that has `max_bytes`. An empty `out` takes one batch of any size.
+/// `each` gets the header and the place of each batch. Returns the offset after the last one.
+pub(super) fn batches(
+    led: &Led,
+    offsets: Range<i64>,
+    max_bytes: usize,
+    out: &mut Vec<u8>,
+    mut each: impl FnMut(&BatchHeader, Range<usize>),
+) -> Result<i64, Failed> {
+    let (log, mut next) = (&led.log, offsets.start);
+    while next < offsets.end {
+        let (mut at, room) = (out.len(), max_bytes.saturating_sub(out.len()));
+        let slice = match log.read_range(next, room, ReadLimit::Acknowledged) {
+            Err(StorageError::OffsetOutOfRange { .. }) => return Err(Failed::Changed),
+            slice => slice?,
+        };
+        if slice.is_empty()
+            || slice.base_offset >= offsets.end
+            || (slice.first_batch_bytes > room && at > 0)
+        {
+            break;
+        }
+        append(log, &slice, out)?;
+        led.check_leads()?;
+        let begin = at;
+        while let Some(header) =
+            whole_batch(&out[at..]).map_err(|error| damaged(led, next, &error))?
+        {
+            if header.base_offset >= offsets.end {
+                break;
+            }
+            each(&header, at..at + header.total_bytes());
+            (at, next) = (at + header.total_bytes(), header.next_offset());
+        }
+        out.truncate(at);
+        if at == begin {
+            break;
+        }
+    }
+    Ok(next)
+}
+
+/// The header of the first batch, if that is whole. Its checksum is compared, so that damage on the disk stays out of the store.
+fn whole_batch(bytes: &[u8]) -> Result<Option<BatchHeader>, RecordError> {
+    let header = match BatchHeader::parse(bytes) {
+        Err(RecordError::Truncated { .. }) => return Ok(None),
+        header => header?,
+    };
+    bytes
+        .get(..header.total_bytes())
+        .map(|batch| header.verify_crc(batch).map(|()| header))
+        .transpose()
+}
+
+fn damaged(led: &Led, offset: i64, error: &RecordError) -> Failed {
+    let way_out = match led.partition.request_replacement() {
+        true => "this replica is copied again from another one",
+        false => "`dlog log salvage` gives the damaged records up",
+    };
+    Failed::Other(format!(
+        "the batch at offset {offset} is damaged on the disk: {error}; {way_out}"
+    ))
+}

@@ -1,0 +1,186 @@
+//! The appends to a log that is restored. It takes batches as a follower does, with their offsets and leader epochs.
+//!
+//! After its records, the log gets an empty batch up to the end of the copy, an abort marker for each open transaction, and an empty
+//! batch for the gap. *Each step can be repeated after a crash.* All of it waits for the disk.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dlog_backup::refound::OFFSET_GAP;
+use dlog_backup::{Archive, Error};
+use dlog_metadata::restore::Restore;
+use dlog_remote::{PartitionCopy, Piece};
+use dlog_storage::record::control::EndTxnMarker;
+use dlog_storage::record::{Batch, BatchBuilder, patch_base_offset_and_epoch};
+use dlog_storage::{AppendMode, Log, StorageError};
+
+use super::Failed;
+use crate::host::HostState;
+use crate::partitions::Partition;
+
+/// A log that is restored in one leader epoch.
+#[derive(Clone)]
+pub(super) struct RestoredLog {
+    pub(super) partition: Arc<Partition>,
+    pub(super) epoch: i32,
+    pub(super) restore: Restore,
+}
+
+impl RestoredLog {
+    /// Appends the batches of a downloaded piece that the log lacks. Returns their size, and whether further pieces are wanted.
+    pub(super) fn append_piece(
+        &self,
+        state: &HostState,
+        archive: &Archive,
+        copy: &PartitionCopy,
+        piece: &Piece,
+        bytes: Result<Bytes, Error>,
+    ) -> Result<(u64, bool), Failed> {
+        let (bytes, batches) = match bytes
+            .and_then(|bytes| Ok((bytes.clone(), archive.open_piece(piece, bytes)?)))
+        {
+            Err(error)
+                if error.is_damage()
+                    && state.settings().remote.dlog_remote_restore_skip_damaged =>
+            {
+                let (topic, partition) = (&self.partition.topic, self.partition.index);
+                tracing::error!(event = "records_may_be_missing", %topic, partition, from = piece.offsets.start, to = piece.offsets.end, %error, "the restore goes on without these records");
+                return Ok((0, true));
+            }
+            opened => opened?,
+        };
+        let from = self
+            .partition
+            .online_log()?
+            .log_end_offset()
+            .max(copy.offsets.start);
+        let batches =
+            &batches[batches.partition_point(|batch| batch.header().next_offset() <= from)..];
+        let is_late = |batch: &Batch| {
+            self.restore
+                .until_ms
+                .is_some_and(|until_ms| batch.header().max_timestamp > until_ms)
+        };
+        let first_late = batches.iter().position(is_late);
+        let batches = &batches[..first_late.unwrap_or(batches.len())];
+        let Some(first) = batches.first() else {
+            return Ok((0, first_late.is_none()));
+        };
+        // The batches are consecutive slices of the piece.
+        let begin = first.bytes().as_ptr().addr() - bytes.as_ptr().addr();
+        let bytes = bytes.slice(
+            begin
+                ..begin
+                    + batches
+                        .iter()
+                        .map(|batch| batch.bytes().len())
+                        .sum::<usize>(),
+        );
+        state
+            .guard
+            .admit(state, bytes.len())
+            .map_err(|_| Failed::Other("the disk is full: make room".to_owned()))?;
+        self.partition.while_following(self.epoch, |log| {
+            begin_at(log, first.header().base_offset.min(copy.offsets.start))?;
+            let holes_before = last_hole(log.log_end_offset(), batches)
+                .max(copy.holes_before.min(copy.offsets.end));
+            log.copy_compacted(holes_before, copy.deleted_before.min(copy.offsets.end))?;
+            self.append(log, bytes.clone())
+        })?;
+        Ok((bytes.len() as u64, first_late.is_none()))
+    }
+
+    /// Ends the log, and makes it durable.
+    pub(super) fn finish(&self, copy: &PartitionCopy, now_ms: i64) -> Result<(), Failed> {
+        Ok(self.partition.while_following(self.epoch, |log| {
+            begin_at(log, copy.offsets.start)?;
+            log.advance_high_watermark(log.log_end_offset())?;
+            // A later timestamp would keep the last segment from expiring.
+            let timestamp_ms = log
+                .max_timestamp()?
+                .map_or(now_ms, |found| found.timestamp_ms);
+            // This comes first. A restore that is repeated must not take the offsets of markers for those of its records.
+            self.skip_to(log, copy.offsets.end, timestamp_ms)?;
+            for producer in log
+                .producers()
+                .iter()
+                .filter(|producer| producer.current_txn_start.is_some())
+            {
+                let marker = EndTxnMarker {
+                    committed: false,
+                    coordinator_epoch: producer.coordinator_epoch.max(0),
+                };
+                let marker = marker.to_batch(
+                    producer.producer_id,
+                    producer.epoch.saturating_add(1),
+                    timestamp_ms,
+                )?;
+                self.append_new(log, &marker, log.log_end_offset())?;
+            }
+            if self.restore.leaves_gap {
+                self.skip_to(
+                    log,
+                    copy.used_end.saturating_add(OFFSET_GAP.into()),
+                    timestamp_ms,
+                )?;
+            }
+            log.delete_records_before(copy.offsets.start)?;
+            log.flush()?;
+            log.checkpoint()
+        })?)
+    }
+
+    /// Moves the log end to an offset with an empty batch, which clients skip.
+    fn skip_to(&self, log: &Log, end: i64, timestamp_ms: i64) -> Result<(), StorageError> {
+        let base_offset = log.log_end_offset().max(end - i64::from(OFFSET_GAP));
+        let Ok(last_offset_delta @ 0..) = i32::try_from(end - 1 - base_offset) else {
+            return Ok(());
+        };
+        if base_offset > log.log_end_offset() {
+            log.allow_holes_before(base_offset)?;
+        }
+        let batch = BatchBuilder::new()
+            .last_offset_delta(last_offset_delta)
+            .max_timestamp(timestamp_ms)
+            .build()?;
+        self.append_new(log, &batch, base_offset)
+    }
+
+    /// Appends a batch in the leader epoch of the last record. So a consumer that has kept its position sees no truncation.
+    fn append_new(&self, log: &Log, batch: &[u8], base_offset: i64) -> Result<(), StorageError> {
+        let mut batch = batch.to_vec();
+        if let Some(header) = batch.first_chunk_mut() {
+            patch_base_offset_and_epoch(header, base_offset, log.latest_epoch().unwrap_or(0));
+        }
+        self.append(log, batch.into())
+    }
+
+    fn append(&self, log: &Log, batches: Bytes) -> Result<(), StorageError> {
+        let appended = log.append_batches(
+            batches,
+            AppendMode::Follower {
+                leader_epoch: self.epoch,
+            },
+        )?;
+        log.advance_high_watermark(appended.last_offset + 1)
+            .map(drop)
+    }
+}
+
+/// Moves an empty log to its first offset.
+fn begin_at(log: &Log, offset: i64) -> Result<(), StorageError> {
+    let (start, end) = (log.log_start_offset(), log.log_end_offset());
+    match start == end && end < offset {
+        true => log.reset_to(offset),
+        false => Ok(()),
+    }
+}
+
+/// The base offset of the last batch that does not follow the one before it; 0 if all do.
+fn last_hole(mut next: i64, batches: &[Batch]) -> i64 {
+    let after_holes = batches
+        .iter()
+        .map(Batch::header)
+        .filter(|header| std::mem::replace(&mut next, header.next_offset()) < header.base_offset);
+    after_holes.last().map_or(0, |header| header.base_offset)
+}

@@ -1,0 +1,159 @@
+//! Looks at all led partitions once a second, and starts the changes that are due.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use dlog_backup::refound::{PROBE_TOPIC, facts_of};
+use dlog_metadata::{MetadataImage, TopicImage};
+use dlog_remote::TopicFacts;
+use tokio::task::JoinSet;
+use uuid::Uuid;
+
+use super::led::Led;
+use super::{Failed, Session, change, periods, retry_ms, sleep_ms};
+use crate::host::HostState;
+use crate::partitions::HostedTopic;
+
+/// The definitions of topics, each with the metadata that it was made of.
+type Topics = BTreeMap<Uuid, (Arc<TopicImage>, Arc<TopicFacts>)>;
+
+/// Never returns. Dropping it ends all changes.
+pub(super) async fn run(state: &Arc<HostState>, session: &Arc<Session>) {
+    let (mut changes, mut topics) = (JoinSet::new(), Topics::new());
+    loop {
+        while changes.try_join_next().is_some() {}
+        let all_led = find_led(state, session, &mut topics);
+        let (limits, now_ms) = (session.limits(state), state.monotonic_ms());
+        let store_ms = session.may_delete(state).then(|| session.now_ms(state));
+        let may_change = session.is_writable(state) && session.answers.load(Ordering::Acquire);
+        for led in &all_led {
+            observe(led, now_ms, limits.periods.flush_ms());
+            if may_change && led.is_due(&limits, now_ms, store_ms) {
+                // The lock keeps a quick change from ending before it is noted.
+                let mut known = led.state.lock();
+                known.change =
+                    Some(changes.spawn(run_change(state.clone(), session.clone(), led.clone())));
+            }
+        }
+        report_failures(state, &all_led);
+        sleep_ms(limits.periods.tick_ms()).await;
+    }
+}
+
+/// Only flushed records are copied. Under a policy that flushes rarely, they would wait for minutes.
+fn observe(led: &Led, now_ms: i64, flush_ms: i64) {
+    let log = led.observe(now_ms);
+    let mut state = led.state.lock();
+    if led.is_copied && log.end < log.committed && now_ms - state.flushed_ms >= flush_ms {
+        state.flushed_ms = now_ms;
+        led.log.request_flush();
+    }
+}
+
+/// Brings the led partitions of the session in line with those of the node.
+fn find_led(state: &HostState, session: &Session, topics: &mut Topics) -> Vec<Arc<Led>> {
+    let (image, hosted) = (state.image(), state.partitions.topics());
+    let mut before = session.led.lock().clone();
+    let (mut now, mut known_topics) = (BTreeMap::new(), std::mem::take(topics));
+    for topic in hosted.iter().filter(|topic| *topic.name != *PROBE_TOPIC) {
+        let Some(facts) = facts(&image, topic, &mut known_topics, topics) else {
+            continue;
+        };
+        let is_copied = topic.settings.load().is_copied;
+        for partition in topic
+            .partitions()
+            .iter()
+            .filter(|partition| partition.leads())
+        {
+            let is_same = |led: &Arc<Led>| {
+                Arc::ptr_eq(&led.partition, partition)
+                    && (led.epoch, led.is_copied) == (partition.leader_epoch(), is_copied)
+            };
+            let led = match before.get(&partition.key()).is_some_and(is_same) {
+                true => before
+                    .remove(&partition.key())
+                    .inspect(|led| led.state.lock().topic = facts.clone()),
+                false => Led::new(state, partition, facts.clone(), is_copied).map(Arc::new),
+            };
+            now.extend(led.map(|led| (partition.key(), led)));
+        }
+    }
+    for ended in before.values() {
+        ended
+            .state
+            .lock()
+            .change
+            .take()
+            .inspect(|change| change.abort());
+    }
+    let all_led = now.values().cloned().collect();
+    *session.led.lock() = now;
+    all_led
+}
+
+/// The definition of a topic. All its partitions share one.
+fn facts(
+    image: &MetadataImage,
+    hosted: &HostedTopic,
+    before: &mut Topics,
+    now: &mut Topics,
+) -> Option<Arc<TopicFacts>> {
+    let topic = image.topic_by_id(hosted.id)?;
+    let known = before
+        .remove(&hosted.id)
+        .filter(|(of, _)| Arc::ptr_eq(of, topic));
+    let known = known.unwrap_or_else(|| (topic.clone(), Arc::new(facts_of(topic))));
+    Some(now.entry(hosted.id).or_insert(known).1.clone())
+}
+
+async fn run_change(state: Arc<HostState>, session: Arc<Session>, led: Arc<Led>) {
+    let began_ms = state.monotonic_ms();
+    let result = change::run(&state, &session, &led).await;
+    let (periods, now_ms) = (periods(&state), state.monotonic_ms());
+    let mut known = led.state.lock();
+    known.change = None;
+    known.not_before_ms = began_ms + periods.tick_ms();
+    match result {
+        Ok(()) => known.failure = None,
+        Err(Failed::Changed) => {}
+        Err(error) => {
+            let failures = known
+                .failure
+                .as_ref()
+                .map_or(0, |(count, _)| *count)
+                .saturating_add(1);
+            known.not_before_ms = now_ms + retry_ms(&state, failures, periods.max_retry_ms());
+            known.failure = Some((failures, error.to_string()));
+        }
+    }
+}
+
+/// One problem stands for all partitions. A single failure is none: the next attempt follows within seconds.
+fn report_failures(state: &HostState, all_led: &[Arc<Led>]) {
+    let mut failing = all_led.iter().filter(|led| {
+        led.state
+            .lock()
+            .failure
+            .as_ref()
+            .is_some_and(|(count, _)| *count > 1)
+    });
+    let problem = failing.next().map(|led| {
+        let reason = led
+            .state
+            .lock()
+            .failure
+            .clone()
+            .map(|(_, reason)| reason)
+            .unwrap_or_default();
+        let others = match failing.count() {
+            0 => String::new(),
+            count => format!(" and {count} other partitions"),
+        };
+        format!(
+            "{}-{}{others} cannot be copied: {reason}",
+            led.partition.topic, led.partition.index
+        )
+    });
+    state.remote.report("segments", problem);
+}

@@ -1,0 +1,249 @@
+//! The use of one store: its check, its clock, and the mark of a recovery. A session ends when the settings name another store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+
+use dlog_backup::Archive;
+use dlog_objects::{Checked, Location, MAX_CLOCK_ERROR_MS, Severity};
+use dlog_remote::Limits;
+use dlog_remote::names::Names;
+use dlog_storage::Clock;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::led::Led;
+use super::{Failed, blocking, marks, periods, retry_ms, scan, sleep_ms, tails};
+use crate::host::HostState;
+use crate::partitions::PartitionKey;
+
+/// The name of the store's own problems.
+pub(super) const WORK: &str = "store";
+
+/// Largest size of the batches of a remote segment, unless one batch is larger.
+const MAX_SEGMENT_BYTES: u64 = 32 << 20;
+
+/// Number of logs that are read at a time.
+const PARALLEL_READS: usize = 4;
+
+/// The use of one store.
+pub(crate) struct Session {
+    location: Location,
+    /// For segments and manifests.
+    pub(crate) archive: Archive,
+    /// For tails and checks, which must not wait behind a backlog.
+    pub(super) prompt: Archive,
+    /// For the controller's work and for operators.
+    pub(crate) background: Archive,
+    /// A random number in the names of the tails.
+    pub(super) run: u64,
+    /// The number of the next tail.
+    pub(super) next_tail: AtomicU64,
+    pub(super) buffer_bytes: u64,
+    /// One permit for each byte of the buffer.
+    buffer: Arc<Semaphore>,
+    readers: Semaphore,
+    pub(super) led: Mutex<BTreeMap<PartitionKey, Arc<Led>>>,
+    /// The time of the store less the monotonic time, in ms.
+    clock_offset_ms: AtomicI64,
+    /// Whether the store has passed a check, and has not been found unfit since.
+    is_checked: AtomicBool,
+    /// Whether the last tail has reached the store. Otherwise no change begins: thousands would fail in the same way.
+    pub(super) answers: AtomicBool,
+}
+
+impl Session {
+    pub(super) fn new(
+        state: &HostState,
+        location: &Location,
+        buffer_bytes: u64,
+    ) -> Result<Self, dlog_backup::Error> {
+        let archive = Archive::new(
+            state.remote.stores.open(location),
+            &state.identity.cluster_id,
+        )?;
+        let lane = || Archive {
+            store: archive.store.lane(),
+            ..archive.clone()
+        };
+        Ok(Self {
+            location: location.clone(),
+            prompt: lane(),
+            background: lane(),
+            archive,
+            run: u64::from_le_bytes(state.random.bytes()),
+            next_tail: AtomicU64::new(0),
+            buffer_bytes,
+            buffer: Arc::new(Semaphore::new(buffer_bytes as usize)),
+            readers: Semaphore::new(PARALLEL_READS),
+            led: Mutex::default(),
+            clock_offset_ms: AtomicI64::new(state.now_ms() - state.monotonic_ms()),
+            is_checked: AtomicBool::new(false),
+            answers: AtomicBool::new(true),
+        })
+    }
+
+    /// Never returns.
+    pub(super) async fn run(self: &Arc<Self>, state: &Arc<HostState>) {
+        tracing::info!(
+            event = "remote_started",
+            url = self.location.url(),
+            "topics are copied to object storage"
+        );
+        tokio::select! {
+            biased;
+            () = self.watch_mark(state) => {}
+            () = self.keep_checked(state) => {}
+            () = scan::run(state, self) => {}
+            () = tails::run(state, self) => {}
+            () = marks::send(state, self) => {}
+        }
+    }
+
+    /// Whether objects may be written now.
+    pub(crate) fn is_writable(&self, state: &HostState) -> bool {
+        self.is_checked.load(Ordering::Acquire) && !state.remote.is_superseded()
+    }
+
+    /// The reason why no segment is copied at the moment, if there is one.
+    pub(crate) fn outage(&self, state: &HostState) -> Option<String> {
+        let problems = state.remote.problems.lock();
+        let problem = problems.get(tails::WORK).or(problems.get(WORK)).cloned();
+        problem.filter(|_| !(self.is_writable(state) && self.answers.load(Ordering::Acquire)))
+    }
+
+    /// The time by the store's clock, in Unix ms. All times in objects come from it, so a wrong clock of a node shortens no delay.
+    pub(crate) fn now_ms(&self, state: &HostState) -> i64 {
+        state.monotonic_ms() + self.clock_offset_ms.load(Ordering::Relaxed)
+    }
+
+    /// Whether this node and the store agree on the time. Otherwise it is unknown which of them is right.
+    pub(crate) fn may_delete(&self, state: &HostState) -> bool {
+        self.is_writable(state) && (self.now_ms(state) - state.now_ms()).abs() <= MAX_CLOCK_ERROR_MS
+    }
+
+    pub(super) fn limits(&self, state: &HostState) -> Limits {
+        Limits {
+            periods: periods(state),
+            segment_bytes: MAX_SEGMENT_BYTES.min(self.buffer_bytes / 2),
+        }
+    }
+
+    pub(super) fn all_led(&self) -> Vec<Arc<Led>> {
+        self.led.lock().values().cloned().collect()
+    }
+
+    /// Waits for room in the buffer, for one segment at most.
+    pub(super) async fn reserve(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Failed> {
+        let permits = bytes.min(MAX_SEGMENT_BYTES).min(self.buffer_bytes) as u32;
+        self.buffer
+            .clone()
+            .acquire_many_owned(permits)
+            .await
+            .map_err(|_| Failed::Changed)
+    }
+
+    /// Runs work that reads a log. A thousand partitions that move here at once do not take a thousand threads.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        state: &HostState,
+        work: impl FnOnce() -> Result<T, Failed> + Send + 'static,
+    ) -> Result<T, Failed> {
+        let _turn = self.readers.acquire().await;
+        blocking(state, work).await
+    }
+
+    /// Tries the operations of the store, and reads its clock.
+    pub(crate) async fn check(&self, state: &Arc<HostState>) -> Checked {
+        // This clock does not jump during the check.
+        let (node, offset_ms) = (state.node.clone(), state.now_ms() - state.monotonic_ms());
+        let clock: Clock = Arc::new(move || node.monotonic_ms() + offset_ms);
+        let mut checked = dlog_objects::check(
+            &self.prompt.store,
+            &Names::check(state.random.uuid()),
+            &clock,
+        )
+        .await;
+        if checked
+            .worst()
+            .is_none_or(|worst| worst.severity < Severity::Unusable)
+        {
+            self.clock_offset_ms
+                .store(offset_ms + checked.store_ahead_ms, Ordering::Relaxed);
+            if self.location.folder().is_some() {
+                let (location, data_dir) = (self.location.clone(), state.config.data_dir.clone());
+                let is_shared = state
+                    .spawn_blocking(move || location.shares_disk_with(&data_dir))
+                    .await;
+                checked.note_disk(is_shared.unwrap_or(false));
+            }
+            self.is_checked.store(true, Ordering::Release);
+        } else if checked.ignores_conditions {
+            self.is_checked.store(false, Ordering::Release);
+        }
+        state
+            .remote
+            .report(WORK, checked.worst().map(|worst| worst.problem.clone()));
+        checked
+    }
+
+    /// Checks the store until it passes, and then every hour.
+    async fn keep_checked(&self, state: &Arc<HostState>) {
+        let mut failures = 0;
+        loop {
+            let severity = self
+                .check(state)
+                .await
+                .worst()
+                .map_or(Severity::Ok, |worst| worst.severity);
+            let periods = periods(state);
+            failures = if severity == Severity::Unusable {
+                failures + 1
+            } else {
+                0
+            };
+            sleep_ms(match failures {
+                0 => periods.max_age_ms,
+                _ => retry_ms(state, failures, periods.tail_ms),
+            })
+            .await;
+        }
+    }
+
+    /// Reads the mark of a recovery at the start, and then every minute. Without an answer the last one counts.
+    async fn watch_mark(&self, state: &HostState) {
+        let remote = &state.remote;
+        loop {
+            let mark = self.prompt.recovered_as().await;
+            let pause_ms = if mark.is_ok() {
+                periods(state).sign_of_life_ms()
+            } else {
+                periods(state).tail_ms
+            };
+            let new = match mark {
+                Err(dlog_backup::Error::Format { .. }) => Ok(Some("another one".to_owned())),
+                mark => mark,
+            };
+            if let Ok(new) = new
+                && remote.superseded.send_if_modified(|known| {
+                    std::mem::replace(known, new.is_some()) != new.is_some()
+                })
+            {
+                let url = self.archive.store.url_of(&self.archive.names.recovered());
+                match new {
+                    Some(new) => tracing::error!(
+                        event = "cluster_superseded",
+                        new_cluster = new,
+                        "another cluster was recovered from the copies of this one, so this node refuses clients and copies nothing. Stop it. To use this cluster again instead, stop the new one and delete {url}"
+                    ),
+                    None => tracing::info!(
+                        event = "remote_working",
+                        "{url} was deleted: this node serves clients again"
+                    ),
+                }
+            }
+            let _ = remote.mark_is_read.set(());
+            sleep_ms(pause_ms).await;
+        }
+    }
+}

@@ -1,0 +1,498 @@
+//! Backups, the recovery of a lost cluster, and the restore of one topic.
+
+use std::path::Path;
+
+use dlog_backup::refound::OFFSET_GAP;
+use dlog_backup::topic::Source;
+use dlog_backup::verify::{self, Depth};
+use dlog_backup::{Archive, clusters};
+use dlog_broker::backup::{RestoreRequest, StoreTask};
+use dlog_broker::cluster::Command;
+use dlog_broker::refound::RecoveryFolder;
+use dlog_objects::{SimFaults, SimObjects, Store};
+use dlog_storage::record::BatchBuilder;
+use dlog_storage::{AppendMode, ReadLimit};
+
+use crate::common::bucket::{Bucket, prepare, problems, records_of, restore, task, until_restored};
+use crate::common::{Server, batch, builder, now_ms, until};
+use crate::copies::{SEGMENTS, TOPIC, log_of, with_records, write};
+
+/// The type of a broker in requests about settings.
+const BROKER: i8 = 4;
+
+fn request(source: Source, new_name: &str) -> RestoreRequest {
+    RestoreRequest {
+        topic: "t".to_owned(),
+        source,
+        new_name: new_name.to_owned(),
+        until_ms: None,
+        configs: Vec::new(),
+    }
+}
+
+async fn backup(server: &Server, name: &str) {
+    task(server, StoreTask::CreateBackup(name.to_owned()))
+        .await
+        .unwrap();
+}
+
+async fn delete_topic(server: &Server) {
+    let state = server.broker.state();
+    let id = state.image().topic("t").unwrap().id;
+    state
+        .cluster
+        .submit(Command::DeleteTopic { id })
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_aborts_open_transactions_and_uses_no_offset_or_id_again() {
+    let bucket = Bucket::new();
+    let (server, mut client) = with_records(&bucket).await;
+    client.alter(TOPIC, "t", "max.message.bytes", "77777").await;
+    let open = builder(&["open"])
+        .producer(5, 0, 0)
+        .transactional(true)
+        .build()
+        .unwrap();
+    log_of(&server, "t")
+        .append_batches(
+            open,
+            AppendMode::Leader {
+                leader_epoch: 0,
+                log_append_time: None,
+            },
+        )
+        .unwrap();
+    backup(&server, "b").await;
+    write(&mut client, "t", 31..50).await;
+    backup(&server, "later").await;
+
+    let recovered = bucket.lose_and_recover(server, Some("b")).await;
+    let (log, image) = (log_of(&recovered, "t"), recovered.broker.state().image());
+    let end = 50 + i64::from(OFFSET_GAP);
+    assert_eq!(
+        (records_of(&recovered, "t").len(), log.last_stable_offset()),
+        (31, end)
+    );
+    assert_eq!(
+        log.aborted_transactions(0, end).unwrap()[0].first_offset,
+        30
+    );
+    assert_eq!(
+        image.topic("t").unwrap().configs["max.message.bytes"],
+        "77777"
+    );
+    assert!(
+        image.next_producer_id() >= 1_000_000
+            && image.topic("t").unwrap().partitions[0].leader_epoch > 100_000
+    );
+    assert_eq!(
+        recovered
+            .client()
+            .await
+            .produce("t", 0, batch(&["new"]))
+            .await
+            .offset,
+        end
+    );
+    // A consumer that had read the lost records sees no truncation, and finds the next batch.
+    assert_eq!(log.end_offset_for_epoch(0), Some((0, end)));
+    assert!(
+        log.read_range(45, 1, ReadLimit::Stable)
+            .unwrap()
+            .base_offset
+            < end
+    );
+
+    bucket.until_copied(&recovered).await;
+    let before = records_of(&recovered, "t");
+    assert_eq!(
+        records_of(&bucket.lose_and_recover(recovered, None).await, "t"),
+        before
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_node_refuses_clients_until_the_mark_is_deleted() {
+    let bucket = Bucket::new();
+    let (old, mut client) = with_records(&bucket).await;
+    let archive = bucket.archive(&old);
+    let living =
+        dlog_backup::recovery::Recovery::prepare(archive.clone(), Default::default(), now_ms())
+            .await;
+    assert!(living.unwrap_err().to_string().contains("may be alive"));
+    let _new = bucket.begin_recovery(archive.clone(), None).await;
+    assert!(client.is_closed_by_server().await);
+    assert!(
+        prepare(archive.clone(), None)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("was recovered already")
+    );
+
+    old.broker.shutdown().await.unwrap();
+    let Server { broker, dir } = old;
+    drop(broker);
+    let refused = RecoveryFolder::open(&bucket.env(), &bucket.config(dir.path())).map(drop);
+    assert!(
+        refused
+            .unwrap_err()
+            .to_string()
+            .contains("needs an empty data folder")
+    );
+    let old = bucket.start_in(bucket.env(), dir).await;
+    assert!(old.client().await.is_closed_by_server().await);
+    bucket.objects.tamper(&archive.names.recovered(), None);
+    until("the node to serve", || {
+        !old.broker.state().remote.is_superseded()
+    })
+    .await;
+    write(&mut old.client().await, "t", 30..31).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_is_lost_during_its_restore_is_recovered_again() {
+    let bucket = Bucket::new();
+    let (old, _) = with_records(&bucket).await;
+    let (archive, segment) = (bucket.archive(&old), bucket.names(SEGMENTS).remove(0));
+    drop(old);
+    let bytes = bucket.objects.objects().remove(&segment);
+    bucket.objects.tamper(&segment, None);
+    let stuck = bucket.begin_recovery(archive, None).await;
+    let archive = bucket.archive(&stuck);
+    until("its metadata", || {
+        !bucket.names(&archive.names.all_metadata()).is_empty()
+    })
+    .await;
+    let refused = task(&stuck, StoreTask::CreateBackup("b".to_owned())).await;
+    assert!(refused.unwrap_err().contains("still being recovered"));
+    drop(stuck);
+    bucket.objects.tamper(&segment, bytes);
+    let recovered = bucket.begin_recovery(archive, None).await;
+    until_restored(&recovered).await;
+    assert_eq!(records_of(&recovered, "t").len(), 30);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_or_truncated_segment_is_found_and_stops_its_restore() {
+    for is_truncated in [false, true] {
+        let bucket = Bucket::new();
+        let (server, _) = with_records(&bucket).await;
+        backup(&server, "b").await;
+        let (archive, segment) = (bucket.archive(&server), bucket.names(SEGMENTS).remove(1));
+        drop(server);
+        let mut bytes = bucket.objects.objects()[&segment].to_vec();
+        match is_truncated {
+            true => bytes.truncate(100),
+            false => bytes[100] ^= 1,
+        }
+        bucket.objects.tamper(&segment, Some(bytes.into()));
+        for (depth, count) in [
+            (Depth::Quick, usize::from(is_truncated)),
+            (Depth::Checksums, 1),
+        ] {
+            assert_eq!(
+                verify::cluster(&archive, depth, |_, _| ())
+                    .await
+                    .unwrap()
+                    .problems
+                    .len(),
+                count
+            );
+            assert_eq!(
+                verify::backup(&archive, "b", depth, |_, _| ())
+                    .await
+                    .unwrap()
+                    .problems
+                    .len(),
+                count
+            );
+        }
+        assert_eq!(
+            prepare(archive.clone(), None).await.unwrap().damaged.len(),
+            usize::from(is_truncated)
+        );
+
+        let server = bucket.begin_recovery(archive, None).await;
+        until("the problem", || problems(&server).contains(&segment)).await;
+        let state = server.broker.state();
+        let unclean = Command::Elect {
+            election: dlog_broker::cluster::moves::Election::Unclean,
+            partitions: None,
+        };
+        state.cluster.submit(unclean).await.unwrap();
+        assert_eq!(state.image().topic("t").unwrap().partitions[0].leader, None);
+        server
+            .client()
+            .await
+            .alter(BROKER, "", "dlog.remote.restore.skip.damaged", "true")
+            .await;
+        until_restored(&server).await;
+        let records = records_of(&server, "t");
+        assert!(
+            records.len() < 30 && (records[0].offset, records.last().unwrap().offset) == (0, 29)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_topic_comes_back_after_its_tails_are_gone_and_not_after_the_delay() {
+    let bucket = Bucket::new();
+    let (server, mut client) = with_records(&bucket).await;
+    client.alter(TOPIC, "t", "max.message.bytes", "77777").await;
+    backup(&server, "flushed").await;
+    write(&mut client, "t", 30..33).await;
+    bucket.until_copied(&server).await;
+    let (before, tails) = (records_of(&server, "t"), bucket.names("/tails/"));
+    let old_id = server
+        .broker
+        .state()
+        .image()
+        .topic("t")
+        .unwrap()
+        .id
+        .simple()
+        .to_string();
+    delete_topic(&server).await;
+    client
+        .alter(BROKER, "", "dlog.remote.copy.max.age.ms", "100")
+        .await;
+    until("the tails to go", || {
+        tails.iter().all(|tail| bucket.names(tail).is_empty())
+    })
+    .await;
+
+    client.topic("t").await;
+    assert!(
+        restore(&server, request(Source::Newest, "t"))
+            .await
+            .unwrap_err()
+            .contains("--as")
+    );
+    restore(&server, request(Source::Newest, "old"))
+        .await
+        .unwrap();
+    assert_eq!(records_of(&server, "old"), before);
+    assert_eq!(
+        server.broker.state().image().topic("old").unwrap().configs["max.message.bytes"],
+        "77777"
+    );
+    assert_eq!(client.produce("old", 0, batch(&["new"])).await.offset, 33);
+
+    client
+        .alter(BROKER, "", "dlog.remote.delete.delay.ms", "1000")
+        .await;
+    until("topic, backup and plan to go", || {
+        bucket.names(&old_id).is_empty() && bucket.names("/backups/").is_empty()
+    })
+    .await;
+    assert!(
+        restore(&server, request(Source::Newest, "again"))
+            .await
+            .unwrap_err()
+            .contains("no records")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_is_restored_from_a_backup_or_up_to_a_time() {
+    let bucket = Bucket::new();
+    let (server, mut client) = with_records(&bucket).await;
+    backup(&server, "b").await;
+    let later_ms = now_ms() + 60_000;
+    for timestamp_ms in [later_ms, later_ms + 1, later_ms] {
+        let mut builder = BatchBuilder::new();
+        builder
+            .push(timestamp_ms, None, Some(b"later"), &[])
+            .unwrap();
+        assert_eq!(
+            client.produce("t", 0, builder.build().unwrap()).await.error,
+            0
+        );
+    }
+    bucket.until_copied(&server).await;
+    let before = records_of(&server, "t");
+    restore(
+        &server,
+        RestoreRequest {
+            until_ms: Some(later_ms),
+            ..request(Source::Newest, "until")
+        },
+    )
+    .await
+    .unwrap();
+    assert_eq!(records_of(&server, "until"), before[..31]);
+
+    delete_topic(&server).await;
+    for (source, cause) in [
+        (Source::Backup("other".to_owned()), "has no backup other"),
+        (Source::Lost, "no lost records"),
+    ] {
+        assert!(
+            restore(&server, request(source, "t"))
+                .await
+                .unwrap_err()
+                .contains(cause)
+        );
+    }
+    restore(&server, request(Source::Backup("b".to_owned()), "t"))
+        .await
+        .unwrap();
+    assert_eq!(records_of(&server, "t"), before[..30]);
+    assert!(client.produce("t", 0, batch(&["new"])).await.offset >= OFFSET_GAP.into());
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    let copied = std::process::Command::new("cp")
+        .arg("-aT")
+        .args([from, to])
+        .status();
+    assert!(copied.unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_records_that_a_restored_data_folder_lacks_can_be_restored() {
+    for has_later_epoch in [false, true] {
+        let bucket = Bucket::new();
+        let (server, _) = with_records(&bucket).await;
+        server.broker.shutdown().await.unwrap();
+        let (Server { broker, dir }, older) = (server, tempfile::tempdir().unwrap());
+        drop(broker);
+        copy_folder(dir.path(), older.path());
+        let server = bucket.start_in(bucket.env(), dir).await;
+        if has_later_epoch {
+            let state = server.broker.state();
+            let partition = state.partitions.partition("t", 0).unwrap();
+            state
+                .cluster
+                .submit(Command::RaiseLeaderEpoch {
+                    partition: partition.key(),
+                    above: 6,
+                })
+                .await
+                .unwrap();
+            until("the epoch", || partition.leader_epoch() == 7).await;
+        }
+        write(&mut server.client().await, "t", 30..60).await;
+        backup(&server, "in-segments").await;
+        let lost = records_of(&server, "t").split_off(30);
+        server.broker.shutdown().await.unwrap();
+
+        // The log gets other records at these offsets before it is compared with the store.
+        bucket.set_faults(SimFaults {
+            refused_percent: 100,
+            ..SimFaults::default()
+        });
+        let server = bucket.start_in(bucket.env(), older).await;
+        write(&mut server.client().await, "t", 100..140).await;
+        bucket.set_faults(SimFaults::default());
+        bucket.until_copied(&server).await;
+        restore(&server, request(Source::Lost, "lost"))
+            .await
+            .unwrap();
+        assert!(records_of(&server, "lost").ends_with(&lost));
+        let before = records_of(&server, "t");
+        assert_eq!(
+            records_of(&bucket.lose_and_recover(server, None).await, "t"),
+            before
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_of_a_backup_outlives_its_store() {
+    let bucket = Bucket::new();
+    let (server, mut client) = with_records(&bucket).await;
+    backup(&server, "first").await;
+    assert!(
+        task(&server, StoreTask::CreateBackup("first".to_owned()))
+            .await
+            .unwrap_err()
+            .contains("already")
+    );
+    write(&mut client, "t", 30..60).await;
+    backup(&server, "second").await;
+    let (near, far) = (bucket.archive(&server), Bucket::new());
+    let elsewhere = Archive {
+        store: Store::new("s3://far", far.backend.clone()),
+        ..near.clone()
+    };
+    for name in ["first", "second", "second"] {
+        near.copy_backup(name, &elsewhere, |_, _| ()).await.unwrap();
+    }
+    let segments = far.names(SEGMENTS).len();
+    elsewhere.delete_backup("second").await.unwrap();
+    assert!(far.names(SEGMENTS).len() < segments);
+    assert_eq!(
+        records_of(&far.lose_and_recover(server, None).await, "t").len(),
+        30
+    );
+
+    bucket.objects.tamper(&near.names.complete("first"), None);
+    assert!(
+        prepare(near.clone(), Some("first"))
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("incomplete")
+    );
+    assert_eq!(near.list_backups().await.unwrap().unusable[0].0, "first");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_are_automatic_and_clusters_share_a_store() {
+    let bucket = Bucket::new().with("dlog.backup.interval.ms", "1000");
+    let ((one, _), (other, _)) = (with_records(&bucket).await, with_records(&bucket).await);
+    let (archive, shown) = (bucket.archive(&one), |ms: i64| ms.to_string());
+    let completed = || {
+        bucket
+            .names(&archive.names.backups())
+            .iter()
+            .filter(|name| name.ends_with("complete"))
+            .count()
+    };
+    until("two backups", || completed() >= 2).await;
+
+    let empty = Store::new(
+        "s3://empty",
+        SimObjects::new(1, std::sync::Arc::new(now_ms)),
+    );
+    assert!(
+        clusters::choose(&empty, None, shown)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("has no cluster")
+    );
+    let several = clusters::choose(&archive.store, None, shown)
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(several.contains("--cluster ID") && several.contains(archive.names.cluster()));
+    assert!(
+        clusters::deletable(&archive, now_ms())
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("has just written")
+    );
+    one.broker.shutdown().await.unwrap();
+    clusters::delete(
+        &archive,
+        clusters::deletable(&archive, now_ms() + 120_000)
+            .await
+            .unwrap(),
+    )
+    .await
+    .unwrap();
+    assert_eq!(
+        clusters::choose(&archive.store, None, shown)
+            .await
+            .unwrap()
+            .names,
+        bucket.archive(&other).names
+    );
+}
