@@ -1,6 +1,7 @@
 //! One module per command.
 
 pub mod acl;
+pub mod backup;
 pub mod bench;
 pub mod client;
 pub mod cluster;
@@ -14,8 +15,10 @@ pub mod log;
 pub mod password;
 pub mod produce;
 pub mod quota;
+pub mod recover;
 pub mod remote;
 pub mod serve;
+pub mod store;
 pub mod topic;
 pub mod transaction;
 pub mod user;

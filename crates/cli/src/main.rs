@@ -70,6 +70,12 @@ enum Command {
     Acl(commands::acl::AclArgs),
     /// Limit the bytes that clients send and receive.
     Quota(commands::quota::QuotaArgs),
+    /// Check, show and verify the copies in object storage.
+    Remote(commands::store::StoreArgs),
+    /// Make, list, verify, copy and delete backups in object storage.
+    Backup(commands::backup::BackupArgs),
+    /// Start a new cluster with the data of a lost one, from object storage.
+    Recover(Box<commands::recover::RecoverArgs>),
     /// Measure a broker: throughput and latency.
     Bench(commands::bench::BenchArgs),
     /// Inspect, check and repair the segments of a log, offline.
@@ -140,6 +146,9 @@ fn run(command: Option<Command>) -> anyhow::Result<ExitCode> {
         Some(Command::User(arguments)) => return commands::user::run(arguments),
         Some(Command::Acl(arguments)) => return commands::acl::run(arguments),
         Some(Command::Quota(arguments)) => return commands::quota::run(arguments),
+        Some(Command::Remote(arguments)) => return commands::store::run(arguments),
+        Some(Command::Backup(arguments)) => return commands::backup::run(arguments),
+        Some(Command::Recover(arguments)) => return commands::recover::run(&arguments),
         Some(Command::Bench(arguments)) => return commands::bench::run(arguments),
         Some(Command::Log(arguments)) => return commands::log::run(&arguments),
         Some(Command::Completions { shell }) => completions(shell)?,

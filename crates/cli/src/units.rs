@@ -81,6 +81,20 @@ pub fn setting<'a>(name: &str, value: &'a str) -> Result<Cow<'a, str>, String> {
     })
 }
 
+/// A size for people, such as `1.5 GiB`.
+pub fn shown_bytes(bytes: u64) -> String {
+    let units = ["KiB", "MiB", "GiB", "TiB"].into_iter().zip(1..);
+    match units
+        .take_while(|(_, power)| bytes >> (10 * power) > 0)
+        .last()
+    {
+        Some((unit, power)) => {
+            format!("{:.1} {unit}", bytes as f64 / (1u64 << (10 * power)) as f64)
+        }
+        None => format!("{bytes} B"),
+    }
+}
+
 /// Whether a setting of a broker or topic counts bytes. This follows from its name, also for settings that only Kafka has.
 fn is_size(name: &str) -> bool {
     name.ends_with(".bytes")

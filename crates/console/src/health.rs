@@ -42,6 +42,7 @@ pub struct ConsoleState {
     details: OnceLock<Arc<Mutex<Registry>>>,
     reasons_to_keep: OnceLock<ReasonsToKeep>,
     has_lost_majority: OnceLock<HasLostMajority>,
+    is_superseded: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
 /// Returns whether the node has been without a majority of the metadata quorum for some time.
@@ -112,6 +113,17 @@ impl ConsoleState {
     /// Sets the function that detects a lost majority of the metadata quorum. Only the first call has an effect.
     pub fn set_has_lost_majority(&self, has_lost_majority: HasLostMajority) {
         drop(self.has_lost_majority.set(has_lost_majority));
+    }
+
+    /// Sets the source of the answer whether another cluster has replaced this one. Only the first call has an effect.
+    pub fn set_is_superseded(&self, is_superseded: Box<dyn Fn() -> bool + Send + Sync>) {
+        drop(self.is_superseded.set(is_superseded));
+    }
+
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.is_superseded
+            .get()
+            .is_some_and(|is_superseded| is_superseded())
     }
 
     pub(crate) fn has_lost_majority(&self) -> bool {

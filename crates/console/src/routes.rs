@@ -96,6 +96,7 @@ fn refuse(refusal: Refusal) -> Response {
 async fn ready(State(state): State<Arc<ConsoleState>>) -> Response {
     let health = state.health();
     let (status, word) = match health {
+        Health::Ready if state.is_superseded() => (StatusCode::SERVICE_UNAVAILABLE, "superseded"),
         Health::Ready if state.has_lost_majority() => {
             (StatusCode::SERVICE_UNAVAILABLE, "no majority")
         }

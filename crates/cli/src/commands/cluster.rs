@@ -236,8 +236,17 @@ pub(super) async fn ask(client: &Client, question: &Question) -> Result<Reply> {
         "the request failed; Kafka's brokers, and releases before 0.2, do not support this command",
     )?;
     match serde_json::from_slice(&answer)? {
-        Reply::Refused { code, message } if code == ResponseError::BrokerIdNotRegistered.code() => {
+        Reply::Refused { code, message }
+            if [
+                ResponseError::BrokerIdNotRegistered.code(),
+                ResponseError::ResourceNotFound.code(),
+            ]
+            .contains(&code) =>
+        {
             Err(NotFound(message).into())
+        }
+        Reply::Refused { code, message } if code == ResponseError::TopicAlreadyExists.code() => {
+            Err(remote::Exists(message).into())
         }
         Reply::Refused { code, message }
             if code == ResponseError::ClusterAuthorizationFailed.code() =>

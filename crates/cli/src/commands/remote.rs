@@ -36,6 +36,11 @@ pub const INTERRUPTED: u8 = 130;
 #[error("{0}")]
 pub struct NotFound(pub String);
 
+/// A topic exists already.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Exists(pub String);
+
 /// How to reach the cluster.
 #[derive(Args, Clone, Debug)]
 pub struct RemoteArgs {
@@ -98,9 +103,12 @@ pub fn run(command: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> 
     runtime.shutdown_background();
     match done {
         Err(error) if !is_broken_pipe(&error) => {
-            let code = match error.is::<NotFound>() {
-                true => NOT_FOUND,
-                false => error.downcast_ref::<ClientError>().map_or(1, exit_code),
+            let is_not_in_store =
+                matches!(error.downcast_ref(), Some(dlog_backup::Error::NotFound(_)));
+            let code = match error.downcast_ref::<ClientError>() {
+                _ if error.is::<NotFound>() || is_not_in_store => NOT_FOUND,
+                _ if error.is::<Exists>() => EXISTS,
+                error => error.map_or(1, exit_code),
             };
             print_error(&error);
             Ok(ExitCode::from(code))

@@ -32,7 +32,7 @@ use signals::{SignalRequest, Signals};
 pub use arguments::ServeArgs;
 
 /// The exit code that clap uses for wrong arguments.
-const WRONG_USAGE: u8 = 2;
+pub const WRONG_USAGE: u8 = 2;
 
 /// Runs the server until a signal stops it.
 ///

@@ -1,6 +1,8 @@
 //! `dlog topic`: create, list, describe, alter and delete topics of any Kafka cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+mod restore;
+
 use std::io::{self, Write};
 use std::process::ExitCode;
 
@@ -91,6 +93,8 @@ enum TopicCommand {
         #[arg(long)]
         if_exists: bool,
     },
+    /// Create a topic from its copies in object storage: a deleted topic, or an earlier state of one.
+    Restore(restore::RestoreArgs),
     /// Delete a topic's oldest records. Without --execute it only shows which.
     #[command(alias = "trim-prefix")]
     DeleteRecords {
@@ -158,6 +162,7 @@ pub fn run(arguments: TopicArgs) -> Result<ExitCode> {
                 remote::each(&names, create, |what, name| done(&remote, what, name)).await?;
             }
             TopicCommand::List(arguments) => list(&remote, &arguments).await?,
+            TopicCommand::Restore(arguments) => restore::run(&remote, arguments).await?,
             TopicCommand::DeleteRecords {
                 topic,
                 before,

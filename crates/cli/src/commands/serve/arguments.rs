@@ -16,6 +16,8 @@ use dlog_metadata::configs::ConfigKind;
 pub struct ServeArgs {
     config: Option<PathBuf>,
     given: Vec<Given>,
+    /// Values that count unless the file, the environment or a flag has another one.
+    defaults: Vec<Given>,
 }
 
 const CONFIG: &str = "config-file";
@@ -25,8 +27,18 @@ impl ServeArgs {
     pub fn with_config(config: Option<PathBuf>) -> Self {
         Self {
             config,
-            given: Vec::new(),
+            ..Self::default()
         }
+    }
+
+    /// The same command line, with another default for one setting.
+    pub fn with_default(mut self, name: &str, value: &str) -> Self {
+        self.defaults.push(Given {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            origin: Origin::Default,
+        });
+        self
     }
 
     /// Merges file, environment and flags.
@@ -48,7 +60,9 @@ impl ServeArgs {
         };
         all.extend(sources::from_environment(std::env::vars_os())?);
         all.extend(self.given.iter().cloned());
-        resolve::resolve(all)
+        let is_missing = |default: &&Given| all.iter().all(|given| given.name != default.name);
+        let defaults: Vec<_> = self.defaults.iter().filter(is_missing).cloned().collect();
+        resolve::resolve([defaults, all].concat())
     }
 
     fn read(matches: &ArgMatches) -> Self {
@@ -65,6 +79,7 @@ impl ServeArgs {
         Self {
             config,
             given: given.collect(),
+            defaults: Vec::new(),
         }
     }
 }

@@ -50,6 +50,8 @@ pub fn show(state: &ConsoleState, broker: &Arc<BrokerState>) {
     }));
     let cluster = broker.cluster.clone();
     state.set_has_lost_majority(Box::new(move || cluster.has_lost_majority()));
+    let host = broker.host.clone();
+    state.set_is_superseded(Box::new(move || host.remote.is_superseded()));
     let logins = PortLogins::new(broker);
     state.set_check_login(Box::new(move |login| {
         let logins = logins.clone();

@@ -1,0 +1,248 @@
+//! `dlog backup`: consistent states of the whole cluster in object storage.
+
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use anyhow::{Result, bail};
+use clap::{Args, Subcommand};
+use dlog_backup::{Archive, BackupList, verify};
+use dlog_broker::backup::{StoreResult, StoreTask};
+use dlog_objects::{Location, Stores};
+use dlog_remote::{Backup, BackupKind, names};
+use serde_json::{Value, json};
+
+use super::remote::{self, EXIT_CODES, RemoteArgs};
+use super::store::access::{PlaceArgs, Progress, in_cluster, print_table};
+use super::store::{depth, print_verified};
+use crate::times;
+use crate::units::shown_bytes;
+
+/// Options of `dlog backup`.
+#[derive(Args, Debug)]
+#[command(after_help = EXIT_CODES)]
+pub struct BackupArgs {
+    #[command(flatten)]
+    remote: RemoteArgs,
+    #[command(subcommand)]
+    command: BackupCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum BackupCommand {
+    /// Make a backup, and wait until it is complete. Clients go on meanwhile.
+    Create {
+        /// Its name; by default the current time.
+        #[arg(value_parser = name)]
+        name: Option<String>,
+    },
+    /// List the backups, the oldest first.
+    #[command(alias = "ls")]
+    List(PlaceArgs),
+    /// Read a backup, and compare it with its checksums. Exit code 1 if an object is missing or damaged.
+    Verify {
+        /// Its name.
+        #[arg(value_parser = name)]
+        name: String,
+        #[command(flatten)]
+        place: PlaceArgs,
+        /// Compare only the names and sizes of segments.
+        #[arg(long)]
+        quick: bool,
+    },
+    /// Delete a backup. Its records stay as long as the cluster or another backup needs them.
+    Delete {
+        /// Its name.
+        #[arg(value_parser = name)]
+        name: String,
+        #[command(flatten)]
+        place: PlaceArgs,
+        /// Do not ask.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Copy a backup with all its records to another store, where it never expires. An interrupted copy can be repeated.
+    Copy {
+        /// Its name.
+        #[arg(value_parser = name)]
+        name: String,
+        /// The other store.
+        #[arg(value_name = "URL")]
+        to: String,
+        /// How the other store is reached, as in dlog.remote.options. By default with the keys in the environment.
+        #[arg(
+            long,
+            default_value = "",
+            hide_default_value = true,
+            value_name = "OPTIONS"
+        )]
+        to_options: String,
+        #[command(flatten)]
+        place: PlaceArgs,
+    },
+}
+
+/// The name of a backup, for clap.
+pub fn name(text: &str) -> Result<String, names::InvalidName> {
+    names::check_part(text).map(|()| text.to_owned())
+}
+
+/// Runs `dlog backup`.
+pub fn run(arguments: BackupArgs) -> Result<ExitCode> {
+    let BackupArgs { remote, command } = arguments;
+    remote::run(async move {
+        match command {
+            BackupCommand::Create { name } => {
+                let name = name.unwrap_or_else(|| {
+                    jiff::Timestamp::now()
+                        .strftime("%Y-%m-%dT%H%M%SZ")
+                        .to_string()
+                });
+                let StoreResult::Created(backup) =
+                    in_cluster(&remote, StoreTask::CreateBackup(name)).await?
+                else {
+                    bail!("unexpected answer");
+                };
+                print_done(&remote, "created", &backup)?;
+            }
+            BackupCommand::List(place) => print_list(&remote, &list(&remote, &place).await?)?,
+            BackupCommand::Verify { name, place, quick } => {
+                let (archive, progress) = (place.archive(&remote).await?, Progress::new());
+                let verified =
+                    verify::backup(&archive, &name, depth(quick), progress.report()).await;
+                drop(progress);
+                return print_verified(&remote, &verified?);
+            }
+            BackupCommand::Delete { name, place, yes } => {
+                delete(&remote, &place, &name, yes).await?;
+            }
+            BackupCommand::Copy {
+                name,
+                to,
+                to_options,
+                place,
+            } => {
+                let to = Stores::Real.open(&Location::parse(&to, &to_options)?);
+                let (from, progress) = (place.archive(&remote).await?, Progress::new());
+                let copied = from
+                    .copy_backup(
+                        &name,
+                        &Archive {
+                            store: to,
+                            ..from.clone()
+                        },
+                        progress.report(),
+                    )
+                    .await;
+                drop(progress);
+                print_done(&remote, "copied", &copied?)?;
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+async fn list(remote: &RemoteArgs, place: &PlaceArgs) -> Result<BackupList> {
+    if !place.is_own() {
+        return Ok(place.archive(remote).await?.list_backups().await?);
+    }
+    match in_cluster(remote, StoreTask::ListBackups).await? {
+        StoreResult::Backups(list) => Ok(list),
+        _ => bail!("unexpected answer"),
+    }
+}
+
+async fn delete(remote: &RemoteArgs, place: &PlaceArgs, name: &str, yes: bool) -> Result<()> {
+    remote::confirm(&format!("Delete the backup {name}?"), yes)?;
+    if place.is_own() {
+        in_cluster(remote, StoreTask::DeleteBackup(name.to_owned())).await?;
+    } else {
+        place.archive(remote).await?.delete_backup(name).await?;
+    }
+    match remote.json {
+        true => remote::print_json(&json!({ "name": name, "result": "deleted" })),
+        false => Ok(writeln!(io::stdout(), "deleted {name}")?),
+    }
+}
+
+fn as_json(backup: &Backup) -> Value {
+    let Backup {
+        name,
+        kind,
+        created_ms,
+        expires_ms,
+        is_atomic,
+        topics,
+        size_bytes,
+        ..
+    } = backup;
+    json!({
+        "name": name, "kind": kind, "created_ms": created_ms, "expires_ms": expires_ms,
+        "is_atomic": is_atomic, "topics": topics, "size_bytes": size_bytes,
+    })
+}
+
+fn print_done(remote: &RemoteArgs, what: &str, backup: &Backup) -> Result<()> {
+    if !backup.is_atomic {
+        remote::note(
+            "the backup is not atomic, because a partition had no leader or leaders changed: it may have transactions in part",
+        );
+    }
+    if remote.json {
+        return remote::print_json(&as_json(backup));
+    }
+    let until = backup
+        .expires_ms
+        .map(|ms| format!(", kept until {}", times::shown(ms)))
+        .unwrap_or_default();
+    Ok(writeln!(
+        io::stdout(),
+        "{what} {}: {} topics, {}{until}",
+        backup.name,
+        backup.topics,
+        shown_bytes(backup.size_bytes)
+    )?)
+}
+
+fn print_list(remote: &RemoteArgs, list: &BackupList) -> Result<()> {
+    for (name, reason) in &list.unusable {
+        remote::note(&format!("the backup {name} cannot be used: {reason}"));
+    }
+    if remote.json {
+        return list
+            .backups
+            .iter()
+            .try_for_each(|backup| remote::print_json(&as_json(backup)));
+    }
+    if list.backups.is_empty() {
+        remote::note("there is no backup yet: `dlog backup create` makes one");
+        return Ok(());
+    }
+    let rows = list.backups.iter().map(|backup| {
+        let kind = match backup.kind {
+            BackupKind::Automatic => "automatic",
+            BackupKind::Manual => "manual",
+            BackupKind::Copy | BackupKind::Plan => "copy",
+        };
+        let expires = backup
+            .expires_ms
+            .map_or_else(|| "never".to_owned(), times::shown);
+        let atomic = if backup.is_atomic { "yes" } else { "no" };
+        let (topics, size) = (backup.topics.to_string(), shown_bytes(backup.size_bytes));
+        [
+            backup.name.clone(),
+            kind.to_owned(),
+            times::shown(backup.created_ms),
+            expires,
+            topics,
+            size,
+            atomic.to_owned(),
+        ]
+    });
+    let titles = [
+        "name", "kind", "state of", "expires", "topics", "size", "atomic",
+    ]
+    .map(str::to_owned);
+    Ok(print_table(
+        &[titles].into_iter().chain(rows).collect::<Vec<_>>(),
+    )?)
+}

@@ -1,0 +1,285 @@
+//! `dlog recover`: starts a new cluster with the data of a lost one. When the data folder is ready, it goes on as `dlog serve`.
+
+use std::fmt::Write;
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use dlog_backup::clusters;
+use dlog_backup::recovery::{Recovery, Request};
+use dlog_backup::refound::is_recovered;
+use dlog_broker::BrokerConfig;
+use dlog_broker::refound::RecoveryFolder;
+use dlog_env::Env;
+use dlog_metadata::configs::broker::{BrokerValues, RemoteValues};
+use dlog_objects::Location;
+use dlog_remote::PartitionCopy;
+
+use super::serve::{self, ServeArgs};
+use super::store::access::store_time_ms;
+use super::{backup, remote};
+use crate::times::shown;
+use crate::units::shown_bytes;
+
+/// Number of damaged partitions that the plan names.
+const MAX_NAMED: usize = 100;
+
+/// Options of `dlog recover`.
+#[derive(Args, Debug)]
+pub struct RecoverArgs {
+    /// The store of the lost cluster: its dlog.remote.url, or a store to which a backup was copied. --dlog-remote-options says
+    /// how it is reached.
+    #[arg(value_name = "URL")]
+    store: String,
+    /// The id of the lost cluster, if the store has several.
+    #[arg(long = "cluster", value_name = "ID", allow_hyphen_values = true)]
+    old_cluster: Option<String>,
+    /// Recover the state in this backup, in place of the newest state.
+    #[arg(long, value_name = "NAME", value_parser = backup::name)]
+    backup: Option<String>,
+    /// Wait until so many nodes have joined, and spread the partitions over them.
+    #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..))]
+    nodes: u16,
+    /// Serve a backup beside the living cluster, by default the newest one. Producers are refused, and nothing is written to the
+    /// store.
+    #[arg(long)]
+    read_only: bool,
+    /// Go on although the old cluster has written to the store within the last two minutes. Stop its nodes first.
+    #[arg(long)]
+    old_cluster_is_gone: bool,
+    /// Do not ask.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    serve: ServeArgs,
+}
+
+/// Runs `dlog recover`.
+pub fn run(arguments: &RecoverArgs) -> Result<ExitCode> {
+    let serving = arguments
+        .serve
+        .clone()
+        .with_default(RemoteValues::dlog_remote_url.name, &arguments.store);
+    let config = match Location::parse(&arguments.store, "")
+        .map_err(anyhow::Error::from)
+        .and_then(|_| Ok(serving.resolve()?))
+    {
+        Ok(resolved) => resolved.server.broker,
+        Err(error) => {
+            remote::print_error(&error);
+            return Ok(ExitCode::from(serve::WRONG_USAGE));
+        }
+    };
+    let prepared = remote::run(async {
+        prepare_folder(arguments, &config).await?;
+        Ok(ExitCode::SUCCESS)
+    })?;
+    match prepared == ExitCode::SUCCESS {
+        true => serve::run(&serving),
+        false => Ok(prepared),
+    }
+}
+
+async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Result<()> {
+    if arguments.nodes > 1 && config.peer.is_none() {
+        bail!(
+            "other nodes must be able to join this one: give it a peer address with --peer, for example 0.0.0.0:9093"
+        );
+    }
+    let (env, settings) = (Env::real(), BrokerValues::given(&config.settings).remote);
+    let location = Location::parse(&arguments.store, &settings.dlog_remote_options)?;
+    let folder = RecoveryFolder::open(&env, config)?;
+    if is_resumed(arguments, &folder, &location, &config.data_dir)? {
+        return Ok(());
+    }
+    let (store, begun) = (env.stores.open(&location), folder.begun());
+    let id = arguments
+        .old_cluster
+        .as_deref()
+        .or(begun.map(|begun| &*begun.old_cluster));
+    let archive = clusters::choose(&store, id, shown).await?;
+    let now_ms = if arguments.read_only {
+        remote::now_ms()
+    } else {
+        store_time_ms(&store).await?
+    };
+    let request = Request {
+        backup: arguments.backup.clone(),
+        nodes: arguments.nodes,
+        is_read_only: arguments.read_only,
+        old_cluster_is_gone: arguments.old_cluster_is_gone,
+        earlier_attempt: begun.map(|begun| begun.new_cluster.clone()),
+    };
+    let recovery = Recovery::prepare(archive, request, now_ms).await?;
+    let copies_to = settings.dlog_remote_url.as_deref().unwrap_or_default();
+    eprint!(
+        "{}",
+        describe(&recovery, arguments, &config.data_dir, copies_to)?
+    );
+    remote::confirm("Recover?", arguments.yes)?;
+    let new_cluster = folder.found(recovery, now_ms).await?;
+    remote::note(&format!(
+        "the new cluster is {new_cluster}; `dlog remote status` shows the progress of its restore"
+    ));
+    Ok(())
+}
+
+/// Whether an earlier command has prepared the folder. Supervisors start the same command again after a crash.
+fn is_resumed(
+    arguments: &RecoverArgs,
+    folder: &RecoveryFolder,
+    location: &Location,
+    dir: &Path,
+) -> Result<bool> {
+    let Some(begun) = folder.begun() else {
+        return Ok(false);
+    };
+    let is_same = begun.url == location.url()
+        && arguments
+            .old_cluster
+            .as_ref()
+            .is_none_or(|id| *id == begun.old_cluster);
+    let (dir, old) = (
+        dir.display(),
+        format!("{}/{}", begun.url, begun.old_cluster),
+    );
+    if !is_same {
+        bail!(
+            "{dir} belongs to the recovery of {old}: choose another, empty folder with --data-dir"
+        );
+    }
+    if folder.is_founded() {
+        remote::note(&format!(
+            "{dir} has the recovery of {old} already: the server starts with that, whatever --backup, --nodes and --read-only say now"
+        ));
+    }
+    Ok(folder.is_founded())
+}
+
+/// The plan, for the operator.
+fn describe(
+    recovery: &Recovery,
+    arguments: &RecoverArgs,
+    dir: &Path,
+    copies_to: &str,
+) -> Result<String> {
+    let (archive, mut text) = (recovery.archive(), String::new());
+    let last_write = recovery
+        .activity
+        .last_write_ms
+        .map(|ms| format!(", which last wrote at {}", shown(ms)));
+    writeln!(
+        text,
+        "Old cluster:  {} in {}{}",
+        archive.names.cluster(),
+        archive.store.url(),
+        last_write.unwrap_or_default()
+    )?;
+    let state = match (&recovery.backup, recovery.complete_until_ms) {
+        (Some(backup), _) if backup.is_atomic => {
+            format!("the backup {} of {}", backup.name, shown(backup.created_ms))
+        }
+        (Some(backup), _) => format!(
+            "the backup {} of {}; it may have transactions in part",
+            backup.name,
+            shown(backup.created_ms)
+        ),
+        (None, Some(ms)) => format!(
+            "the newest; it has all records up to {}, and may lack later ones",
+            shown(ms)
+        ),
+        (None, None) => {
+            "the newest; a node has never copied, so its partitions may lack any record".to_owned()
+        }
+    };
+    writeln!(text, "State:        {state}")?;
+    let topics = || {
+        recovery
+            .image
+            .topics()
+            .filter(|topic| is_recovered(&topic.name))
+    };
+    let partitions: usize = topics().map(|topic| topic.partitions.len()).sum();
+    let size = shown_bytes(
+        recovery
+            .partitions
+            .iter()
+            .map(PartitionCopy::size_bytes)
+            .sum(),
+    );
+    writeln!(
+        text,
+        "Data:         {} topics, {partitions} partitions, {size}",
+        topics().count()
+    )?;
+    if recovery.skipped_topics > 0 {
+        writeln!(
+            text,
+            "Left out:     {} topics that were deleted before, or created later",
+            recovery.skipped_topics
+        )?;
+    }
+    describe_doubts(recovery, &mut text)?;
+    writeln!(
+        text,
+        "New cluster:  begins in {}, and restores on {} node(s)",
+        dir.display(),
+        arguments.nodes
+    )?;
+    if arguments.read_only {
+        writeln!(
+            text,
+            "              It refuses producers, and writes nothing to the store."
+        )?;
+    } else {
+        writeln!(
+            text,
+            "              It has a new id. Nodes of the old cluster refuse clients within a minute."
+        )?;
+        writeln!(
+            text,
+            "              The offsets of new records are 1,000,000,000 higher, so that no consumer skips them."
+        )?;
+        if !copies_to.is_empty() {
+            writeln!(
+                text,
+                "              It copies to {copies_to}: give that as dlog.remote.url to all nodes, and to later starts of this one."
+            )?;
+        }
+    }
+    Ok(text)
+}
+
+fn describe_doubts(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
+    if !recovery.doubtful.is_empty() {
+        let count = recovery.doubtful.len();
+        writeln!(
+            text,
+            "Transactions: open ones are aborted. The last ones of these {count} ids may be committed in one partition and missing in another:"
+        )?;
+    }
+    for transaction in &recovery.doubtful {
+        writeln!(
+            text,
+            "              {} ({})",
+            transaction.id.escape_debug(),
+            transaction.topics.join(", ").escape_debug()
+        )?;
+    }
+    if !recovery.damaged.is_empty() {
+        let count = recovery.damaged.len();
+        writeln!(
+            text,
+            "Damaged:      {count} partitions will not serve until their objects are back, or dlog.remote.restore.skip.damaged is set:"
+        )?;
+    }
+    for (id, error) in recovery.damaged.iter().take(MAX_NAMED) {
+        let topic = recovery
+            .image
+            .topic_by_id(id.topic)
+            .map_or("", |topic| &topic.name);
+        writeln!(text, "              {topic}-{}: {error}", id.partition)?;
+    }
+    Ok(())
+}

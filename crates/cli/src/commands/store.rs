@@ -1,0 +1,213 @@
+//! `dlog remote`: the copies of a cluster in object storage.
+
+pub(super) mod access;
+mod status;
+
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use anyhow::{Result, bail};
+use clap::{Args, Subcommand};
+use dlog_backup::verify::{self, Depth, Verified};
+use dlog_backup::{Archive, clusters};
+use dlog_broker::backup::{StoreResult, StoreTask};
+use dlog_objects::{Checked, Severity};
+use serde_json::json;
+
+use self::access::{PlaceArgs, Progress, check_here, in_cluster};
+use super::remote::{self, EXIT_CODES, RemoteArgs};
+use crate::units::shown_bytes;
+
+/// Options of `dlog remote`.
+#[derive(Args, Debug)]
+#[command(after_help = EXIT_CODES)]
+pub struct StoreArgs {
+    #[command(flatten)]
+    remote: RemoteArgs,
+    #[command(subcommand)]
+    command: StoreCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum StoreCommand {
+    /// Try all operations of the store, and whether it refuses a second create and a stale replace. Each node does that with its
+    /// own keys; with --url this program does. Exit code 1 if one fails.
+    Check(PlaceArgs),
+    /// Show lag, sizes, requests and problems of each node, and the restores. Exit code 1 if there is a problem.
+    Status,
+    /// Read all copies and backups, and compare them with their checksums. Exit code 1 if an object is missing or damaged.
+    Verify {
+        #[command(flatten)]
+        place: PlaceArgs,
+        /// Compare only the names and sizes of segments.
+        #[arg(long)]
+        quick: bool,
+    },
+    /// Delete all copies and backups of the cluster that --cluster names. It must have stopped.
+    Delete {
+        #[command(flatten)]
+        place: PlaceArgs,
+        /// Do not ask.
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+/// Runs `dlog remote`.
+pub fn run(arguments: StoreArgs) -> Result<ExitCode> {
+    let StoreArgs { remote, command } = arguments;
+    remote::run(async move {
+        match command {
+            StoreCommand::Check(place) => check(&remote, &place).await,
+            StoreCommand::Status => status::run(&remote).await,
+            StoreCommand::Verify { place, quick } => {
+                let (archive, progress) = (place.archive(&remote).await?, Progress::new());
+                let verified = verify::cluster(&archive, depth(quick), progress.report()).await;
+                drop(progress);
+                print_verified(&remote, &verified?)
+            }
+            StoreCommand::Delete { place, yes } => delete(&remote, &place, yes).await,
+        }
+    })
+}
+
+pub(super) fn depth(is_quick: bool) -> Depth {
+    if is_quick {
+        Depth::Quick
+    } else {
+        Depth::Checksums
+    }
+}
+
+pub(super) fn print_verified(remote: &RemoteArgs, verified: &Verified) -> Result<ExitCode> {
+    let mut out = io::stdout().lock();
+    if remote.json {
+        remote::print_json(verified)?;
+    } else {
+        verified
+            .problems
+            .iter()
+            .try_for_each(|problem| writeln!(out, "{problem}"))?;
+        let result = match verified.problems.len() {
+            0 => "all are sound".to_owned(),
+            count => {
+                format!("{count} cannot be used; docs/RUNBOOKS.md has the steps for damaged copies")
+            }
+        };
+        writeln!(
+            out,
+            "{} objects with {}: {result}",
+            verified.objects,
+            shown_bytes(verified.size_bytes)
+        )?;
+    }
+    Ok(ExitCode::from(u8::from(!verified.problems.is_empty())))
+}
+
+async fn check(remote: &RemoteArgs, place: &PlaceArgs) -> Result<ExitCode> {
+    let results = match place.given()? {
+        Some(location) => vec![(
+            None,
+            Some(check_here(&dlog_objects::Stores::Real.open(&location)).await),
+        )],
+        None => match in_cluster(remote, StoreTask::Check).await? {
+            StoreResult::Checked(nodes) => nodes
+                .into_iter()
+                .map(|(node, checked)| (Some(node), checked))
+                .collect(),
+            _ => bail!("unexpected answer"),
+        },
+    };
+    let silent = || {
+        Checked::unusable(
+            "answer",
+            &"the node did not answer: it is down, or has an older release",
+        )
+    };
+    let mut has_failed = false;
+    for (node, checked) in results {
+        let checked = checked.unwrap_or_else(silent);
+        has_failed |= checked
+            .worst()
+            .is_some_and(|worst| worst.severity > Severity::Warning);
+        match remote.json {
+            true => remote::print_json(&json!({ "node": node, "findings": checked.findings }))?,
+            false => print_checked(node, &checked)?,
+        }
+    }
+    Ok(ExitCode::from(u8::from(has_failed)))
+}
+
+fn print_checked(node: Option<i32>, checked: &Checked) -> io::Result<()> {
+    let (mut out, node) = (
+        io::stdout().lock(),
+        node.map(|node| format!("node {node}: "))
+            .unwrap_or_default(),
+    );
+    let (passed, others): (Vec<_>, Vec<_>) = checked
+        .findings
+        .iter()
+        .partition(|one| one.severity == Severity::Ok);
+    if !passed.is_empty() {
+        writeln!(
+            out,
+            "{node}ok: {}",
+            passed
+                .iter()
+                .map(|one| &*one.step)
+                .collect::<Vec<_>>()
+                .join(", ")
+        )?;
+    }
+    others.iter().try_for_each(|one| {
+        let word = if one.severity == Severity::Warning {
+            "warning"
+        } else {
+            "FAILED"
+        };
+        writeln!(out, "{node}{word}: {}: {}", one.step, one.problem)
+    })
+}
+
+async fn delete(remote: &RemoteArgs, place: &PlaceArgs, yes: bool) -> Result<ExitCode> {
+    let Some(id) = &place.cluster else {
+        bail!("name the cluster whose copies are deleted with --cluster ID");
+    };
+    let (store, status) = place.store(remote).await?;
+    if let Some(status) = status {
+        if status.cluster_id == *id {
+            bail!("{id} is the running cluster: stop it first, and give its store with --url");
+        }
+        if let Some(topic) = status
+            .restoring
+            .iter()
+            .find(|topic| topic.source_cluster == *id)
+        {
+            bail!(
+                "the topic {} is still being restored from {id}: wait until `dlog remote status` shows no restore",
+                topic.name
+            );
+        }
+    }
+    let now_ms = access::store_time_ms(&store).await?;
+    let archive = Archive::new(store, id)?;
+    let objects = clusters::deletable(&archive, now_ms).await?;
+    let (count, size) = (
+        objects.len(),
+        shown_bytes(objects.iter().map(|one| one.size_bytes).sum()),
+    );
+    let url = archive.store.url_of(id);
+    remote::confirm(
+        &format!("Delete {count} objects with {size} below {url}, with all backups there?"),
+        yes,
+    )?;
+    clusters::delete(&archive, objects).await?;
+    match remote.json {
+        true => remote::print_json(&json!({ "cluster": id, "deleted_objects": count }))?,
+        false => writeln!(
+            io::stdout(),
+            "deleted {count} objects with {size} below {url}"
+        )?,
+    }
+    Ok(ExitCode::SUCCESS)
+}

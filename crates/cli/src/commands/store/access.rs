@@ -1,0 +1,186 @@
+//! How commands reach a store: through the nodes of the cluster, or directly with the keys of this process.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow, bail};
+use clap::Args;
+use dlog_backup::{Archive, clusters};
+use dlog_broker::backup::{CopiesStatus, StoreResult, StoreTask};
+use dlog_broker::observe::admin::{Question, Reply};
+use dlog_client::Client;
+use dlog_objects::{Checked, Location, Severity, Store, Stores};
+use dlog_remote::names::Names;
+use dlog_storage::Clock;
+use indicatif::{ProgressBar, ProgressStyle};
+use uuid::Uuid;
+
+use crate::commands::cluster::ask;
+use crate::commands::remote::{RemoteArgs, now_ms};
+use crate::times;
+
+/// The store of a command, and the cluster in it.
+#[derive(Args, Debug)]
+pub struct PlaceArgs {
+    /// The store, as in dlog.remote.url. With it the command needs no running cluster. Without it the cluster names its store.
+    #[arg(long, alias = "dlog-remote-url", value_name = "URL")]
+    url: Option<String>,
+    /// How this program reaches the store, as in dlog.remote.options, such as endpoint=http://HOST:PORT,credentials=/PATH. Without
+    /// credentials, keys come from the environment.
+    #[arg(
+        long,
+        alias = "dlog-remote-options",
+        env = "DLOG_DLOG_REMOTE_OPTIONS",
+        hide_env_values = true
+    )]
+    pub options: Option<String>,
+    /// The id of the cluster, if the store has several.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    pub cluster: Option<String>,
+}
+
+impl PlaceArgs {
+    /// The store of `--url`.
+    pub fn given(&self) -> Result<Option<Location>> {
+        let parse = |url| Location::parse(url, self.options.as_deref().unwrap_or_default());
+        Ok(self.url.as_deref().map(parse).transpose()?)
+    }
+
+    /// Whether the command is about the running cluster, so that its nodes can do the work.
+    pub fn is_own(&self) -> bool {
+        self.url.is_none() && self.cluster.is_none()
+    }
+
+    /// The store of `--url`, or else that of the running cluster with its state.
+    pub async fn store(&self, remote: &RemoteArgs) -> Result<(Store, Option<CopiesStatus>)> {
+        if let Some(location) = self.given()? {
+            return Ok((Stores::Real.open(&location), None));
+        }
+        let status = status(&connect(remote).await?).await?;
+        let mut nodes = status.nodes.iter().filter_map(|(_, node)| node.as_ref());
+        let found = nodes.find_map(|node| Some((node.url.as_ref()?, &node.options)));
+        let (url, options) = found.context("the cluster has no store: set dlog.remote.url on its nodes, or name a store with --url")?;
+        let location = Location::parse(url, self.options.as_ref().unwrap_or(options))?;
+        Ok((Stores::Real.open(&location), Some(status)))
+    }
+
+    /// The objects of the cluster that the command is about.
+    pub async fn archive(&self, remote: &RemoteArgs) -> Result<Archive> {
+        match self.store(remote).await? {
+            (store, Some(status)) if self.cluster.is_none() => {
+                Ok(Archive::new(store, &status.cluster_id)?)
+            }
+            (store, _) => {
+                Ok(clusters::choose(&store, self.cluster.as_deref(), times::shown).await?)
+            }
+        }
+    }
+}
+
+async fn connect(remote: &RemoteArgs) -> Result<Client> {
+    remote
+        .connect()
+        .await
+        .context("this command needs the running cluster, or its store as --url URL")
+}
+
+/// Has the cluster do a task, and waits for its result.
+pub async fn in_cluster(remote: &RemoteArgs, task: StoreTask) -> Result<StoreResult> {
+    let client = match task {
+        StoreTask::Status | StoreTask::CreateBackup(_) | StoreTask::RestoreTopic(_) => {
+            remote.connect().await?
+        }
+        StoreTask::Check | StoreTask::ListBackups | StoreTask::DeleteBackup(_) => {
+            connect(remote).await?
+        }
+    };
+    work(&client, task).await
+}
+
+/// As [`in_cluster`]. If the asked node fails, the next one does the task again, which changes nothing more.
+pub async fn work(client: &Client, task: StoreTask) -> Result<StoreResult> {
+    let question = Question::Store {
+        id: Uuid::new_v4(),
+        task,
+    };
+    let mut has_begun = false;
+    loop {
+        match ask(client, &question).await {
+            Ok(Reply::Store(result)) => return Ok(*result),
+            Ok(Reply::GoesOn) => has_begun = true,
+            Ok(_) => bail!("unexpected answer"),
+            Err(error) if has_begun && error.is::<dlog_client::ClientError>() => has_begun = false,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// The state of the copies of the running cluster.
+pub async fn status(client: &Client) -> Result<CopiesStatus> {
+    match work(client, StoreTask::Status).await? {
+        StoreResult::Status(status) => Ok(status),
+        _ => Err(anyhow!("unexpected answer")),
+    }
+}
+
+/// Tries the operations of a store from this process.
+pub async fn check_here(store: &Store) -> Checked {
+    let clock: Clock = Arc::new(now_ms);
+    dlog_objects::check(store, &Names::check(Uuid::new_v4()), &clock).await
+}
+
+/// The time by the clock of a store that can be used, in Unix ms.
+pub async fn store_time_ms(store: &Store) -> Result<i64> {
+    let checked = check_here(store).await;
+    match checked
+        .worst()
+        .filter(|worst| worst.severity == Severity::Unusable)
+    {
+        Some(worst) => bail!("{}", worst.problem),
+        None => Ok(now_ms() + checked.store_ahead_ms),
+    }
+}
+
+/// A bar for bytes, on a terminal. Dropping it removes the bar.
+pub struct Progress(ProgressBar);
+
+impl Progress {
+    pub fn new() -> Self {
+        let style = ProgressStyle::with_template(
+            "{wide_bar} {bytes}/{total_bytes}, {bytes_per_sec}, {eta}",
+        );
+        Self(ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar())))
+    }
+
+    /// Takes the bytes that are done, and all bytes.
+    pub fn report(&self) -> impl Fn(u64, u64) {
+        |done, total| {
+            self.0.set_length(total);
+            self.0.set_position(done);
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.0.finish_and_clear();
+    }
+}
+
+/// Prints rows as columns. The first row has the titles.
+pub fn print_table<const N: usize>(rows: &[[String; N]]) -> std::io::Result<()> {
+    use std::io::Write;
+    let widths: [usize; N] = std::array::from_fn(|at| {
+        rows.iter()
+            .map(|row| row[at].chars().count())
+            .max()
+            .unwrap_or(0)
+    });
+    let mut out = std::io::stdout().lock();
+    rows.iter().try_for_each(|row| {
+        let cells = row
+            .iter()
+            .zip(widths)
+            .map(|(cell, width)| format!("{cell:width$}"));
+        writeln!(out, "{}", cells.collect::<Vec<_>>().join("  ").trim_end())
+    })
+}

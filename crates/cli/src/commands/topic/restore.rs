@@ -1,0 +1,135 @@
+//! `dlog topic restore`: creates a topic from its copies in object storage.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use dlog_backup::topic::Source;
+use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
+use dlog_client::{Client, ClientError};
+use serde_json::json;
+
+use crate::commands::backup;
+use crate::commands::remote::{self, RemoteArgs};
+use crate::commands::store::access::{self, Progress};
+use crate::times;
+use crate::units::shown_bytes;
+
+/// Time between two looks at the progress.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Options of `dlog topic restore`.
+#[derive(Args, Debug)]
+pub(super) struct RestoreArgs {
+    /// The name that the topic had. Without --backup and --lost: the last deleted topic of this name, or else the existing one.
+    name: String,
+    /// Restore the state in this backup.
+    #[arg(long, value_name = "NAME", value_parser = backup::name)]
+    backup: Option<String>,
+    /// Restore the records that were copied, and then lost by an unclean election or with a disk. Needs --as.
+    #[arg(long, conflicts_with = "backup", requires = "new_name")]
+    lost: bool,
+    /// The name of the new topic; by default the old one, which must be free.
+    #[arg(long = "as", value_name = "NAME")]
+    new_name: Option<String>,
+    /// End each partition before its first batch with a later timestamp: 2026-12-17T06:00:00Z, -2h for two hours ago, or @ and
+    /// Unix ms.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = times::time_ms)]
+    until: Option<i64>,
+    /// A setting of the new topic, such as retention.ms=-1 to keep records that are older than its retention. Repeatable.
+    #[arg(short, long = "config", value_name = "NAME=VALUE", value_parser = remote::setting)]
+    configs: Vec<(String, String)>,
+    /// Return when the restore has begun. `dlog remote status` shows its progress.
+    #[arg(long)]
+    no_wait: bool,
+}
+
+pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<()> {
+    let RestoreArgs {
+        name,
+        backup,
+        lost,
+        new_name,
+        until,
+        configs,
+        no_wait,
+    } = arguments;
+    let new_name = new_name.unwrap_or_else(|| name.clone());
+    let source = backup.map_or(
+        if lost { Source::Lost } else { Source::Newest },
+        Source::Backup,
+    );
+    let request = RestoreRequest {
+        topic: name.clone(),
+        source: source.clone(),
+        new_name: new_name.clone(),
+        until_ms: until,
+        configs,
+    };
+    let client = remote.connect().await?;
+    let StoreResult::Restoring(begun) =
+        access::work(&client, StoreTask::RestoreTopic(request)).await?
+    else {
+        bail!("unexpected answer");
+    };
+    if !no_wait {
+        wait(&client, &new_name, begun.size_bytes).await?;
+    }
+    let result = if no_wait { "restoring" } else { "restored" };
+    if remote.json {
+        return remote::print_json(
+            &json!({ "topic": new_name, "result": result, "size_bytes": begun.size_bytes }),
+        );
+    }
+    let from = match source {
+        Source::Backup(backup) => format!("{name} in the backup {backup}"),
+        Source::Lost => format!("the lost records of {name}"),
+        Source::Newest if begun.is_of_deleted => format!("the deleted topic {name}"),
+        Source::Newest => format!("the copies of {name}"),
+    };
+    Ok(writeln!(
+        io::stdout(),
+        "{result} {new_name} from {from} ({})",
+        shown_bytes(begun.size_bytes)
+    )?)
+}
+
+/// Waits until all partitions serve. The cluster repeats what fails, so problems are shown once and end nothing.
+async fn wait(client: &Client, topic: &str, size_bytes: u64) -> Result<()> {
+    let (progress, mut shown) = (Progress::new(), BTreeSet::new());
+    let mut has_answered = true;
+    loop {
+        match access::status(client).await {
+            Ok(status) if status.restoring.iter().all(|one| one.name != topic) => break,
+            Ok(status) => {
+                let nodes = status
+                    .nodes
+                    .iter()
+                    .filter_map(|(_, copies)| copies.as_ref());
+                progress.report()(
+                    nodes.clone().map(|node| node.restored_bytes).sum(),
+                    size_bytes,
+                );
+                let problems = nodes
+                    .flat_map(|node| &node.problems)
+                    .filter(|problem| problem.starts_with(topic));
+                problems
+                    .filter(|problem| shown.insert((*problem).clone()))
+                    .for_each(|problem| remote::note(problem));
+                has_answered = true;
+            }
+            // The next request goes to another node.
+            Err(error) if has_answered && error.is::<ClientError>() => has_answered = false,
+            Err(error) => {
+                return Err(error
+                    .context("the restore goes on, and `dlog remote status` shows its progress"));
+            }
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+    // This fails if the restore has ended because the topic was deleted.
+    client.refresh(topic, false).await?;
+    Ok(())
+}
