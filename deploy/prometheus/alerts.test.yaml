@@ -313,3 +313,56 @@ tests:
             exp_annotations:
               summary: 300 logins failed on a in five minutes
               runbook: docs/ALERTS.md#dlogloginsfail
+  - interval: 1m
+    input_series:
+      - series: dlog_remote_lag_seconds{job="dlog", instance="a"}
+        values: 0+60x60
+      - series: dlog_remote_requests_total{job="dlog", instance="a", operation="create"}
+        values: 0+6x60
+      - series: dlog_remote_failed_requests_total{job="dlog", instance="a", operation="create"}
+        values: 0+6x60
+      - series: dlog_remote_requests_total{job="dlog", instance="b", operation="create"}
+        values: 0+100x60
+      - series: dlog_remote_failed_requests_total{job="dlog", instance="b", operation="create"}
+        values: 0+1x60
+      - series: dlog_backup_age_seconds{job="dlog", instance="a"}
+        values: 3600x10 172800x50
+      - series: dlog_backup_interval_seconds{job="dlog", instance="a"}
+        values: 86400x60
+      - series: dlog_remote_enabled{job="dlog", instance="a"}
+        values: 1x60
+      - series: dlog_remote_enabled{job="dlog", instance="c"}
+        values: 0x60
+      - series: dlog_remote_enabled{job="without", instance="d"}
+        values: 0x60
+    alert_rule_test:
+      - { eval_time: 5m, alertname: DlogCopiesBehind }
+      - eval_time: 10m
+        alertname: DlogCopiesBehind
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dlog, instance: a }
+            exp_annotations:
+              summary: Object storage lacks the records of the last 10m 0s of a
+              runbook: docs/ALERTS.md#dlogcopiesbehind
+      - eval_time: 40m
+        alertname: DlogStoreFails
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, instance: a }
+            exp_annotations:
+              summary: Requests of a to object storage fail
+              runbook: docs/ALERTS.md#dlogstorefails
+      - { eval_time: 10m, alertname: DlogBackupOld }
+      - eval_time: 20m
+        alertname: DlogBackupOld
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, instance: a }
+            exp_annotations:
+              summary: The newest backup is 2d 0h 0m 0s old
+              runbook: docs/ALERTS.md#dlogbackupold
+      - eval_time: 20m
+        alertname: DlogCopiesOff
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dlog, instance: c }
+            exp_annotations:
+              summary: c copies nothing to object storage, and other nodes do
+              runbook: docs/ALERTS.md#dlogcopiesoff

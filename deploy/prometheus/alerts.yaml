@@ -186,3 +186,39 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} logins failed on {{ $labels.instance }} in five minutes"
           runbook: docs/ALERTS.md#dlogloginsfail
+
+  - name: dlog-backups
+    rules:
+      - alert: DlogCopiesBehind
+        expr: dlog_remote_lag_seconds > 300
+        labels: { severity: critical }
+        annotations:
+          summary: "Object storage lacks the records of the last {{ $value | humanizeDuration }} of {{ $labels.instance }}"
+          runbook: docs/ALERTS.md#dlogcopiesbehind
+
+      - alert: DlogStoreFails
+        expr: |
+          sum by (job, instance) (rate(dlog_remote_failed_requests_total[10m]))
+            > 0.1 * sum by (job, instance) (rate(dlog_remote_requests_total[10m]))
+          or max by (job, instance) (dlog_remote_problems) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Requests of {{ $labels.instance }} to object storage fail"
+          runbook: docs/ALERTS.md#dlogstorefails
+
+      - alert: DlogBackupOld
+        expr: dlog_backup_age_seconds > 1.5 * dlog_backup_interval_seconds
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The newest backup is {{ $value | humanizeDuration }} old"
+          runbook: docs/ALERTS.md#dlogbackupold
+
+      - alert: DlogCopiesOff
+        expr: dlog_remote_enabled == 0 and on (job) max by (job) (dlog_remote_enabled) == 1
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} copies nothing to object storage, and other nodes do"
+          runbook: docs/ALERTS.md#dlogcopiesoff
