@@ -4,6 +4,7 @@
 //! `embedded` is a separate program, because it starts itself again.
 #![allow(missing_docs, clippy::unwrap_used)] // A test program has no readers, and fails by panics.
 
+mod backups;
 mod cli;
 mod cli_failures;
 mod cluster;

@@ -481,3 +481,38 @@ fn old_clients_get_an_error_that_they_know() {
         assert_eq!(E::InvalidTxnState.code_for(api, old), 48);
     }
 }
+
+#[test]
+fn a_hold_refuses_commits_until_its_release_or_for_two_seconds() {
+    let mut shell = Shell::new(config(V0)).loaded();
+    let own = shell.init(None).unwrap();
+    for (waits_ms, has_held) in [(1_999, true), (2_000, false)] {
+        shell.coordinator.hold_commits(shell.time(), 1);
+        shell.add(own, V0, &[0]).unwrap();
+        shell.end(own, V0, false).unwrap();
+        shell.add(own, V0, &[0]).unwrap();
+        assert_eq!(shell.end(own, V0, true), Err(E::CoordinatorLoadInProgress));
+        shell.pass(waits_ms);
+        assert_eq!(shell.coordinator.holds_commits(shell.time()), has_held);
+        assert_eq!(shell.coordinator.release_commits(shell.time(), 1), has_held);
+        shell.end(own, V0, true).unwrap();
+    }
+}
+
+#[test]
+fn a_commit_is_unfinished_from_its_decision_to_its_last_marker() {
+    assert!(!Shell::new(config(V0)).coordinator.has_finished_commits());
+    let mut shell = Shell::new(config(V0)).loaded();
+    let own = shell.init(None).unwrap();
+    shell.add(own, V0, &[0, 1]).unwrap();
+    assert!(shell.coordinator.has_finished_commits());
+    shell.auto = false;
+    shell.send_end(own, V0, true);
+    assert!(!shell.coordinator.has_finished_commits());
+    shell.persist_next();
+    assert!(!shell.coordinator.has_finished_commits());
+    let markers = *shell.open_markers.first_key_value().unwrap().0;
+    shell.mark(markers, MarkerOutcome::Done);
+    shell.persist_next();
+    assert!(shell.coordinator.has_finished_commits());
+}

@@ -1,0 +1,137 @@
+//! The commands for copies, backups and recoveries, with a folder as the store.
+
+#![allow(clippy::unwrap_used)] // A step that fails is a test that fails.
+
+use std::io::{BufRead, BufReader};
+
+use dlog_system_tests::command::Cli;
+use dlog_system_tests::server::{Server, ServerOptions};
+
+/// Runs a command that must fail with this code and name this cause.
+fn refused(cli: Cli, args: &[&str], code: i32, cause: &str) {
+    let output = cli.output(args).unwrap();
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.code() == Some(code) && text.contains(cause),
+        "{args:?}: {}: {text}",
+        output.status
+    );
+}
+
+/// Runs `dlog recover` until its ready line, and kills it.
+fn recover(cli: Cli, args: &[&str]) {
+    let args = [args, &["--kafka", "127.0.0.1:0", "--http", "off"]].concat();
+    let mut child = cli.command(&args).unwrap().spawn().unwrap();
+    let mut line = String::new();
+    BufReader::new(child.stdout.take().unwrap())
+        .read_line(&mut line)
+        .unwrap();
+    child.kill().unwrap();
+    let log = child.wait_with_output().unwrap().stderr;
+    assert!(
+        line.starts_with("ready "),
+        "{}",
+        String::from_utf8_lossy(&log)
+    );
+}
+
+fn until_restored(server: &Server) -> Cli {
+    let cli = Cli::new(server.kafka);
+    let is_restored = || {
+        server
+            .metric("dlog_remote_restoring_partitions")
+            .is_ok_and(|count| count == 0.0)
+    };
+    dlog_system_tests::wait_for("the restore", || is_restored().then_some(())).unwrap();
+    cli
+}
+
+#[test]
+fn a_topic_and_a_cluster_come_back_from_a_folder() {
+    let dir = tempfile::tempdir().unwrap();
+    let [store, old, new, other] =
+        ["store", "old", "new", "other"].map(|name| dir.path().join(name).display().to_string());
+    let server = ServerOptions::new(&old)
+        .set("dlog.remote.url", &store)
+        .start()
+        .unwrap();
+    let cli = Cli::new(server.kafka);
+    assert!(
+        cli.run(&["remote", "check"])
+            .unwrap()
+            .contains("the same disk")
+    );
+    cli.run_with(&["produce", "t"], b"one\ntwo\n").unwrap();
+    cli.run(&["backup", "create", "b"]).unwrap();
+    assert!(
+        cli.run(&["backup", "list", "--url", &store])
+            .unwrap()
+            .contains("manual")
+    );
+    assert!(
+        cli.run(&["backup", "verify", "b"])
+            .unwrap()
+            .contains("all are sound")
+    );
+    refused(cli, &["backup", "verify", "c"], 3, "has no backup c");
+    refused(cli, &["backup", "create", "../b"], 2, "is not valid");
+    refused(cli, &["topic", "restore", "t"], 4, "--as NAME");
+    cli.run(&["topic", "delete", "t"]).unwrap();
+    cli.run(&["topic", "restore", "t"]).unwrap();
+    assert_eq!(
+        cli.run(&["consume", "t", "--from", "beginning"]).unwrap(),
+        "one\ntwo\n"
+    );
+
+    refused(
+        cli,
+        &["recover", &store, "--data-dir", &new],
+        1,
+        "may be alive",
+    );
+    refused(
+        cli,
+        &["recover", &other, "--data-dir", &new],
+        3,
+        "has no cluster",
+    );
+    refused(
+        cli,
+        &["recover", "bucket", "--data-dir", &new],
+        2,
+        "no URL of a store",
+    );
+    drop(server);
+    refused(
+        cli,
+        &["recover", &store, "--data-dir", &old],
+        1,
+        "needs an empty data folder",
+    );
+    let args = [
+        "recover",
+        &store,
+        "--backup",
+        "b",
+        "--old-cluster-is-gone",
+        "--data-dir",
+    ];
+    refused(cli, &[&args[..], &[&new]].concat(), 1, "add --yes");
+    for _ in 0..2 {
+        recover(cli, &[&args[..], &[&new, "--yes"]].concat());
+    }
+    refused(
+        cli,
+        &[&args[..], &[&other, "--yes"]].concat(),
+        1,
+        "--cluster",
+    );
+
+    let server = ServerOptions::new(&new).start().unwrap();
+    let cli = until_restored(&server);
+    cli.run_with(&["produce", "t"], b"three\n").unwrap();
+    assert_eq!(
+        cli.run(&["consume", "t", "--from", "beginning"]).unwrap(),
+        "one\ntwo\nthree\n"
+    );
+}
