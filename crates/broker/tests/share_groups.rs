@@ -519,3 +519,22 @@ async fn a_restart_keeps_the_session_that_the_group_is_set_to() {
     assert!((60_000..600_000).contains(&first_ms), "{first_ms}");
     server.broker.shutdown().await.unwrap();
 }
+
+/// A recovery from object storage ends each log with such a batch.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_member_acquires_the_offsets_of_an_empty_batch() {
+    let server = start().await;
+    let (mut client, topic) = ten_records(&server).await;
+    let empty = dlog_storage::record::BatchBuilder::new().last_offset_delta(999_999_999);
+    let mode = dlog_storage::AppendMode::Leader {
+        leader_epoch: 0,
+        log_append_time: None,
+    };
+    let log = crate::copies::log_of(&server, "jobs");
+    log.append_batches(empty.build().unwrap(), mode).unwrap();
+    let offset = client.produce("jobs", 0, batch(&["new"])).await.offset;
+    let mut member = Member::join(&server, "a", topic).await;
+    assert_eq!(ranges(&member.fetch(10, &[]).await), [(0, 9, 1)]);
+    let got = member.fetch(10, &[(0, 9, ACCEPT)]).await;
+    assert_eq!(ranges(&got), [(offset, offset, 1)]);
+}

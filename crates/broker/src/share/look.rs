@@ -55,7 +55,7 @@ pub enum AcquireResult {
     Again,
 }
 
-/// Batches that were read, and the aborted ones among them.
+/// Batches that were read, and the aborted or empty ones among them.
 struct ReadBatches {
     slice: LogSlice,
     spans: Vec<BatchSpan>,
@@ -174,13 +174,13 @@ fn read(log: &Log, from: i64, take: &RecordRequest) -> Result<Option<ReadBatches
     let Some(last) = spans.last() else {
         return Ok(None);
     };
-    let aborted = if take.committed_only {
+    let ended = if take.committed_only {
         let ended = log.aborted_transactions(from, last.header.next_offset());
-        let ended = ended.map_err(|error| ShareRefusal::from(storage_error_code(&error)))?;
-        aborted_spans(&spans, &ended)
+        ended.map_err(|error| ShareRefusal::from(storage_error_code(&error)))?
     } else {
         Vec::new()
     };
+    let aborted = undelivered_spans(&spans, &ended);
     Ok(Some(ReadBatches {
         slice,
         spans,
@@ -188,15 +188,22 @@ fn read(log: &Log, from: i64, take: &RecordRequest) -> Result<Option<ReadBatches
     }))
 }
 
+/// An empty batch stands for its last offset only. After a recovery it spans a billion, which members would acquire one by one.
 fn span_of(span: &BatchSpan) -> Span {
+    let last_offset = span.header.last_offset();
+    let base_offset = if span.header.record_count == 0 {
+        last_offset
+    } else {
+        span.header.base_offset
+    };
     Span {
-        base_offset: span.header.base_offset,
-        last_offset: span.header.last_offset(),
+        base_offset,
+        last_offset,
     }
 }
 
-/// The batches that belong to an aborted transaction.
-fn aborted_spans(spans: &[BatchSpan], ended: &[AbortedTransaction]) -> Vec<(i64, i64)> {
+/// The batches that are empty, or belong to an aborted transaction.
+fn undelivered_spans(spans: &[BatchSpan], ended: &[AbortedTransaction]) -> Vec<(i64, i64)> {
     let is_aborted = |span: &&BatchSpan| {
         let header = &span.header;
         header.is_transactional()
@@ -206,9 +213,12 @@ fn aborted_spans(spans: &[BatchSpan], ended: &[AbortedTransaction]) -> Vec<(i64,
                     && (ended.first_offset..=ended.last_offset).contains(&header.base_offset)
             })
     };
-    let aborted = spans.iter().filter(is_aborted);
-    aborted
-        .map(|span| (span.header.base_offset, span.header.last_offset()))
+    let undelivered = spans
+        .iter()
+        .filter(|span| span.header.record_count == 0 || is_aborted(span));
+    undelivered
+        .map(span_of)
+        .map(|span| (span.base_offset, span.last_offset))
         .collect()
 }
 
