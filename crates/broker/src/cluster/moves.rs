@@ -117,6 +117,9 @@ impl Planner<'_> {
         target: Option<&[i32]>,
         may_change_factor: bool,
     ) -> Result<PartitionState, TopicError> {
+        if now.is_restoring {
+            return self.restorer_changed(now, target);
+        }
         let is_moving = now.is_moving();
         let settled = now.replicas.iter().copied();
         let settled: Vec<_> = settled.filter(|node| !now.adding.contains(node)).collect();
@@ -155,6 +158,22 @@ impl Planner<'_> {
                 "None of these replicas has all records of the partition's current replicas.";
             TopicError::new(ResponseError::InvalidReplicaAssignment, message)
         })
+    }
+
+    /// Gives the restore of a partition to another node, for example because the disk of its own is full.
+    fn restorer_changed(
+        &self,
+        now: &PartitionState,
+        target: Option<&[i32]>,
+    ) -> Result<PartitionState, TopicError> {
+        match target {
+            Some(target) if target == now.replicas => Ok(now.clone()),
+            Some(&[node]) => self.assigned(&[node]).map(|_| now.restored_by(node)),
+            _ => Err(TopicError::new(
+                ResponseError::InvalidReplicaAssignment,
+                "The partition is being restored: it can only move to a single broker, which begins the restore again.",
+            )),
+        }
     }
 
     /// Elects other leaders. Without names, in all partitions where that changes something.

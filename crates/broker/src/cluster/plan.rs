@@ -321,6 +321,15 @@ impl Planner<'_> {
         assignments: Option<&[Vec<i32>]>,
     ) -> Result<MetadataRecord, TopicError> {
         let topic = self.image.topic(name).ok_or_else(|| unknown_topic(name))?;
+        if self.image.restore(topic.id).is_some() {
+            let message = format!(
+                "The topic {name} is being restored: add partitions when `dlog remote status` no longer shows it."
+            );
+            return Err(TopicError::new(
+                ResponseError::ReassignmentInProgress,
+                message,
+            ));
+        }
         let have = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         if total <= have {
             let message = if total == have {
@@ -337,8 +346,9 @@ impl Planner<'_> {
         let partitions = match assignments {
             None => {
                 let replicas = topic.partition(0).map_or(1, |first| {
-                    let settled = first.replicas.len() - first.adding.len();
-                    settled.min(self.placeable().len())
+                    // While replicas move, new partitions get as many as this one will have.
+                    let wanted = first.replicas.len() - first.removing.len();
+                    wanted.min(self.placeable().len())
                 });
                 self.placed(topic.id, have, total - have, replicas)
             }
