@@ -87,10 +87,7 @@ async fn a_batch_larger_than_a_segment_and_messages_of_the_original_format_are_c
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_partition_needs_about_one_request_a_day() {
-    // A day has a second.
-    let bucket = Bucket::new()
-        .with("dlog.remote.delete.delay.ms", "8000")
-        .with("num.partitions", "200");
+    let bucket = Bucket::new().with("num.partitions", "200");
     let server = bucket.start().await;
     let mut client = server.client().await;
     client.topic("t").await;
@@ -100,17 +97,25 @@ async fn an_idle_partition_needs_about_one_request_a_day() {
     task(&server, StoreTask::CreateBackup("flushed".to_owned()))
         .await
         .unwrap();
-    bucket.until_copied(&server).await;
+    server.broker.shutdown().await.unwrap();
+    let Server { broker, dir } = server;
+    drop(broker);
+
+    // A day has a second, and the rounds of a partition are at least half a day apart.
+    let (bucket, began) = (
+        bucket.with("dlog.remote.delete.delay.ms", "8000"),
+        std::time::Instant::now(),
+    );
+    let server = bucket.start_in(bucket.env(), dir).await;
     let state = server.broker.state();
     let requests = |kind| state.remote.status(state).counts.of(kind).requests;
-    let (began, reads, replaced) = (
-        std::time::Instant::now(),
-        requests(Operation::Read),
-        requests(Operation::Replace),
-    );
-    until("three rounds", || requests(Operation::Read) > reads + 600).await;
-    assert!(began.elapsed().as_secs_f64() > 2.0, "{:?}", began.elapsed());
-    assert_eq!(requests(Operation::Replace), replaced);
+    until("the start and three rounds", || {
+        requests(Operation::Read) > 4 * 200
+    })
+    .await;
+    assert!(began.elapsed().as_secs_f64() > 1.5, "{:?}", began.elapsed());
+    // These are the two of the check.
+    assert_eq!(requests(Operation::Replace), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -284,6 +284,11 @@ fn update_dirty(state: &HostState) {
                 (None, Some(now_ms))
             }
         };
+        // The limit also ends with time, and when the disk fills up.
+        let is_limited =
+            found.is_some() && partition.log().is_ok_and(|log| log.is_compaction_limited());
+        let limit_ms = is_limited.then(|| now_ms + crate::remote::periods(state).sign_of_life_ms());
+        let next_ms = next_ms.into_iter().chain(limit_ms).min();
         agendas.visit_at(PeriodicTask::Compaction, key, next_ms);
         let mut inner = state.compaction.inner.lock();
         match found.filter(|found| found.dirty_bytes > 0) {

@@ -106,6 +106,11 @@ impl LogCore {
         self.compaction_limit.store(offset, Ordering::Release);
     }
 
+    /// Whether the limit of [`Self::limit_compaction`] lies before the high watermark.
+    pub fn is_compaction_limited(&self) -> bool {
+        self.compaction_limit.load(Ordering::Acquire) < self.high_watermark()
+    }
+
     /// End of the section that earlier runs have compacted.
     pub fn compacted_before(&self) -> i64 {
         self.compacted_before.load(Ordering::Acquire)
