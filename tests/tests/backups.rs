@@ -118,7 +118,10 @@ fn a_topic_and_a_cluster_come_back_from_a_folder() {
     ];
     refused(cli, &[&args[..], &[&new]].concat(), 1, "add --yes");
     for _ in 0..2 {
-        recover(cli, &[&args[..], &[&new, "--yes"]].concat());
+        recover(
+            cli,
+            &[&args[..], &[&new, "--yes", "--keep-records"]].concat(),
+        );
     }
     refused(
         cli,
@@ -129,6 +132,11 @@ fn a_topic_and_a_cluster_come_back_from_a_folder() {
 
     let server = ServerOptions::new(&new).start().unwrap();
     let cli = until_restored(&server);
+    assert!(
+        cli.run(&["topic", "describe", "t"])
+            .unwrap()
+            .contains("retention.ms")
+    );
     cli.run_with(&["produce", "t"], b"three\n").unwrap();
     assert_eq!(
         cli.run(&["consume", "t", "--from", "beginning"]).unwrap(),

@@ -57,7 +57,7 @@ pub async fn find(store: &Store) -> Result<Vec<Found>> {
     Ok(all(found.collect()).await?.into_iter().flatten().collect())
 }
 
-/// The cluster with this id. Without an id: the only one, not counting those that were recovered.
+/// The cluster with this id. Without an id: the only one. A repeated `dlog recover` must not pick the cluster that it has just made.
 ///
 /// # Errors
 /// When there is none, or there are several. `shown` writes a time for the list of them.
@@ -67,18 +67,16 @@ pub async fn choose(
     shown: impl Fn(i64) -> String,
 ) -> Result<Archive> {
     let found = find(store).await?;
-    let mut matching: Vec<_> = found
+    let matching: Vec<_> = found
         .iter()
         .filter(|one| id.is_none_or(|id| id == one.archive.names.cluster()))
         .collect();
-    if matching.len() > 1 {
-        matching.retain(|one| one.recovered_as.is_none());
-    }
+
     let url = store.url();
     match (&matching[..], &found[..]) {
         ([only], _) => Ok(only.archive.clone()),
         (_, []) => Err(Error::NotFound(format!(
-            "{url} has no cluster: give the dlog.remote.url of the cluster, without the cluster id at its end"
+            "{url} has no cluster: give the dlog.remote.url of the cluster, without the cluster id at its end; a folder must be mounted"
         ))),
         _ => {
             let mut lines = String::new();
@@ -162,20 +160,24 @@ pub async fn activity(archive: &Archive) -> Result<Activity> {
 /// The objects of a cluster that [`delete`] removes. The mark of a recovery stays, so that old nodes never serve again.
 ///
 /// # Errors
-/// When the cluster is alive, or its successor still needs it, or the store fails.
-pub async fn deletable(archive: &Archive, now_ms: i64) -> Result<Vec<Listed>> {
+/// When the cluster is alive, or the store fails. With `needs_successor`, also when the cluster that was recovered from it has no
+/// backup here: it may still be restoring.
+pub async fn deletable(
+    archive: &Archive,
+    now_ms: i64,
+    needs_successor: bool,
+) -> Result<Vec<Listed>> {
     let id = archive.names.cluster();
     if now_ms < activity(archive).await?.alive_until_ms {
         return Err(Error::Refused(format!(
             "the cluster {id} has just written to the store: stop its nodes, or remove their dlog.remote.url, and wait for two minutes"
         )));
     }
-    if let Some(new) = archive.recovered_as().await? {
+    if let Some(new) = archive.recovered_as().await?.filter(|_| needs_successor) {
         let successor = Archive::new(archive.store.clone(), &new)?;
-        let is_alive = now_ms < activity(&successor).await?.alive_until_ms;
-        if is_alive && successor.list_backups().await?.backups.is_empty() {
+        if successor.list_backups().await?.backups.is_empty() {
             return Err(Error::Refused(format!(
-                "the cluster {new} was recovered from {id}, and has no backup of its own yet: wait until `dlog backup list` shows one"
+                "the cluster {new} was recovered from {id}, and has no backup of its own in this store: wait until `dlog backup list` shows one. If its backups are elsewhere, or it is not needed, add --without-successor"
             )));
         }
     }

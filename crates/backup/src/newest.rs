@@ -1,6 +1,6 @@
 //! The newest state of partitions: their segments, continued by tails.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dlog_objects::{Listed, Store};
@@ -49,6 +49,21 @@ impl Archive {
         manifests
             .filter_map(|one| names::parse_partition(&one.name))
             .collect()
+    }
+
+    /// The partitions that have segments among these objects, and no manifest. Their first copy is under way, or the manifest was
+    /// deleted.
+    pub(crate) fn without_manifests(objects: &[Listed]) -> BTreeSet<PartitionId> {
+        let segments = objects
+            .iter()
+            .filter(|one| names::parse_segment(names::last_part(&one.name)).is_some());
+        let mut ids: BTreeSet<_> = segments
+            .filter_map(|one| names::parse_partition(&one.name))
+            .collect();
+        for id in Self::with_manifests(objects) {
+            ids.remove(&id);
+        }
+        ids
     }
 
     /// The records in the segments of these manifests, and in all tails that continue them.

@@ -13,6 +13,7 @@ use crate::archive::{Archive, all};
 use crate::backups::NewBackup;
 use crate::clusters::{self, Activity};
 use crate::error::{Error, Result};
+use crate::newest::Manifests;
 use crate::refound::{self, Refounding, TRANSACTION_TOPIC};
 use crate::transactions::{self, DoubtfulTransaction};
 use crate::verify;
@@ -26,6 +27,8 @@ pub struct Request {
     pub nodes: u16,
     /// The new cluster serves a backup beside the old one, and writes nothing to the store.
     pub is_read_only: bool,
+    /// All topics get `retention.ms=-1`, so that old records stay.
+    pub keeps_records: bool,
     /// The operator knows that the old cluster has stopped, although it has just written.
     pub old_cluster_is_gone: bool,
     /// The id of the new cluster, if an earlier attempt has chosen it.
@@ -53,11 +56,12 @@ pub struct Recovery {
     pub skipped_topics: usize,
     /// The partitions whose restore will stop at an object that is missing or has another size.
     pub damaged: Vec<(PartitionId, Error)>,
+    /// The partitions whose newest state is empty or old, because their manifest is missing or their first copy had not ended.
+    pub uncopied: Vec<PartitionId>,
     next_producer_id: i64,
 }
 
-const OR_A_BACKUP: &str =
-    "recover a backup with --backup NAME, or delete this object to recover without it";
+const OR_A_BACKUP: &str = "recover a backup with --backup NAME, or delete this object to recover without its records: a manifest has all records of its partition";
 
 fn partitions_of(image: &MetadataImage, is_wanted: impl Fn(&str) -> bool) -> Vec<PartitionId> {
     let topics = image.topics().filter(|topic| is_wanted(&topic.name));
@@ -120,6 +124,7 @@ impl Recovery {
             doubtful: Vec::new(),
             skipped_topics: 0,
             damaged: Vec::new(),
+            uncopied: Vec::new(),
         };
         match (recovery.request.backup.clone(), newest) {
             (_, Err(error @ Error::Store(_))) => return Err(error),
@@ -185,6 +190,7 @@ impl Recovery {
             .await?;
         self.partitions = self.archive.with_tails(&manifests).await?;
         self.take_over_restores(&image).await?;
+        self.find_uncopied(&manifests).await?;
 
         let leaders: BTreeSet<_> = image
             .topics()
@@ -205,6 +211,30 @@ impl Recovery {
             transactions::doubtful(&self.archive, &log, self.complete_until_ms.unwrap_or(0))
                 .await?;
         self.image = image;
+        Ok(())
+    }
+
+    /// A manifest gets its lineage when the segments have caught up with the log for the first time.
+    async fn find_uncopied(&mut self, manifests: &Manifests) -> Result<()> {
+        let unlisted = Archive::without_manifests(
+            &self
+                .archive
+                .store
+                .list(&self.archive.names.topics())
+                .await?,
+        );
+        let is_uncopied = |copy: &&PartitionCopy| {
+            let has_backlog = manifests
+                .get(&copy.id)
+                .is_some_and(|it| it.origin.lineage == 0 && copy.offsets.end < it.origin.log_end);
+            has_backlog || (unlisted.contains(&copy.id) && copy.pieces.is_empty())
+        };
+        self.uncopied = self
+            .partitions
+            .iter()
+            .filter(is_uncopied)
+            .map(|copy| copy.id)
+            .collect();
         Ok(())
     }
 
@@ -315,6 +345,7 @@ impl Recovery {
             leader_epoch,
             next_producer_id: self.next_producer_id,
             is_read_only: request.is_read_only,
+            keeps_records: request.keeps_records,
         };
         refound::cluster(&image, &source).map_err(|error| Error::Refused(error.to_string()))
     }

@@ -103,6 +103,8 @@ pub struct Refounding {
     pub next_producer_id: i64,
     /// Whether the new cluster refuses producers.
     pub is_read_only: bool,
+    /// Whether topics keep their records for ever, whatever their retention was.
+    pub keeps_records: bool,
 }
 
 /// The metadata of a new cluster with the topics, settings, users and rights of an old one. They have no cluster id and no brokers.
@@ -112,7 +114,12 @@ pub struct Refounding {
 pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage, MetadataError> {
     let mut records: Vec<_> = snapshot::changes(old).flatten().filter(is_kept).collect();
     for topic in old.topics().filter(|topic| is_recovered(&topic.name)) {
-        let facts = facts_of(topic);
+        let mut facts = facts_of(topic);
+        if source.keeps_records && !COORDINATOR_TOPICS.contains(&&*topic.name) {
+            facts
+                .configs
+                .insert("retention.ms".to_owned(), "-1".to_owned());
+        }
         let replicas = old
             .restore(topic.id)
             .map_or(facts.replicas, |earlier| earlier.replicas);

@@ -20,6 +20,8 @@ use crate::verify;
 pub enum Source {
     /// The last topic of this name that was deleted. If there is none, the existing one.
     Newest,
+    /// The existing topic of this name. If there is none, the last one that was deleted.
+    Existing,
     /// The topic in the backup with this name.
     Backup(String),
     /// The records that the store had, and that a new leader lacked.
@@ -37,6 +39,8 @@ pub struct Found {
     pub is_deleted: bool,
     /// The records.
     pub partitions: Vec<PartitionCopy>,
+    /// The partitions that stay empty, because their manifest is missing.
+    pub without_manifests: Vec<i32>,
 }
 
 /// Finds the records of a topic. `image` has the current metadata.
@@ -51,10 +55,10 @@ pub async fn find(
 ) -> Result<Found> {
     let (id, facts, partitions) = match source {
         Source::Backup(backup) => in_backup(archive, name, backup).await?,
-        Source::Newest | Source::Lost => {
+        Source::Newest | Source::Existing | Source::Lost => {
             let manifests = match source {
                 Source::Lost => lost(archive, image, name).await?,
-                _ => newest(archive, image, name).await?,
+                _ => newest(archive, image, name, *source == Source::Existing).await?,
             };
             // The topic may have grown since some manifests were written.
             let widest = manifests
@@ -71,7 +75,16 @@ pub async fn find(
     if let Some((_, error)) = verify::incomplete(archive, &partitions).await?.pop() {
         return Err(error.or_else("choose another backup"));
     }
+    let objects = match source {
+        Source::Newest | Source::Existing => archive.store.list(&archive.names.topic(id)).await?,
+        Source::Backup(_) | Source::Lost => Vec::new(),
+    };
+    let without_manifests = Archive::without_manifests(&objects)
+        .iter()
+        .map(|id| id.partition)
+        .collect();
     Ok(Found {
+        without_manifests,
         id,
         facts,
         is_deleted: image.topic_by_id(id).is_none(),
@@ -104,7 +117,7 @@ fn nothing_of(name: &str, source: &Source) -> Error {
         Source::Backup(backup) => format!(
             "the backup {backup} has no topic {name}: choose a backup from the time at which the topic existed"
         ),
-        Source::Newest => format!(
+        Source::Newest | Source::Existing => format!(
             "the store has no records of a topic {name}: it had none, was not copied, or was deleted longer ago than dlog.remote.delete.delay.ms"
         ),
     })
@@ -125,8 +138,13 @@ async fn in_backup(
     Ok((topic.id, facts_of(topic), partitions))
 }
 
-/// The manifests of the last deleted topic with this name, or else of the existing one.
-async fn newest(archive: &Archive, image: &MetadataImage, name: &str) -> Result<Manifests> {
+/// The manifests of the last deleted topic with this name, or of the existing one.
+async fn newest(
+    archive: &Archive,
+    image: &MetadataImage,
+    name: &str,
+    prefers_existing: bool,
+) -> Result<Manifests> {
     let existing = image.topic(name).map(|topic| topic.id);
     let stored = archive.store.folders(&archive.names.topics()).await?;
     let deleted = stored
@@ -145,7 +163,7 @@ async fn newest(archive: &Archive, image: &MetadataImage, name: &str) -> Result<
         };
         // Cleaning writes segments for a deleted topic. Its first object tells its age.
         let first_ms = objects.iter().map(|one| one.written_ms).min();
-        Ok(has_name.then_some(((Some(id) != existing, first_ms), ids)))
+        Ok(has_name.then_some((((Some(id) == existing) == prefers_existing, first_ms), ids)))
     });
     let best = all(candidates.collect()).await?.into_iter().flatten().max();
     archive

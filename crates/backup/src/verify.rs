@@ -78,17 +78,29 @@ pub async fn cluster(
     report: impl Fn(u64, u64),
 ) -> Result<Verified> {
     let mut verified = Verified::default();
-    if verified
-        .note(archive.newest_metadata().await)?
-        .is_some_and(|image| image.is_none())
-    {
+    let image = verified.note(archive.newest_metadata().await)?;
+    if image.as_ref().is_some_and(Option::is_none) {
         verified.problems.push(format!(
             "{} has no metadata",
             archive.store.url_of(archive.names.cluster())
         ));
     }
     let mut partitions = Vec::new();
-    let ids = Archive::with_manifests(&archive.store.list(&archive.names.topics()).await?);
+    let objects = archive.store.list(&archive.names.topics()).await?;
+    for id in Archive::without_manifests(&objects) {
+        if let Some(topic) = image
+            .iter()
+            .flatten()
+            .find_map(|image| image.topic_by_id(id.topic))
+        {
+            let url = archive.store.url_of(&archive.names.manifest(id));
+            verified.problems.push(format!(
+                "{url} is missing, so a recovery would lack {}-{}: it was deleted, or the first copy of the partition is under way",
+                topic.name, id.partition
+            ));
+        }
+    }
+    let ids = Archive::with_manifests(&objects);
     let reads = ids
         .iter()
         .map(async |id| Ok((*id, archive.read_manifest(*id).await)));

@@ -167,6 +167,14 @@ async fn a_cluster_that_is_lost_during_its_restore_is_recovered_again() {
         !bucket.names(&archive.names.all_metadata()).is_empty()
     })
     .await;
+    let old = Archive::new(archive.store.clone(), segment.split('/').next().unwrap()).unwrap();
+    let needed = clusters::deletable(&old, i64::MAX, true).await;
+    assert!(
+        needed
+            .unwrap_err()
+            .to_string()
+            .contains("no backup of its own")
+    );
     let refused = task(&stuck, StoreTask::CreateBackup("b".to_owned())).await;
     assert!(refused.unwrap_err().contains("still being recovered"));
     drop(stuck);
@@ -225,6 +233,20 @@ async fn a_changed_or_truncated_segment_is_found_and_stops_its_restore() {
         };
         state.cluster.submit(unclean).await.unwrap();
         assert_eq!(state.image().topic("t").unwrap().partitions[0].leader, None);
+        let grow = Command::AddPartitions {
+            topic: "t".to_owned(),
+            total: 2,
+            assignments: None,
+        };
+        assert!(
+            state
+                .cluster
+                .submit(grow)
+                .await
+                .unwrap_err()
+                .message
+                .contains("is being restored")
+        );
         server
             .client()
             .await
@@ -343,6 +365,29 @@ async fn a_topic_is_restored_from_a_backup_or_up_to_a_time() {
         .unwrap();
     assert_eq!(records_of(&server, "t"), before[..30]);
     assert!(client.produce("t", 0, batch(&["new"])).await.offset >= OFFSET_GAP.into());
+    bucket.until_copied(&server).await;
+    for (source, name, count) in [
+        (Source::Newest, "deleted", 33),
+        (Source::Existing, "existing", 31),
+    ] {
+        restore(&server, request(source, name)).await.unwrap();
+        assert_eq!(records_of(&server, name).len(), count);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_manifest_is_named_by_a_verification_and_by_the_plan() {
+    let bucket = Bucket::new();
+    let (server, _) = with_records(&bucket).await;
+    let archive = bucket.archive(&server);
+    server.broker.shutdown().await.unwrap();
+    assert_eq!(prepare(archive.clone(), None).await.unwrap().uncopied, []);
+    bucket.objects.tamper(&bucket.names("manifest")[0], None);
+    let verified = verify::cluster(&archive, Depth::Quick, |_, _| ())
+        .await
+        .unwrap();
+    assert!(verified.problems[0].contains("would lack t-0"));
+    assert_eq!(prepare(archive, None).await.unwrap().uncopied.len(), 1);
 }
 
 fn copy_folder(from: &Path, to: &Path) {
@@ -473,7 +518,7 @@ async fn backups_are_automatic_and_clusters_share_a_store() {
         .to_string();
     assert!(several.contains("--cluster ID") && several.contains(archive.names.cluster()));
     assert!(
-        clusters::deletable(&archive, now_ms())
+        clusters::deletable(&archive, now_ms(), true)
             .await
             .unwrap_err()
             .to_string()
@@ -482,7 +527,7 @@ async fn backups_are_automatic_and_clusters_share_a_store() {
     one.broker.shutdown().await.unwrap();
     clusters::delete(
         &archive,
-        clusters::deletable(&archive, now_ms() + 120_000)
+        clusters::deletable(&archive, now_ms() + 120_000, true)
             .await
             .unwrap(),
     )

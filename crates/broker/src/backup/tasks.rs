@@ -97,6 +97,9 @@ pub struct Restoring {
     pub is_of_deleted: bool,
     /// Their size.
     pub size_bytes: u64,
+    /// The partitions that stay empty, because their manifest is missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub without_manifests: Vec<i32>,
 }
 
 impl StoreTask {
@@ -314,6 +317,7 @@ async fn restore_topic(
     state.cluster.submit(Command::Restore(begin)).await?;
     Ok(Restoring {
         is_of_deleted: found.is_deleted,
+        without_manifests: found.without_manifests,
         size_bytes,
     })
 }

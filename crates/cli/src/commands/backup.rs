@@ -110,7 +110,7 @@ pub fn run(arguments: BackupArgs) -> Result<ExitCode> {
                 let verified =
                     verify::backup(&archive, &name, depth(quick), progress.report()).await;
                 drop(progress);
-                return print_verified(&remote, &verified?);
+                return print_verified(&remote, &verified?, quick);
             }
             BackupCommand::Delete { name, place, yes } => {
                 delete(&remote, &place, &name, yes).await?;

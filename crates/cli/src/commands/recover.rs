@@ -14,7 +14,7 @@ use dlog_broker::refound::RecoveryFolder;
 use dlog_env::Env;
 use dlog_metadata::configs::broker::{BrokerValues, RemoteValues};
 use dlog_objects::Location;
-use dlog_remote::PartitionCopy;
+use dlog_remote::{PartitionCopy, PartitionId};
 
 use super::serve::{self, ServeArgs};
 use super::store::access::store_time_ms;
@@ -22,7 +22,7 @@ use super::{backup, remote};
 use crate::times::shown;
 use crate::units::shown_bytes;
 
-/// Number of damaged partitions that the plan names.
+/// Number of damaged or incomplete partitions that the plan names.
 const MAX_NAMED: usize = 100;
 
 /// Options of `dlog recover`.
@@ -45,6 +45,9 @@ pub struct RecoverArgs {
     /// store.
     #[arg(long)]
     read_only: bool,
+    /// Set retention.ms=-1 on all topics. Otherwise retention deletes the old records of a backup within minutes.
+    #[arg(long)]
+    keep_records: bool,
     /// Go on although the old cluster has written to the store within the last two minutes. Stop its nodes first.
     #[arg(long)]
     old_cluster_is_gone: bool,
@@ -108,6 +111,7 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
         backup: arguments.backup.clone(),
         nodes: arguments.nodes,
         is_read_only: arguments.read_only,
+        keeps_records: arguments.keep_records,
         old_cluster_is_gone: arguments.old_cluster_is_gone,
         earlier_attempt: begun.map(|begun| begun.new_cluster.clone()),
     };
@@ -185,12 +189,15 @@ fn describe(
             backup.name,
             shown(backup.created_ms)
         ),
+        (None, _) if !recovery.uncopied.is_empty() => {
+            "the newest; it lacks old records, too".to_owned()
+        }
         (None, Some(ms)) => format!(
             "the newest; it has all records up to {}, and may lack later ones",
             shown(ms)
         ),
         (None, None) => {
-            "the newest; a node has never copied, so its partitions may lack any record".to_owned()
+            "the newest; a node had not caught up, so its partitions may lack any record".to_owned()
         }
     };
     writeln!(text, "State:        {state}")?;
@@ -218,6 +225,18 @@ fn describe(
             text,
             "Left out:     {} topics that were deleted before, or created later",
             recovery.skipped_topics
+        )?;
+    }
+    let state_ms = recovery
+        .backup
+        .as_ref()
+        .map(|backup| backup.created_ms)
+        .or(recovery.activity.last_write_ms);
+    let age_hours = state_ms.map_or(0, |ms| (remote::now_ms() - ms) / 3_600_000);
+    if age_hours > 0 && !arguments.keep_records {
+        writeln!(
+            text,
+            "Retention:    the state is {age_hours} h old, and retention deletes expired records at once; --keep-records keeps them"
         )?;
     }
     describe_doubts(recovery, &mut text)?;
@@ -267,6 +286,22 @@ fn describe_doubts(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
             transaction.topics.join(", ").escape_debug()
         )?;
     }
+    let topic_of = |id: &PartitionId| {
+        recovery
+            .image
+            .topic_by_id(id.topic)
+            .map_or("", |topic| &topic.name)
+    };
+    if !recovery.uncopied.is_empty() {
+        let count = recovery.uncopied.len();
+        writeln!(
+            text,
+            "INCOMPLETE:   {count} partitions have no manifest, or were never copied to their end. A backup, or an earlier cluster, may have their records:"
+        )?;
+    }
+    for id in recovery.uncopied.iter().take(MAX_NAMED) {
+        writeln!(text, "              {}-{}", topic_of(id), id.partition)?;
+    }
     if !recovery.damaged.is_empty() {
         let count = recovery.damaged.len();
         writeln!(
@@ -275,11 +310,12 @@ fn describe_doubts(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
         )?;
     }
     for (id, error) in recovery.damaged.iter().take(MAX_NAMED) {
-        let topic = recovery
-            .image
-            .topic_by_id(id.topic)
-            .map_or("", |topic| &topic.name);
-        writeln!(text, "              {topic}-{}: {error}", id.partition)?;
+        writeln!(
+            text,
+            "              {}-{}: {error}",
+            topic_of(id),
+            id.partition
+        )?;
     }
     Ok(())
 }

@@ -47,6 +47,9 @@ enum StoreCommand {
     Delete {
         #[command(flatten)]
         place: PlaceArgs,
+        /// Delete them although the cluster that was recovered from them has no backup in this store.
+        #[arg(long)]
+        without_successor: bool,
         /// Do not ask.
         #[arg(short, long)]
         yes: bool,
@@ -64,9 +67,13 @@ pub fn run(arguments: StoreArgs) -> Result<ExitCode> {
                 let (archive, progress) = (place.archive(&remote).await?, Progress::new());
                 let verified = verify::cluster(&archive, depth(quick), progress.report()).await;
                 drop(progress);
-                print_verified(&remote, &verified?)
+                print_verified(&remote, &verified?, quick)
             }
-            StoreCommand::Delete { place, yes } => delete(&remote, &place, yes).await,
+            StoreCommand::Delete {
+                place,
+                without_successor,
+                yes,
+            } => delete(&remote, &place, !without_successor, yes).await,
         }
     })
 }
@@ -79,7 +86,11 @@ pub(super) fn depth(is_quick: bool) -> Depth {
     }
 }
 
-pub(super) fn print_verified(remote: &RemoteArgs, verified: &Verified) -> Result<ExitCode> {
+pub(super) fn print_verified(
+    remote: &RemoteArgs,
+    verified: &Verified,
+    is_quick: bool,
+) -> Result<ExitCode> {
     let mut out = io::stdout().lock();
     if remote.json {
         remote::print_json(verified)?;
@@ -89,6 +100,7 @@ pub(super) fn print_verified(remote: &RemoteArgs, verified: &Verified) -> Result
             .iter()
             .try_for_each(|problem| writeln!(out, "{problem}"))?;
         let result = match verified.problems.len() {
+            0 if is_quick => "all are there; their records were not read".to_owned(),
             0 => "all are sound".to_owned(),
             count => {
                 format!("{count} cannot be used; docs/RUNBOOKS.md has the steps for damaged copies")
@@ -169,7 +181,12 @@ fn print_checked(node: Option<i32>, checked: &Checked) -> io::Result<()> {
     })
 }
 
-async fn delete(remote: &RemoteArgs, place: &PlaceArgs, yes: bool) -> Result<ExitCode> {
+async fn delete(
+    remote: &RemoteArgs,
+    place: &PlaceArgs,
+    needs_successor: bool,
+    yes: bool,
+) -> Result<ExitCode> {
     let Some(id) = &place.cluster else {
         bail!("name the cluster whose copies are deleted with --cluster ID");
     };
@@ -191,7 +208,7 @@ async fn delete(remote: &RemoteArgs, place: &PlaceArgs, yes: bool) -> Result<Exi
     }
     let now_ms = access::store_time_ms(&store).await?;
     let archive = Archive::new(store, id)?;
-    let objects = clusters::deletable(&archive, now_ms).await?;
+    let objects = clusters::deletable(&archive, now_ms, needs_successor).await?;
     let (count, size) = (
         objects.len(),
         shown_bytes(objects.iter().map(|one| one.size_bytes).sum()),

@@ -102,14 +102,23 @@ pub async fn work(client: &Client, task: StoreTask) -> Result<StoreResult> {
         id: Uuid::new_v4(),
         task,
     };
-    let mut has_begun = false;
+    let (mut has_begun, mut may_repeat) = (false, true);
     loop {
-        match ask(client, &question).await {
+        match ask(client, &question)
+            .await
+            .map_err(anyhow::Error::downcast::<dlog_client::ClientError>)
+        {
             Ok(Reply::Store(result)) => return Ok(*result),
-            Ok(Reply::GoesOn) => has_begun = true,
+            Ok(Reply::GoesOn) => (has_begun, may_repeat) = (true, true),
             Ok(_) => bail!("unexpected answer"),
-            Err(error) if has_begun && error.is::<dlog_client::ClientError>() => has_begun = false,
-            Err(error) => return Err(error),
+            Err(Ok(_)) if may_repeat => may_repeat = false,
+            Err(Ok(error)) if has_begun => {
+                return Err(error).context("the node went away during the task: see `dlog backup list` and `dlog remote status`, and ask another node");
+            }
+            Err(Ok(error)) => {
+                return Err(error).context("the node has failed, or is too old for this command");
+            }
+            Err(Err(error)) => return Err(error),
         }
     }
 }

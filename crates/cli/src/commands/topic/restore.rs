@@ -24,6 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Args, Debug)]
 pub(super) struct RestoreArgs {
     /// The name that the topic had. Without --backup and --lost: the last deleted topic of this name, or else the existing one.
+    /// With --until the existing one comes first.
     name: String,
     /// Restore the state in this backup.
     #[arg(long, value_name = "NAME", value_parser = backup::name)]
@@ -31,6 +32,9 @@ pub(super) struct RestoreArgs {
     /// Restore the records that were copied, and then lost by an unclean election or with a disk. Needs --as.
     #[arg(long, conflicts_with = "backup", requires = "new_name")]
     lost: bool,
+    /// With --until: restore the last deleted topic of this name, although one exists.
+    #[arg(long, conflicts_with_all = ["backup", "lost"])]
+    deleted: bool,
     /// The name of the new topic; by default the old one, which must be free.
     #[arg(long = "as", value_name = "NAME")]
     new_name: Option<String>,
@@ -51,16 +55,19 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<(
         name,
         backup,
         lost,
+        deleted,
         new_name,
         until,
         configs,
         no_wait,
     } = arguments;
     let new_name = new_name.unwrap_or_else(|| name.clone());
-    let source = backup.map_or(
-        if lost { Source::Lost } else { Source::Newest },
-        Source::Backup,
-    );
+    let source = match backup {
+        Some(backup) => Source::Backup(backup),
+        None if lost => Source::Lost,
+        None if until.is_some() && !deleted => Source::Existing,
+        None => Source::Newest,
+    };
     let request = RestoreRequest {
         topic: name.clone(),
         source: source.clone(),
@@ -74,6 +81,12 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<(
     else {
         bail!("unexpected answer");
     };
+    if !begun.without_manifests.is_empty() {
+        let partitions = &begun.without_manifests;
+        remote::note(&format!(
+            "the partitions {partitions:?} stay empty, because their manifests are missing: --backup NAME may have their records"
+        ));
+    }
     if !no_wait {
         wait(&client, &new_name, begun.size_bytes).await?;
     }
@@ -86,13 +99,17 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<(
     let from = match source {
         Source::Backup(backup) => format!("{name} in the backup {backup}"),
         Source::Lost => format!("the lost records of {name}"),
-        Source::Newest if begun.is_of_deleted => format!("the deleted topic {name}"),
-        Source::Newest => format!("the copies of {name}"),
+        _ if begun.is_of_deleted => format!("the deleted topic {name}"),
+        Source::Newest | Source::Existing => format!("the copies of {name}"),
     };
+    // The size is that of all records, and says nothing about those before a time.
+    let extent = until.map_or_else(
+        || shown_bytes(begun.size_bytes),
+        |ms| format!("up to {}", times::shown(ms)),
+    );
     Ok(writeln!(
         io::stdout(),
-        "{result} {new_name} from {from} ({})",
-        shown_bytes(begun.size_bytes)
+        "{result} {new_name} from {from} ({extent})"
     )?)
 }
 
