@@ -204,6 +204,11 @@ impl Progress {
         self.stored.map(|stored| stored.marks)
     }
 
+    /// The log end when this leader began. The age of the records before it is unknown.
+    pub fn began_at(&self) -> i64 {
+        self.began_at
+    }
+
     /// The age of the oldest committed record that is not in the store, in ms.
     pub fn lag_ms(&self, now_ms: i64) -> i64 {
         self.arrivals

@@ -17,7 +17,8 @@ use crate::object::{Footer, Kind};
 pub struct Tail {
     /// The node that wrote it.
     pub node: i32,
-    /// Earlier objects have all records that the node had committed as a leader before this time, in Unix ms.
+    /// Earlier objects have all records that were committed in the partitions of the node before this time, in Unix ms. It is 0
+    /// while the node does not know such a time.
     pub complete_until_ms: i64,
     /// Longest time until the next tail of the node, in ms.
     pub next_within_ms: i64,

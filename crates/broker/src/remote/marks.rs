@@ -57,7 +57,7 @@ impl Drop for Paused<'_> {
     }
 }
 
-fn is_copied(state: &HostState, partition: &Partition) -> bool {
+pub(super) fn is_copied(state: &HostState, partition: &Partition) -> bool {
     let settings = &state.settings().remote;
     let has_store = settings
         .dlog_remote_url

@@ -10,6 +10,7 @@
 //! * `scan`: finds the led partitions, and starts their changes; `led`: the state of one of them.
 //! * `change`: one change of a manifest; `compare`: the first look at a manifest; `read`: batches from a log.
 //! * `tails`: writes tails. `marks`: how far partitions are copied, on leaders and followers; compaction stops there.
+//! * `complete`: the time until which the store has all records.
 //! * `restoring`: restores partitions; `restored_log`: the appends to one of them.
 //!
 //! `dlog-remote` makes the decisions, and `dlog-backup` reads and writes the objects.
@@ -18,6 +19,7 @@
 
 mod change;
 mod compare;
+mod complete;
 mod led;
 mod marks;
 mod read;

@@ -12,6 +12,7 @@ use dlog_storage::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::complete::Completeness;
 use super::led::Led;
 use super::{Failed, blocking, marks, periods, retry_ms, scan, sleep_ms, tails};
 use crate::host::HostState;
@@ -44,6 +45,7 @@ pub(crate) struct Session {
     buffer: Arc<Semaphore>,
     readers: Semaphore,
     pub(super) led: Mutex<BTreeMap<PartitionKey, Arc<Led>>>,
+    pub(super) completeness: Mutex<Completeness>,
     /// The time of the store less the monotonic time, in ms.
     clock_offset_ms: AtomicI64,
     /// Whether the store has passed a check, and has not been found unfit since.
@@ -77,6 +79,7 @@ impl Session {
             buffer: Arc::new(Semaphore::new(buffer_bytes as usize)),
             readers: Semaphore::new(PARALLEL_READS),
             led: Mutex::default(),
+            completeness: Mutex::default(),
             clock_offset_ms: AtomicI64::new(state.now_ms() - state.monotonic_ms()),
             is_checked: AtomicBool::new(false),
             answers: AtomicBool::new(true),

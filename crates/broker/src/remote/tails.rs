@@ -55,16 +55,16 @@ pub(super) async fn run(state: &Arc<HostState>, session: &Session) {
         tried_ms = Some(now_ms);
         let answered = session.answers.load(Ordering::Acquire);
         let waiting = waiting(state, session, now_ms);
+        let complete_ms = session.completeness.lock().update(state, session);
         let is_silent = written_ms
             .is_none_or(|ms| now_ms - ms + periods.tail_ms / 2 >= periods.sign_of_life_ms());
         if waiting.is_empty() && answered && !is_silent {
             continue;
         }
-        let answers = state
-            .remote
-            .note(WORK, write(state, session, &periods, waiting).await)
-            .is_some();
-        written_ms = answers.then_some(now_ms);
+        let written = write(state, session, &periods, waiting, complete_ms).await;
+        let answers = state.remote.note(WORK, written).is_some();
+        // A tail that promises nothing is soon followed by another one.
+        written_ms = (answers && complete_ms.is_some()).then_some(now_ms);
         session.answers.store(answers, Ordering::Release);
         if answers && !answered {
             // The store is back. Changes need not wait for the end of their pauses.
@@ -85,8 +85,9 @@ pub(super) async fn write_last(state: &Arc<HostState>, session: &Session) {
         state.monotonic_ms() + periods.busy_wait_ms(),
     );
     if !waiting.is_empty() {
+        let complete_ms = session.completeness.lock().update(state, session);
         // The records are in the logs, and the next leader copies them.
-        let _ = write(state, session, &periods, waiting).await;
+        let _ = write(state, session, &periods, waiting, complete_ms).await;
     }
 }
 
@@ -105,17 +106,16 @@ fn waiting(state: &HostState, session: &Session, at_ms: i64) -> VecDeque<Waiting
     waiting.collect()
 }
 
+/// `complete_ms` is the monotonic time until which the store has all records, if that is known.
 async fn write(
     state: &Arc<HostState>,
     session: &Session,
     periods: &Periods,
     waiting: VecDeque<Waiting>,
+    complete_ms: Option<i64>,
 ) -> Result<(), Failed> {
-    let lags = session
-        .all_led()
-        .into_iter()
-        .map(|led| led.state.lock().progress.lag_ms(state.monotonic_ms()));
-    let complete_until_ms = session.now_ms(state) - lags.max().unwrap_or(0);
+    let store_ahead_ms = session.now_ms(state) - state.monotonic_ms();
+    let complete_until_ms = complete_ms.map_or(0, |ms| ms + store_ahead_ms);
     let max_bytes = (session.buffer_bytes / OBJECTS_PER_BUFFER) as usize;
     let filled = stream::unfold(Some(waiting), |waiting| async move {
         let mut waiting = waiting?;
