@@ -19,6 +19,9 @@ use crate::error::{ErrorKind, Failure};
 /// Longest delay of a delayed write, in ms.
 const MAX_DELAY_MS: u64 = 5_000;
 
+/// Time between two looks of a request at whether the store is still cut off.
+const CUT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The faults of a simulated store. The default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SimFaults {
@@ -26,6 +29,8 @@ pub struct SimFaults {
     pub latency_ms: u64,
     /// No request is answered.
     pub is_unreachable: bool,
+    /// Requests wait until this fault ends, and then fail without an effect.
+    pub is_cut: bool,
     /// Share of the requests that are refused without an effect, in percent.
     pub refused_percent: u64,
     /// Share of the requests whose answer is lost, in percent.
@@ -154,6 +159,10 @@ impl SimObjects {
         }
     }
 
+    fn is_cut(&self) -> bool {
+        self.state.lock().faults.is_cut
+    }
+
     /// Lets the time of one way pass. It never ends while the store is unreachable.
     async fn travel(&self) {
         let takes_ms = {
@@ -172,6 +181,12 @@ impl SimObjects {
         act: impl FnOnce(&mut State, i64) -> Result<T, Failure> + Send + 'static,
     ) -> Pending<T> {
         async move {
+            if self.is_cut() {
+                while self.is_cut() {
+                    tokio::time::sleep(CUT_CHECK_INTERVAL).await;
+                }
+                return Err(Failure::new(ErrorKind::Unavailable, "the connection broke"));
+            }
             self.travel().await;
             let answer = {
                 let (state, now_ms) = (&mut *self.state.lock(), (self.clock)());
