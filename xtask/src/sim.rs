@@ -7,8 +7,8 @@ use dlog_test_clients::steps::{Steps, cargo};
 /// Options of `cargo xtask sim`.
 #[derive(Clone, Debug, Args)]
 pub struct SimOptions {
-    /// Arguments of the simulator: `--seed N`, `--seeds K`, `--minutes M`, `--work SECONDS`, `--history FILE`, `--trace FILE`, or
-    /// `--planted FAULT` to put a fault into the server; `--help` lists them.
+    /// Arguments of the simulator: `--seed N`, `--seeds K`, `--minutes M`, `--work SECONDS`, `--history FILE`, `--trace FILE`,
+    /// `--lost-disks`, or `--planted FAULT` to put a fault into the server; `--help` lists them.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }

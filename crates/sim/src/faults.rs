@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 use dlog_env::{SimNet, SplitMix};
+use dlog_objects::SimFaults;
 use dlog_storage::disk::SimFault;
 
 use crate::machine::Machine;
@@ -47,6 +48,10 @@ pub enum Fault {
     Joins,
     /// The node was removed from the cluster.
     Leaves,
+    /// The object store has these faults from now on.
+    Store(SimFaults),
+    /// All machines are lost with their disks.
+    LostDisks,
 }
 
 /// Largest error of a time of day, in ms. It is below an hour, because servers refuse timestamps that are further ahead.
@@ -107,6 +112,11 @@ impl FaultInjector {
             hosts,
             log: Vec::new(),
         }
+    }
+
+    /// Goes on with other servers, which have no faults. `hosts` must begin with them.
+    pub fn replace_servers(&mut self, servers: usize, hosts: Vec<IpAddr>) {
+        (self.active, self.hosts) = (vec![None; servers], hosts);
     }
 
     fn draw(&mut self) -> Fault {
@@ -210,7 +220,9 @@ impl FaultInjector {
             | Fault::EmptyDisk
             | Fault::OldDisk
             | Fault::Joins
-            | Fault::Leaves => return,
+            | Fault::Leaves
+            | Fault::Store(_)
+            | Fault::LostDisks => return,
             Fault::Kill(lasts_ms) => {
                 machine.kill();
                 lasts_ms

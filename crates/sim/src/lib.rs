@@ -8,11 +8,13 @@
 //! * `entropy`: derives the random numbers of the standard library from the seed.
 //! * `panics`: records panics, because a panic in a task would only end that task.
 //! * `faults`: injects faults.
+//! * `copies`: object storage, and the checks of the copies in it.
 //! * `clients`: the work of the clients, and its history; [`dlog_history`] checks the history.
 //!
 //! Invariant: the same seed gives the same run, down to every byte on the network.
 
 mod clients;
+mod copies;
 mod entropy;
 mod faults;
 mod machine;

@@ -10,16 +10,17 @@ use std::time::Duration;
 use anyhow::Result;
 use dlog_broker::cluster::PEER_LISTENER;
 use dlog_broker::{Broker, BrokerConfig, BrokerState, ListenerConfig};
-use dlog_env::{Env, Net, Random, SimNet, SplitMix};
+use dlog_env::{Env, Net, Random, SimNet, SplitMix, Stores};
 use dlog_storage::disk::{SimDisk, SimFault};
 use dlog_storage::{SimThreads, Threads};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
+use crate::copies::{Bucket, Recover};
 use crate::process::Process;
 
 /// The time of day at the beginning of a simulation, Unix ms.
-const BEGIN_MS: i64 = 1_750_000_000_000;
+pub const BEGIN_MS: i64 = 1_750_000_000_000;
 
 /// Short time-outs and intervals, so that expired members and maintenance appear within a run.
 const SETTINGS: &[(&str, &str)] = &[
@@ -65,6 +66,10 @@ pub struct Machine {
     pub is_in_use: bool,
     /// Whether its clients log in.
     pub is_secured: bool,
+    /// The store to which its server copies.
+    pub bucket: Option<Arc<Bucket>>,
+    /// The recovery that comes before each start of its server.
+    pub recover: Option<Arc<Recover>>,
     /// Error of its time of day, in ms.
     clock_is_off_by: Arc<AtomicI64>,
     net: SimNet,
@@ -99,6 +104,8 @@ impl Machine {
             nodes: nodes.to_vec(),
             is_in_use: false,
             is_secured: false,
+            bucket: None,
+            recover: None,
             clock_is_off_by: Arc::default(),
             net: net.clone(),
             now: now.clone(),
@@ -138,12 +145,13 @@ impl Machine {
         };
         let settings = SETTINGS.iter().chain(further);
         let settings = settings.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let of_store = self.bucket.iter().flat_map(|it| it.settings.clone());
         BrokerConfig {
             data_dir: PathBuf::from("/data"),
             listeners: vec![listener(protocol, PORT)],
             peer,
             join,
-            settings: settings.collect(),
+            settings: settings.chain(of_store).collect(),
         }
     }
 
@@ -167,14 +175,17 @@ impl Machine {
             threads: Threads::Simulated(Arc::new(threads)),
             random: Random::seeded(self.random.next()),
             net: Net::Sim(self.net.host(self.ip)),
-            stores: dlog_env::Stores::Real,
+            stores: self.bucket.as_ref().map_or(Stores::Real, |it| it.stores()),
             boot: self.boots.to_string().into(),
         };
-        let config = self.config();
+        let (config, recover) = (self.config(), self.recover.clone());
         let process = Process::begin(self.now_ms())?;
         let server: Arc<Mutex<Option<Result<Broker, String>>>> = Arc::default();
         let place = Arc::clone(&server);
         process.spawn(async move {
+            if let Some(recover) = recover {
+                recover.found(&env, &config).await;
+            }
             let started = Broker::start_in(env, config).await;
             *place.lock() = Some(started.map_err(|error| error.to_string()));
         });

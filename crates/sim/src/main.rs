@@ -44,6 +44,9 @@ struct Arguments {
     /// Let clients log in with SCRAM, and give them ACLs and quotas.
     #[arg(long)]
     secure: bool,
+    /// Let the servers copy to object storage. After the work all disks are lost, and a new cluster is recovered.
+    #[arg(long, conflicts_with = "secure")]
+    lost_disks: bool,
     /// Write the operations and results of all clients to this file, as JSON lines. Only for a single seed.
     #[arg(long, conflicts_with_all = ["seeds", "minutes"])]
     history: Option<PathBuf>,
@@ -110,6 +113,7 @@ fn main() -> Result<ExitCode> {
         command.args(["--seed", &(first + tried).to_string()]);
         command.args(["--work", &arguments.work.to_string()]);
         command.args(arguments.secure.then_some("--secure"));
+        command.args(arguments.lost_disks.then_some("--lost-disks"));
         if let Some(nodes) = arguments.nodes {
             command.args(["--nodes", &nodes.to_string()]);
         }
@@ -146,9 +150,14 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
         .init();
     let nodes = arguments.nodes.unwrap_or_else(|| nodes_of(seed));
     let repeat = format!(
-        "repeat it: cargo xtask sim --seed {seed} --nodes {nodes} --work {}{}",
+        "repeat it: cargo xtask sim --seed {seed} --nodes {nodes} --work {}{}{}",
         arguments.work,
-        if arguments.secure { " --secure" } else { "" }
+        if arguments.secure { " --secure" } else { "" },
+        if arguments.lost_disks {
+            " --lost-disks"
+        } else {
+            ""
+        }
     );
     let hint = repeat.clone();
     thread::spawn(move || {
@@ -164,6 +173,7 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
     let work_ms = arguments.work * 1000;
     let outcome = simulate(Options {
         is_secured: arguments.secure,
+        loses_disks: arguments.lost_disks,
         seed,
         nodes,
         work_ms,

@@ -126,6 +126,9 @@ fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
     if active != nodes || image.brokers().count() != nodes {
         return Some(format!("{active} of {nodes} brokers are active"));
     }
+    if let Some((topic, _)) = image.restores().next() {
+        return Some(format!("{} is being restored", topic.name));
+    }
     for topic in image.topics() {
         for (index, partition) in topic.partitions.iter().enumerate() {
             if partition.leader.is_none() {

@@ -4,6 +4,7 @@
 //! `invoke` is recorded before the request is sent.
 
 mod classic;
+mod erase;
 mod member;
 mod operate;
 mod produce;
@@ -30,6 +31,7 @@ use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 
 pub use classic::read_in_group;
+pub use erase::set_and_erase;
 pub use operate::{Machines, Order, operate};
 pub use produce::{Load, produce};
 pub use read::{read, read_all};

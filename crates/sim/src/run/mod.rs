@@ -1,5 +1,7 @@
 //! One run: servers and clients work while faults happen. Then all faults end, and the run checks everything.
 
+mod lost_disks;
+
 use std::cell::Cell;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,6 +15,7 @@ use dlog_env::{Net, SimNet, SplitMix, TraceEvent};
 use dlog_history::{Event, check};
 use tokio::task::JoinHandle;
 
+use self::lost_disks::LostDisks;
 use crate::clients::secure;
 use crate::clients::{self, Load, Machines, Order, RecreatedTopic, Route, ShareGroup, Shared};
 use crate::entropy;
@@ -32,8 +35,12 @@ const HEAL_TIMEOUT_MS: u64 = 60_000;
 const FOUNDERS: usize = 3;
 
 const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
-const INPUT: &str = "numbers";
-const OUTPUT: &str = "outputs";
+/// The topic that the workers read.
+pub const INPUT: &str = "numbers";
+/// The topic that the workers write to.
+pub const OUTPUT: &str = "outputs";
+/// The topic that is deleted and created again and again.
+pub const RECREATED: &str = "mortal";
 /// A compacted topic.
 const TABLE: &str = "table";
 /// The topic of the share group.
@@ -60,6 +67,8 @@ pub struct Options {
     pub work_ms: u64,
     /// Whether clients log in, and have ACLs and quotas.
     pub is_secured: bool,
+    /// Whether the servers copy to object storage, lose all disks after the work, and are recovered.
+    pub loses_disks: bool,
 }
 
 /// The result of a simulation.
@@ -129,17 +138,27 @@ struct World {
     watch: Watch,
 }
 
+/// The addresses of this number of machines.
+fn ips(machines: usize) -> Vec<IpAddr> {
+    let all = (1..=u8::MAX).map(|number| IpAddr::V4(Ipv4Addr::new(10, 0, 0, number)));
+    all.take(machines).collect()
+}
+
+/// The machines that found a cluster; none for a single server.
+fn founders(ips: &[IpAddr]) -> &[IpAddr] {
+    match ips.len() {
+        1 => &[],
+        nodes => &ips[..FOUNDERS.min(nodes)],
+    }
+}
+
 impl World {
     fn new(options: Options) -> Result<Self> {
         let mut random = SplitMix(options.seed);
         let now = SimTime::new(AtomicU64::new(0));
         let net = SimNet::new(random.next());
-        let ips = (1..=options.nodes).map(|number| IpAddr::V4(Ipv4Addr::new(10, 0, 0, number)));
-        let ips: Vec<_> = ips.collect();
-        let cluster = match ips.len() {
-            1 => &[],
-            nodes => &ips[..FOUNDERS.min(nodes)],
-        };
+        let ips = ips(options.nodes.into());
+        let cluster = founders(&ips);
         let machines = ips.iter();
         let machines = machines.map(|ip| Machine::new(*ip, cluster, &net, &now, random.next()));
         let mut machines: Vec<_> = machines.collect();
@@ -156,19 +175,34 @@ impl World {
                 .then(|| secure::login(secure::WORKER, options.seed)),
             ..ClientConfig::new(addresses.collect::<Vec<_>>().join(","))
         };
+        let replicas = match cluster.len() {
+            // The default, so that the topics get more replicas in a larger cluster.
+            0 if options.loses_disks => -1,
+            nodes => nodes.max(1) as i16,
+        };
         Ok(Self {
             options,
             now,
             net,
             machines,
             clients: Process::begin(0)?,
-            shared: Shared::new(config, cluster.len().max(1) as i16, random.next()),
+            shared: Shared::new(config, replicas, random.next()),
             group: ShareGroup::new("sharers", JOBS),
-            recreated: RecreatedTopic::new("mortal"),
+            recreated: RecreatedTopic::new(RECREATED),
             orders: Machines::new(cluster, ips.get(FOUNDERS).copied()),
             faults: FaultInjector::new(random.next(), ips.len(), hosts),
             watch: Watch::default(),
         })
+    }
+
+    /// Replaces all machines with this number of new ones, which do not run yet.
+    fn replace_machines(&mut self, nodes: usize, random: &mut SplitMix) {
+        let ips = ips(nodes);
+        let new =
+            |ip: &IpAddr| Machine::new(*ip, founders(&ips), &self.net, &self.now, random.next());
+        self.machines = ips.iter().map(new).collect();
+        let hosts = ips.into_iter().chain([CLIENTS]).collect();
+        self.faults.replace_servers(nodes, hosts);
     }
 
     fn now_ms(&self) -> u64 {
@@ -262,10 +296,11 @@ impl World {
     }
 
     fn run(mut self) -> Result<Outcome> {
-        let failure = match self.work() {
-            Ok(()) => None,
-            Err(error) => Some(format!("{error:#}")),
+        let worked = match self.options.loses_disks {
+            true => LostDisks::new(&mut self).run(),
+            false => self.work(),
         };
+        let failure = worked.err().map(|error| format!("{error:#}"));
         let events = self.shared.recorder.take();
         let judged = check(&events).context("the recorded history is invalid")?;
         let findings = (!judged.findings.is_empty()).then(|| judged.to_string());
@@ -296,7 +331,8 @@ impl World {
         Ok(self.begin("the guest", secure::trespass(self.shared.clone())))
     }
 
-    fn work(&mut self) -> Result<()> {
+    /// Starts the servers, and creates the users and the topics. Returns the client of a user without rights, if there are users.
+    fn start(&mut self) -> Result<Option<Task>> {
         for machine in self.machines.iter_mut().take(FOUNDERS) {
             machine.is_in_use = true;
             machine.start()?;
@@ -305,6 +341,11 @@ impl World {
         let setting_up = set_up(self.shared.clone(), self.group.clone());
         let setting_up = self.begin("the first client", setting_up);
         self.finish(&[setting_up], "creating the topics")?;
+        Ok(guest)
+    }
+
+    fn work(&mut self) -> Result<()> {
+        let guest = self.start()?;
         let mut working = self.begin_work();
         working.extend(guest);
         let until_ms = self.now_ms() + self.options.work_ms;

@@ -1,0 +1,43 @@
+//! A producer that sets and deletes keys. The history does not record it: the checks of copies read its topic from the leaders.
+
+use std::sync::Arc;
+
+use dlog_client::{ClientError, Outgoing, Producer, ProducerConfig};
+
+use super::Shared;
+
+/// Number of keys that are in use at a time.
+const KEYS: u64 = 8;
+
+/// Sends until the work is over. The keys move on, so that a lost tombstone is not hidden by a later record.
+pub async fn set_and_erase(shared: Arc<Shared>, topic: &'static str) {
+    let mut sent = 0;
+    while !shared.is_over() {
+        if send(&shared, topic, &mut sent).await.is_err() {
+            shared.pause(100).await;
+        }
+    }
+}
+
+async fn send(shared: &Shared, topic: &str, sent: &mut u64) -> Result<(), ClientError> {
+    let client = shared.connect().await;
+    let mut producer = Producer::new(client, topic, ProducerConfig::default()).await?;
+    while !shared.is_over() {
+        for _ in 0..=shared.below(3) {
+            *sent += 1;
+            let key = (*sent / KEYS + shared.below(KEYS)).to_string();
+            let value = shared.next_value();
+            let text = value.to_string();
+            let record = Outgoing {
+                key: Some(key.as_bytes()),
+                value: (shared.below(3) > 0).then_some(text.as_bytes()),
+                timestamp_ms: value,
+                ..Outgoing::default()
+            };
+            producer.send(record).await?;
+        }
+        producer.flush().await?;
+        shared.pause(60).await;
+    }
+    Ok(())
+}

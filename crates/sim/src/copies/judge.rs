@@ -1,0 +1,181 @@
+//! Compares a recovered state with the records that its cluster has committed.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result, ensure};
+use dlog_storage::record::Record;
+
+use super::ledger::{Committed, Entries, Entry, Kind};
+use super::{Bucket, Contents, Ledger, Plan};
+use crate::run::{INPUT, OUTPUT, RECREATED};
+
+/// The topic of committed offsets.
+const OFFSETS: &str = "__consumer_offsets";
+
+/// The group that writes one output for each input, in transactions.
+const WORKERS: &str = "workers";
+
+/// Checks that a state has only committed records, and all that its plan promises.
+///
+/// # Errors
+/// The first difference.
+pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
+    let (nothing, never_led) = (Entries::new(), Committed::default());
+    for (id, end) in &plan.ends {
+        let committed = ledger.partitions.get(id).unwrap_or(&never_led);
+        let entries = contents.get(id).unwrap_or(&nothing);
+        let checked = check_partition(committed, entries, *end);
+        checked.with_context(|| format!("{}-{}", committed.topic, id.partition))?;
+    }
+    if let Some(until_ms) = plan.complete_until_ms {
+        let checked = check_complete(ledger, plan, until_ms - Bucket::MAX_LATENCY_MS as i64);
+        checked.with_context(|| format!("the state claims to be complete until {until_ms}"))?;
+    }
+    if plan.backup.as_ref().is_some_and(|backup| backup.is_atomic) {
+        check_atomic(ledger, plan).context("the backup claims to be atomic")?;
+    }
+    Ok(())
+}
+
+/// Checks that a state has all records that were committed before a time, in Unix ms.
+///
+/// # Errors
+/// The first partition that lacks one.
+pub fn check_complete(ledger: &Ledger, plan: &Plan, until_ms: i64) -> Result<()> {
+    for (id, committed) in &ledger.partitions {
+        let end = match plan.ends.get(id) {
+            None if committed.topic == RECREATED => continue,
+            end => end.copied().unwrap_or(0),
+        };
+        let needed = committed.end_before(until_ms);
+        ensure!(
+            end >= needed,
+            "{}-{} ends at offset {end}, but was committed up to {needed}",
+            committed.topic,
+            id.partition
+        );
+    }
+    Ok(())
+}
+
+/// Checks that the records that a new cluster has added have offsets which the old one has never used.
+///
+/// # Errors
+/// The first offset that is used again.
+pub fn check_new_offsets(old: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
+    for (id, committed) in &old.partitions {
+        // No client knows the offsets of internal topics.
+        let is_visible = !committed.topic.starts_with("__");
+        let Some((entries, end)) = contents.get(id).zip(plan.ends.get(id)) else {
+            continue;
+        };
+        let first = entries.range(end..).find(|(_, entry)| !entry.is_marker());
+        if let Some((offset, _)) = first.filter(|_| is_visible) {
+            ensure!(
+                *offset >= committed.end(),
+                "{}-{} uses offset {offset} again",
+                committed.topic,
+                id.partition
+            );
+        }
+    }
+    Ok(())
+}
+
+fn check_partition(committed: &Committed, entries: &Entries, end: i64) -> Result<()> {
+    ensure!(
+        end <= committed.end(),
+        "it ends at offset {end}, but was only committed up to {}",
+        committed.end()
+    );
+    for (offset, entry) in entries.range(..end) {
+        let original = committed.entries.get(offset);
+        ensure!(
+            original == Some(entry),
+            "offset {offset} has {entry:?} instead of {original:?}"
+        );
+    }
+    if committed.is_compacted {
+        let (wanted, found) = (values(&committed.entries, end), values(entries, end));
+        let mut keys = wanted.keys().chain(found.keys());
+        if let Some(key) = keys.find(|key| wanted.get(*key) != found.get(*key)) {
+            anyhow::bail!(
+                "at offset {end}, a key has {:?} instead of {:?}",
+                found.get(key),
+                wanted.get(key)
+            );
+        }
+        return Ok(());
+    }
+    let mut offsets = committed.entries.range(..end).map(|(offset, _)| offset);
+    match offsets.find(|offset| !entries.contains_key(offset)) {
+        Some(offset) => anyhow::bail!("offset {offset} is missing"),
+        None => Ok(()),
+    }
+}
+
+/// The records before an offset that a reader of committed records gets, in their order.
+fn visible(entries: &Entries, end: i64) -> Vec<&Record> {
+    let (mut is_committed, mut records) = (BTreeMap::new(), Vec::new());
+    for (_, Entry { kind, record }) in entries.range(..end).rev() {
+        match *kind {
+            Kind::Commit(producer) => drop(is_committed.insert(producer, true)),
+            Kind::Abort(producer) => drop(is_committed.insert(producer, false)),
+            Kind::Transactional(producer) if is_committed.get(&producer) != Some(&true) => {}
+            Kind::Transactional(_) | Kind::Plain => records.push(record),
+        }
+    }
+    records.reverse();
+    records
+}
+
+/// The newest record of each key before an offset. Deleted keys are left out.
+fn values(entries: &Entries, end: i64) -> BTreeMap<&[u8], &Record> {
+    let records = visible(entries, end).into_iter();
+    let keyed = records.filter_map(|record| Some((record.key.as_deref()?, record)));
+    let mut values: BTreeMap<_, _> = keyed.collect();
+    values.retain(|_, record| record.value.is_some());
+    values
+}
+
+/// Checks that no group is ahead of its partition, and that the workers have one output for each input that they have passed.
+/// A transaction that is there in part breaks the second rule.
+fn check_atomic(ledger: &Ledger, plan: &Plan) -> Result<()> {
+    let of_topic = |topic: &'static str| {
+        let all = ledger.partitions.iter();
+        let all = all.filter(move |(_, committed)| committed.topic == topic);
+        all.filter_map(|(id, committed)| Some((id, &committed.entries, *plan.ends.get(id)?)))
+    };
+    let offsets = of_topic(OFFSETS).flat_map(|(_, entries, end)| values(entries, end));
+    let mut inputs = 0;
+    for (group, partition, offset) in offsets.filter_map(|(_, record)| input_offset(record)) {
+        let input = of_topic(INPUT).find(|(id, ..)| id.partition == partition);
+        let end = input.map_or(0, |(.., end)| end);
+        ensure!(
+            offset <= end,
+            "the group {group} is at offset {offset} of {INPUT}-{partition}, which ends at {end}"
+        );
+        inputs += if group == WORKERS { offset } else { 0 };
+    }
+    let outputs = of_topic(OUTPUT).map(|(_, entries, end)| visible(entries, end).len());
+    let outputs: usize = outputs.sum();
+    ensure!(
+        outputs as i64 == inputs,
+        "it has {outputs} outputs for {inputs} inputs"
+    );
+    Ok(())
+}
+
+/// The group, the partition and the offset of a record that commits an offset of the input topic.
+fn input_offset(record: &Record) -> Option<(&str, i32, i64)> {
+    fn text(bytes: &[u8]) -> Option<(&str, &[u8])> {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let (text, rest) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
+        Some((str::from_utf8(text).ok()?, rest))
+    }
+    let (group, rest) = text(record.key.as_deref()?.strip_prefix(&[0, 1])?)?;
+    let (topic, rest) = text(rest)?;
+    let partition = i32::from_be_bytes(*rest.first_chunk()?);
+    let offset = i64::from_be_bytes(*record.value.as_deref()?.get(2..)?.first_chunk()?);
+    (topic == INPUT).then_some((group, partition, offset))
+}

@@ -1,0 +1,139 @@
+//! A state to recover: its plan, its records, and the recovery that `dlog recover` makes of it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use dlog_backup::recovery::{Recovery, Request};
+use dlog_broker::refound::RecoveryFolder;
+use dlog_broker::{BrokerConfig, BrokerState};
+use dlog_env::Env;
+use dlog_remote::{Backup, PartitionId};
+use parking_lot::Mutex;
+
+use super::Bucket;
+use super::ledger::{self, Entries};
+
+/// Delay before an operator repeats a recovery that has failed.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The entries of all partitions.
+pub type Contents = BTreeMap<PartitionId, Entries>;
+
+/// The promises of a recovery.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The offset after the last record of each partition.
+    pub ends: BTreeMap<PartitionId, i64>,
+    /// The backup; `None` for the newest state.
+    pub backup: Option<Backup>,
+    /// The state has all records that were committed before this time, in Unix ms.
+    pub complete_until_ms: Option<i64>,
+}
+
+impl Plan {
+    fn of(recovery: &Recovery) -> Self {
+        let copies = recovery.partitions.iter();
+        let atomic = recovery.backup.as_ref().filter(|backup| backup.is_atomic);
+        Self {
+            ends: copies.map(|copy| (copy.id, copy.offsets.end)).collect(),
+            backup: recovery.backup.clone(),
+            complete_until_ms: (recovery.complete_until_ms)
+                .or(atomic.map(|backup| backup.created_ms)),
+        }
+    }
+
+    /// The records that a server has in the partitions of this plan, as far as it leads them.
+    pub fn read_led(&self, server: &BrokerState) -> Result<Contents> {
+        let mut contents = Contents::new();
+        for topic in server.partitions.topics().iter() {
+            for partition in topic.partitions().iter().filter(|one| one.leads()) {
+                let id = partition.key().into();
+                if self.ends.contains_key(&id) {
+                    contents.insert(id, ledger::read(partition.log()?, 0)?);
+                }
+            }
+        }
+        Ok(contents)
+    }
+}
+
+/// The recovery of a cluster.
+#[derive(Debug)]
+pub struct Recover {
+    bucket: Arc<Bucket>,
+    cluster: String,
+    request: Request,
+    /// The plan of the last attempt.
+    plan: Mutex<Option<Plan>>,
+}
+
+impl Recover {
+    /// The recovery of a backup, or of the newest state, for this number of nodes.
+    pub fn new(bucket: &Arc<Bucket>, cluster: &str, backup: Option<String>, nodes: u16) -> Self {
+        Self {
+            bucket: bucket.clone(),
+            cluster: cluster.to_owned(),
+            request: Request {
+                backup,
+                nodes,
+                old_cluster_is_gone: true,
+                ..Request::default()
+            },
+            plan: Mutex::default(),
+        }
+    }
+
+    /// The plan with which the new cluster was founded.
+    pub fn plan(&self) -> Result<Plan> {
+        self.plan.lock().clone().context("nothing was recovered")
+    }
+
+    async fn prepare(&self, earlier_attempt: Option<String>) -> Result<Recovery> {
+        let request = Request {
+            earlier_attempt,
+            ..self.request.clone()
+        };
+        let archive = self.bucket.archive(&self.cluster)?;
+        Ok(Recovery::prepare(archive, request, self.bucket.now_ms()).await?)
+    }
+
+    /// Reads the records that the recovery would restore, and changes nothing.
+    pub async fn rehearse(&self) -> Result<(Plan, Contents)> {
+        let recovery = self.prepare(None).await?;
+        if let Some((id, error)) = recovery.damaged.first() {
+            bail!("the copy of {id:?} is damaged: {error}");
+        }
+        let (archive, mut contents) = (recovery.archive(), Contents::new());
+        for copy in &recovery.partitions {
+            let entries = contents.entry(copy.id).or_default();
+            for piece in &copy.pieces {
+                let bytes = archive.read_bytes(&piece.object, piece.bytes.clone());
+                for batch in archive.open_piece(piece, bytes.await?)? {
+                    entries.extend(ledger::entries_of(&batch)?);
+                }
+            }
+        }
+        Ok((Plan::of(&recovery), contents))
+    }
+
+    /// Founds the new cluster in a data folder, unless that is done. It tries again after each failure, as an operator would.
+    pub async fn found(&self, env: &Env, config: &BrokerConfig) {
+        while let Err(error) = self.try_to_found(env, config).await {
+            tracing::warn!("the recovery has failed: {error:#}");
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn try_to_found(&self, env: &Env, config: &BrokerConfig) -> Result<()> {
+        let folder = RecoveryFolder::open(env, config)?;
+        if !folder.is_founded() {
+            let earlier_attempt = folder.begun().map(|begun| begun.new_cluster.clone());
+            let recovery = self.prepare(earlier_attempt).await?;
+            *self.plan.lock() = Some(Plan::of(&recovery));
+            folder.found(recovery, self.bucket.now_ms()).await?;
+        }
+        Ok(())
+    }
+}
