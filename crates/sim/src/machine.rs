@@ -92,6 +92,8 @@ pub struct Machine {
 struct Running {
     process: Process,
     server: Arc<Mutex<Option<Result<Broker, String>>>>,
+    /// The server during its shutdown.
+    stopping: Option<Arc<BrokerState>>,
     /// Whether the process is paused while time continues.
     is_paused: bool,
 }
@@ -192,6 +194,7 @@ impl Machine {
         self.running = Some(Running {
             process,
             server,
+            stopping: None,
             is_paused: false,
         });
         Ok(())
@@ -250,13 +253,20 @@ impl Machine {
         }
     }
 
+    /// The server, also while it shuts down. It may still commit records then.
+    pub fn server_until_its_end(&self) -> Option<Arc<BrokerState>> {
+        self.server()
+            .or_else(|| self.running.as_ref()?.stopping.clone())
+    }
+
     /// Starts a clean shutdown of the server.
     pub fn stop(&mut self) {
-        let Some(running) = &self.running else {
+        let Some(running) = &mut self.running else {
             return;
         };
         let server = running.server.lock().take();
         if let Some(Ok(server)) = server {
+            running.stopping = Some(server.state().clone());
             // If the shutdown is cut short, the next start recovers the logs.
             running
                 .process

@@ -7,7 +7,10 @@ use dlog_client::{ClientError, Outgoing, Producer, ProducerConfig};
 use super::Shared;
 
 /// Number of keys that are in use at a time.
-const KEYS: u64 = 8;
+const KEYS: u64 = 24;
+
+/// Average number of records with the same key.
+const RECORDS_PER_KEY: u64 = 3;
 
 /// Sends until the work is over. The keys move on, so that a lost tombstone is not hidden by a later record.
 pub async fn set_and_erase(shared: Arc<Shared>, topic: &'static str) {
@@ -23,14 +26,14 @@ async fn send(shared: &Shared, topic: &str, sent: &mut u64) -> Result<(), Client
     let client = shared.connect().await;
     let mut producer = Producer::new(client, topic, ProducerConfig::default()).await?;
     while !shared.is_over() {
-        for _ in 0..=shared.below(3) {
+        for _ in 0..=shared.below(6) {
             *sent += 1;
-            let key = (*sent / KEYS + shared.below(KEYS)).to_string();
+            let key = (*sent / RECORDS_PER_KEY + shared.below(KEYS)).to_string();
             let value = shared.next_value();
             let text = value.to_string();
             let record = Outgoing {
                 key: Some(key.as_bytes()),
-                value: (shared.below(3) > 0).then_some(text.as_bytes()),
+                value: (shared.below(2) > 0).then_some(text.as_bytes()),
                 timestamp_ms: value,
                 ..Outgoing::default()
             };

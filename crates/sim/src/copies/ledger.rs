@@ -126,7 +126,7 @@ impl Ledger {
     /// # Errors
     /// When a log cannot be read.
     pub fn observe(&mut self, machines: &[Machine], now_ms: i64) -> Result<()> {
-        for server in machines.iter().filter_map(Machine::server) {
+        for server in machines.iter().filter_map(Machine::server_until_its_end) {
             self.cluster.clone_from(&server.identity.cluster_id);
             let topics = server.partitions.topics();
             let topics = topics.iter().filter(|topic| is_recovered(&topic.name));

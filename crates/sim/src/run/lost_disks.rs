@@ -31,7 +31,7 @@ const MAX_CATCH_UP_MS: i64 = 25_000;
 /// Time in which the recovery and the restore have faults, in ms.
 const RECOVERY_FAULTS_MS: u64 = 4_000;
 
-/// Time in which clients write to the new cluster, in ms.
+/// Time in which clients write to a healthy cluster, in ms.
 const NEW_WORK_MS: u64 = 500;
 
 /// See the module's documentation.
@@ -73,9 +73,9 @@ impl<'a> LostDisks<'a> {
         let plan = self.recover(&old.cluster)?;
         let restored = judge::check(&old, &plan, &self.read(&plan)?);
         restored.context("the restored records are wrong")?;
-        self.write_new_records()?;
+        let settled = self.settle(&[INPUT, OUTPUT]);
+        settled.context("in the new cluster")?;
         judge::check_new_offsets(&old, &plan, &self.read(&plan)?)?;
-        self.settle().context("in the new cluster")?;
         watch::compare(&self.world.machines)?;
         self.verify(&self.ledger.cluster)
     }
@@ -144,28 +144,27 @@ impl<'a> LostDisks<'a> {
         if self.random.below(2) == 0 {
             self.end_faults()?;
             self.world.shared.is_over.store(true, Ordering::Relaxed);
-            self.settle()?;
+            self.settle(&[])?;
             self.audit()?;
         }
         Ok(())
     }
 
-    /// Waits until the cluster is healthy, and checks that the store soon has all its records.
-    fn settle(&mut self) -> Result<()> {
+    /// Waits until the cluster is healthy and the store has caught up. Then writes to the topic with tombstones and to these
+    /// ones, and checks that the new records reach the store in time.
+    fn settle(&mut self, topics: &[&'static str]) -> Result<()> {
         self.heal()?;
         let healed_ms = self.bucket.now_ms();
-        self.wait(Bucket::CATCH_UP_MS)?;
-        loop {
-            let plan = self
-                .rehearse(None)
-                .context("the newest state in the store")?;
-            let complete = judge::check_complete(&self.ledger, &plan, healed_ms);
-            let may_wait = self.bucket.now_ms() < healed_ms + MAX_CATCH_UP_MS;
-            if complete.is_ok() || !may_wait {
-                return complete.context("the store does not catch up");
-            }
-            self.wait(Bucket::CATCH_UP_MS)?;
+        while let Err(error) = judge::check_complete(&self.ledger, &self.newest()?, healed_ms) {
+            let is_in_time = self.bucket.now_ms() < healed_ms + MAX_CATCH_UP_MS;
+            ensure!(is_in_time, "the store does not catch up: {error}");
+            self.wait(AUDIT_INTERVAL_MS)?;
         }
+        self.write_new_records(topics)?;
+        let written_ms = self.bucket.now_ms();
+        self.wait(Bucket::CATCH_UP_MS)?;
+        let complete = judge::check_complete(&self.ledger, &self.newest()?, written_ms);
+        complete.context("a healthy cluster copies too late")
     }
 
     /// The names of the backups that have not expired, the oldest first.
@@ -185,8 +184,12 @@ impl<'a> LostDisks<'a> {
             checked.with_context(|| format!("the backup {name}"))?;
             self.audited = Some(name);
         }
-        let checked = self.rehearse(None).map(drop);
-        checked.context("the newest state in the store")
+        self.newest().map(drop)
+    }
+
+    /// Checks the newest state in the store, and returns its plan.
+    fn newest(&self) -> Result<Plan> {
+        self.rehearse(None).context("the newest state in the store")
     }
 
     fn rehearse(&self, backup: Option<String>) -> Result<Plan> {
@@ -250,22 +253,22 @@ impl<'a> LostDisks<'a> {
         Ok(contents)
     }
 
-    /// Writes to the new cluster, with clients that have a history of their own.
-    fn write_new_records(&mut self) -> Result<()> {
+    /// Writes with clients that have a history of their own.
+    fn write_new_records(&mut self, topics: &[&'static str]) -> Result<()> {
         let old = self.world.shared.clone();
         let shared = Shared::new(old.config.clone(), old.replicas, self.random.next());
         let erasing = clients::set_and_erase(shared.clone(), STATES);
         let mut working = vec![self.world.begin("the producer of tombstones", erasing)];
-        for (process, topic) in [(1, INPUT), (2, OUTPUT)] {
+        for (process, topic) in (1..).zip(topics.iter().copied()) {
             let work = clients::produce(shared.clone(), process, Load { topic, keys: 0 });
             working.push(self.world.begin(&format!("the producer of {topic}"), work));
         }
-        let before = self.ledger.records_of(INPUT);
+        let before = self.ledger.records_of(STATES);
         self.wait(NEW_WORK_MS)?;
         let until_ms = self.world.now_ms() + HEAL_TIMEOUT_MS;
-        while self.ledger.records_of(INPUT) == before {
+        while self.ledger.records_of(STATES) == before {
             let is_in_time = self.world.now_ms() < until_ms;
-            ensure!(is_in_time, "the new cluster takes no records");
+            ensure!(is_in_time, "the cluster takes no records");
             self.step()?;
         }
         shared.is_over.store(true, Ordering::Relaxed);
@@ -285,5 +288,5 @@ async fn create(shared: Arc<Shared>) {
         ("delete.retention.ms", "100"),
     ];
     let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    shared.create_topic(STATES, 1, &settings).await;
+    shared.create_topic(STATES, 3, &settings).await;
 }
