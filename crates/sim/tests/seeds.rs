@@ -60,6 +60,19 @@ fn the_same_seed_gives_the_same_run_with_logins_acls_and_quotas() {
 }
 
 #[test]
+fn the_same_seed_gives_the_same_loss_of_all_disks_and_recovery() {
+    is_repeated("3", &["--lost-disks"]);
+}
+
+#[test]
+fn a_single_server_is_recovered_after_the_loss_of_its_disk() {
+    let mut command = simulation();
+    command.args(["--seed", "21", "--nodes", "1", "--work", "7"]);
+    command.arg("--lost-disks");
+    assert!(command.status().unwrap().success());
+}
+
+#[test]
 fn a_few_seeds_find_nothing() {
     find_nothing("1", Some("1"), "3");
 }
