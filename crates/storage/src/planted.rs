@@ -20,11 +20,19 @@ pub enum Fault {
     EarlyCoordinator,
     /// Recovery does not verify the checksums of batches.
     UncheckedTail,
+    /// A manifest lists a segment whose upload has failed.
+    UnconfirmedSegment,
+    /// After a failover, a partition is left out of the tails.
+    MissingTail,
+    /// Compaction passes the remote end, and the leader does not notice it.
+    CompactionPastCopies,
+    /// A recovery leaves no gap after the restored records.
+    ReusedOffsets,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 11] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -32,6 +40,10 @@ impl Fault {
         Self::DroppedProducerSnapshot,
         Self::EarlyCoordinator,
         Self::UncheckedTail,
+        Self::UnconfirmedSegment,
+        Self::MissingTail,
+        Self::CompactionPastCopies,
+        Self::ReusedOffsets,
     ];
 }
 

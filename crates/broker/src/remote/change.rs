@@ -8,6 +8,7 @@ use dlog_objects::Store;
 use dlog_remote::{
     EpochStart, LastBatch, Limits, Manifest, Observed, SegmentName, Wanted, names, needs_whole_copy,
 };
+use dlog_storage::planted::{Fault, is_planted};
 use futures_util::future::join_all;
 use tokio::task::JoinSet;
 
@@ -362,7 +363,11 @@ impl Change<'_> {
             );
             uploads.spawn(async move {
                 let _room = room;
-                archive.put_once(&name, bytes).await
+                let uploaded = archive.put_once(&name, bytes).await;
+                if is_planted(Fault::UnconfirmedSegment) {
+                    return Ok(());
+                }
+                uploaded
             });
             added.count += 1;
             added.has_full_one |= is_full;

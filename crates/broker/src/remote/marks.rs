@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use dlog_backup::refound::PROBE_TOPIC;
 use dlog_remote::{Marks, PartitionId};
+use dlog_storage::planted::{Fault, is_planted};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
@@ -84,6 +85,7 @@ impl Known {
             .is_some_and(|since_ms| now_ms - since_ms >= periods(state).compaction_wait_ms());
         let is_pressed = matches!(state.guard.level(), Level::Throttle | Level::Refuse);
         match self.pauses {
+            _ if is_planted(Fault::CompactionPastCopies) => i64::MAX,
             0 if has_waited || is_pressed => i64::MAX,
             0 => remote_end,
             _ => 0,

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use dlog_remote::{LastBatch, LogFacts, RemoteSegment};
 use dlog_storage::disk::read_exact_at;
+use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::{BatchHeader, RecordError};
 use dlog_storage::{Log, LogSlice, ReadLimit, SliceBytes, StorageError};
 
@@ -13,7 +14,10 @@ use super::led::Led;
 /// The state of a log.
 pub(super) fn facts(log: &Log) -> LogFacts {
     // A follower takes both offsets from its leader, and may be elected before it has reached them.
-    let end = log.log_end_offset();
+    let end = match is_planted(Fault::CompactionPastCopies) {
+        true => 0,
+        false => log.log_end_offset(),
+    };
     LogFacts {
         start: log.log_start_offset(),
         size_bytes: log.size_bytes(),

@@ -10,6 +10,7 @@ use dlog_backup::refound::OFFSET_GAP;
 use dlog_backup::{Archive, Error};
 use dlog_metadata::restore::Restore;
 use dlog_remote::{PartitionCopy, Piece};
+use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::control::EndTxnMarker;
 use dlog_storage::record::{Batch, BatchBuilder, patch_base_offset_and_epoch};
 use dlog_storage::{AppendMode, Log, StorageError};
@@ -117,7 +118,7 @@ impl RestoredLog {
                 )?;
                 self.append_new(log, &marker, log.log_end_offset())?;
             }
-            if self.restore.leaves_gap {
+            if self.restore.leaves_gap && !is_planted(Fault::ReusedOffsets) {
                 self.skip_to(
                     log,
                     copy.used_end.saturating_add(OFFSET_GAP.into()),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use dlog_remote::{Periods, Tail, TailEntry, object};
+use dlog_storage::planted::{Fault, is_planted};
 use futures_util::{StreamExt, stream};
 
 use super::led::Led;
@@ -96,6 +97,9 @@ fn waiting(state: &HostState, session: &Session, at_ms: i64) -> VecDeque<Waiting
     let (limits, now_ms) = (session.limits(state), state.monotonic_ms());
     let waiting = session.all_led().into_iter().filter_map(|led| {
         led.observe(now_ms);
+        if is_planted(Fault::MissingTail) && led.epoch > 0 {
+            return None;
+        }
         let (lineage, offsets) = led.state.lock().progress.next_tail(&limits, at_ms)?;
         Some(Waiting {
             led,
