@@ -75,7 +75,11 @@ pub fn retire(disk: &dyn Disk, data_dir: &Path) -> Result<()> {
     }
     for entry in found.iter().filter(|entry| entry.name != GUARD) {
         let path = dir.join(&entry.name);
-        disk.remove_file(&path).map_err(failed("remove", &path))?;
+        match disk.remove_file(&path) {
+            // An interrupted start has left the temporary file of the guard, which has just been renamed.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            removed => removed.map_err(failed("remove", &path))?,
+        }
     }
     Ok(())
 }
