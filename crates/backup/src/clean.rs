@@ -141,15 +141,25 @@ pub async fn topics(
         };
         let is_needed = image.restores().any(|(_, restore)| restore.topic == id);
         if owner.now_ms() - noticed_ms >= owner.periods().delete_delay_ms && !is_needed {
-            delete_topic(archive, id).await?;
+            delete_topic(
+                archive,
+                id,
+                owner.now_ms() - owner.periods().delete_delay_ms,
+            )
+            .await?;
         }
     }
     Ok(())
 }
 
 /// The manifests go first, so that none names a missing segment. The mark goes last, so that an interrupted deletion goes on.
-async fn delete_topic(archive: &Archive, id: Uuid) -> Result<()> {
+///
+/// A topic with objects from after `until_ms` stays. Its mark may be from an earlier deletion, which a restored data folder undid.
+async fn delete_topic(archive: &Archive, id: Uuid, until_ms: i64) -> Result<()> {
     let mut objects = archive.store.list(&archive.names.topic(id)).await?;
+    if objects.iter().any(|one| one.written_ms > until_ms) {
+        return Ok(());
+    }
     objects.retain(|one| names::last_part(&one.name) != names::DELETED);
     let (segments, manifests): (Vec<_>, Vec<_>) = objects
         .into_iter()

@@ -199,7 +199,7 @@ impl Recovery {
         let of_leaders = leaders
             .iter()
             .map(|node| self.activity.complete_until_ms.get(node).copied());
-        self.complete_until_ms = of_leaders.min().flatten();
+        self.complete_until_ms = of_leaders.min().flatten().filter(|ms| *ms > 0);
         let log = image.topic(TRANSACTION_TOPIC).map(|topic| topic.id);
         let log: Vec<_> = self
             .partitions

@@ -401,6 +401,20 @@ async fn nothing_is_copied_to_a_store_that_ignores_conditions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_problem_of_a_failed_check_ends_with_the_outage() {
+    let bucket = Bucket::new();
+    let (server, _) = with_records(&bucket).await;
+    bucket.set_faults(SimFaults {
+        refused_percent: 100,
+        ..SimFaults::default()
+    });
+    task(&server, StoreTask::Check).await.unwrap();
+    assert!(problems(&server).contains("/checks/"));
+    bucket.set_faults(SimFaults::default());
+    until("the end of the problems", || problems(&server).is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_partition_whose_segment_or_manifest_is_damaged_is_copied_again() {
     for (part, bytes) in [
         (SEGMENTS, None),

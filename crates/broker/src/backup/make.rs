@@ -242,7 +242,11 @@ async fn copy(
         let manifest = archive.read_manifest(id).await?;
         let mut copy = PartitionCopy::of_manifest(&archive.names, id, &manifest);
         noted.is_atomic &= end.is_some_and(|it| {
-            copy.offsets.end >= it.end && manifest.origin.compacted_before <= it.end
+            copy.offsets.end >= it.end
+                && it
+                    .last_epoch
+                    .is_none_or(|epoch| manifest.offsets_of_epoch(epoch).contains(&(it.end - 1)))
+                && manifest.origin.compacted_before <= it.end
         });
         copy.cut(end.map_or(i64::MAX, |it| it.end.max(manifest.origin.compacted_before)));
         copies.push(copy);

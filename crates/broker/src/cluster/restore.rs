@@ -111,7 +111,11 @@ fn place(planner: &Planner<'_>, lost: &[i32]) -> Vec<MetadataRecord> {
     let (image, nodes) = (planner.image, planner.placeable());
     let stays =
         |node: &i32| image.broker(*node).is_some_and(|it| !it.is_leaving) && !lost.contains(node);
-    let (mut changes, mut turns) = (Changes::default(), nodes.iter().cycle());
+    // Otherwise each topic with one partition would be restored on the first node.
+    let first = image.restores().next().map_or(0, |(topic, _)| {
+        topic.id.as_u128() as usize % nodes.len().max(1)
+    });
+    let (mut changes, mut turns) = (Changes::default(), nodes.iter().cycle().skip(first));
     for (topic, restore) in image.restores() {
         for (now, index) in topic
             .partitions

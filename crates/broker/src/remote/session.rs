@@ -50,6 +50,8 @@ pub(crate) struct Session {
     clock_offset_ms: AtomicI64,
     /// Whether the store has passed a check, and has not been found unfit since.
     is_checked: AtomicBool,
+    /// Whether the last check has found the store unusable.
+    has_failed_check: AtomicBool,
     /// Whether the last tail has reached the store. Otherwise no change begins: thousands would fail in the same way.
     pub(super) answers: AtomicBool,
 }
@@ -82,6 +84,7 @@ impl Session {
             completeness: Mutex::default(),
             clock_offset_ms: AtomicI64::new(state.now_ms() - state.monotonic_ms()),
             is_checked: AtomicBool::new(false),
+            has_failed_check: AtomicBool::new(false),
             answers: AtomicBool::new(true),
         })
     }
@@ -167,10 +170,11 @@ impl Session {
             &clock,
         )
         .await;
-        if checked
+        let has_failed = checked
             .worst()
-            .is_none_or(|worst| worst.severity < Severity::Unusable)
-        {
+            .is_some_and(|worst| worst.severity == Severity::Unusable);
+        self.has_failed_check.store(has_failed, Ordering::Release);
+        if !has_failed {
             self.clock_offset_ms
                 .store(offset_ms + checked.store_ahead_ms, Ordering::Relaxed);
             if self.location.folder().is_some() {
@@ -194,22 +198,23 @@ impl Session {
     async fn keep_checked(&self, state: &Arc<HostState>) {
         let mut failures = 0;
         loop {
-            let severity = self
-                .check(state)
-                .await
-                .worst()
-                .map_or(Severity::Ok, |worst| worst.severity);
-            let periods = periods(state);
-            failures = if severity == Severity::Unusable {
-                failures + 1
-            } else {
-                0
+            self.check(state).await;
+            let checked_ms = state.monotonic_ms();
+            failures = match self.has_failed_check.load(Ordering::Acquire) {
+                true => failures + 1,
+                false => 0,
             };
-            sleep_ms(match failures {
-                0 => periods.max_age_ms,
-                _ => retry_ms(state, failures, periods.tail_ms),
-            })
-            .await;
+            if failures > 0 {
+                sleep_ms(retry_ms(state, failures, periods(state).tail_ms)).await;
+            }
+            // The check of an operator may fail meanwhile. Its problem is shown until a check succeeds.
+            while failures == 0 && !self.has_failed_check.load(Ordering::Acquire) {
+                let left_ms = checked_ms + periods(state).max_age_ms - state.monotonic_ms();
+                if left_ms <= 0 {
+                    break;
+                }
+                sleep_ms(left_ms.min(periods(state).tail_ms)).await;
+            }
         }
     }
 

@@ -145,6 +145,8 @@ fn client_options(endpoint: Option<&str>) -> ClientOptions {
     ClientOptions::new()
         .with_timeout_disabled()
         .with_allow_http(is_plaintext)
+        // A container may have no certificate authorities. No client could be built there, although this one needs none.
+        .with_no_system_certificates(is_plaintext)
 }
 
 fn retries() -> RetryConfig {
