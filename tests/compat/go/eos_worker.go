@@ -35,7 +35,7 @@ type eosWorker struct {
 	stopped                     atomic.Bool
 }
 
-// runEos takes `transform|mix BOOTSTRAP PREFIX ID PROCESS SEED FILE PROTOCOL`.
+// runEos takes `transform|mix|listen BOOTSTRAP PREFIX ID PROCESS SEED FILE PROTOCOL`.
 func runEos(arguments []string) error {
 	process, err := strconv.Atoi(arguments[4])
 	if err != nil {
@@ -64,6 +64,9 @@ func runEos(arguments []string) error {
 	}()
 	if arguments[0] == "mix" {
 		return worker.mix()
+	}
+	if arguments[0] == "listen" {
+		return worker.listen()
 	}
 	return worker.transform()
 }
@@ -163,6 +166,27 @@ func (w *eosWorker) transform() error {
 		session.AllowRebalance()
 	}
 	session.Close()
+	return nil
+}
+
+// listen reads the inputs as the only member of a group, and commits its offsets.
+func (w *eosWorker) listen() error {
+	client, err := kgo.NewClient(w.options(w.grouped(w.identity, w.prefix+"-in", kgo.ReadCommitted())...)...)
+	if err != nil {
+		return err
+	}
+	defer client.CloseAllowingRebalance()
+	for !w.stopped.Load() {
+		records, began, err := w.poll(client.PollRecords)
+		if err != nil {
+			return err
+		}
+		w.history.poll(began, "read_committed", records)
+		if err := client.CommitUncommittedOffsets(context.Background()); err != nil {
+			fmt.Fprintln(os.Stderr, "commit:", err)
+		}
+		client.AllowRebalance()
+	}
 	return nil
 }
 

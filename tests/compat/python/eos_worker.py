@@ -1,10 +1,11 @@
-"""confluent-kafka's part of `cargo xtask eos|chaos|failover`: `transform|mix|send|watch BOOTSTRAP PREFIX ID PROCESS SEED
-FILE PROTOCOL [SETTING=VALUE...]`.
+"""confluent-kafka's part of `cargo xtask eos|chaos|failover|backup`: `transform|mix|send|watch|listen BOOTSTRAP PREFIX ID
+PROCESS SEED FILE PROTOCOL [SETTING=VALUE...]`.
 
 transform consumes, transforms and produces in transactions: one output for each input, in the partition of the
 same number, whose key names the input; every tenth transaction is aborted on purpose. mix does sends and polls
 at random, in and outside of transactions, assigned and subscribed. send writes a steady stream of inputs, watch reads
-all topics along. They run until SIGTERM; one that was fenced ends with 3, one that cannot go on with 4.
+all topics along, listen reads the inputs in a group of its own. They run until SIGTERM; one that was fenced ends with 3,
+one that cannot go on with 4.
 
 The protocol is that of the groups; `default` leaves all settings as the library has them, but for those that are given,
 and those without which a mode would mean something else. `every.ms` is the time between two inputs of send."""
@@ -410,6 +411,16 @@ def watch(worker):
     consumer.close()
 
 
+def listen(worker: Worker) -> None:
+    """Reads the inputs as the only member of a group, and commits its offsets."""
+    consumer = worker.consumer(worker.identity, "read_committed", {"enable.auto.commit": True})
+    batches = Batches(worker, consumer, "read_committed")
+    batches.subscribe(f"{worker.prefix}-in")
+    while not worker.stopped:
+        batches.poll(0.2)
+    consumer.close()
+
+
 def main():
     mode, *arguments = sys.argv[1:]
     worker = Worker(*arguments)
@@ -417,7 +428,7 @@ def main():
         if mode == "mix":
             Mix(worker).run()
         else:
-            {"transform": transform, "send": send, "watch": watch}[mode](worker)
+            {"transform": transform, "send": send, "watch": watch, "listen": listen}[mode](worker)
     except KafkaException as failure:
         traceback.print_exc()
         sys.exit(FENCED if failure.args[0].code() in FENCING else BROKEN)

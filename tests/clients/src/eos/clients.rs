@@ -47,19 +47,21 @@ pub enum Role {
     Send(Library),
     /// Reads all topics while they are written.
     Watch(Library),
+    /// Reads the inputs as the only member of a group, and commits its offsets.
+    Listen(Library),
 }
 
 impl Role {
     /// Whether the client must not end after any error.
     fn is_steady(self) -> bool {
-        matches!(self, Self::Send(_) | Self::Watch(_))
+        matches!(self, Self::Send(_) | Self::Watch(_) | Self::Listen(_))
     }
 
     /// Whether this event shows progress of the client.
     fn is_done_by(self, event: &Event) -> bool {
         let is_it = match self {
             Self::Send(_) => matches!(event.op, Op::Send { .. }),
-            Self::Watch(_) => matches!(event.op, Op::Poll { .. }),
+            Self::Watch(_) | Self::Listen(_) => matches!(event.op, Op::Poll { .. }),
             Self::Transform(_) | Self::Mix(_) | Self::Streams => matches!(event.op, Op::Commit),
         };
         event.phase == Phase::Ok && is_it
@@ -195,6 +197,7 @@ impl<'a> Clients<'a> {
             Role::Mix(library) => (library, "mix"),
             Role::Send(library) => (library, "send"),
             Role::Watch(library) => (library, "watch"),
+            Role::Listen(library) => (library, "listen"),
             Role::Streams => (Library::Java, "streams"),
         };
         let name = match role {

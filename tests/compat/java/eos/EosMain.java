@@ -1,5 +1,5 @@
 /**
- * The Java clients of {@code cargo xtask eos|chaos|failover}: {@code transform|mix|send|watch|streams BOOTSTRAP PREFIX ID
+ * The Java clients of {@code cargo xtask eos|chaos|failover|backup}: {@code transform|mix|send|watch|listen|streams BOOTSTRAP PREFIX ID
  * PROCESS SEED FILE PROTOCOL [SETTING=VALUE...]}; for streams the file is the folder of its state. They run until SIGTERM;
  * one that was fenced ends with 3, one that cannot go on with 4. {@code eos_worker.py}
  * describes the modes and the protocol {@code default}.
@@ -19,7 +19,8 @@ public final class EosMain {
                 case "mix" -> new Mix(worker).run();
                 case "send" -> Steady.send(worker);
                 case "watch" -> Steady.watch(worker);
-                default -> throw new IllegalArgumentException("transform, mix, send, watch or streams");
+                case "listen" -> Steady.listen(worker);
+                default -> throw new IllegalArgumentException("transform, mix, send, watch, listen or streams");
             }
         } catch (RuntimeException failure) {
             failure.printStackTrace();

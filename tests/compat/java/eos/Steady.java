@@ -38,6 +38,21 @@ final class Steady {
         producer.close();
     }
 
+    /** Reads the inputs as the only member of a group, and commits its offsets. */
+    static void listen(Worker worker) {
+        KafkaConsumer<String, String> consumer = worker.consumer(worker.prefix + "-" + worker.id, "read_committed", Map.of());
+        consumer.subscribe(List.of(worker.prefix + "-in"));
+        while (!worker.stopped) {
+            long began = History.now();
+            ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(200));
+            worker.history.poll(began, "read_committed", records);
+            if (!records.isEmpty()) {
+                consumer.commitAsync();
+            }
+        }
+        consumer.close();
+    }
+
     /** Reads every topic from its first record on. */
     static void watch(Worker worker) {
         KafkaConsumer<String, String> consumer = worker.reader();
