@@ -17,8 +17,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use dlog_test_clients::steps::{self, Steps};
 use dlog_test_clients::{
-    chaos, compat, containers, dataset, eos, failover, grpc, kafka, permissions, security, share,
-    upgrade, watch,
+    backup, chaos, compat, containers, dataset, eos, failover, grpc, kafka, permissions, security,
+    share, upgrade, watch,
 };
 
 /// Automation of this repository.
@@ -47,6 +47,8 @@ enum Command {
     Eos(eos::EosOptions),
     /// Runs a cluster whose nodes are killed, paused and cut off, with real clients, and judges the outcome.
     Chaos(chaos::ChaosOptions),
+    /// Loses a cluster under the load of real clients, and recovers it from test stores.
+    Backup(backup::BackupOptions),
     /// Brings three nodes of a release to the current version one by one, and back, with real clients, and judges the outcome.
     Upgrade(upgrade::UpgradeOptions),
     /// Measures how long writes wait when a node is killed or falls silent.
@@ -95,6 +97,7 @@ fn main() -> ExitCode {
         Command::Dataset(options) => dataset::run(&mut steps, &options),
         Command::Eos(options) => eos::run(&mut steps, &options),
         Command::Chaos(options) => chaos::run(&mut steps, &options),
+        Command::Backup(options) => backup::run(&mut steps, &options),
         Command::Upgrade(options) => upgrade::run(&mut steps, &options),
         Command::Failover(options) => failover::run(&mut steps, &options),
         Command::Grpc(options) => grpc::run(&mut steps, &options),

@@ -278,6 +278,44 @@ impl Cluster {
         Ok(())
     }
 
+    /// SIGKILL for all nodes at once. Their folders are removed.
+    ///
+    /// # Errors
+    /// When a node had ended before, or the operating system's error.
+    pub fn lose(&mut self) -> Result<()> {
+        self.must_run()?;
+        for node in 0..self.size() {
+            self.signal(node, Signal::KILL)?;
+        }
+        for node in &mut self.nodes {
+            node.process = None;
+            std::fs::remove_dir_all(node.options.data_dir())?;
+        }
+        Ok(())
+    }
+
+    /// Starts the first node of a lost cluster with `dlog recover` and these arguments.
+    ///
+    /// # Errors
+    /// When it does not become ready.
+    pub fn recover(&mut self, arguments: &[&str]) -> Result<()> {
+        let first = &mut self.nodes[0];
+        ensure!(first.process.is_none(), "the node runs already");
+        first.process = Some(first.options.clone().recovering(arguments).launch()?);
+        self.until_ready()
+    }
+
+    /// Starts all nodes but the first, which has [recovered](Self::recover) the cluster.
+    ///
+    /// # Errors
+    /// When a node does not become ready.
+    pub fn join(&mut self) -> Result<()> {
+        for node in 1..self.size() {
+            self.launch(node)?;
+        }
+        self.until_ready()
+    }
+
     /// Starts a node that is down and should refuse to start. Returns its log.
     ///
     /// # Errors

@@ -11,6 +11,7 @@
 //! * [`dataset`]: a real data set through real clients, while the server is killed.
 //! * [`eos`]: transactions of real clients, with kills of server and clients.
 //! * [`chaos`]: a cluster with failures, and real clients that should not notice.
+//! * [`backup`]: copies, backups and recoveries, with real clients and test stores.
 //! * [`upgrade`]: three nodes of a release go to the current version one by one, and back, under load.
 //! * [`failover`]: how long writes wait after a node has failed.
 //! * [`grpc`]: the examples of gRPC clients, in Python and Go, while a node is killed.
@@ -22,9 +23,10 @@
 //! * [`containers`]: `docker compose up`, and clients on the host and in containers.
 //! * [`steps`]: the steps of a run, and the summary at its end.
 //!
-//! `cargo xtask compat|dataset|eos|chaos|upgrade|failover|grpc|permissions|security|share|watch|containers` start them. The judges decide only from
-//! recorded histories, and have their own tests.
+//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|failover|grpc|permissions|security|share|watch|containers` start them.
+//! The judges decide only from recorded histories, and have their own tests.
 
+pub mod backup;
 pub mod chaos;
 pub mod cluster;
 pub mod compat;

@@ -177,6 +177,8 @@ pub struct ServerOptions {
     program: Option<PathBuf>,
     data_dir: PathBuf,
     log: Log,
+    /// The command of the program, with its own arguments.
+    command: Vec<String>,
     args: Vec<String>,
     /// Program and arguments that start the server's program, which follows them.
     starter: Vec<OsString>,
@@ -210,6 +212,7 @@ impl ServerOptions {
             program: None,
             data_dir,
             log: Log::Folder(log_dir),
+            command: vec!["serve".to_owned()],
             args: Vec::new(),
             starter: Vec::new(),
         }
@@ -235,6 +238,14 @@ impl ServerOptions {
     /// Adds arguments of `dlog serve`.
     pub fn args(mut self, args: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.args.extend(args.into_iter().map(Into::into));
+        self
+    }
+
+    /// Runs `dlog recover` with these arguments in place of `dlog serve`.
+    #[must_use]
+    pub fn recovering(mut self, arguments: &[&str]) -> Self {
+        let words = ["recover"].iter().chain(arguments);
+        self.command = words.map(|word| (*word).to_owned()).collect();
         self
     }
 
@@ -278,7 +289,10 @@ impl ServerOptions {
         }
         // A variable of the tests. The server would refuse it as an unknown setting.
         command.env_remove("DLOG_SEED");
-        command.arg("serve").arg("--data-dir").arg(&self.data_dir);
+        command
+            .args(&self.command)
+            .arg("--data-dir")
+            .arg(&self.data_dir);
         let mut defaults = vec![("--kafka", "127.0.0.1:0"), ("--http", "127.0.0.1:0")];
         if self.program.is_none() {
             // Turns off the probe, whose topic tests do not expect. Programs of other releases may not know the setting.

@@ -1,0 +1,108 @@
+//! `cargo xtask backup`: tests copies, backups and recoveries with real processes, real clients and test stores.
+//!
+//! Each step starts its own store (`stores`) and its own three nodes (`site`) on loopback addresses. `load` runs the clients of
+//! [`eos`](crate::eos), and `ledger` compares their histories with the recovered topics. `proxy` disturbs a store.
+
+mod ledger;
+mod load;
+mod providers;
+mod proxy;
+mod recovery;
+mod site;
+mod slow;
+mod stores;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use clap::{Args, ValueEnum};
+
+use crate::eos::programs::{Library, Programs};
+use crate::server;
+use crate::steps::{Outcome, Steps};
+
+/// Options of `cargo xtask backup`.
+#[derive(Clone, Debug, Args)]
+pub struct BackupOptions {
+    /// Run only these steps.
+    #[arg(long, value_name = "STEP", value_delimiter = ',')]
+    pub only: Vec<Scenario>,
+    /// The group protocol of the clients that support both.
+    #[arg(long, default_value = "classic", value_parser = ["classic", "consumer"])]
+    pub protocol: String,
+    /// The server's program instead of the one that cargo builds.
+    #[arg(long, env = "DLOG_BIN")]
+    pub dlog: Option<PathBuf>,
+}
+
+/// A step of the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Scenario {
+    /// A cluster is lost under load, and recovered from its newest copies.
+    Lost,
+    /// A cluster is recovered from a backup that was made under load.
+    Backup,
+    /// A recovery from azurite, and the refusal of fake-gcs-server.
+    Stores,
+    /// A store that is slow, fails or is silent.
+    Slow,
+}
+
+/// The programs and the folder of a step.
+struct Bench<'a> {
+    root: &'a Path,
+    programs: &'a Programs,
+    protocol: &'static str,
+    folder: PathBuf,
+}
+
+/// Runs each chosen scenario as a step.
+pub fn run(steps: &mut Steps, options: &BackupOptions) {
+    let mut programs = None;
+    steps.record("backup: programs", |root| {
+        let dlog = options.dlog.clone();
+        let dlog = dlog.map_or_else(|| server::build(root), Ok)?;
+        match Programs::prepare(root, dlog, &Library::ALL)? {
+            Ok(prepared) => programs = Some(prepared),
+            Err(missing) => return Ok(Outcome::Failed(missing)),
+        }
+        Ok(Outcome::Passed)
+    });
+    let Some(programs) = programs else { return };
+    let is_chosen =
+        |scenario: &&Scenario| options.only.is_empty() || options.only.contains(scenario);
+    for scenario in Scenario::value_variants().iter().filter(is_chosen) {
+        let name = format!("{scenario:?}").to_lowercase();
+        steps.step(&format!("backup: {name}"), |root| {
+            let bench = Bench {
+                root,
+                programs: &programs,
+                protocol: match options.protocol.as_str() {
+                    "consumer" => "consumer",
+                    _ => "classic",
+                },
+                folder: root.join("target/compat/backup").join(&name),
+            };
+            bench.run(*scenario)
+        });
+    }
+}
+
+impl Bench<'_> {
+    /// Runs a scenario in an empty folder, which stays after a failure.
+    fn run(&self, scenario: Scenario) -> Result<()> {
+        if self.folder.exists() {
+            fs::remove_dir_all(&self.folder)?;
+        }
+        fs::create_dir_all(&self.folder)?;
+        let result = match scenario {
+            Scenario::Lost => recovery::newest_state(self),
+            Scenario::Backup => recovery::from_backup(self),
+            Scenario::Stores => providers::run(self),
+            Scenario::Slow => slow::run(self),
+        };
+        result.with_context(|| format!("see {}", self.folder.display()))?;
+        Ok(fs::remove_dir_all(&self.folder)?)
+    }
+}

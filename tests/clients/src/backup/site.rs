@@ -1,0 +1,154 @@
+//! Three nodes that copy to a store, and the commands of their operator.
+
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use serde::Deserialize;
+
+use super::{Bench, load};
+use crate::cluster::Cluster;
+use crate::retry;
+
+const NODES: usize = 3;
+
+/// A cluster with a store.
+pub struct Site {
+    pub cluster: Cluster,
+    url: String,
+}
+
+/// The fields of `dlog remote status --json` that are needed here.
+#[derive(Debug, Deserialize)]
+pub struct Status {
+    pub nodes: Vec<NodeStatus>,
+    pub problems: Vec<String>,
+    pub restoring: Vec<serde_json::Value>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct NodeStatus {
+    pub lag_ms: u64,
+    pub restored_bytes: u64,
+}
+
+impl Site {
+    /// Starts the nodes with the URL and the options of a store, and further settings.
+    pub fn start(
+        bench: &Bench<'_>,
+        url: String,
+        options: &str,
+        more: &[(&str, &str)],
+    ) -> Result<Self> {
+        let store = [
+            ("dlog.remote.url", url.as_str()),
+            ("dlog.remote.options", options),
+        ];
+        let (folder, settings) = (bench.folder.join("nodes"), [&store, more].concat());
+        let cluster = Cluster::start_here(&bench.programs.dlog, &folder, NODES, &settings)?;
+        Ok(Self { cluster, url })
+    }
+
+    /// Runs a command of `dlog`, whose arguments spaces separate.
+    pub fn run(&self, arguments: &str) -> Result<String> {
+        self.cluster
+            .operator()
+            .run(arguments)
+            .with_context(|| format!("dlog {arguments}"))
+    }
+
+    pub fn status(&self) -> Result<Status> {
+        let output = self.cluster.command(&["remote", "status"]).output()?;
+        // The exit code also reports problems, which callers want to see.
+        serde_json::from_slice(&output.stdout)
+            .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())
+    }
+
+    /// Makes a backup, which must be atomic.
+    pub fn back_up(&self, name: &str) -> Result<()> {
+        let text = self.run(&format!("backup create {name} --json"))?;
+        let backup: serde_json::Value = serde_json::from_str(&text)?;
+        ensure!(
+            backup["is_atomic"] == true,
+            "the backup is not atomic: {text}"
+        );
+        Ok(())
+    }
+
+    /// Waits until the store has all records that were written before this call, and no node reports a problem.
+    pub fn until_copied(&self) -> Result<()> {
+        let begun = Instant::now();
+        retry("the copies to catch up", || {
+            let waited_ms = begun.elapsed().as_millis();
+            let status = self.status()?;
+            let current = status
+                .nodes
+                .iter()
+                .filter(|node| u128::from(node.lag_ms) < waited_ms);
+            ensure!(
+                current.count() == NODES && status.problems.is_empty(),
+                "{status:?}"
+            );
+            Ok(())
+        })
+    }
+
+    /// Loses the cluster when all is copied, and checks that a recovery has the same records. Returns their number.
+    pub fn lose_and_compare(&mut self) -> Result<usize> {
+        let before = load::read(&self.cluster)?;
+        self.until_copied()?;
+        self.cluster.lose()?;
+        self.recover(None)?;
+        let after = load::read(&self.cluster)?;
+        ensure!(!before.is_empty(), "nothing was written");
+        ensure!(
+            before == after,
+            "the records differ: {} before, {} after",
+            before.len(),
+            after.len()
+        );
+        Ok(after.len())
+    }
+
+    /// Recovers the lost cluster on its addresses, from a backup or from the newest state.
+    pub fn recover(&mut self, backup: Option<&str>) -> Result<()> {
+        self.begin_recovery(backup)?;
+        self.cluster.join()?;
+        self.until_restored()
+    }
+
+    /// Starts the first node of a recovery. The restore waits for the others.
+    pub fn begin_recovery(&mut self, backup: Option<&str>) -> Result<()> {
+        let nodes = NODES.to_string();
+        let mut arguments = vec![
+            &self.url,
+            "--nodes",
+            &nodes,
+            "--old-cluster-is-gone",
+            "--yes",
+        ];
+        arguments.extend(backup.iter().flat_map(|name| ["--backup", name]));
+        self.cluster.recover(&arguments)
+    }
+
+    /// Waits until all partitions are restored, and have all their replicas.
+    pub fn until_restored(&mut self) -> Result<()> {
+        retry("the end of the restore", || {
+            let status = self.status()?;
+            ensure!(status.restoring.is_empty(), "{status:?}");
+            Ok(())
+        })?;
+        self.cluster.until_whole().map(drop)
+    }
+
+    /// Checks that the cluster can make a backup, that its store is whole, and that all replicas are equal. Stops the nodes.
+    pub fn finish(mut self) -> Result<()> {
+        self.back_up("last")?;
+        self.run("remote verify")?;
+        self.cluster.until_whole()?;
+        let expected = crate::replicas::expected(&self.cluster)?;
+        self.cluster.stop()?;
+        let wrong = crate::replicas::compare(self.cluster.program(), &self.cluster, &expected)?;
+        ensure!(wrong.is_empty(), "replicas differ: {}", wrong.join("; "));
+        Ok(())
+    }
+}

@@ -1,0 +1,236 @@
+//! Installs test stores into the target folder, and starts them on loopback, each with one empty bucket and a file with keys.
+
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use sha2::{Digest as _, Sha256};
+
+use super::Bench;
+use crate::process::{Guarded, free_port, must};
+use crate::{CONDITION_TIMEOUT, retry};
+
+const MOTO: &str = "5.2.7";
+const GOFAKES3: &str = "1.4.0";
+const AZURITE: &str = "3.37.0";
+const FAKE_GCS_SERVER: &str = "1.56.1";
+
+const BUCKET: &str = "copies";
+const S3_KEYS: &str = "AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=test\n";
+const AZURE_ACCOUNT: &str = "test";
+/// As long as a block of SHA-256, so that HMAC takes it as it is.
+const AZURE_KEY: [u8; 64] = [7; 64];
+
+/// A running store. Dropping it kills the process.
+pub struct Store {
+    _process: Guarded,
+    pub address: SocketAddr,
+    scheme: &'static str,
+    keys: PathBuf,
+}
+
+impl Store {
+    pub fn moto(bench: &Bench<'_>) -> Result<Self> {
+        let folder = installed(bench, &format!("moto-{MOTO}"), |folder| {
+            must(Command::new("python3").args(["-m", "venv"]).arg(folder))?;
+            let mut pip = Command::new(folder.join("bin/pip"));
+            must(pip.args(["install", "--quiet", &format!("moto[s3,server]=={MOTO}")]))
+        })?;
+        let mut command = Command::new(folder.join("bin/moto_server"));
+        command.args(["-H", "127.0.0.1", "-p", "0"]);
+        let (process, log) = spawn(bench, "moto", &mut command)?;
+        let address = address_after(&log, "Running on http://127.0.0.1:")?;
+        put(address, &format!("/{BUCKET}"), "")?;
+        Self::new(process, address, "s3", &log, S3_KEYS)
+    }
+
+    pub fn gofakes3(bench: &Bench<'_>) -> Result<Self> {
+        let package = "github.com/johannesboyne/gofakes3/cmd/gofakes3";
+        let mut command = go_program(bench, package, GOFAKES3)?;
+        command.args(["-host", "127.0.0.1:0", "-backend", "memory"]);
+        let (process, log) = spawn(bench, "gofakes3", command.args(["-initialbucket", BUCKET]))?;
+        let address = address_after(&log, "using port: ")?;
+        Self::new(process, address, "s3", &log, S3_KEYS)
+    }
+
+    pub fn azurite(bench: &Bench<'_>) -> Result<Self> {
+        let folder = installed(bench, &format!("azurite-{AZURITE}"), |folder| {
+            let mut npm = Command::new("npm");
+            npm.args(["install", "--no-audit", "--no-fund", "--ignore-scripts"]);
+            must(
+                npm.arg("--prefix")
+                    .arg(folder)
+                    .arg(format!("azurite@{AZURITE}")),
+            )
+        })?;
+        let key = BASE64_STANDARD.encode(AZURE_KEY);
+        let mut command = Command::new(folder.join("node_modules/.bin/azurite-blob"));
+        command
+            .args(["--blobHost", "127.0.0.1", "--blobPort", "0"])
+            .args(["--inMemoryPersistence", "--disableTelemetry"])
+            .env("AZURITE_ACCOUNTS", format!("{AZURE_ACCOUNT}:{key}"));
+        let (process, log) = spawn(bench, "azurite", &mut command)?;
+        let address = address_after(&log, "listens on http://127.0.0.1:")?;
+        create_container(address)?;
+        let keys = format!("AZURE_STORAGE_ACCOUNT_KEY={key}\n");
+        Self::new(process, address, "az", &log, &keys)
+    }
+
+    pub fn fake_gcs_server(bench: &Bench<'_>) -> Result<Self> {
+        let mut command = go_program(bench, "github.com/fsouza/fake-gcs-server", FAKE_GCS_SERVER)?;
+        // Its ready line does not name the port that it got for port 0.
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
+        let data = bench.folder.join("buckets");
+        fs::create_dir_all(data.join(BUCKET))?;
+        command
+            .args([
+                "-scheme",
+                "http",
+                "-backend",
+                "memory",
+                "-host",
+                "127.0.0.1",
+            ])
+            .args(["-port", &address.port().to_string()])
+            .args(["-public-host", &address.to_string()]);
+        let (process, log) = spawn(bench, "fake-gcs-server", command.arg("-data").arg(data))?;
+        retry("the store to listen", || Ok(TcpStream::connect(address)?))?;
+        let account = serde_json::json!({
+            "gcs_base_url": format!("http://{address}"),
+            "disable_oauth": true,
+            "client_email": "",
+            "private_key": "",
+            "private_key_id": "",
+        });
+        Self::new(process, address, "gs", &log, &account.to_string())
+    }
+
+    fn new(
+        process: Guarded,
+        address: SocketAddr,
+        scheme: &'static str,
+        log: &Path,
+        keys: &str,
+    ) -> Result<Self> {
+        let file = log.with_extension("keys");
+        fs::write(&file, keys)?;
+        Ok(Self {
+            _process: process,
+            address,
+            scheme,
+            keys: file,
+        })
+    }
+
+    /// The value of `dlog.remote.url`.
+    pub fn url(&self) -> String {
+        format!("{}://{BUCKET}/dlog", self.scheme)
+    }
+
+    /// The value of `dlog.remote.options`.
+    pub fn options(&self) -> String {
+        self.options_through(self.address)
+    }
+
+    /// As [`Self::options`], with the address of a proxy.
+    pub fn options_through(&self, address: SocketAddr) -> String {
+        let common = format!(
+            "credentials={},endpoint=http://{address}",
+            self.keys.display()
+        );
+        match self.scheme {
+            "az" => format!("{common}/{AZURE_ACCOUNT},account={AZURE_ACCOUNT}"),
+            _ => common,
+        }
+    }
+}
+
+/// The folder of a store's program. Calls `install` unless an earlier call has succeeded.
+fn installed(
+    bench: &Bench<'_>,
+    name: &str,
+    install: impl FnOnce(&Path) -> Result<String>,
+) -> Result<PathBuf> {
+    let folder = bench.root.join("target/stores").join(name);
+    let mark = folder.join("installed");
+    if !mark.exists() {
+        println!("  installing {name}");
+        fs::create_dir_all(&folder)?;
+        install(&folder)?;
+        File::create(mark)?;
+    }
+    Ok(folder)
+}
+
+fn go_program(bench: &Bench<'_>, package: &str, version: &str) -> Result<Command> {
+    let name = package.rsplit('/').next().unwrap_or(package);
+    let folder = installed(bench, &format!("{name}-{version}"), |folder| {
+        let mut go = Command::new("go");
+        must(
+            go.args(["install", &format!("{package}@v{version}")])
+                .env("GOBIN", folder),
+        )
+    })?;
+    Ok(Command::new(folder.join(name)))
+}
+
+/// Starts a store. Returns it and the file with its output.
+fn spawn(bench: &Bench<'_>, name: &str, command: &mut Command) -> Result<(Guarded, PathBuf)> {
+    let path = bench.folder.join(format!("{name}.log"));
+    let log = File::create(&path)?;
+    command.current_dir(&bench.folder).stdin(Stdio::null());
+    let child = command.stdout(log.try_clone()?).stderr(log).spawn();
+    let child = child.with_context(|| format!("cannot start {name}"))?;
+    Ok((Guarded(child), path))
+}
+
+/// Waits for the ready line of a store, in which the port follows `text`.
+fn address_after(log: &Path, text: &str) -> Result<SocketAddr> {
+    retry("the ready line of the store", || {
+        let log = fs::read_to_string(log)?;
+        let (_, rest) = log.split_once(text).with_context(|| log.clone())?;
+        let (port, _) = rest
+            .split_once(|c: char| !c.is_ascii_digit())
+            .context("the line has no end")?;
+        Ok((Ipv4Addr::LOCALHOST, port.parse()?).into())
+    })
+}
+
+/// Sends a PUT without a body. Each of the `headers` ends with a line end.
+fn put(address: SocketAddr, path: &str, headers: &str) -> Result<()> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(CONDITION_TIMEOUT))?;
+    let request =
+        format!("PUT {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n{headers}\r\n");
+    stream.write_all(request.as_bytes())?;
+    let mut status = String::new();
+    BufReader::new(stream).read_line(&mut status)?;
+    ensure!(status.contains(" 20"), "PUT {path}: {status}");
+    Ok(())
+}
+
+/// Creates the container in azurite, with a request that is signed with the shared key.
+fn create_container(address: SocketAddr) -> Result<()> {
+    const VERSION: &str = "x-ms-version:2023-11-03";
+    let path = format!("/{AZURE_ACCOUNT}/{BUCKET}");
+    // The eleven standard headers are empty.
+    let text = format!(
+        "PUT{}{VERSION}\n/{AZURE_ACCOUNT}{path}\nrestype:container",
+        "\n".repeat(12)
+    );
+    let hash = |pad: u8, bytes: &[u8]| {
+        let key = AZURE_KEY.map(|byte| byte ^ pad);
+        Sha256::new()
+            .chain_update(key)
+            .chain_update(bytes)
+            .finalize()
+    };
+    let hmac = BASE64_STANDARD.encode(hash(0x5c, &hash(0x36, text.as_bytes())));
+    let headers = format!("{VERSION}\r\nAuthorization: SharedKey {AZURE_ACCOUNT}:{hmac}\r\n");
+    put(address, &format!("{path}?restype=container"), &headers)
+}
