@@ -97,6 +97,10 @@ async fn a_recovery_aborts_open_transactions_and_uses_no_offset_or_id_again() {
             .offset,
         end
     );
+    // kafkajs does not get past an answer that has only the empty batch.
+    let fetched = recovered.client().await.fetch("t", 0, 45).await;
+    let first = dlog_storage::record::BatchHeader::parse(&fetched).unwrap();
+    assert_eq!(first.base_offset, end);
     // A consumer that had read the lost records sees no truncation, and finds the next batch.
     assert_eq!(log.end_offset_for_epoch(0), Some((0, end)));
     assert!(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dlog_replication::NodeId;
+use dlog_storage::record::{BATCH_HEADER_BYTES, BatchHeader};
 use dlog_storage::{
     AbortedTransaction, Committed, Log, LogSlice, ReadLimit, SliceBytes, StorageError,
 };
@@ -179,14 +180,18 @@ impl Target {
             return Ok(());
         }
         let limit = wanted.max_bytes.min(max_bytes);
-        let read = if looked.aborted.is_some() {
-            log.read_committed(wanted.offset, limit)
-        } else {
-            let records = log.read_range(wanted.offset, limit, up_to);
-            records.map(|records| Committed {
-                records,
-                aborted: Vec::new(),
-            })
+        let read_from = |offset| match looked.aborted {
+            Some(_) => log.read_committed(offset, limit),
+            None => log
+                .read_range(offset, limit, up_to)
+                .map(|records| Committed {
+                    records,
+                    aborted: Vec::new(),
+                }),
+        };
+        let read = match is_replica {
+            true => read_from(wanted.offset),
+            false => past_empty_batches(wanted.offset, read_from),
         };
         let Committed { records: slice, aborted } = read.map_err(|error| {
             if !matches!(error, StorageError::OffsetOutOfRange { .. } | StorageError::Closed { .. }) {
@@ -217,6 +222,31 @@ impl Target {
         }
         Ok(())
     }
+}
+
+/// Reads from an offset, but leaves out leading empty batches if others follow. A read ends with its segment, and kafkajs repeats a
+/// fetch for ever that has only empty batches.
+fn past_empty_batches(
+    offset: i64,
+    read_from: impl Fn(i64) -> Result<Committed, StorageError>,
+) -> Result<Committed, StorageError> {
+    let mut read = read_from(offset)?;
+    while let Some(next) = after_empty_batch(&read.records) {
+        match read_from(next)? {
+            later if later.records.is_empty() => break,
+            later => read = later,
+        }
+    }
+    Ok(read)
+}
+
+/// The offset after the first batch, if that has neither records nor a producer, like the gap after a recovery. Compaction leaves
+/// an empty batch for each producer, which may be too many to skip one by one.
+fn after_empty_batch(slice: &LogSlice) -> Option<i64> {
+    let mut first = (slice.first_batch_bytes == BATCH_HEADER_BYTES).then(|| slice.clone())?;
+    first.truncate(BATCH_HEADER_BYTES);
+    let header = BatchHeader::parse(&first.to_bytes().ok()?).ok()?;
+    (!header.has_producer_id()).then(|| header.next_offset())
 }
 
 /// Only the first partition with records may exceed the limits, by one batch (KIP-74).
