@@ -77,7 +77,7 @@ pub fn retire(disk: &dyn Disk, data_dir: &Path) -> Result<()> {
         let path = dir.join(&entry.name);
         match disk.remove_file(&path) {
             // An interrupted start has left the temporary file of the guard, which has just been renamed.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             removed => removed.map_err(failed("remove", &path))?,
         }
     }
