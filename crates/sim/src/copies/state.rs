@@ -121,7 +121,7 @@ impl Recover {
     /// Founds the new cluster in a data folder, unless that is done. It tries again after each failure, as an operator would.
     pub async fn found(&self, env: &Env, config: &BrokerConfig) {
         while let Err(error) = self.try_to_found(env, config).await {
-            tracing::warn!("the recovery has failed: {error:#}");
+            tracing::info!("the recovery has failed: {error:#}");
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
