@@ -1,7 +1,8 @@
 //! The time until which the store has all records of the partitions on this node. Each tail states it.
 //!
-//! The lag of the led partitions is not enough. After a failover or a restart, nobody knows the age of the records that the
-//! earlier leader has not copied. So a node also waits for the records that it has as a follower, or has found in its logs.
+//! The lag of the led partitions is not enough. After a failover or a restart, the new leader does not know the age of the
+//! records that the earlier leader has not copied. So a node also waits for the records that it has as a follower, or has
+//! found in its logs.
 
 use super::{Session, marks};
 use crate::host::HostState;
