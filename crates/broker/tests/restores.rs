@@ -46,6 +46,13 @@ async fn delete_topic(server: &Server) {
         .unwrap();
 }
 
+/// Loses the node, and asserts that the recovered one has the same records in the topic `t`.
+async fn assert_recovery_keeps_records(bucket: &Bucket, server: Server) {
+    let before = records_of(&server, "t");
+    let recovered = bucket.lose_and_recover(server, None).await;
+    assert_eq!(records_of(&recovered, "t"), before);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_aborts_open_transactions_and_uses_no_offset_or_id_again() {
     let bucket = Bucket::new();
@@ -111,11 +118,7 @@ async fn a_recovery_aborts_open_transactions_and_uses_no_offset_or_id_again() {
     );
 
     bucket.until_copied(&recovered).await;
-    let before = records_of(&recovered, "t");
-    assert_eq!(
-        records_of(&bucket.lose_and_recover(recovered, None).await, "t"),
-        before
-    );
+    assert_recovery_keeps_records(&bucket, recovered).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -443,11 +446,7 @@ async fn the_records_that_a_restored_data_folder_lacks_can_be_restored() {
             .await
             .unwrap();
         assert!(records_of(&server, "lost").ends_with(&lost));
-        let before = records_of(&server, "t");
-        assert_eq!(
-            records_of(&bucket.lose_and_recover(server, None).await, "t"),
-            before
-        );
+        assert_recovery_keeps_records(&bucket, server).await;
     }
 }
 
