@@ -22,7 +22,7 @@ from confluent_kafka.admin import (
 
 import connection
 from dataset import Record
-from report import Failed
+from report import Failed, until
 from scenario import NODES, UNSENT, Adapter, main
 
 WAIT_S = 15
@@ -229,6 +229,21 @@ class Confluent(Adapter):
         return isinstance(failure, KafkaException) and failure.args[0].code() in self.ERRORS[kind]
 
 
+def seek(consumer: Consumer, target: TopicPartition) -> None:
+    """Waits until the partition has started: librdkafka refuses a seek while it fetches the committed offset."""
+
+    def moved() -> bool:
+        try:
+            consumer.seek(target)
+        except KafkaException as failure:
+            if failure.args[0].code() != KafkaError._STATE:
+                raise
+            return False
+        return True
+
+    until(moved, lambda: f"{target} has not started")
+
+
 class Reader:
     def __init__(self, consumer, topic):
         self.consumer = consumer
@@ -266,7 +281,7 @@ class Reader:
 
     def rewind(self):
         for part in self.consumer.assignment():
-            self.consumer.seek(TopicPartition(part.topic, part.partition, 0))
+            seek(self.consumer, TopicPartition(part.topic, part.partition, 0))
 
     def commit(self):
         self.consumer.commit(asynchronous=False)

@@ -28,6 +28,7 @@ from confluent_kafka import (
 )
 
 import connection
+from confluent_client import seek
 from eos_history import History, log_of, now
 
 FENCED, BROKEN = 3, 4
@@ -258,7 +259,7 @@ def rewind(worker, consumer):
         return
     for at in worker.patient(lambda: consumer.committed(assigned, timeout=10)):
         offset = max(at.offset, 0)
-        worker.patient(lambda: consumer.seek(TopicPartition(at.topic, at.partition, offset)))
+        worker.patient(lambda: seek(consumer, TopicPartition(at.topic, at.partition, offset)))
         worker.history.ok("seek", log=log_of(at.topic, at.partition), offset=offset)
 
 
