@@ -1,6 +1,6 @@
 //! Finds the clusters in a store, tells whether one is alive, and deletes one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dlog_objects::{Listed, Store};
 use dlog_remote::Tail;
@@ -27,8 +27,34 @@ pub struct Activity {
     pub last_write_ms: Option<i64>,
     /// Until this time a living cluster may be silent.
     pub alive_until_ms: i64,
-    /// For each node, the time before which the store has all records that it committed as a leader.
-    pub complete_until_ms: BTreeMap<i32, i64>,
+    /// By the id of the node.
+    last_tails: BTreeMap<i32, LastTail>,
+}
+
+/// The last tail of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct LastTail {
+    written_ms: i64,
+    /// The time at which the next one was due.
+    next_ms: i64,
+    /// The store has all records that the node had before this time; 0 if that is unknown.
+    complete_until_ms: i64,
+}
+
+impl Activity {
+    /// The time before which the store has all records of a cluster with these leaders, if that is known.
+    ///
+    /// Other nodes count too, if they may have led since the last tail of a leader. That leader may have been out of sync then, and
+    /// so have promised too much.
+    pub(crate) fn complete_until_ms(&self, leaders: &BTreeSet<i32>) -> Option<i64> {
+        let of_leaders = leaders.iter().map(|node| self.last_tails.get(node));
+        let of_leaders: Vec<_> = of_leaders.collect::<Option<_>>()?;
+        let oldest_ms = of_leaders.iter().map(|tail| tail.written_ms).min()?;
+        let recent = self.last_tails.values();
+        let recent = recent.filter(|tail| tail.next_ms >= oldest_ms && tail.complete_until_ms > 0);
+        let promises = recent.chain(of_leaders).map(|tail| tail.complete_until_ms);
+        promises.min().filter(|ms| *ms > 0)
+    }
 }
 
 /// The clusters in a store. Other folders are left out.
@@ -147,9 +173,12 @@ pub async fn activity(archive: &Archive) -> Result<Activity> {
         };
         if let Some(tail) = tail {
             silence_ms = silence_ms.max(Some(tail.next_within_ms.saturating_mul(2)));
-            activity
-                .complete_until_ms
-                .insert(tail.node, tail.complete_until_ms);
+            let last = LastTail {
+                written_ms: last.written_ms,
+                next_ms: last.written_ms.saturating_add(tail.next_within_ms),
+                complete_until_ms: tail.complete_until_ms,
+            };
+            activity.last_tails.insert(tail.node, last);
         }
     }
     activity.alive_until_ms =
@@ -203,4 +232,32 @@ pub async fn delete(archive: &Archive, objects: Vec<Listed>) -> Result<()> {
         .partition(|one| one.name.starts_with(&topics) || one.name.starts_with(&tails));
     archive.delete_all(&lists).await?;
     archive.delete_all(&batches).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_promise_of_a_former_leader_counts_until_all_leaders_have_outlived_it() {
+        // Node 1 leads. Each tail is a pair of its time and its promise.
+        for (leader, other, expected) in [
+            ((100, 95), (90, 85), Some(85)),
+            ((151, 146), (90, 85), Some(146)),
+            ((100, 95), (90, 0), Some(95)),
+            ((100, 0), (90, 85), None),
+        ] {
+            let tail = |(written_ms, complete_until_ms)| LastTail {
+                written_ms,
+                next_ms: written_ms + 60,
+                complete_until_ms,
+            };
+            let activity = Activity {
+                last_tails: [(1, tail(leader)), (2, tail(other))].into(),
+                ..Activity::default()
+            };
+            assert_eq!(activity.complete_until_ms(&[1].into()), expected);
+            assert_eq!(activity.complete_until_ms(&[1, 3].into()), None);
+        }
+    }
 }

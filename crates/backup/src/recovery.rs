@@ -196,10 +196,7 @@ impl Recovery {
             .topics()
             .flat_map(|topic| topic.partitions.iter().filter_map(|one| one.leader))
             .collect();
-        let of_leaders = leaders
-            .iter()
-            .map(|node| self.activity.complete_until_ms.get(node).copied());
-        self.complete_until_ms = of_leaders.min().flatten().filter(|ms| *ms > 0);
+        self.complete_until_ms = self.activity.complete_until_ms(&leaders);
         let log = image.topic(TRANSACTION_TOPIC).map(|topic| topic.id);
         let log: Vec<_> = self
             .partitions

@@ -13,6 +13,9 @@ use crate::archive::{Archive, all};
 use crate::backups::{PARALLEL_OBJECTS, objects_of};
 use crate::error::{Error, Result};
 
+/// The end of the problem of a partition that has segments and no manifest.
+pub const NO_MANIFEST: &str = "it was deleted, or the first copy of the partition is under way";
+
 /// How much is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
@@ -95,7 +98,7 @@ pub async fn cluster(
         {
             let url = archive.store.url_of(&archive.names.manifest(id));
             verified.problems.push(format!(
-                "{url} is missing, so a recovery would lack {}-{}: it was deleted, or the first copy of the partition is under way",
+                "{url} is missing, so a recovery would lack {}-{}: {NO_MANIFEST}",
                 topic.name, id.partition
             ));
         }

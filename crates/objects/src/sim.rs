@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dlog_storage::Clock;
 use dlog_storage::disk::SplitMix;
+use dlog_storage::planted::{Fault, is_planted};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 
@@ -73,7 +74,9 @@ impl fmt::Debug for SimObjects {
 impl State {
     fn write(&mut self, write: Write, now_ms: i64) -> Result<Version, Failure> {
         let stored = self.objects.get(&write.name).map(|object| &object.version);
-        if stored != write.replaces.as_ref() && !self.faults.ignores_conditions {
+        let is_unconditional = self.faults.ignores_conditions
+            || (is_planted(Fault::UnconditionalReplace) && write.name.ends_with("/manifest"));
+        if stored != write.replaces.as_ref() && !is_unconditional {
             return Err(Failure::conflict());
         }
         self.writes += 1;

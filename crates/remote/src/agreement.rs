@@ -4,11 +4,10 @@
 //! leader epochs, so the checksums of batches are compared, too.
 
 use crate::manifest::{Manifest, RemoteSegment};
-use crate::periods::Periods;
-use crate::progress::Marks;
+use crate::progress::{Limits, Marks};
 
-/// Size below which the copies of a compacted log are not replaced for being too large.
-const MIN_BLOATED_BYTES: u64 = 1 << 20;
+/// Copies below the size of a segment, divided by this, are not replaced for being too large: 1 MiB by default.
+const SEGMENT_BYTES_PER_BLOATED_BYTE: u64 = 32;
 
 /// The state of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,24 +79,20 @@ pub fn compare<E>(
 }
 
 /// Whether all segments must be replaced by a new copy of the log.
-pub fn needs_whole_copy(
-    manifest: &Manifest,
-    log: &LogFacts,
-    periods: &Periods,
-    now_ms: i64,
-) -> bool {
+pub fn needs_whole_copy(manifest: &Manifest, log: &LogFacts, limits: &Limits, now_ms: i64) -> bool {
     // A deposed leader has deleted records that this log keeps.
     let lacks_start = manifest.log_start() > log.start;
+    let least_bytes = limits.segment_bytes / SEGMENT_BYTES_PER_BLOATED_BYTE;
     let is_bloated = log.is_compacted
-        && manifest.size_bytes() >= MIN_BLOATED_BYTES.max(2 * log.size_bytes)
-        && now_ms.saturating_sub(manifest.origin.copied_whole_ms) >= periods.day_ms();
+        && manifest.size_bytes() >= least_bytes.max(2 * log.size_bytes)
+        && now_ms.saturating_sub(manifest.origin.copied_whole_ms) >= limits.periods.day_ms();
     log.has_passed(manifest.remote_end()) || lacks_start || is_bloated
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Content;
+    use crate::{Content, Periods};
 
     /// Segments of 1 MiB that end at 10, 20 and 30. The log had 35 records.
     fn manifest() -> Manifest {
@@ -151,6 +146,10 @@ mod tests {
             max_age_ms: 1,
             delete_delay_ms: 800,
         };
+        let limits = Limits {
+            periods,
+            segment_bytes: 32 << 20,
+        };
         let log = LogFacts {
             size_bytes: 2 << 20,
             is_compacted: true,
@@ -203,7 +202,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                needs_whole_copy(&manifest(), &log, &periods, now_ms),
+                needs_whole_copy(&manifest(), &log, &limits, now_ms),
                 expected,
                 "{log:?}"
             );

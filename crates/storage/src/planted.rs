@@ -28,11 +28,19 @@ pub enum Fault {
     CompactionPastCopies,
     /// A recovery leaves no gap after the restored records.
     ReusedOffsets,
+    /// A manifest is replaced without a condition.
+    UnconditionalReplace,
+    /// After a failed change of a manifest, the next one uploads its segments under the same names.
+    ReusedSegmentName,
+    /// Compaction goes on while a log is copied again, and the leader does not notice it.
+    CompactionDuringCopy,
+    /// A follower keeps waiting for the answer to a fetch, although the leader has started again.
+    StaleFetch,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 15] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -44,6 +52,10 @@ impl Fault {
         Self::MissingTail,
         Self::CompactionPastCopies,
         Self::ReusedOffsets,
+        Self::UnconditionalReplace,
+        Self::ReusedSegmentName,
+        Self::CompactionDuringCopy,
+        Self::StaleFetch,
     ];
 }
 

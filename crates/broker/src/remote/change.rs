@@ -11,6 +11,7 @@ use dlog_remote::{
 use dlog_storage::planted::{Fault, is_planted};
 use futures_util::future::join_all;
 use tokio::task::JoinSet;
+use uuid::Uuid;
 
 use super::led::{Led, Listed};
 use super::{Failed, Session, around, read};
@@ -81,7 +82,11 @@ pub(super) async fn run(
 
     let (now_ms, day_ms) = (change.store_ms(), change.limits.periods.day_ms());
     let garbage_bytes = open.stored().garbage_bytes();
-    let draft = open.writer.begin(state.random.uuid());
+    let id = match is_planted(Fault::ReusedSegmentName) {
+        true => Uuid::from_u128(open.stored().change().as_u128() + 1),
+        false => state.random.uuid(),
+    };
+    let draft = open.writer.begin(id);
     draft.retire_orphans(objects.unwrap_or_default(), now_ms, day_ms);
     let is_tidied = !deleted.is_empty() || draft.garbage_bytes() != garbage_bytes;
     deleted.into_iter().for_each(|name| draft.forget(name));
@@ -246,7 +251,7 @@ impl Change<'_> {
             )
         };
         let stored = open.stored();
-        let is_whole = is_flagged || needs_whole_copy(stored, &facts, &self.limits.periods, now_ms);
+        let is_whole = is_flagged || needs_whole_copy(stored, &facts, &self.limits, now_ms);
         let is_outdated =
             stored.log_start() < log.start || (stored.exists() && stored.origin.topic != topic);
         let added = match (
@@ -307,7 +312,7 @@ impl Change<'_> {
         });
         let added = self.add_segments(open, end, wanted, false).await?;
         let (facts, origin) = (read::facts(&self.led.log), &mut draft(open)?.origin);
-        if is_at_once && facts.has_passed(end) {
+        if is_at_once && facts.has_passed(end) && !is_planted(Fault::CompactionDuringCopy) {
             return Err(Failed::Changed);
         }
         origin.compacted_before = if facts.is_compacted {

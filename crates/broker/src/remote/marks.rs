@@ -86,6 +86,7 @@ impl Known {
         let is_pressed = matches!(state.guard.level(), Level::Throttle | Level::Refuse);
         match self.pauses {
             _ if is_planted(Fault::CompactionPastCopies) => i64::MAX,
+            1.. if is_planted(Fault::CompactionDuringCopy) => i64::MAX,
             0 if has_waited || is_pressed => i64::MAX,
             0 => remote_end,
             _ => 0,

@@ -112,6 +112,7 @@ async fn run_change(state: Arc<HostState>, session: Arc<Session>, led: Arc<Led>)
     let result = change::run(&state, &session, &led).await;
     let (periods, now_ms) = (periods(&state), state.monotonic_ms());
     let mut known = led.state.lock();
+    tracing::debug!(topic = %led.partition.topic, partition = led.partition.index, ?result, progress = ?known.progress, "a change of a manifest has ended");
     known.change = None;
     known.not_before_ms = began_ms + periods.tick_ms();
     match result {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use dlog_client::ClientError;
 use dlog_replication::NodeId;
+use dlog_storage::planted::{Fault, is_planted};
 use kafka_protocol::messages::fetch_request::{
     FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
 };
@@ -105,6 +106,11 @@ impl Fetcher {
 
     fn leader(&self) -> NodeId {
         self.upstream.node()
+    }
+
+    /// The broker epoch of the leader, which changes with each of its starts.
+    fn leader_registration(&self) -> Option<i64> {
+        Some(self.state.image().broker(self.leader())?.epoch)
     }
 
     /// Fetches until the server stops.
@@ -356,12 +362,12 @@ impl Fetcher {
     }
 
     /// Sends a fetch and waits for the answer. If there is more to fetch meanwhile, the leader is asked to answer at
-    /// once.
+    /// once. A machine that has lost power leaves the connection open, so the wait also ends when the leader has started again.
     async fn fetch(
         &mut self,
         orders: &mut UnboundedReceiver<FetcherMessage>,
     ) -> Result<FetchResponse, ClientError> {
-        let cluster = self.state.cluster.clone();
+        let (cluster, registered) = (self.state.cluster.clone(), self.leader_registration());
         let connection = cluster.peer(self.leader(), Traffic::Fetches).await?;
         let request = self.request();
         let answer = connection.call_within(&request, NEWEST_VERSION, MAX_WAIT + ANSWER_TIMEOUT);
@@ -380,6 +386,13 @@ impl Fetcher {
                 Some(order) = orders.recv() => {
                     let is_more = !matches!(order, FetcherMessage::Forget(_));
                     self.later.push(order);
+                    if self.leader_registration() != registered && !is_planted(Fault::StaleFetch) {
+                        self.upstream.answer_fetch();
+                        return Err(ClientError::Disconnected {
+                            address: format!("node {}", self.leader()),
+                            reason: "it has started again".to_owned(),
+                        });
+                    }
                     if !is_more || has_asked {
                         continue;
                     }

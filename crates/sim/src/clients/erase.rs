@@ -12,7 +12,11 @@ const KEYS: u64 = 24;
 /// Average number of records with the same key.
 const RECORDS_PER_KEY: u64 = 3;
 
-/// Sends until the work is over. The keys move on, so that a lost tombstone is not hidden by a later record.
+/// Size of a value. With small remote segments, a copy of the whole log lasts long enough to meet compaction.
+const VALUE_BYTES: usize = 300;
+
+/// Sends until the work is over. The keys move on, so that a lost tombstone is not hidden by a later record. Some tombstones are for
+/// old keys, whose values lie in other segments.
 pub async fn set_and_erase(shared: Arc<Shared>, topic: &'static str) {
     let mut sent = 0;
     while !shared.is_over() {
@@ -28,12 +32,16 @@ async fn send(shared: &Shared, topic: &str, sent: &mut u64) -> Result<(), Client
     while !shared.is_over() {
         for _ in 0..=shared.below(6) {
             *sent += 1;
-            let key = (*sent / RECORDS_PER_KEY + shared.below(KEYS)).to_string();
+            let (first, is_old) = (*sent / RECORDS_PER_KEY, shared.below(8) == 0);
+            let key = match is_old {
+                true => shared.below(first + 1).to_string(),
+                false => (first + shared.below(KEYS)).to_string(),
+            };
             let value = shared.next_value();
-            let text = value.to_string();
+            let text = format!("{value:VALUE_BYTES$}");
             let record = Outgoing {
                 key: Some(key.as_bytes()),
-                value: (shared.below(2) > 0).then_some(text.as_bytes()),
+                value: (!is_old && shared.below(2) > 0).then_some(text.as_bytes()),
                 timestamp_ms: value,
                 ..Outgoing::default()
             };

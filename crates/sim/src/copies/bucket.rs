@@ -43,7 +43,7 @@ impl Bucket {
             ("dlog.remote.copy.max.age.ms", one_of([1_000, 10_000])),
             // With the short delay garbage is deleted within a run, and compaction does not wait for long.
             ("dlog.remote.delete.delay.ms", one_of([16_000, 600_000])),
-            ("dlog.remote.copy.buffer.bytes", one_of([4_096, 65_536])),
+            ("dlog.remote.copy.buffer.bytes", one_of([1_024, 65_536])),
             ("dlog.backup.interval.ms", one_of([2_000, 5_000])),
         ];
         let time = now.clone();

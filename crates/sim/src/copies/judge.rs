@@ -12,6 +12,9 @@ use crate::run::{INPUT, OUTPUT, RECREATED};
 /// The topic of committed offsets.
 const OFFSETS: &str = "__consumer_offsets";
 
+/// The topic of the states of share groups. Its coordinators delete the records that they no longer need.
+const SHARE_STATES: &str = "__share_group_state";
+
 /// The group that writes one output for each input, in transactions.
 const WORKERS: &str = "workers";
 
@@ -107,7 +110,14 @@ fn check_partition(committed: &Committed, entries: &Entries, end: i64) -> Result
         }
         return Ok(());
     }
-    let mut offsets = committed.entries.range(..end).map(|(offset, _)| offset);
+    let start = match committed.topic == SHARE_STATES {
+        true => entries.keys().next().map_or(0, |first| end.min(*first)),
+        false => 0,
+    };
+    let mut offsets = committed
+        .entries
+        .range(start..end)
+        .map(|(offset, _)| offset);
     match offsets.find(|offset| !entries.contains_key(offset)) {
         Some(offset) => anyhow::bail!("offset {offset} is missing"),
         None => Ok(()),

@@ -155,9 +155,9 @@ impl<'a> LostDisks<'a> {
     fn settle(&mut self, topics: &[&'static str]) -> Result<()> {
         self.heal()?;
         let healed_ms = self.bucket.now_ms();
-        while let Err(error) = judge::check_complete(&self.ledger, &self.newest()?, healed_ms) {
+        while let Some(lack) = self.find_lack(healed_ms)? {
             let is_in_time = self.bucket.now_ms() < healed_ms + MAX_CATCH_UP_MS;
-            ensure!(is_in_time, "the store does not catch up: {error}");
+            ensure!(is_in_time, "the store does not catch up: {lack}");
             self.wait(AUDIT_INTERVAL_MS)?;
         }
         self.write_new_records(topics)?;
@@ -165,6 +165,17 @@ impl<'a> LostDisks<'a> {
         self.wait(Bucket::CATCH_UP_MS)?;
         let complete = judge::check_complete(&self.ledger, &self.newest()?, written_ms);
         complete.context("a healthy cluster copies too late")
+    }
+
+    /// The first thing from before a time that the store lacks.
+    fn find_lack(&self, until_ms: i64) -> Result<Option<String>> {
+        let archive = self.bucket.archive(&self.ledger.cluster)?;
+        let reading = async { Ok(archive.newest_metadata().await?) };
+        if self.bucket.inspect(reading)?.is_none() {
+            return Ok(Some("it has no metadata".to_owned()));
+        }
+        let complete = judge::check_complete(&self.ledger, &self.newest()?, until_ms);
+        Ok(complete.err().map(|error| error.to_string()))
     }
 
     /// The names of the backups that have not expired, the oldest first.
@@ -202,7 +213,9 @@ impl<'a> LostDisks<'a> {
     fn verify(&self, cluster: &str) -> Result<()> {
         let archive = self.bucket.archive(cluster)?;
         let verifying = async { Ok(verify::cluster(&archive, Depth::Checksums, |_, _| ()).await?) };
-        let problems = self.bucket.inspect(verifying)?.problems;
+        let mut problems = self.bucket.inspect(verifying)?.problems;
+        // A cluster may be lost before the first manifest of a partition. The judge finds a manifest that is missing for longer.
+        problems.retain(|problem| !problem.ends_with(verify::NO_MANIFEST));
         ensure!(problems.is_empty(), "the store has damage: {problems:?}");
         Ok(())
     }
