@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used)] // A step that fails is a test that fails.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read as _};
+use std::net::TcpListener;
+use std::process::Command;
 
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::server::{Server, ServerOptions};
@@ -142,4 +144,39 @@ fn a_topic_and_a_cluster_come_back_from_a_folder() {
         cli.run(&["consume", "t", "--from", "beginning"]).unwrap(),
         "one\ntwo\nthree\n"
     );
+}
+
+#[test]
+fn a_system_without_certificate_authorities_begins_tls_with_a_store() {
+    /// The first byte of a TLS handshake.
+    const HANDSHAKE: u8 = 22;
+    let (store, empty) = (
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
+    let options = format!("endpoint=https://{}", store.local_addr().unwrap());
+    let mut check = Command::new(dlog_system_tests::server::binary().unwrap());
+    check
+        .args([
+            "remote",
+            "check",
+            "--url",
+            "s3://copies",
+            "--options",
+            &options,
+        ])
+        .env_clear()
+        .envs([
+            ("AWS_ACCESS_KEY_ID", "test"),
+            ("AWS_SECRET_ACCESS_KEY", "test"),
+        ])
+        .env("SSL_CERT_DIR", empty.path());
+    let first_byte = std::thread::spawn(move || {
+        let mut byte = [0];
+        store.accept().unwrap().0.read_exact(&mut byte).unwrap();
+        byte[0]
+    });
+    let output = check.output().unwrap();
+    assert!(first_byte.is_finished(), "no connection came: {output:?}");
+    assert_eq!(first_byte.join().unwrap(), HANDSHAKE);
 }

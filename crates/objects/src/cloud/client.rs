@@ -8,7 +8,7 @@ use std::sync::Arc;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
-use object_store::{ClientOptions, RetryConfig};
+use object_store::{Certificate, ClientOptions, RetryConfig};
 
 use super::Client;
 use crate::error::{ErrorKind, Failure};
@@ -141,12 +141,18 @@ fn azure(location: &Location, keys: &Keys) -> Result<Client, Failure> {
 
 /// The time limit of the library ignores the size of a request. [`Store`](crate::Store) has one that does not.
 fn client_options(endpoint: Option<&str>) -> ClientOptions {
-    let is_plaintext = endpoint.is_some_and(|url| url.starts_with("http://"));
-    ClientOptions::new()
+    let options = ClientOptions::new()
         .with_timeout_disabled()
-        .with_allow_http(is_plaintext)
-        // A container may have no certificate authorities. No client could be built there, although this one needs none.
-        .with_no_system_certificates(is_plaintext)
+        .with_allow_http(endpoint.is_some_and(|url| url.starts_with("http://")));
+    if !rustls_native_certs::load_native_certs().certs.is_empty() {
+        return options;
+    }
+    // Small containers have no certificate authorities, and no client can be built without one.
+    let built_in = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
+    built_in
+        .filter_map(|authority| Certificate::from_der(authority).ok())
+        .fold(options, ClientOptions::with_root_certificate)
+        .with_no_system_certificates(true)
 }
 
 fn retries() -> RetryConfig {
