@@ -355,6 +355,29 @@ STORAGE = Board(
                 Graph("Logs that cannot be compacted", "short", [(f"dlog_compaction_uncleanable_partitions{{{HERE}}}", "{{instance}}")]),
             ],
         ),
+        (
+            "Copies in object storage",
+            [
+                Graph("Oldest record that the store lacks", "s", [(f"dlog_remote_lag_seconds{{{HERE}}}", "{{instance}}")], "Empty without dlog.remote.url."),
+                Graph("Age of the newest backup", "s", [("min(dlog_backup_age_seconds)", "age")]),
+                Graph("Uploaded", "Bps", [(rate("dlog_remote_uploaded_bytes_total", "instance"), "{{instance}}")], stacked=True),
+                Graph(
+                    "Requests",
+                    "cps",
+                    [
+                        (rate("dlog_remote_requests_total", "operation"), "{{operation}}"),
+                        (rate("dlog_remote_failed_requests_total", "operation"), "{{operation}} failed"),
+                    ],
+                ),
+                Graph(
+                    "Size in the store",
+                    "bytes",
+                    [(f"sum(dlog_remote_size_bytes{{{HERE}}})", "segments"), (f"sum(dlog_remote_garbage_bytes{{{HERE}}})", "garbage")],
+                    stacked=True,
+                ),
+                Graph("Partitions that wait for their restore", "short", [("max(dlog_remote_restoring_partitions)", "partitions")]),
+            ],
+        ),
     ],
 )
 

@@ -91,24 +91,33 @@ fn watch(root: &Path, programs: &Programs, options: &WatchOptions) -> Result<()>
         std::fs::remove_dir_all(&folder)?;
     }
     std::fs::create_dir_all(&folder)?;
+    ask_dashboards(root, programs, &dlog, &folder.join("dashboards"))?;
     if options.no_alerts {
-        let cluster = start(&dlog, &folder)?;
-        return dashboards::ask_all(root, &scrape(root, programs, &folder, &cluster)?);
+        return Ok(());
     }
     let disk = Mount::new("alerts", DISK)?;
     let disk = disk.context("alerts about disks need root: --no-alerts leaves all out")?;
     let flushes = Flushes::new(&dlog, &folder)?;
-    let mut cluster = start(&flushes.program, &disk.path)?;
+    let mut cluster = start(&flushes.program, &disk.path, &[])?;
     let prometheus = scrape(root, programs, &folder, &cluster)?;
-    dashboards::ask_all(root, &prometheus)?;
     let watch = Watch(&prometheus);
     alerts::bring_about(&mut cluster, &watch)?;
     disks::bring_about(&mut cluster, &disk, &flushes, &watch)
 }
 
+/// The dashboards have a cluster of their own. It has a store, whose flushes would keep an alert from firing.
+fn ask_dashboards(root: &Path, programs: &Programs, dlog: &Path, folder: &Path) -> Result<()> {
+    let store = folder.join("store");
+    std::fs::create_dir_all(&store)?;
+    let url = format!("file://{}", store.display());
+    let cluster = start(dlog, folder, &[("dlog.remote.url", &url)])?;
+    dashboards::ask_all(root, &scrape(root, programs, folder, &cluster)?)
+}
+
 /// Three nodes, whose folders are in this one.
-fn start(dlog: &Path, folder: &Path) -> Result<Cluster> {
-    Cluster::start_here(dlog, folder, 3, &[("dlog.probe.interval.ms", "500")])
+fn start(dlog: &Path, folder: &Path, settings: &[(&str, &str)]) -> Result<Cluster> {
+    let settings = [&[("dlog.probe.interval.ms", "500")], settings].concat();
+    Cluster::start_here(dlog, folder, 3, &settings)
 }
 
 /// Starts a Prometheus that scrapes the nodes, and creates traffic for it.
