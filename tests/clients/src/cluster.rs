@@ -222,6 +222,11 @@ impl Cluster {
         processes.map(Launched::pid).collect()
     }
 
+    /// The process id of a node that is up.
+    pub fn pid(&self, node: usize) -> Option<u32> {
+        self.nodes[node].process.as_ref().map(Launched::pid)
+    }
+
     /// The folder that a node keeps its data in.
     pub fn data_dir(&self, node: usize) -> &Path {
         self.nodes[node].options.data_dir()
@@ -294,15 +299,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts the first node of a lost cluster with `dlog recover` and these arguments.
+    /// Starts the first node of a lost cluster with `dlog recover` and these arguments. It does not serve yet.
     ///
     /// # Errors
-    /// When it does not become ready.
+    /// When it cannot be started.
     pub fn recover(&mut self, arguments: &[&str]) -> Result<()> {
         let first = &mut self.nodes[0];
         ensure!(first.process.is_none(), "the node runs already");
         first.process = Some(first.options.clone().recovering(arguments).launch()?);
-        self.until_ready()
+        Ok(())
     }
 
     /// Starts all nodes but the first, which has [recovered](Self::recover) the cluster.

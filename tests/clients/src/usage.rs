@@ -72,3 +72,26 @@ pub fn received_bytes(pid: u32) -> Result<f64> {
     });
     Ok(received.sum())
 }
+
+/// Whether a process has a TCP connection over IPv4 from this local port.
+///
+/// # Errors
+/// When the process is gone.
+pub fn has_connection_from(pid: u32, port: u16) -> Result<bool> {
+    let table = fs::read_to_string(format!("/proc/{pid}/net/tcp"));
+    let table = table.context("the process has ended")?;
+    // The local address is field 2, and the inode field 10.
+    let sockets = table.lines().filter_map(|line| {
+        let mut fields = line.split_whitespace();
+        let is_wanted = fields.nth(1)?.ends_with(&format!(":{port:04X}"));
+        Some(format!("socket:[{}]", fields.nth(7).filter(|_| is_wanted)?))
+    });
+    let sockets: Vec<_> = sockets.collect();
+    let files = fs::read_dir(format!("/proc/{pid}/fd"))?.flatten();
+    let mut targets = files.filter_map(|file| fs::read_link(file.path()).ok());
+    Ok(targets.any(|target| {
+        sockets
+            .iter()
+            .any(|socket| target == std::path::Path::new(socket))
+    }))
+}

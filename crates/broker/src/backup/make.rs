@@ -128,6 +128,7 @@ async fn try_to_note_ends(
     // Commits do not wait for an election.
     newest_metadata(state).await?;
     let hold = state.random.uuid();
+    tracing::debug!(step = "hold", "a backup notes its state");
     let held = holders(
         state,
         RemoteRequest::Hold(hold),
@@ -136,6 +137,7 @@ async fn try_to_note_ends(
     .await;
     let at_ms = session.now_ms(state);
     let mut named = Vec::new();
+    tracing::debug!(step = "ends", "a backup notes its state");
     for of_coordinators in [true, false] {
         for (_, answer) in ask_all(
             state,
@@ -150,6 +152,7 @@ async fn try_to_note_ends(
             }
         }
     }
+    tracing::debug!(step = "release", "a backup notes its state");
     let released = holders(state, RemoteRequest::Release(hold), QUICK_TIMEOUT).await;
 
     // A leader that has its epoch in these metadata was not deposed when it answered.

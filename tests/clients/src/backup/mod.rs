@@ -1,16 +1,20 @@
 //! `cargo xtask backup`: tests copies, backups and recoveries with real processes, real clients and test stores.
 //!
-//! Each step starts its own store (`stores`) and its own three nodes (`site`) on loopback addresses. `load` runs the clients of
+//! Each step starts its own store (`stores`) and its own nodes (`site`) on loopback addresses. `load` runs the clients of
 //! [`eos`](crate::eos), and `ledger` compares their histories with the recovered topics. `proxy` disturbs a store.
 
+mod access;
+mod crashes;
 mod ledger;
 mod load;
+mod many;
 mod providers;
 mod proxy;
 mod recovery;
 mod site;
 mod slow;
 mod stores;
+mod targets;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -43,10 +47,18 @@ pub enum Scenario {
     Lost,
     /// A cluster is recovered from a backup that was made under load.
     Backup,
-    /// A recovery from azurite, and the refusal of fake-gcs-server.
+    /// Recoveries through the clients of Azure and GCS, and the refusal of unfit stores.
     Stores,
     /// A store that is slow, fails or is silent.
     Slow,
+    /// SIGKILL in each step of a copy, a backup, a restore and a recovery.
+    Crashes,
+    /// Keys that expire, and the recovery of a cluster with logins and ACLs.
+    Access,
+    /// 5,000 idle partitions, and 1,000 that move to one node at once.
+    Many,
+    /// Measures uploads, requests, memory and the time of a recovery.
+    Targets,
 }
 
 /// The programs and the folder of a step.
@@ -101,6 +113,10 @@ impl Bench<'_> {
             Scenario::Backup => recovery::from_backup(self),
             Scenario::Stores => providers::run(self),
             Scenario::Slow => slow::run(self),
+            Scenario::Crashes => crashes::run(self),
+            Scenario::Access => access::run(self),
+            Scenario::Many => many::run(self),
+            Scenario::Targets => targets::run(self),
         };
         result.with_context(|| format!("see {}", self.folder.display()))?;
         Ok(fs::remove_dir_all(&self.folder)?)

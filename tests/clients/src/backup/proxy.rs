@@ -1,18 +1,25 @@
-//! A proxy before a store, which delays, refuses or ignores requests. Each connection carries one request.
+//! A proxy before a store, which delays, refuses, ignores or changes requests. Each connection carries one request.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+
+use crate::CONDITION_TIMEOUT;
 
 /// Delay of each request in [`Mode::Slow`].
 const DELAY: Duration = Duration::from_secs(3);
 const UNAVAILABLE: &str =
     "HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+/// The answer of S3 to keys that have expired.
+const EXPIRED: &str = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n\
+    <Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message></Error>";
+const DENIED: &str = "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n\
+    <Error><Code>AccessDenied</Code><Message>Access Denied</Message></Error>";
 
 /// The treatment of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +36,40 @@ pub enum Mode {
     Silent,
     /// Reads of tails get an error. So a restore stops after the segments.
     WithoutTails,
+    /// The access key with this id has expired.
+    Expired(&'static str),
+    /// The keys lack the permission to delete.
+    WithoutDeletion,
+    /// The store gets writes without their conditions.
+    Unconditional,
+    /// The proxy plays GCS before a store with the interface of S3: the tags of objects are their generations.
+    Google,
+}
+
+/// Chooses requests by their method and their path with the query.
+pub type Filter = fn(&str, &str) -> bool;
+
+/// Catches the next request that a [`Filter`] chooses.
+pub struct Trap(mpsc::Receiver<Caught>);
+
+/// A request that the store has executed. Its answer waits until this is dropped.
+pub struct Caught {
+    /// The address of the sender.
+    pub sender: SocketAddr,
+    _release: mpsc::Sender<()>,
+}
+
+impl Trap {
+    pub fn wait(self) -> Result<Caught> {
+        let caught = self.0.recv_timeout(CONDITION_TIMEOUT);
+        caught.context("the store has not got the request")
+    }
+}
+
+struct Request {
+    /// The first line and the headers.
+    head: Vec<String>,
+    body: Vec<u8>,
 }
 
 /// A running proxy. Dropping it closes its port.
@@ -40,6 +81,7 @@ pub struct Proxy {
 struct Shared {
     store: SocketAddr,
     mode: Mutex<Mode>,
+    trap: Mutex<Option<(Filter, mpsc::Sender<Caught>)>>,
     requests: AtomicUsize,
     is_closed: AtomicBool,
 }
@@ -51,6 +93,7 @@ impl Proxy {
         let shared = Arc::new(Shared {
             store,
             mode: Mutex::new(Mode::Healthy),
+            trap: Mutex::default(),
             requests: AtomicUsize::new(0),
             is_closed: AtomicBool::new(false),
         });
@@ -76,6 +119,14 @@ impl Proxy {
         self.shared.requests.store(0, Ordering::Relaxed);
     }
 
+    /// Replaces the trap.
+    pub fn trap(&self, filter: Filter) -> Trap {
+        let (sender, receiver) = mpsc::channel();
+        let trap = self.shared.trap.lock();
+        *trap.unwrap_or_else(PoisonError::into_inner) = Some((filter, sender));
+        Trap(receiver)
+    }
+
     /// Number of requests since the last [`Self::set`].
     pub fn requests(&self) -> usize {
         self.shared.requests.load(Ordering::Relaxed)
@@ -92,49 +143,109 @@ impl Drop for Proxy {
 
 impl Shared {
     fn serve(&self, mut client: &TcpStream) -> io::Result<()> {
-        let (first_line, request) = read_request(client)?;
+        let mut request = Request::read(client)?;
         let mode = *self.mode.lock().unwrap_or_else(PoisonError::into_inner);
         self.requests.fetch_add(1, Ordering::Relaxed);
-        let reads_tail = first_line.starts_with("GET ") && first_line.contains("/tails/");
+        let (method, path) = request.target();
         let answer = match mode {
             Mode::Silent => return io::copy(&mut client, &mut io::sink()).map(drop),
             Mode::Failing => UNAVAILABLE.into(),
-            Mode::WithoutTails if reads_tail => UNAVAILABLE.into(),
+            Mode::WithoutTails if method == "GET" && path.contains("/tails/") => UNAVAILABLE.into(),
+            Mode::WithoutDeletion if method == "DELETE" => DENIED.into(),
+            Mode::Expired(id) if request.is_signed_by(id) => EXPIRED.into(),
             Mode::Lying => self.ask(&request).map(|_| UNAVAILABLE.into())?,
             Mode::Slow => {
                 thread::sleep(DELAY);
                 self.ask(&request)?
             }
-            Mode::Healthy | Mode::WithoutTails => self.ask(&request)?,
+            Mode::Unconditional => {
+                request.head.retain(|line| !line.starts_with("if-"));
+                self.ask(&request)?
+            }
+            Mode::Google => self.ask_as_google(&mut request)?,
+            _ => self.ask(&request)?,
         };
+        self.catch(&request, client.peer_addr()?);
         client.write_all(&answer)
     }
 
-    fn ask(&self, request: &[u8]) -> io::Result<Vec<u8>> {
+    /// Waits while the trap holds this request.
+    fn catch(&self, request: &Request, sender: SocketAddr) {
+        let (method, path) = request.target();
+        let mut trap = self.trap.lock().unwrap_or_else(PoisonError::into_inner);
+        let sprung = trap.take_if(|(filter, _)| filter(method, path));
+        drop(trap);
+        if let Some((_, caught)) = sprung {
+            let (_release, released) = mpsc::channel();
+            // Both calls fail when the test has dropped its end, which releases the answer.
+            drop(caught.send(Caught { sender, _release }));
+            let _ = released.recv();
+        }
+    }
+
+    fn ask(&self, request: &Request) -> io::Result<Vec<u8>> {
         let (mut store, mut answer) = (TcpStream::connect(self.store)?, Vec::new());
-        store.write_all(request)?;
+        let head = request.head.join("\r\n") + "\r\nConnection: close\r\n\r\n";
+        store.write_all(head.as_bytes())?;
+        store.write_all(&request.body)?;
         store.read_to_end(&mut answer)?;
+        Ok(answer)
+    }
+
+    /// GCS compares only generations in writes. Generation 0 stands for a missing object.
+    fn ask_as_google(&self, request: &mut Request) -> io::Result<Vec<u8>> {
+        request.head.retain(|line| !line.starts_with("if-"));
+        for line in &mut request.head {
+            match line.strip_prefix("x-goog-if-generation-match: ") {
+                Some("0") => "if-none-match: *".clone_into(line),
+                Some(generation) => *line = format!("if-match: \"{generation}\""),
+                None => {}
+            }
+        }
+        let mut answer = self.ask(request)?;
+        let mut head = answer.as_slice().lines().map_while(Result::ok);
+        let first_bytes = head.next().map_or(0, |line| line.len() + 2);
+        let mut headers = head.take_while(|line| !line.is_empty());
+        let tag = headers
+            .find_map(|line| Some(line.to_lowercase().strip_prefix("etag: ")?.replace('"', "")));
+        if let Some(tag) = tag {
+            let header = format!("x-goog-generation: {tag}\r\n");
+            answer.splice(first_bytes..first_bytes, header.into_bytes());
+        }
         Ok(answer)
     }
 }
 
-/// Returns the first line of a request, and the whole request with a header that closes the connection.
-fn read_request(client: &TcpStream) -> io::Result<(String, Vec<u8>)> {
-    let (mut reader, mut head, mut body_bytes) = (BufReader::new(client), Vec::new(), 0);
-    for line in reader.by_ref().lines() {
-        let line = line?;
-        if line.is_empty() {
-            break;
+impl Request {
+    /// The client of `dlog` writes the names of headers in lower case.
+    fn read(client: &TcpStream) -> io::Result<Self> {
+        let (mut reader, mut head, mut body) = (BufReader::new(client), Vec::new(), Vec::new());
+        for line in reader.by_ref().lines() {
+            let line = line?;
+            if line.is_empty() {
+                break;
+            }
+            if let Some(length) = line.strip_prefix("content-length:") {
+                body.resize(length.trim().parse().map_err(io::Error::other)?, 0);
+            }
+            head.push(line);
         }
-        if let Some(length) = line.to_lowercase().strip_prefix("content-length:") {
-            body_bytes = length.trim().parse().map_err(io::Error::other)?;
+        if head.is_empty() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        head.push(line);
+        reader.read_exact(&mut body)?;
+        Ok(Self { head, body })
     }
-    let first_line = head.first().ok_or(io::ErrorKind::UnexpectedEof)?.clone();
-    let mut request = (head.join("\r\n") + "\r\nConnection: close\r\n\r\n").into_bytes();
-    let head_bytes = request.len();
-    request.resize(head_bytes + body_bytes, 0);
-    reader.read_exact(&mut request[head_bytes..])?;
-    Ok((first_line, request))
+
+    /// The method, and the path with the query.
+    fn target(&self) -> (&str, &str) {
+        let mut words = self.head[0].split(' ');
+        let method = words.next().unwrap_or_default();
+        (method, words.next().unwrap_or_default())
+    }
+
+    fn is_signed_by(&self, id: &str) -> bool {
+        let credential = format!("Credential={id}/");
+        self.head.iter().any(|line| line.contains(&credential))
+    }
 }

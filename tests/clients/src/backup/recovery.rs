@@ -10,7 +10,7 @@ use super::Bench;
 use super::ledger::{Ledger, Records};
 use super::load::{self, INPUTS, Load};
 use super::proxy::{Mode, Proxy};
-use super::site::Site;
+use super::site::{Nodes, Site};
 use super::stores::Store;
 use crate::eos::clients::now;
 use crate::eos::programs::Library;
@@ -33,6 +33,7 @@ pub fn newest_state(bench: &Bench<'_>) -> Result<()> {
     let proxy = Proxy::start(store.address)?;
     let mut site = Site::start(
         bench,
+        Nodes::Three,
         store.url(),
         &store.options_through(proxy.address),
         &[],
@@ -73,7 +74,7 @@ pub fn newest_state(bench: &Bench<'_>) -> Result<()> {
 /// The step `backup`.
 pub fn from_backup(bench: &Bench<'_>) -> Result<()> {
     let store = Store::gofakes3(bench)?;
-    let mut site = Site::start(bench, store.url(), &store.options(), &[])?;
+    let mut site = Site::start(bench, Nodes::Three, store.url(), &store.options(), &[])?;
     let (mut writers, readers) = start_load(bench, &site)?;
     let (mut times, mut name) = (Vec::new(), String::new());
     for number in 0..BACKUPS {

@@ -1,5 +1,6 @@
-//! Three nodes that copy to a store, and the commands of their operator.
+//! Nodes that copy to a store, and the commands of their operator.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
@@ -9,7 +10,20 @@ use super::{Bench, load};
 use crate::cluster::Cluster;
 use crate::retry;
 
-const NODES: usize = 3;
+/// Short intervals, so that tails and segments are written all the time.
+pub const OFTEN: [(&str, &str); 2] = [
+    ("dlog.remote.tail.ms", "1000"),
+    ("dlog.remote.copy.max.age.ms", "5000"),
+];
+
+/// The kind of a cluster.
+#[derive(Clone, Copy)]
+pub enum Nodes {
+    One,
+    Three,
+    /// Three nodes with TLS, logins and ACLs.
+    Secured,
+}
 
 /// A cluster with a store.
 pub struct Site {
@@ -29,12 +43,29 @@ pub struct Status {
 pub struct NodeStatus {
     pub lag_ms: u64,
     pub restored_bytes: u64,
+    pub size_bytes: u64,
+    pub uploaded_bytes: u64,
+    /// By the name of the operation.
+    requests: BTreeMap<String, Requests>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Requests {
+    requests: u64,
+}
+
+impl NodeStatus {
+    /// The number of requests of all kinds.
+    pub fn requests(&self) -> u64 {
+        self.requests.values().map(|kind| kind.requests).sum()
+    }
 }
 
 impl Site {
     /// Starts the nodes with the URL and the options of a store, and further settings.
     pub fn start(
         bench: &Bench<'_>,
+        nodes: Nodes,
         url: String,
         options: &str,
         more: &[(&str, &str)],
@@ -44,7 +75,15 @@ impl Site {
             ("dlog.remote.options", options),
         ];
         let (folder, settings) = (bench.folder.join("nodes"), [&store, more].concat());
-        let cluster = Cluster::start_here(&bench.programs.dlog, &folder, NODES, &settings)?;
+        if folder.exists() {
+            std::fs::remove_dir_all(&folder)?;
+        }
+        let dlog = &bench.programs.dlog;
+        let cluster = match nodes {
+            Nodes::One => Cluster::start_here(dlog, &folder, 1, &settings)?,
+            Nodes::Three => Cluster::start_here(dlog, &folder, 3, &settings)?,
+            Nodes::Secured => Cluster::start_secured(dlog, &folder, 3, &settings)?,
+        };
         Ok(Self { cluster, url })
     }
 
@@ -85,7 +124,7 @@ impl Site {
                 .iter()
                 .filter(|node| u128::from(node.lag_ms) < waited_ms);
             ensure!(
-                current.count() == NODES && status.problems.is_empty(),
+                current.count() == self.cluster.size() && status.problems.is_empty(),
                 "{status:?}"
             );
             Ok(())
@@ -118,7 +157,13 @@ impl Site {
 
     /// Starts the first node of a recovery. The restore waits for the others.
     pub fn begin_recovery(&mut self, backup: Option<&str>) -> Result<()> {
-        let nodes = NODES.to_string();
+        self.launch_recovery(backup)?;
+        self.cluster.until_ready()
+    }
+
+    /// As [`Self::begin_recovery`], without waiting until the node serves.
+    pub fn launch_recovery(&mut self, backup: Option<&str>) -> Result<()> {
+        let nodes = self.cluster.size().to_string();
         let mut arguments = vec![
             &self.url,
             "--nodes",
@@ -128,6 +173,13 @@ impl Site {
         ];
         arguments.extend(backup.iter().flat_map(|name| ["--backup", name]));
         self.cluster.recover(&arguments)
+    }
+
+    /// Starts a node that is down, and waits until all replicas are in sync.
+    pub fn revive(&mut self, node: usize) -> Result<()> {
+        self.cluster.launch(node)?;
+        self.cluster.until_ready()?;
+        self.cluster.until_whole().map(drop)
     }
 
     /// Waits until all partitions are restored, and have all their replicas.

@@ -9,7 +9,7 @@ use super::Bench;
 use super::ledger::Ledger;
 use super::load::{self, Load};
 use super::proxy::{Mode, Proxy};
-use super::site::Site;
+use super::site::{Nodes, OFTEN, Site};
 use super::stores::Store;
 use crate::cluster::Cluster;
 use crate::eos::clients::now;
@@ -19,11 +19,6 @@ const STRETCH: Duration = Duration::from_secs(10);
 const INTERVAL_MS: u32 = 50;
 /// A write that waits for the slow store takes longer than this.
 const MAX_P99: Duration = Duration::from_secs(2);
-/// Short intervals, so that tails and segments meet each state of the store.
-const OFTEN: [(&str, &str); 2] = [
-    ("dlog.remote.tail.ms", "1000"),
-    ("dlog.remote.copy.max.age.ms", "5000"),
-];
 
 pub fn run(bench: &Bench<'_>) -> Result<()> {
     without_store(bench)?;
@@ -31,6 +26,7 @@ pub fn run(bench: &Bench<'_>) -> Result<()> {
     let proxy = Proxy::start(store.address)?;
     let mut site = Site::start(
         bench,
+        Nodes::Three,
         store.url(),
         &store.options_through(proxy.address),
         &OFTEN,

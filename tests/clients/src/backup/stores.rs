@@ -21,7 +21,8 @@ const AZURITE: &str = "3.37.0";
 const FAKE_GCS_SERVER: &str = "1.56.1";
 
 const BUCKET: &str = "copies";
-const S3_KEYS: &str = "AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=test\n";
+/// The id of the first access key.
+pub const FIRST_KEY: &str = "first";
 const AZURE_ACCOUNT: &str = "test";
 /// As long as a block of SHA-256, so that HMAC takes it as it is.
 const AZURE_KEY: [u8; 64] = [7; 64];
@@ -46,7 +47,7 @@ impl Store {
         let (process, log) = spawn(bench, "moto", &mut command)?;
         let address = address_after(&log, "Running on http://127.0.0.1:")?;
         put(address, &format!("/{BUCKET}"), "")?;
-        Self::new(process, address, "s3", &log, S3_KEYS)
+        Self::new(process, address, "s3", &log, &s3_keys(FIRST_KEY))
     }
 
     pub fn gofakes3(bench: &Bench<'_>) -> Result<Self> {
@@ -55,7 +56,7 @@ impl Store {
         command.args(["-host", "127.0.0.1:0", "-backend", "memory"]);
         let (process, log) = spawn(bench, "gofakes3", command.args(["-initialbucket", BUCKET]))?;
         let address = address_after(&log, "using port: ")?;
-        Self::new(process, address, "s3", &log, S3_KEYS)
+        Self::new(process, address, "s3", &log, &s3_keys(FIRST_KEY))
     }
 
     pub fn azurite(bench: &Bench<'_>) -> Result<Self> {
@@ -100,6 +101,11 @@ impl Store {
             .args(["-public-host", &address.to_string()]);
         let (process, log) = spawn(bench, "fake-gcs-server", command.arg("-data").arg(data))?;
         retry("the store to listen", || Ok(TcpStream::connect(address)?))?;
+        Self::new(process, address, "gs", &log, "")?.for_google(address)
+    }
+
+    /// The same store for a client of GCS, which sends its requests to this address without a login.
+    pub fn for_google(mut self, address: SocketAddr) -> Result<Self> {
         let account = serde_json::json!({
             "gcs_base_url": format!("http://{address}"),
             "disable_oauth": true,
@@ -107,7 +113,14 @@ impl Store {
             "private_key": "",
             "private_key_id": "",
         });
-        Self::new(process, address, "gs", &log, &account.to_string())
+        fs::write(&self.keys, account.to_string())?;
+        self.scheme = "gs";
+        Ok(self)
+    }
+
+    /// Replaces the access key of a store with the interface of S3.
+    pub fn rotate_keys(&self, id: &str) -> Result<()> {
+        Ok(fs::write(&self.keys, s3_keys(id))?)
     }
 
     fn new(
@@ -125,6 +138,25 @@ impl Store {
             scheme,
             keys: file,
         })
+    }
+
+    /// The URLs of all objects in gofakes3, which needs no login.
+    pub fn objects(&self) -> Result<Vec<String>> {
+        let (bucket, mut names) = (format!("http://{}/{BUCKET}", self.address), Vec::new());
+        loop {
+            let after = names.last().map_or("", String::as_str);
+            let mut curl = Command::new("curl");
+            curl.args(["--silent", "--fail", "--noproxy", "*"]);
+            let page = must(curl.arg(format!("{bucket}?list-type=2&start-after={after}")))?;
+            let keys = page.split("<Key>").skip(1);
+            names.extend(keys.filter_map(|rest| Some(rest.split_once('<')?.0.to_owned())));
+            if !page.contains("<IsTruncated>true") {
+                return Ok(names
+                    .iter()
+                    .map(|name| format!("{bucket}/{name}"))
+                    .collect());
+            }
+        }
     }
 
     /// The value of `dlog.remote.url`.
@@ -148,6 +180,10 @@ impl Store {
             _ => common,
         }
     }
+}
+
+fn s3_keys(id: &str) -> String {
+    format!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY=test\n")
 }
 
 /// The folder of a store's program. Calls `install` unless an earlier call has succeeded.
