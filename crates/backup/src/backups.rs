@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use crate::archive::{Archive, all, decode_image, encode_image};
 use crate::error::{Error, Result};
+use crate::verify;
 
 /// Number of partitions and pieces from which a part is full.
 const PART_ITEMS: usize = 20_000;
@@ -36,6 +37,8 @@ pub struct NewBackup {
     pub expires_ms: Option<i64>,
     /// Whether each transaction is in it completely or not at all.
     pub is_atomic: bool,
+    /// Number of partitions that lack records.
+    pub lacking_partitions: usize,
 }
 
 impl NewBackup {
@@ -47,6 +50,7 @@ impl NewBackup {
             created_ms,
             expires_ms: None,
             is_atomic: false,
+            lacking_partitions: 0,
         }
     }
 }
@@ -94,6 +98,7 @@ impl Archive {
             created_ms,
             expires_ms,
             is_atomic,
+            lacking_partitions,
         } = new;
         let complete = self.names.complete(&name);
         let (topics, crc32c) = (image.topic_count(), crc32c::crc32c(&body));
@@ -104,6 +109,7 @@ impl Archive {
             created_ms,
             expires_ms,
             is_atomic,
+            lacking_partitions,
             topics,
             size_bytes,
             parts,
@@ -332,6 +338,12 @@ impl Archive {
                     .to_owned(),
             ));
         }
+        if !to.store.list(&to.names.all_metadata()).await?.is_empty() {
+            return Err(Error::Refused(format!(
+                "the cluster itself writes to {}, and would delete the records of the copy: give the URL of another bucket or prefix",
+                to.store.url()
+            )));
+        }
         let (backup, image) = self.read_backup(name).await?;
         if to
             .find_backup(name)
@@ -369,6 +381,7 @@ impl Archive {
             name,
             created_ms,
             is_atomic,
+            lacking_partitions,
             ..
         } = backup;
         let new = NewBackup {
@@ -378,8 +391,14 @@ impl Archive {
             created_ms,
             expires_ms: None,
             is_atomic,
+            lacking_partitions,
         };
-        to.write_backup(new, &image, partitions).await
+        let copy = to.write_backup(new, &image, partitions.clone()).await?;
+        // The deletion of another copy may have taken shared segments meanwhile. From now on a deletion sees this copy.
+        match verify::incomplete(to, &partitions).await?.pop() {
+            Some((_, error)) => Err(error.or_else("repeat the command")),
+            None => Ok(copy),
+        }
     }
 }
 

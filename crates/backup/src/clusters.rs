@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dlog_metadata::MetadataImage;
 use dlog_objects::{Listed, Store};
 use dlog_remote::Tail;
 
@@ -186,6 +187,37 @@ pub async fn activity(archive: &Archive) -> Result<Activity> {
     Ok(activity)
 }
 
+/// Checks that the copies below the id of a cluster are its own. With a fixed `cluster.id`, nodes that have lost their disks found
+/// an empty cluster with the old id. Its cleaning would delete the copies that a recovery needs.
+///
+/// # Errors
+/// When the stored metadata have topics, and share neither a topic nor a data folder with `own`; or when the store fails.
+pub async fn check_owner(archive: &Archive, own: &MetadataImage) -> Result<()> {
+    let stored = match archive.newest_metadata().await {
+        Err(error) if error.is_damage() => None,
+        stored => stored?,
+    };
+    let Some(stored) = stored.filter(|stored| stored.topic_count() > 0) else {
+        return Ok(());
+    };
+    let folders = |image: &MetadataImage| -> BTreeSet<_> {
+        image
+            .brokers()
+            .filter_map(|broker| broker.directory_id)
+            .collect()
+    };
+    let shares_topic = stored
+        .topics()
+        .any(|topic| own.topic_by_id(topic.id).is_some());
+    if shares_topic || !folders(&stored).is_disjoint(&folders(own)) {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "{} has the copies of an earlier cluster with this id, so nothing is written there. To get its data back, stop this cluster, empty its folders, and run `dlog recover`. To keep this cluster, give it another dlog.remote.url",
+        archive.store.url_of(archive.names.cluster())
+    )))
+}
+
 /// The objects of a cluster that [`delete`] removes. The mark of a recovery stays, so that old nodes never serve again.
 ///
 /// # Errors
@@ -204,9 +236,10 @@ pub async fn deletable(
     }
     if let Some(new) = archive.recovered_as().await?.filter(|_| needs_successor) {
         let successor = Archive::new(archive.store.clone(), &new)?;
-        if successor.list_backups().await?.backups.is_empty() {
+        let backups = successor.list_backups().await?.backups;
+        if backups.iter().all(|backup| backup.lacking_partitions > 0) {
             return Err(Error::Refused(format!(
-                "the cluster {new} was recovered from {id}, and has no backup of its own in this store: wait until `dlog backup list` shows one. If its backups are elsewhere, or it is not needed, add --without-successor"
+                "the cluster {new} was recovered from {id}, and has no backup with all its records in this store: wait until `dlog backup list` shows one. If its backups are elsewhere, or it is not needed, add --without-successor"
             )));
         }
     }

@@ -13,6 +13,14 @@ use crate::error::Result;
 /// Manifests by their partitions.
 pub(crate) type Manifests = BTreeMap<PartitionId, Manifest>;
 
+/// The records of partitions in segments and tails.
+#[derive(Default)]
+pub(crate) struct Newest {
+    pub(crate) partitions: Vec<PartitionCopy>,
+    /// The partitions that end at a missing tail although later tails exist, each with its end offset.
+    pub(crate) gaps: Vec<(PartitionId, i64)>,
+}
+
 /// The piece that an entry of a tail adds to a manifest.
 pub(crate) fn piece_of(
     tail: &Listed,
@@ -66,9 +74,13 @@ impl Archive {
         ids
     }
 
-    /// The records in the segments of these manifests, and in all tails that continue them.
-    pub(crate) async fn with_tails(&self, manifests: &Manifests) -> Result<Vec<PartitionCopy>> {
-        let listed = self.store.list(&self.names.tails()).await?;
+    /// The records in the segments of these manifests, and in the tails that continue them. List the tails before the manifests
+    /// are read: a later tail may continue a later segment, which would look like a gap.
+    pub(crate) async fn with_tails(
+        &self,
+        manifests: &Manifests,
+        listed: &[Listed],
+    ) -> Result<Newest> {
         let reads: Vec<_> = listed
             .iter()
             .map(async |tail| {
@@ -90,11 +102,14 @@ impl Archive {
                 }
             }
         }
-        let copies = manifests.iter().map(|(id, manifest)| {
+        let mut newest = Newest::default();
+        for (id, manifest) in manifests {
             let mut copy = PartitionCopy::of_manifest(&self.names, *id, manifest);
-            join(&mut copy, pieces.remove(id).unwrap_or_default());
-            copy
-        });
-        Ok(copies.collect())
+            if join(&mut copy, pieces.remove(id).unwrap_or_default()) {
+                newest.gaps.push((*id, copy.offsets.end));
+            }
+            newest.partitions.push(copy);
+        }
+        Ok(newest)
     }
 }

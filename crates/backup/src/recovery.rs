@@ -58,8 +58,12 @@ pub struct Recovery {
     pub damaged: Vec<(PartitionId, Error)>,
     /// The partitions whose newest state is empty or old, because their manifest is missing or their first copy had not ended.
     pub uncopied: Vec<PartitionId>,
+    /// The partitions that end at a missing tail although later tails exist, each with its end offset.
+    pub gaps: Vec<(PartitionId, i64)>,
     next_producer_id: i64,
 }
+
+const OR_OLDER_METADATA: &str = "recover a backup with --backup NAME, or delete this object to recover with the metadata before it: the topics and settings of the time in between are then lost";
 
 const OR_A_BACKUP: &str = "recover a backup with --backup NAME, or delete this object to recover without its records: a manifest has all records of its partition";
 
@@ -125,11 +129,12 @@ impl Recovery {
             skipped_topics: 0,
             damaged: Vec::new(),
             uncopied: Vec::new(),
+            gaps: Vec::new(),
         };
         match (recovery.request.backup.clone(), newest) {
             (_, Err(error @ Error::Store(_))) => return Err(error),
             (Some(name), _) => recovery.read_backup(&name).await?,
-            (None, Err(error)) => return Err(error.or_else(OR_A_BACKUP)),
+            (None, Err(error)) => return Err(error.or_else(OR_OLDER_METADATA)),
             (None, Ok(Some(image))) if !recovery.request.is_read_only => {
                 recovery
                     .read_newest(image)
@@ -184,11 +189,13 @@ impl Recovery {
     }
 
     async fn read_newest(&mut self, image: MetadataImage) -> Result<()> {
+        let tails = self.archive.store.list(&self.archive.names.tails()).await?;
         let manifests = self
             .archive
             .read_manifests(partitions_of(&image, |_| true))
             .await?;
-        self.partitions = self.archive.with_tails(&manifests).await?;
+        let newest = self.archive.with_tails(&manifests, &tails).await?;
+        (self.partitions, self.gaps) = (newest.partitions, newest.gaps);
         self.take_over_restores(&image).await?;
         self.find_uncopied(&manifests).await?;
 
@@ -365,7 +372,13 @@ async fn check_is_lost(
     match archive.recovered_as().await? {
         Some(new) if Some(&new) == request.earlier_attempt.as_ref() => Ok(()),
         Some(new) => Err(recovered_already(archive, &new)),
-        None if request.old_cluster_is_gone || now_ms >= activity.alive_until_ms => Ok(()),
+        None if request.old_cluster_is_gone => Ok(()),
+        None if activity.last_write_ms.is_none() => Err(Error::Refused(format!(
+            "{} has only copies of backups, so it cannot tell whether the cluster {} is alive, and cannot stop it. Stop all its nodes, and add --old-cluster-is-gone. For a drill beside it, use --read-only",
+            archive.store.url(),
+            archive.names.cluster()
+        ))),
+        None if now_ms >= activity.alive_until_ms => Ok(()),
         None => Err(Error::Refused(format!(
             "the cluster {} wrote to the store {} s ago, and may be alive. Stop all its nodes, and then wait for {} s or add --old-cluster-is-gone. For a drill beside it, use --read-only",
             archive.names.cluster(),

@@ -1,5 +1,7 @@
 //! The metadata of a recovered cluster and of a restored topic: pure functions.
 
+use std::collections::BTreeMap;
+
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::restore::Restore;
 use dlog_metadata::{
@@ -37,6 +39,12 @@ const SKIP_DAMAGED: &str = "dlog.remote.restore.skip.damaged";
 /// Whether a recovery restores the topic.
 pub fn is_recovered(topic: &str) -> bool {
     ![TRANSACTION_TOPIC, PROBE_TOPIC].contains(&topic)
+}
+
+/// Whether a topic with these settings of its own is not copied.
+pub fn is_left_out(configs: &BTreeMap<String, String>) -> bool {
+    let value = configs.get("dlog.remote.copy");
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
 }
 
 /// The definition of a topic.

@@ -2,7 +2,7 @@
 
 use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
-use dlog_remote::{Manifest, PartitionCopy, TopicFacts, names};
+use dlog_remote::{Manifest, PartitionCopy, PartitionId, TopicFacts, names};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -11,7 +11,7 @@ use crate::backups::NewBackup;
 use crate::error::{Error, Result};
 use crate::newest::Manifests;
 use crate::recovery::note_later_use;
-use crate::refound::facts_of;
+use crate::refound::{facts_of, is_left_out};
 use crate::verify;
 
 /// The state of a topic that an operator asks for.
@@ -20,6 +20,8 @@ use crate::verify;
 pub enum Source {
     /// The last topic of this name that was deleted. If there is none, the existing one.
     Newest,
+    /// The last topic of this name that was deleted.
+    Deleted,
     /// The existing topic of this name. If there is none, the last one that was deleted.
     Existing,
     /// The topic in the backup with this name.
@@ -41,6 +43,8 @@ pub struct Found {
     pub partitions: Vec<PartitionCopy>,
     /// The partitions that stay empty, because their manifest is missing.
     pub without_manifests: Vec<i32>,
+    /// The partitions that end at a missing tail although later tails exist.
+    pub with_gaps: Vec<i32>,
 }
 
 /// Finds the records of a topic. `image` has the current metadata.
@@ -53,30 +57,41 @@ pub async fn find(
     name: &str,
     source: &Source,
 ) -> Result<Found> {
+    let mut with_gaps = Vec::new();
     let (id, facts, partitions) = match source {
         Source::Backup(backup) => in_backup(archive, name, backup).await?,
-        Source::Newest | Source::Existing | Source::Lost => {
+        Source::Newest | Source::Deleted | Source::Existing | Source::Lost => {
+            let tails = archive.store.list(&archive.names.tails()).await?;
             let manifests = match source {
                 Source::Lost => lost(archive, image, name).await?,
-                _ => newest(archive, image, name, *source == Source::Existing).await?,
+                _ => newest(archive, image, name, source).await?,
             };
             // The topic may have grown since some manifests were written.
             let widest = manifests
                 .iter()
                 .max_by_key(|(_, manifest)| manifest.origin.topic.partitions);
             let (id, widest) = widest.ok_or_else(|| nothing_of(name, source))?;
+            let newest = archive.with_tails(&manifests, &tails).await?;
+            with_gaps.extend(newest.gaps.iter().map(|(id, _)| id.partition));
             (
                 id.topic,
                 TopicFacts::clone(&widest.origin.topic),
-                archive.with_tails(&manifests).await?,
+                newest.partitions,
             )
         }
     };
+    if is_left_out(&facts.configs) {
+        return Err(Error::NotFound(format!(
+            "the store has no records of {name}, because the topic had dlog.remote.copy=false: choose a backup from before that setting"
+        )));
+    }
     if let Some((_, error)) = verify::incomplete(archive, &partitions).await?.pop() {
         return Err(error.or_else("choose another backup"));
     }
     let objects = match source {
-        Source::Newest | Source::Existing => archive.store.list(&archive.names.topic(id)).await?,
+        Source::Newest | Source::Deleted | Source::Existing => {
+            archive.store.list(&archive.names.topic(id)).await?
+        }
         Source::Backup(_) | Source::Lost => Vec::new(),
     };
     let without_manifests = Archive::without_manifests(&objects)
@@ -85,6 +100,7 @@ pub async fn find(
         .collect();
     Ok(Found {
         without_manifests,
+        with_gaps,
         id,
         facts,
         is_deleted: image.topic_by_id(id).is_none(),
@@ -117,6 +133,9 @@ fn nothing_of(name: &str, source: &Source) -> Error {
         Source::Backup(backup) => format!(
             "the backup {backup} has no topic {name}: choose a backup from the time at which the topic existed"
         ),
+        Source::Deleted => format!(
+            "the store has no records of a deleted topic {name}: without --deleted the existing topic is restored"
+        ),
         Source::Newest | Source::Existing => format!(
             "the store has no records of a topic {name}: it had none, was not copied, or was deleted longer ago than dlog.remote.delete.delay.ms"
         ),
@@ -143,9 +162,11 @@ async fn newest(
     archive: &Archive,
     image: &MetadataImage,
     name: &str,
-    prefers_existing: bool,
+    source: &Source,
 ) -> Result<Manifests> {
     let existing = image.topic(name).map(|topic| topic.id);
+    let existing = existing.filter(|_| *source != Source::Deleted);
+    let prefers_existing = *source == Source::Existing;
     let stored = archive.store.folders(&archive.names.topics()).await?;
     let deleted = stored
         .iter()
@@ -154,12 +175,11 @@ async fn newest(
     let candidates = deleted.chain(existing).map(async |id| {
         let objects = archive.store.list(&archive.names.topic(id)).await?;
         let ids = Archive::with_manifests(&objects);
-        let Some(first) = ids.first() else {
-            return Ok(None);
-        };
-        let has_name = match archive.read_manifest(*first).await {
-            Err(error) if error.is_damage() && Some(id) != existing => false,
-            manifest => manifest?.origin.topic.name == name,
+        let has_name = match Some(id) == existing {
+            true => !ids.is_empty(),
+            false => name_in(archive, &ids)
+                .await?
+                .is_some_and(|stored| stored == name),
         };
         // Cleaning writes segments for a deleted topic. Its first object tells its age.
         let first_ms = objects.iter().map(|one| one.written_ms).min();
@@ -169,6 +189,17 @@ async fn newest(
     archive
         .read_manifests(best.map(|(_, ids)| ids).unwrap_or_default())
         .await
+}
+
+/// The name of a topic, by the first manifest that can be read.
+async fn name_in(archive: &Archive, ids: &[PartitionId]) -> Result<Option<String>> {
+    for id in ids {
+        match archive.read_manifest(*id).await {
+            Err(error) if error.is_damage() => {}
+            manifest => return Ok(Some(manifest?.origin.topic.name.clone())),
+        }
+    }
+    Ok(None)
 }
 
 /// The newest lost manifest of each partition of an existing topic.

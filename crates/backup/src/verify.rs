@@ -3,18 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
 use dlog_remote::object::{self, FormatError};
-use dlog_remote::{PartitionCopy, PartitionId, Piece, SegmentFooter, Tail, names};
+use dlog_remote::{BackupKind, PartitionCopy, PartitionId, Piece, SegmentFooter, Tail, names};
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
 use crate::archive::{Archive, all};
 use crate::backups::{PARALLEL_OBJECTS, objects_of};
 use crate::error::{Error, Result};
+use crate::newest::Manifests;
 
 /// The end of the problem of a partition that has segments and no manifest.
 pub const NO_MANIFEST: &str = "it was deleted, or the first copy of the partition is under way";
+
+/// The end of the problem of a partition whose tails have a gap.
+pub const NO_TAIL: &str = "it was deleted, or its upload was interrupted";
 
 /// How much is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,48 +87,24 @@ pub async fn cluster(
 ) -> Result<Verified> {
     let mut verified = Verified::default();
     let image = verified.note(archive.newest_metadata().await)?;
-    if image.as_ref().is_some_and(Option::is_none) {
-        verified.problems.push(format!(
-            "{} has no metadata",
-            archive.store.url_of(archive.names.cluster())
-        ));
-    }
-    let mut partitions = Vec::new();
-    let objects = archive.store.list(&archive.names.topics()).await?;
-    for id in Archive::without_manifests(&objects) {
-        if let Some(topic) = image
-            .iter()
-            .flatten()
-            .find_map(|image| image.topic_by_id(id.topic))
-        {
-            let url = archive.store.url_of(&archive.names.manifest(id));
-            verified.problems.push(format!(
-                "{url} is missing, so a recovery would lack {}-{}: {NO_MANIFEST}",
-                topic.name, id.partition
-            ));
-        }
-    }
-    let ids = Archive::with_manifests(&objects);
-    let reads = ids
-        .iter()
-        .map(async |id| Ok((*id, archive.read_manifest(*id).await)));
-    for (id, manifest) in all(reads.collect()).await? {
-        partitions.extend(
-            verified
-                .note(manifest)?
-                .map(|it| PartitionCopy::of_manifest(&archive.names, id, &it)),
-        );
-    }
+    let mut needs_metadata = image.as_ref().is_some_and(Option::is_none);
+    let image = image.flatten().unwrap_or_default();
+    let mut partitions = archive.verify_newest(&image, &mut verified).await?;
     for folder in archive.backup_folders().await? {
         if let Some(backup) = verified.note(folder.backup)?.flatten() {
+            needs_metadata &= backup.kind != BackupKind::Copy;
             verified.note(archive.read_backup(&folder.name).await)?;
             let mut of_backup = verified
                 .note(archive.read_partitions(&backup).await)?
                 .unwrap_or_default();
             // The plan of a finished restore may name tails that were deleted since.
-            of_backup.retain(|_| backup.kind != dlog_remote::BackupKind::Plan);
+            of_backup.retain(|_| backup.kind != BackupKind::Plan);
             partitions.extend(of_backup);
         }
+    }
+    if needs_metadata {
+        let url = archive.store.url_of(archive.names.cluster());
+        verified.problems.push(format!("{url} has no metadata"));
     }
     archive.verify_tails(depth, &mut verified).await?;
     archive
@@ -133,7 +114,10 @@ pub async fn cluster(
 }
 
 /// The partitions among these whose objects are missing or have another size.
-pub(crate) async fn incomplete(
+///
+/// # Errors
+/// When the store fails.
+pub async fn incomplete(
     archive: &Archive,
     partitions: &[PartitionCopy],
 ) -> Result<Vec<(PartitionId, Error)>> {
@@ -181,6 +165,54 @@ fn check_range(
 }
 
 impl Archive {
+    /// Finds manifests and tails that are missing. Returns the records in the segments of all manifests.
+    async fn verify_newest(
+        &self,
+        image: &MetadataImage,
+        verified: &mut Verified,
+    ) -> Result<Vec<PartitionCopy>> {
+        let tails = self.store.list(&self.names.tails()).await?;
+        let objects = self.store.list(&self.names.topics()).await?;
+        let name_of = |id: PartitionId| {
+            Some(format!(
+                "{}-{}",
+                image.topic_by_id(id.topic)?.name,
+                id.partition
+            ))
+        };
+        for id in Self::without_manifests(&objects) {
+            let url = self.store.url_of(&self.names.manifest(id));
+            let problem =
+                |name| format!("{url} is missing, so a recovery would lack {name}: {NO_MANIFEST}");
+            verified.problems.extend(name_of(id).map(problem));
+        }
+        let ids = Self::with_manifests(&objects);
+        let reads = ids
+            .iter()
+            .map(async |id| Ok((*id, self.read_manifest(*id).await)));
+        let mut manifests = Manifests::new();
+        for (id, manifest) in all(reads.collect()).await? {
+            manifests.extend(verified.note(manifest)?.map(|manifest| (id, manifest)));
+        }
+        let gaps = match self.with_tails(&manifests, &tails).await {
+            Err(error @ Error::Store(_)) => return Err(error),
+            // A tail that cannot be read is named later.
+            newest => newest.map(|newest| newest.gaps).unwrap_or_default(),
+        };
+        for (id, end) in gaps {
+            let problem = |name| {
+                format!(
+                    "a tail is missing, so a recovery would end {name} at offset {end}: {NO_TAIL}"
+                )
+            };
+            verified.problems.extend(name_of(id).map(problem));
+        }
+        let copies = manifests
+            .iter()
+            .map(|(id, manifest)| PartitionCopy::of_manifest(&self.names, *id, manifest));
+        Ok(copies.collect())
+    }
+
     fn check_size(&self, piece: &Piece, size_bytes: Option<u64>) -> Result<()> {
         match size_bytes.ok_or_else(|| self.missing(&piece.object))? {
             size_bytes if size_bytes == piece.object_bytes => Ok(()),

@@ -2,11 +2,13 @@
 
 use std::path::Path;
 
+use dlog_backup::recovery::{Recovery, Request};
 use dlog_backup::refound::OFFSET_GAP;
 use dlog_backup::topic::Source;
 use dlog_backup::verify::{self, Depth};
 use dlog_backup::{Archive, clusters};
-use dlog_broker::backup::{RestoreRequest, StoreTask};
+use dlog_broker::Broker;
+use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_broker::cluster::Command;
 use dlog_broker::refound::RecoveryFolder;
 use dlog_objects::{SimFaults, SimObjects, Store};
@@ -126,9 +128,7 @@ async fn an_old_node_refuses_clients_until_the_mark_is_deleted() {
     let bucket = Bucket::new();
     let (old, mut client) = with_records(&bucket).await;
     let archive = bucket.archive(&old);
-    let living =
-        dlog_backup::recovery::Recovery::prepare(archive.clone(), Default::default(), now_ms())
-            .await;
+    let living = Recovery::prepare(archive.clone(), Default::default(), now_ms()).await;
     assert!(living.unwrap_err().to_string().contains("may be alive"));
     let _new = bucket.begin_recovery(archive.clone(), None).await;
     assert!(client.is_closed_by_server().await);
@@ -180,7 +180,7 @@ async fn a_cluster_that_is_lost_during_its_restore_is_recovered_again() {
         needed
             .unwrap_err()
             .to_string()
-            .contains("no backup of its own")
+            .contains("no backup with all its records")
     );
     let refused = task(&stuck, StoreTask::CreateBackup("b".to_owned())).await;
     assert!(refused.unwrap_err().contains("still being recovered"));
@@ -311,9 +311,11 @@ async fn a_deleted_topic_comes_back_after_its_tails_are_gone_and_not_after_the_d
     );
     assert_eq!(client.produce("old", 0, batch(&["new"])).await.offset, 33);
 
-    client
-        .alter(BROKER, "", "dlog.remote.delete.delay.ms", "1000")
-        .await;
+    let hasty = bucket.clone().with("dlog.remote.delete.delay.ms", "1000");
+    server
+        .broker
+        .reload(&hasty.config(server.dir.path()).settings)
+        .unwrap();
     until("topic, backup and plan to go", || {
         bucket.names(&old_id).is_empty() && bucket.names("/backups/").is_empty()
     })
@@ -471,6 +473,12 @@ async fn the_copy_of_a_backup_outlives_its_store() {
     for name in ["first", "second", "second"] {
         near.copy_backup(name, &elsewhere, |_, _| ()).await.unwrap();
     }
+    let verified = verify::cluster(&elsewhere, Depth::Quick, |_, _| ()).await;
+    assert_eq!(verified.unwrap().problems, [""; 0]);
+    let back = elsewhere.copy_backup("first", &near, |_, _| ()).await;
+    assert!(back.unwrap_err().to_string().contains("would delete"));
+    let beside = Recovery::prepare(elsewhere.clone(), Request::default(), now_ms()).await;
+    assert!(beside.unwrap_err().to_string().contains("cannot stop it"));
     let segments = far.names(SEGMENTS).len();
     elsewhere.delete_backup("second").await.unwrap();
     assert!(far.names(SEGMENTS).len() < segments);
@@ -543,4 +551,91 @@ async fn backups_are_automatic_and_clusters_share_a_store() {
             .names,
         bucket.archive(&other).names
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_producer_writes_to_a_restored_topic_from_its_first_sequence() {
+    let bucket = Bucket::new();
+    let (server, mut client) = with_records(&bucket).await;
+    let first = |value| builder(&[value]).producer(5, 0, 0).build().unwrap();
+    client.produce("t", 0, first("old")).await;
+    backup(&server, "b").await;
+    let source = Source::Backup("b".to_owned());
+    restore(&server, request(source, "again")).await.unwrap();
+    assert_eq!(records_of(&server, "again"), records_of(&server, "t"));
+    assert_eq!(client.produce("again", 0, first("new")).await.offset, 31);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_cluster_with_the_id_of_a_lost_one_leaves_its_copies_alone() {
+    let bucket = Bucket::new();
+    let (lost, _) = with_records(&bucket).await;
+    let (archive, before) = (bucket.archive(&lost), records_of(&lost, "t"));
+    lost.broker.shutdown().await.unwrap();
+    let names = bucket.names(archive.names.cluster());
+
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = bucket.config(dir.path());
+    config.set("cluster.id", archive.names.cluster());
+    let broker = Broker::start_in(bucket.env(), config).await.unwrap();
+    let empty = Server { broker, dir };
+    until("the problem", || problems(&empty).contains("dlog recover")).await;
+    empty.broker.shutdown().await.unwrap();
+    assert_eq!(bucket.names(archive.names.cluster()), names);
+    let recovered = bucket.lose_and_recover(empty, None).await;
+    assert_eq!(records_of(&recovered, "t"), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_tail_is_named_by_a_verification_and_by_the_plans() {
+    let bucket = Bucket::new().with("dlog.remote.copy.buffer.bytes", "1000000");
+    let (server, mut client) = with_records(&bucket).await;
+    let earlier = bucket.names("/tails/");
+    write(&mut client, "t", 30..31).await;
+    bucket.until_copied(&server).await;
+    let mut middle = bucket.names("/tails/");
+    middle.retain(|name| !earlier.contains(name));
+    write(&mut client, "t", 31..32).await;
+    bucket.until_copied(&server).await;
+    middle
+        .iter()
+        .for_each(|name| bucket.objects.tamper(name, None));
+
+    let archive = bucket.archive(&server);
+    let verified = verify::cluster(&archive, Depth::Quick, |_, _| ()).await;
+    assert!(verified.unwrap().problems[0].contains("would end t-0 at offset 30"));
+    assert_eq!(prepare(archive, None).await.unwrap().gaps[0].1, 30);
+    let restore = StoreTask::RestoreTopic(request(Source::Existing, "again"));
+    let begun = task(&server, restore).await.unwrap();
+    assert!(matches!(begun, StoreResult::Restoring(begun) if begun.with_gaps == [0]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_counts_the_partitions_whose_segments_the_store_has_lost() {
+    let bucket = Bucket::new();
+    let (server, _) = with_records(&bucket).await;
+    let lacking =
+        async |name: &str| match task(&server, StoreTask::CreateBackup(name.to_owned())).await {
+            Ok(StoreResult::Created(backup)) => backup.lacking_partitions,
+            other => panic!("{other:?}"),
+        };
+    assert_eq!(lacking("whole").await, 0);
+    bucket.objects.tamper(&bucket.names(SEGMENTS)[0], None);
+    assert_eq!(lacking("damaged").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_without_records_names_the_cause() {
+    let bucket = Bucket::new();
+    let (server, mut client) = with_records(&bucket).await;
+    let refusal = async |source| {
+        restore(&server, request(source, "again"))
+            .await
+            .unwrap_err()
+    };
+    assert!(refusal(Source::Deleted).await.contains("without --deleted"));
+    client.alter(TOPIC, "t", "dlog.remote.copy", "false").await;
+    backup(&server, "b").await;
+    let source = Source::Backup("b".to_owned());
+    assert!(refusal(source).await.contains("dlog.remote.copy=false"));
 }

@@ -90,7 +90,8 @@ impl Checked {
         result.ok()
     }
 
-    fn require<T>(&mut self, step: &str, result: Result<T, impl ToString>) -> Option<T> {
+    /// Adds the result of a step without which the store is unusable, and returns its value.
+    pub fn require<T>(&mut self, step: &str, result: Result<T, impl ToString>) -> Option<T> {
         self.note(step, Severity::Unusable, result)
     }
 }

@@ -32,7 +32,28 @@ impl Keys {
         if let Some(Ok(json)) = path.map(read) {
             keys.0.entry(GOOGLE_KEY.to_owned()).or_insert(json);
         }
+        keys.check(credentials)?;
         Ok(keys)
+    }
+
+    /// The library panics at a value that cannot be a header.
+    fn check(&self, credentials: &Credentials) -> Result<(), Failure> {
+        let mut values = self
+            .0
+            .iter()
+            .filter(|(name, _)| name.starts_with("AWS_") || name.starts_with("AZURE_"));
+        let Some((name, _)) = values.find(|(_, value)| value.contains(char::is_control)) else {
+            return Ok(());
+        };
+        let place = match credentials {
+            Credentials::File(path) => path.display().to_string(),
+            Credentials::Environment | Credentials::Instance => "the environment".to_owned(),
+        };
+        let detail = format!(
+            "{} in {place} has a control character: remove it",
+            name.escape_debug()
+        );
+        Err(Failure::new(ErrorKind::NoKeys, detail))
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
@@ -44,7 +65,7 @@ impl Keys {
 
     fn of_environment() -> Self {
         let all = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
+            Some((name.into_string().ok()?, value.to_str()?.trim().to_owned()))
         });
         let is_of_store = |name: &str| {
             ["AWS_", "AZURE_", "GOOGLE_"]
@@ -92,6 +113,17 @@ fn read(path: &Path) -> Result<String, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_control_character_is_refused_with_its_place() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "AWS_ACCESS_KEY_ID=a\u{1}b\n").unwrap();
+        let failure = Keys::load(&Credentials::File(file.path().to_owned()))
+            .err()
+            .unwrap();
+        let place = format!("AWS_ACCESS_KEY_ID in {}", file.path().display());
+        assert!(failure.detail.starts_with(&place), "{failure:?}");
+    }
 
     #[test]
     fn files_of_shells_and_of_aws_are_read() {

@@ -148,6 +148,8 @@ pub struct Backup {
     pub expires_ms: Option<i64>,
     /// Whether each transaction is in it completely or not at all.
     pub is_atomic: bool,
+    /// Number of partitions that lack records, because they had no leader or the store had lost an object.
+    pub lacking_partitions: usize,
     /// Its number of topics.
     pub topics: usize,
     /// The size of all batches.

@@ -62,8 +62,9 @@ impl TailEntry {
     }
 }
 
-/// Continues a copy with pieces of tails, up to the first gap.
-pub fn join(copy: &mut PartitionCopy, mut pieces: Vec<Piece>) {
+/// Continues a copy with pieces of tails, up to the first gap. Returns whether pieces lie behind a gap.
+pub fn join(copy: &mut PartitionCopy, mut pieces: Vec<Piece>) -> bool {
+    let end = pieces.iter().map(|piece| piece.offsets.end).max();
     pieces.sort_by_key(|piece| (piece.offsets.start, -piece.offsets.end));
     for mut piece in pieces {
         copy.used_end = copy.used_end.max(piece.offsets.end);
@@ -73,6 +74,7 @@ pub fn join(copy: &mut PartitionCopy, mut pieces: Vec<Piece>) {
             copy.pieces.push(piece);
         }
     }
+    end > Some(copy.offsets.end)
 }
 
 #[cfg(test)]
@@ -133,10 +135,10 @@ mod tests {
             crc32c: 0,
             offsets,
         };
-        join(
+        assert!(join(
             &mut copy,
             [30..40, 12..25, 10..12, 10..15, 14..20].map(piece).into(),
-        );
+        ));
         let offsets: Vec<_> = copy
             .pieces
             .iter()

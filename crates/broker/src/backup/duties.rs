@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dlog_backup::clean::{self, Owner};
 use dlog_backup::{Archive, Error};
 use dlog_metadata::MetadataImage;
-use dlog_remote::{BackupKind, Periods};
+use dlog_remote::{Backup, BackupKind, Periods};
 use uuid::Uuid;
 
 use super::make::{is_recovering, make};
@@ -169,30 +169,25 @@ impl Duties<'_> {
         {
             return Ok(periods.tail_ms);
         }
-        let newest = self.session.background.list_backups().await?.backups.pop();
-        let mut newest_ms = newest.map(|backup| backup.created_ms);
+        let mut backups = self.session.background.list_backups().await?.backups;
         let interval_ms = state.settings().remote.dlog_backup_interval_ms;
-        if interval_ms > 0 && newest_ms.is_none_or(|ms| self.now_ms() - ms >= interval_ms) {
-            let name = automatic_name(self.now_ms());
-            newest_ms = Some(
-                make(
-                    state,
-                    &self.session,
-                    self.new_id(),
-                    &name,
-                    BackupKind::Automatic,
-                )
-                .await?
-                .created_ms,
-            );
+        // A backup that lacks records is soon followed by another one.
+        let due_ms = |newest: Option<&Backup>| match newest {
+            _ if interval_ms == 0 => i64::MAX,
+            Some(newest) if newest.lacking_partitions > 0 => {
+                newest.created_ms + interval_ms.min(periods.max_age_ms)
+            }
+            Some(newest) => newest.created_ms.saturating_add(interval_ms),
+            None => 0,
+        };
+        if self.now_ms() >= due_ms(backups.last()) {
+            let (name, kind) = (automatic_name(self.now_ms()), BackupKind::Automatic);
+            backups.push(make(state, &self.session, self.new_id(), &name, kind).await?);
         }
+        let whole = backups.iter().rfind(|one| one.lacking_partitions == 0);
         let mut known = state.backups.newest_ms.lock();
-        *known = newest_ms.or(*known);
-        let due_in_ms = newest_ms
-            .filter(|_| interval_ms > 0)
-            .map_or(i64::MAX, |ms| {
-                ms.saturating_add(interval_ms) - self.now_ms()
-            });
+        *known = whole.map(|backup| backup.created_ms).or(*known);
+        let due_in_ms = due_ms(backups.last()) - self.now_ms();
         Ok(due_in_ms.min(periods.max_age_ms))
     }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_backup::refound::is_recovered;
-use dlog_backup::{Error, NewBackup};
+use dlog_backup::{Error, NewBackup, verify};
 use dlog_metadata::MetadataImage;
 use dlog_remote::{Backup, BackupKind, PartitionCopy, PartitionId};
 use futures_util::future::join_all;
@@ -45,6 +45,8 @@ struct Noted {
     ends: BTreeMap<PartitionId, Option<NotedEnd>>,
     at_ms: i64,
     is_atomic: bool,
+    /// The partitions whose copies lack records.
+    lacking: BTreeSet<PartitionId>,
 }
 
 /// Makes a backup. A repeated call with the same id returns the first result.
@@ -69,6 +71,11 @@ pub(super) async fn make(
         let Some(partitions) = copy(state, session, &mut noted).await? else {
             continue;
         };
+        let damaged = verify::incomplete(archive, &partitions).await?;
+        if let Some((_, error)) = damaged.first() {
+            tracing::warn!(event = "remote_copy_damaged", %error, "a backup lacks records");
+        }
+        noted.lacking.extend(damaged.iter().map(|(id, _)| *id));
         let expires_ms = Some(noted.at_ms + periods(state).backup_life_ms());
         let new = NewBackup {
             id,
@@ -77,6 +84,7 @@ pub(super) async fn make(
             created_ms: noted.at_ms,
             expires_ms,
             is_atomic: noted.is_atomic,
+            lacking_partitions: noted.lacking.len(),
         };
         let backup = archive.write_backup(new, &noted.image, partitions).await?;
         tracing::info!(
@@ -179,6 +187,7 @@ async fn try_to_note_ends(
         ends,
         at_ms,
         is_atomic,
+        lacking: BTreeSet::new(),
     })
 }
 
@@ -244,6 +253,9 @@ async fn copy(
         let (archive, end) = (&session.background, noted.ends.get(&id).copied().flatten());
         let manifest = archive.read_manifest(id).await?;
         let mut copy = PartitionCopy::of_manifest(&archive.names, id, &manifest);
+        if end.is_none_or(|it| copy.offsets.end < it.end) {
+            noted.lacking.insert(id);
+        }
         noted.is_atomic &= end.is_some_and(|it| {
             copy.offsets.end >= it.end
                 && it

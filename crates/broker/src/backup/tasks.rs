@@ -100,6 +100,9 @@ pub struct Restoring {
     /// The partitions that stay empty, because their manifest is missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without_manifests: Vec<i32>,
+    /// The partitions that end at a missing tail although later tails exist.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub with_gaps: Vec<i32>,
 }
 
 impl StoreTask {
@@ -218,7 +221,9 @@ async fn run(state: &Arc<BrokerState>, id: Uuid, task: StoreTask) -> Outcome {
             let backup =
                 make::make(state, &*session(state)?, id, &name, BackupKind::Manual).await?;
             let mut newest_ms = state.backups.newest_ms.lock();
-            *newest_ms = newest_ms.map(|ms| ms.max(backup.created_ms));
+            if backup.lacking_partitions == 0 {
+                *newest_ms = newest_ms.map(|ms| ms.max(backup.created_ms));
+            }
             StoreResult::Created(backup)
         }
         StoreTask::DeleteBackup(name) => {
@@ -318,6 +323,7 @@ async fn restore_topic(
     Ok(Restoring {
         is_of_deleted: found.is_deleted,
         without_manifests: found.without_manifests,
+        with_gaps: found.with_gaps,
         size_bytes,
     })
 }

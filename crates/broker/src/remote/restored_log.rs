@@ -12,12 +12,15 @@ use dlog_metadata::restore::Restore;
 use dlog_remote::{PartitionCopy, Piece};
 use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::control::EndTxnMarker;
-use dlog_storage::record::{Batch, BatchBuilder, patch_base_offset_and_epoch};
+use dlog_storage::record::{Batch, BatchBuilder, patch_base_offset_and_epoch, patch_producer_id};
 use dlog_storage::{AppendMode, Log, StorageError};
 
 use super::Failed;
 use crate::host::HostState;
 use crate::partitions::Partition;
+
+/// Added to the producer ids of a restored topic. Ids stay distinct through 32,767 restores of restored records.
+const PRODUCER_ID_SHIFT: i64 = 1 << 48;
 
 /// A log that is restored in one leader epoch.
 #[derive(Clone)]
@@ -67,16 +70,14 @@ impl RestoredLog {
         let Some(first) = batches.first() else {
             return Ok((0, first_late.is_none()));
         };
-        // The batches are consecutive slices of the piece.
-        let begin = first.bytes().as_ptr().addr() - bytes.as_ptr().addr();
-        let bytes = bytes.slice(
-            begin
-                ..begin
-                    + batches
-                        .iter()
-                        .map(|batch| batch.bytes().len())
-                        .sum::<usize>(),
-        );
+        let bytes = if self.restore.cluster == state.identity.cluster_id {
+            with_other_producers(batches)?
+        } else {
+            // The batches are consecutive slices of the piece.
+            let begin = first.bytes().as_ptr().addr() - bytes.as_ptr().addr();
+            let size_bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
+            bytes.slice(begin..begin + size_bytes)
+        };
         state
             .guard
             .admit(state, bytes.len())
@@ -166,6 +167,21 @@ impl RestoredLog {
         log.advance_high_watermark(appended.last_offset + 1)
             .map(drop)
     }
+}
+
+/// Joins batches, and gives them producer ids that no client has. The producers of a restored topic may still run. They begin the
+/// new topic at sequence 0, so their records would pass for duplicates of the restored ones.
+fn with_other_producers(batches: &[Batch]) -> Result<Bytes, StorageError> {
+    let mut bytes = Vec::with_capacity(batches.iter().map(|batch| batch.bytes().len()).sum());
+    for batch in batches {
+        let begin = bytes.len();
+        bytes.extend_from_slice(batch.bytes());
+        if batch.header().has_producer_id() {
+            let id = batch.header().producer_id.wrapping_add(PRODUCER_ID_SHIFT);
+            patch_producer_id(&mut bytes[begin..], id & i64::MAX)?;
+        }
+    }
+    Ok(bytes.into())
 }
 
 /// Moves an empty log to its first offset.

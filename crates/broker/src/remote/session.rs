@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-use dlog_backup::Archive;
+use dlog_backup::{Archive, clusters};
 use dlog_objects::{Checked, Location, MAX_CLOCK_ERROR_MS, Severity};
 use dlog_remote::Limits;
 use dlog_remote::names::Names;
@@ -54,6 +54,11 @@ pub(crate) struct Session {
     has_failed_check: AtomicBool,
     /// Whether the last tail has reached the store. Otherwise no change begins: thousands would fail in the same way.
     pub(super) answers: AtomicBool,
+}
+
+fn is_unusable(checked: &Checked) -> bool {
+    let worst = checked.worst();
+    worst.is_some_and(|worst| worst.severity == Severity::Unusable)
 }
 
 impl Session {
@@ -170,9 +175,10 @@ impl Session {
             &clock,
         )
         .await;
-        let has_failed = checked
-            .worst()
-            .is_some_and(|worst| worst.severity == Severity::Unusable);
+        if !is_unusable(&checked) && !self.is_checked.load(Ordering::Acquire) {
+            checked.require("own copies", self.check_owner(state).await);
+        }
+        let has_failed = is_unusable(&checked);
         self.has_failed_check.store(has_failed, Ordering::Release);
         if !has_failed {
             self.clock_offset_ms
@@ -192,6 +198,16 @@ impl Session {
             .remote
             .report(WORK, checked.worst().map(|worst| worst.problem.clone()));
         checked
+    }
+
+    /// A node that has just joined may not have the metadata yet.
+    async fn check_owner(&self, state: &HostState) -> Result<(), dlog_backup::Error> {
+        match clusters::check_owner(&self.prompt, &state.image()).await {
+            Err(dlog_backup::Error::Refused(_)) if state.cluster.catch_up().await => {
+                clusters::check_owner(&self.prompt, &state.image()).await
+            }
+            checked => checked,
+        }
     }
 
     /// Checks the store until it passes, and then every hour.

@@ -103,6 +103,7 @@ pub fn run(arguments: BackupArgs) -> Result<ExitCode> {
                     bail!("unexpected answer");
                 };
                 print_done(&remote, "created", &backup)?;
+                return Ok(ExitCode::from(u8::from(backup.lacking_partitions > 0)));
             }
             BackupCommand::List(place) => print_list(&remote, &list(&remote, &place).await?)?,
             BackupCommand::Verify { name, place, quick } => {
@@ -171,17 +172,28 @@ fn as_json(backup: &Backup) -> Value {
         created_ms,
         expires_ms,
         is_atomic,
+        lacking_partitions,
         topics,
         size_bytes,
         ..
     } = backup;
     json!({
         "name": name, "kind": kind, "created_ms": created_ms, "expires_ms": expires_ms,
-        "is_atomic": is_atomic, "topics": topics, "size_bytes": size_bytes,
+        "is_atomic": is_atomic, "lacking_partitions": lacking_partitions,
+        "topics": topics, "size_bytes": size_bytes,
     })
 }
 
+/// A sentence about the records that a backup lacks, if there are any.
+pub(super) fn lack(backup: &Backup) -> Option<String> {
+    let (name, count) = (&backup.name, backup.lacking_partitions);
+    (count > 0).then(|| format!(
+        "the backup {name} lacks records of {count} partitions: they had no leader, or `dlog backup verify {name}` names their lost objects"
+    ))
+}
+
 fn print_done(remote: &RemoteArgs, what: &str, backup: &Backup) -> Result<()> {
+    lack(backup).inspect(|lack| remote::note(lack));
     if !backup.is_atomic {
         remote::note(
             "the backup is not atomic, because a partition had no leader or leaders changed: it may have transactions in part",
@@ -207,6 +219,8 @@ fn print_list(remote: &RemoteArgs, list: &BackupList) -> Result<()> {
     for (name, reason) in &list.unusable {
         remote::note(&format!("the backup {name} cannot be used: {reason}"));
     }
+    let lacks = list.backups.iter().filter_map(lack);
+    lacks.for_each(|lack| remote::note(&lack));
     if remote.json {
         return list
             .backups

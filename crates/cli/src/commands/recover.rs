@@ -8,7 +8,8 @@ use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::clusters;
 use dlog_backup::recovery::{Recovery, Request};
-use dlog_backup::refound::is_recovered;
+use dlog_backup::refound::{is_left_out, is_recovered};
+use dlog_backup::verify::NO_TAIL;
 use dlog_broker::BrokerConfig;
 use dlog_broker::refound::RecoveryFolder;
 use dlog_env::Env;
@@ -189,7 +190,7 @@ fn describe(
             backup.name,
             shown(backup.created_ms)
         ),
-        (None, _) if !recovery.uncopied.is_empty() => {
+        (None, _) if !(recovery.uncopied.is_empty() && recovery.gaps.is_empty()) => {
             "the newest; it lacks old records, too".to_owned()
         }
         (None, Some(ms)) => format!(
@@ -240,6 +241,7 @@ fn describe(
         )?;
     }
     describe_doubts(recovery, &mut text)?;
+    describe_lacks(recovery, &mut text)?;
     writeln!(
         text,
         "New cluster:  begins in {}, and restores on {} node(s)",
@@ -252,9 +254,13 @@ fn describe(
             "              It refuses producers, and writes nothing to the store."
         )?;
     } else {
+        let old_nodes = match recovery.activity.last_write_ms {
+            Some(_) => "refuse clients within a minute",
+            None => "do not read this store, and would go on serving",
+        };
         writeln!(
             text,
-            "              It has a new id. Nodes of the old cluster refuse clients within a minute."
+            "              It has a new id. Nodes of the old cluster {old_nodes}."
         )?;
         writeln!(
             text,
@@ -286,6 +292,22 @@ fn describe_doubts(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
             transaction.topics.join(", ").escape_debug()
         )?;
     }
+    Ok(())
+}
+
+fn describe_lacks(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
+    if let Some(lack) = recovery.backup.as_ref().and_then(backup::lack) {
+        writeln!(text, "INCOMPLETE:   {lack}")?;
+    }
+    let topics = recovery.image.topics();
+    let left_out = topics.filter(|topic| is_left_out(&topic.configs));
+    for topic in left_out.take(MAX_NAMED) {
+        let name = &topic.name;
+        writeln!(
+            text,
+            "Empty:        {name}, which has dlog.remote.copy=false"
+        )?;
+    }
     let topic_of = |id: &PartitionId| {
         recovery
             .image
@@ -301,6 +323,21 @@ fn describe_doubts(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
     }
     for id in recovery.uncopied.iter().take(MAX_NAMED) {
         writeln!(text, "              {}-{}", topic_of(id), id.partition)?;
+    }
+    if !recovery.gaps.is_empty() {
+        let count = recovery.gaps.len();
+        writeln!(
+            text,
+            "INCOMPLETE:   {count} partitions end at a missing tail; {NO_TAIL}:"
+        )?;
+    }
+    for (id, end) in recovery.gaps.iter().take(MAX_NAMED) {
+        writeln!(
+            text,
+            "              {}-{} at offset {end}",
+            topic_of(id),
+            id.partition
+        )?;
     }
     if !recovery.damaged.is_empty() {
         let count = recovery.damaged.len();

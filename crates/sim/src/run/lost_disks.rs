@@ -214,8 +214,11 @@ impl<'a> LostDisks<'a> {
         let archive = self.bucket.archive(cluster)?;
         let verifying = async { Ok(verify::cluster(&archive, Depth::Checksums, |_, _| ()).await?) };
         let mut problems = self.bucket.inspect(verifying)?.problems;
-        // A cluster may be lost before the first manifest of a partition. The judge finds a manifest that is missing for longer.
-        problems.retain(|problem| !problem.ends_with(verify::NO_MANIFEST));
+        if cluster != self.ledger.cluster {
+            // The loss may have interrupted uploads. The judge finds objects that are missing for longer.
+            let causes = [verify::NO_MANIFEST, verify::NO_TAIL];
+            problems.retain(|problem| !causes.iter().any(|cause| problem.ends_with(cause)));
+        }
         ensure!(problems.is_empty(), "the store has damage: {problems:?}");
         Ok(())
     }

@@ -26,6 +26,7 @@ pub(super) const CRC_OFFSET: usize = 17;
 /// The first byte that the CRC covers.
 pub(super) const ATTRIBUTES_OFFSET: usize = 21;
 const MAX_TIMESTAMP_OFFSET: usize = 35;
+const PRODUCER_ID_OFFSET: usize = 43;
 
 const TIMESTAMP_TYPE_BIT: i16 = 0x08;
 const TRANSACTIONAL_BIT: i16 = 0x10;
@@ -293,6 +294,30 @@ pub fn patch_max_timestamp(
     timestamp_type: TimestampType,
     max_timestamp_ms: i64,
 ) -> Result<(), RecordError> {
+    let keep = header_of_whole(batch)?.attributes & !TIMESTAMP_TYPE_BIT;
+    let bit = match timestamp_type {
+        TimestampType::CreateTime => 0,
+        TimestampType::LogAppendTime => TIMESTAMP_TYPE_BIT,
+    };
+    batch[ATTRIBUTES_OFFSET..ATTRIBUTES_OFFSET + 2].copy_from_slice(&(keep | bit).to_be_bytes());
+    batch[MAX_TIMESTAMP_OFFSET..MAX_TIMESTAMP_OFFSET + 8]
+        .copy_from_slice(&max_timestamp_ms.to_be_bytes());
+    update_crc(batch);
+    Ok(())
+}
+
+/// Writes a producer id into a whole batch and brings its CRC up to date.
+///
+/// # Errors
+/// As [`patch_max_timestamp`].
+pub fn patch_producer_id(batch: &mut [u8], producer_id: i64) -> Result<(), RecordError> {
+    header_of_whole(batch)?;
+    batch[PRODUCER_ID_OFFSET..PRODUCER_ID_OFFSET + 8].copy_from_slice(&producer_id.to_be_bytes());
+    update_crc(batch);
+    Ok(())
+}
+
+fn header_of_whole(batch: &[u8]) -> Result<BatchHeader, RecordError> {
     let header = BatchHeader::parse(batch)?;
     if header.total_bytes() != batch.len() {
         return Err(RecordError::Truncated {
@@ -301,15 +326,10 @@ pub fn patch_max_timestamp(
             available: batch.len(),
         });
     }
-    let keep = header.attributes & !TIMESTAMP_TYPE_BIT;
-    let bit = match timestamp_type {
-        TimestampType::CreateTime => 0,
-        TimestampType::LogAppendTime => TIMESTAMP_TYPE_BIT,
-    };
-    batch[ATTRIBUTES_OFFSET..ATTRIBUTES_OFFSET + 2].copy_from_slice(&(keep | bit).to_be_bytes());
-    batch[MAX_TIMESTAMP_OFFSET..MAX_TIMESTAMP_OFFSET + 8]
-        .copy_from_slice(&max_timestamp_ms.to_be_bytes());
+    Ok(header)
+}
+
+fn update_crc(batch: &mut [u8]) {
     let crc = super::crc32c(&batch[ATTRIBUTES_OFFSET..]);
     batch[CRC_OFFSET..ATTRIBUTES_OFFSET].copy_from_slice(&crc.to_be_bytes());
-    Ok(())
 }

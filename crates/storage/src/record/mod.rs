@@ -57,7 +57,7 @@ pub use format::{detect_format, detect_segment_format};
 pub use header::{
     BATCH_HEADER_BYTES, BATCH_MAGIC, BatchHeader, LOG_OVERHEAD_BYTES, NO_LEADER_EPOCH,
     NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, add_to_sequence,
-    patch_base_offset_and_epoch, patch_max_timestamp,
+    patch_base_offset_and_epoch, patch_max_timestamp, patch_producer_id,
 };
 pub use iter::{RecordRef, RecordRefs, RecordSection, Records};
 pub use recompress::{Recompress, recompress, recompress_with};

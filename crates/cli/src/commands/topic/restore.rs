@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::topic::Source;
+use dlog_backup::verify::NO_TAIL;
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_client::{Client, ClientError};
 use serde_json::json;
@@ -32,7 +33,7 @@ pub(super) struct RestoreArgs {
     /// Restore the records that were copied, and then lost by an unclean election or with a disk. Needs --as.
     #[arg(long, conflicts_with = "backup", requires = "new_name")]
     lost: bool,
-    /// With --until: restore the last deleted topic of this name, although one exists.
+    /// Restore the last deleted topic of this name, and never the existing one.
     #[arg(long, conflicts_with_all = ["backup", "lost"])]
     deleted: bool,
     /// The name of the new topic; by default the old one, which must be free.
@@ -65,7 +66,8 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<(
     let source = match backup {
         Some(backup) => Source::Backup(backup),
         None if lost => Source::Lost,
-        None if until.is_some() && !deleted => Source::Existing,
+        None if deleted => Source::Deleted,
+        None if until.is_some() => Source::Existing,
         None => Source::Newest,
     };
     let request = RestoreRequest {
@@ -87,6 +89,12 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<(
             "the partitions {partitions:?} stay empty, because their manifests are missing: --backup NAME may have their records"
         ));
     }
+    if !begun.with_gaps.is_empty() {
+        let partitions = &begun.with_gaps;
+        remote::note(&format!(
+            "the partitions {partitions:?} end early, at a missing tail: {NO_TAIL}"
+        ));
+    }
     if !no_wait {
         wait(&client, &new_name, begun.size_bytes).await?;
     }
@@ -100,7 +108,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<(
         Source::Backup(backup) => format!("{name} in the backup {backup}"),
         Source::Lost => format!("the lost records of {name}"),
         _ if begun.is_of_deleted => format!("the deleted topic {name}"),
-        Source::Newest | Source::Existing => format!("the copies of {name}"),
+        Source::Newest | Source::Deleted | Source::Existing => format!("the copies of {name}"),
     };
     // The size is that of all records, and says nothing about those before a time.
     let extent = until.map_or_else(

@@ -23,8 +23,9 @@ settings! {
     /// Longest time that a record is only in tails, before it goes into a remote segment, in ms. Compaction waits for that.
     dlog_remote_copy_max_age_ms: i64 = ("dlog.remote.copy.max.age.ms", Some("3600000"), Between(100, 604_800_000), ClusterWide);
 
-    /// Time for which deleted records and topics stay in the store, in ms. Backups are offered for seven eighths of it.
-    dlog_remote_delete_delay_ms: i64 = ("dlog.remote.delete.delay.ms", Some("691200000"), Between(1000, 315_360_000_000), ClusterWide);
+    /// Time for which deleted records and topics stay in the store, in ms. Backups are offered for seven eighths of it. All
+    /// nodes need the same value. Clients cannot change it, because a short time deletes all backups.
+    dlog_remote_delete_delay_ms: i64 = ("dlog.remote.delete.delay.ms", Some("691200000"), Between(1000, 315_360_000_000), OnReload);
 
     /// How the store is reached, as `name=value,name=value`: `credentials` (a file with keys, or `instance`), `endpoint`,
     /// `region`, `account`, `encryption`, `kms_key`, `virtual_hosted`. Without `credentials`, keys come from the environment.
