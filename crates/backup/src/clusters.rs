@@ -187,7 +187,7 @@ pub async fn activity(archive: &Archive) -> Result<Activity> {
     Ok(activity)
 }
 
-/// Checks that the copies below the id of a cluster are its own. With a fixed `cluster.id`, nodes that have lost their disks found
+/// Checks that the copies below the id of a cluster are its own. With a fixed `cluster.id`, nodes that have lost their disks form
 /// an empty cluster with the old id. Its cleaning would delete the copies that a recovery needs.
 ///
 /// # Errors

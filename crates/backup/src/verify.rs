@@ -89,7 +89,9 @@ pub async fn cluster(
     let image = verified.note(archive.newest_metadata().await)?;
     let mut needs_metadata = image.as_ref().is_some_and(Option::is_none);
     let image = image.flatten().unwrap_or_default();
-    let mut partitions = archive.verify_newest(&image, &mut verified).await?;
+    let tails = archive.store.list(&archive.names.tails()).await?;
+    let last_write_ms = tails.iter().map(|tail| tail.written_ms).max();
+    let mut partitions = archive.verify_newest(&image, &tails, &mut verified).await?;
     for folder in archive.backup_folders().await? {
         if let Some(backup) = verified.note(folder.backup)?.flatten() {
             needs_metadata &= backup.kind != BackupKind::Copy;
@@ -97,8 +99,11 @@ pub async fn cluster(
             let mut of_backup = verified
                 .note(archive.read_partitions(&backup).await)?
                 .unwrap_or_default();
-            // The plan of a finished restore may name tails that were deleted since.
-            of_backup.retain(|_| backup.kind != BackupKind::Plan);
+            // The objects of a finished restore or of an expired backup may have been deleted since.
+            let has_expired = backup
+                .expires_ms
+                .is_some_and(|ms| Some(ms) <= last_write_ms);
+            of_backup.retain(|_| backup.kind != BackupKind::Plan && !has_expired);
             partitions.extend(of_backup);
         }
     }
@@ -169,9 +174,9 @@ impl Archive {
     async fn verify_newest(
         &self,
         image: &MetadataImage,
+        tails: &[Listed],
         verified: &mut Verified,
     ) -> Result<Vec<PartitionCopy>> {
-        let tails = self.store.list(&self.names.tails()).await?;
         let objects = self.store.list(&self.names.topics()).await?;
         let name_of = |id: PartitionId| {
             Some(format!(
@@ -194,7 +199,7 @@ impl Archive {
         for (id, manifest) in all(reads.collect()).await? {
             manifests.extend(verified.note(manifest)?.map(|manifest| (id, manifest)));
         }
-        let gaps = match self.with_tails(&manifests, &tails).await {
+        let gaps = match self.with_tails(&manifests, tails).await {
             Err(error @ Error::Store(_)) => return Err(error),
             // A tail that cannot be read is named later.
             newest => newest.map(|newest| newest.gaps).unwrap_or_default(),

@@ -44,6 +44,12 @@ fn find_nothing(nodes: &str, first: Option<&str>, seeds: &str) {
     assert!(command.status().unwrap().success());
 }
 
+fn survives_lost_disks(seed: &str, nodes: &str, work: &str) {
+    let mut command = simulation();
+    command.args(["--seed", seed, "--nodes", nodes, "--work", work]);
+    assert!(command.arg("--lost-disks").status().unwrap().success());
+}
+
 #[test]
 fn the_same_seed_gives_the_same_run() {
     is_repeated("1", &[]);
@@ -66,10 +72,18 @@ fn the_same_seed_gives_the_same_loss_of_all_disks_and_recovery() {
 
 #[test]
 fn a_single_server_is_recovered_after_the_loss_of_its_disk() {
-    let mut command = simulation();
-    command.args(["--seed", "21", "--nodes", "1", "--work", "7"]);
-    command.arg("--lost-disks");
-    assert!(command.status().unwrap().success());
+    survives_lost_disks("21", "1", "7");
+}
+
+/// This seed finds the planted fault `StaleFetch`.
+#[test]
+fn a_leader_that_has_lost_power_commits_at_once_when_it_leads_again() {
+    survives_lost_disks("42", "3", "8");
+}
+
+#[test]
+fn an_expired_backup_without_its_segments_is_no_damage() {
+    survives_lost_disks("196", "4", "5");
 }
 
 #[test]

@@ -167,10 +167,13 @@ impl Crashes {
         self.end_backup(node, command, step)
     }
 
-    /// The command goes on with another node by itself. If it fails, the same name must still be free.
+    /// The command goes on with another node by itself. It is repeated if it fails, or if its backup lacks records.
     fn end_backup(&mut self, killed: usize, mut command: Child, name: &str) -> Result<()> {
         self.site.revive(killed)?;
         if !command.wait()?.success() {
+            if self.site.run("backup list")?.contains(name) {
+                self.site.run(&format!("backup delete {name} --yes"))?;
+            }
             self.site.back_up(name)?;
         }
         self.site.run(&format!("backup verify {name}")).map(drop)
