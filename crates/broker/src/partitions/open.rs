@@ -1,5 +1,6 @@
 //! Opens logs, several at a time: those of a topic, or at the start all of them.
 
+use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -170,7 +171,9 @@ impl Opener<'_> {
             // The log has synced the folder, so the file's name is durable.
             let file = disk.open(&mark, OpenMode::ReadWrite);
             let file = file.map_err(|error| StorageError::io("open", &mark, error))?;
-            let synced = file.sync_data();
+            // After a failed sync the next one succeeds without the lost bytes. So each attempt writes them again.
+            let written = file.write_all_at(&mut [IoSlice::new(owner_text(id).as_bytes())], 0);
+            let synced = written.and_then(|()| file.sync_data());
             synced.map_err(|error| StorageError::io("sync", &mark, error))?;
             flushed.add(id, index)
         })

@@ -194,7 +194,7 @@ fn describe(
             "the newest; it lacks old records, too".to_owned()
         }
         (None, Some(ms)) => format!(
-            "the newest; it has all records up to {}, and may lack later ones",
+            "the newest; its topics have all records up to {}, and may lack later ones",
             shown(ms)
         ),
         (None, None) => {

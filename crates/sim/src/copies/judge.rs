@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
+use dlog_remote::PartitionId;
 use dlog_storage::record::Record;
 
 use super::ledger::{Committed, Entries, Entry, Kind};
@@ -31,7 +32,13 @@ pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
         checked.with_context(|| format!("{}-{}", committed.topic, id.partition))?;
     }
     if let Some(until_ms) = plan.complete_until_ms {
-        let checked = check_complete(ledger, plan, until_ms - Bucket::MAX_LATENCY_MS as i64);
+        let is_promised = |id: &PartitionId| !plan.skips_topics || plan.ends.contains_key(id);
+        let checked = check_ends(
+            ledger,
+            plan,
+            until_ms - Bucket::MAX_LATENCY_MS as i64,
+            is_promised,
+        );
         checked.with_context(|| format!("the state claims to be complete until {until_ms}"))?;
     }
     if plan.backup.as_ref().is_some_and(|backup| backup.is_atomic) {
@@ -45,7 +52,16 @@ pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
 /// # Errors
 /// The first partition that lacks one.
 pub fn check_complete(ledger: &Ledger, plan: &Plan, until_ms: i64) -> Result<()> {
-    for (id, committed) in &ledger.partitions {
+    check_ends(ledger, plan, until_ms, |_| true)
+}
+
+fn check_ends(
+    ledger: &Ledger,
+    plan: &Plan,
+    until_ms: i64,
+    counts: impl Fn(&PartitionId) -> bool,
+) -> Result<()> {
+    for (id, committed) in ledger.partitions.iter().filter(|(id, _)| counts(id)) {
         let end = match plan.ends.get(id) {
             None if committed.topic == RECREATED => continue,
             end => end.copied().unwrap_or(0),

@@ -30,6 +30,8 @@ pub struct Plan {
     pub backup: Option<Backup>,
     /// The state has all records that were committed before this time, in Unix ms.
     pub complete_until_ms: Option<i64>,
+    /// Whether the plan says that it leaves out topics which its metadata lack.
+    pub skips_topics: bool,
 }
 
 impl Plan {
@@ -39,9 +41,22 @@ impl Plan {
         Self {
             ends: copies.map(|copy| (copy.id, copy.offsets.end)).collect(),
             backup: recovery.backup.clone(),
+            skips_topics: recovery.skipped_topics > 0,
             complete_until_ms: (recovery.complete_until_ms)
                 .or(atomic.map(|backup| backup.created_ms)),
         }
+    }
+
+    /// Whether each partition has a leader among these servers that has committed its records.
+    pub fn is_led(&self, servers: &[Arc<BrokerState>]) -> bool {
+        let leads = |server: &BrokerState, id: &PartitionId| {
+            let topic = server.partitions.topic_by_id(id.topic)?;
+            let partition = topic.partition(id.partition).filter(|one| one.leads())?;
+            let log = partition.log().ok()?;
+            Some(log.high_watermark() == log.log_end_offset())
+        };
+        let mut ids = self.ends.keys();
+        ids.all(|id| servers.iter().any(|server| leads(server, id) == Some(true)))
     }
 
     /// The records that a server has in the partitions of this plan, as far as it leads them.

@@ -261,7 +261,11 @@ impl<'a> LostDisks<'a> {
     }
 
     /// The records that the leaders have in the partitions of a plan.
-    fn read(&self, plan: &Plan) -> Result<Contents> {
+    fn read(&mut self, plan: &Plan) -> Result<Contents> {
+        self.wait_for(|world| {
+            let servers: Vec<_> = world.machines.iter().filter_map(Machine::server).collect();
+            (!plan.is_led(&servers)).then(|| "a leader has not committed its records".to_owned())
+        })?;
         let mut contents = Contents::new();
         for server in self.world.machines.iter().filter_map(Machine::server) {
             contents.extend(plan.read_led(&server)?);
