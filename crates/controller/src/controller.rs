@@ -6,6 +6,7 @@
 //! Invariants:
 //! - When a caller gets the answer to a change, the published metadata of this node include it.
 //! - A refusal is answered only when the changes on which it is based are committed.
+//! - No change is planned on a proposal that Raft has dropped.
 //! - A new leader plans changes only after it has applied all entries that earlier leaders committed.
 
 use std::path::PathBuf;
@@ -18,9 +19,9 @@ use dlog_metadata::checksum::Checksum;
 use dlog_metadata::{MetadataError, MetadataImage, MetadataRecord};
 use dlog_storage::{Log, LogEnv, Threads};
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, Fatal};
+use openraft::errors::Fatal;
 use openraft::impls::ProgressResponder;
-use openraft::raft::{ClientWriteResult, ReadPolicy};
+use openraft::raft::ReadPolicy;
 use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::{Config, Instant, Raft, RaftMetrics, SnapshotPolicy};
 use openraft_rt_tokio::TokioRuntime;
@@ -31,8 +32,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::error::{ControllerError, Result};
 use crate::network::{Network, Transport};
 use crate::past::MetadataHistory;
+use crate::proposals::{PendingProposal, ProposalCounts, ProposalResult, follow_proposals};
 use crate::state_machine::{MetadataState, Published};
-use crate::types::{Change, Outcome, RaftTypes, VoterId};
+use crate::types::{Change, RaftTypes, VoterId};
 use crate::wire::{Answer, Call};
 use crate::{Start, StateMachine, Touched};
 
@@ -134,29 +136,6 @@ struct Planned {
     finished_at_copy: u64,
 }
 
-/// A proposed change, and the caller that waits for its result.
-struct PendingProposal {
-    result:
-        openraft::type_config::alias::OneshotReceiverOf<RaftTypes, ClientWriteResult<RaftTypes>>,
-    caller: oneshot::Sender<ProposalResult>,
-}
-
-/// Number of finished proposals, and the number of the last one that failed.
-#[derive(Clone, Copy, Debug, Default)]
-struct ProposalCounts {
-    finished: u64,
-    last_failed: u64,
-}
-
-/// The result of a proposal.
-#[derive(Debug)]
-enum ProposalResult {
-    Applied,
-    Refused(String),
-    NotLeader(Option<VoterId>),
-    Unknown,
-}
-
 impl Controller {
     /// Opens the folder and joins the quorum. Blocks on the disk for a short time.
     ///
@@ -195,10 +174,10 @@ impl Controller {
             is_behind: is_behind.clone(),
         };
         let starting = async move {
-            tokio::spawn(forward_results(proposals, ends));
             let config = Arc::new(config(entries_per_snapshot));
             let node = Raft::new(voter, config, network, log, state_machine);
             let node = DeterministicRng::<TokioRuntime>::scope(seed, node).await?;
+            tokio::spawn(follow_proposals(node.clone(), proposals, ends));
             // Raft's metrics do not contain the voters yet.
             let is_only_voter = node.with_raft_state(move |state| {
                 let membership = state.membership_state.effective();
@@ -501,8 +480,8 @@ impl Controller {
     }
 
     /// Makes the planned metadata valid for the next change. Without pending proposals they are replaced by the published ones.
-    /// With pending proposals they stay as they are. After a failed proposal or in a new term, this waits until no proposal is
-    /// pending.
+    /// With pending proposals they stay as they are, once Raft has appended all of these. After a failed proposal or in a new term,
+    /// this waits until no proposal is pending.
     async fn bring_up_to_date(&self, planned: &mut Planned) -> Result<(), Option<VoterId>> {
         let mut counts = self.counts.clone();
         loop {
@@ -517,7 +496,9 @@ impl Controller {
                 planned.finished_at_copy = now.finished;
                 return Ok(());
             }
-            if planned.term == term && now.last_failed <= planned.finished_at_copy {
+            let are_in_log =
+                now.handled == planned.proposed && now.last_failed <= planned.finished_at_copy;
+            if planned.term == term && are_in_log {
                 return Ok(());
             }
             if counts.changed().await.is_err() {
@@ -679,32 +660,5 @@ fn config(entries_per_snapshot: u64) -> Config {
         // For followers that are a little behind.
         max_in_snapshot_log_to_keep: entries_per_snapshot / 5,
         ..Config::default()
-    }
-}
-
-/// Waits for the results of proposals in their order, and passes them on to the callers.
-async fn forward_results(
-    mut proposals: mpsc::UnboundedReceiver<PendingProposal>,
-    ends: watch::Sender<ProposalCounts>,
-) {
-    while let Some(proposed) = proposals.recv().await {
-        let ended = match proposed.result.await {
-            Ok(Ok(written)) => match written.data {
-                Outcome::Applied => ProposalResult::Applied,
-                Outcome::Refused(reason) => ProposalResult::Refused(reason),
-            },
-            Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
-                ProposalResult::NotLeader(to.leader_id)
-            }
-            Ok(Err(_)) | Err(_) => ProposalResult::Unknown,
-        };
-        ends.send_modify(|counts| {
-            counts.finished += 1;
-            if !matches!(ended, ProposalResult::Applied) {
-                counts.last_failed = counts.finished;
-            }
-        });
-        // The caller may be gone.
-        let _ = proposed.caller.send(ended);
     }
 }

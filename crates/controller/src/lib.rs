@@ -39,6 +39,7 @@ pub mod log;
 mod members;
 pub mod network;
 mod past;
+mod proposals;
 mod reader;
 pub mod state_machine;
 pub mod stored;

@@ -87,6 +87,11 @@ fn an_expired_backup_without_its_segments_is_no_damage() {
 }
 
 #[test]
+fn a_partition_whose_first_flush_has_failed_opens_again() {
+    survives_lost_disks("1194", "4", "5");
+}
+
+#[test]
 fn a_few_seeds_find_nothing() {
     find_nothing("1", Some("1"), "3");
 }

@@ -466,3 +466,30 @@ async fn three_voters_lose_nothing_while_each_in_turn_loses_its_power() {
         assert_purged(&net.lose_power(&disks[at], id, 0).await, id);
     }
 }
+
+/// Such a change was a registration: it left a restarted broker in its old leader epochs, because a dropped change had fenced it.
+#[tokio::test]
+async fn no_change_is_planned_on_one_that_raft_has_dropped() {
+    /// Longer than the lease of a leader.
+    const SILENCE: Duration = Duration::from_millis(1_300);
+    let three = three_voters().await;
+    let (leader, running) = (&three.controllers[0], &three.net.running);
+    let all = running.lock().clone();
+    running.lock().retain(|id, _| *id == three.ids[0]);
+    let planned_on = Mutex::new(Vec::new());
+    let allocate = |next| {
+        let planned_on = &planned_on;
+        leader.change(move |image| {
+            planned_on.lock().push(image.next_producer_id());
+            allocation(image, next)
+        })
+    };
+    // The first change waits for a majority, and Raft drops the second one.
+    for (next, wait) in [(2, SILENCE), (100, Duration::from_millis(50))] {
+        drop(tokio::time::timeout(wait, allocate(next)).await);
+    }
+    let third = tokio::time::timeout(TEST_TIMEOUT, allocate(3));
+    let (third, ()) = tokio::join!(biased; third, async { *running.lock() = all });
+    drop(third.expect("it gets an answer"));
+    assert!(!planned_on.lock().contains(&100), "{planned_on:?}");
+}
