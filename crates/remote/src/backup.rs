@@ -149,6 +149,7 @@ pub struct Backup {
     /// Whether each transaction is in it completely or not at all.
     pub is_atomic: bool,
     /// Number of partitions that lack records, because they had no leader or the store had lost an object.
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub lacking_partitions: usize,
     /// Its number of topics.
     pub topics: usize,
@@ -158,6 +159,11 @@ pub struct Backup {
     pub parts: Vec<PartEntry>,
     /// The checksum of the body.
     pub crc32c: u32,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "for serde")]
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 impl Backup {
