@@ -136,6 +136,12 @@ fn clients_see_all_that_three_nodes_of_7db9643_stored() {
     then.times.insert("txn@1767225700500".to_owned(), marker);
     // This group had only an offset of the open transaction, which is aborted at the start.
     then.groups.remove("begun");
+    // Each replica was compacted on its own, and the records that clients saw are those of node 1.
+    wait_for("node 1 to lead the compacted topic", || {
+        must(&mut cluster.command(&["cluster", "elect"])).ok()?;
+        (cluster.partitions("compacted").ok()?[0].leader == 1).then_some(())
+    })
+    .unwrap();
     let address = SocketAddr::new(cluster.network().address(0).into(), 9092);
     let now = ClusterData::now(address, &then.looked_up()).unwrap();
     assert_eq!(then.differences(&now), [""; 0]);
