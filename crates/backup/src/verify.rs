@@ -111,7 +111,7 @@ pub async fn cluster(
         let url = archive.store.url_of(archive.names.cluster());
         verified.problems.push(format!("{url} has no metadata"));
     }
-    archive.verify_tails(depth, &mut verified).await?;
+    archive.verify_tails(&tails, depth, &mut verified).await?;
     archive
         .verify_pieces(&objects_of(&partitions), depth, &mut verified, report)
         .await?;
@@ -294,8 +294,12 @@ impl Archive {
     }
 
     /// A tail that is deleted meanwhile is no problem: segments have its batches.
-    async fn verify_tails(&self, depth: Depth, verified: &mut Verified) -> Result<()> {
-        let tails = self.store.list(&self.names.tails()).await?;
+    async fn verify_tails(
+        &self,
+        tails: &[Listed],
+        depth: Depth,
+        verified: &mut Verified,
+    ) -> Result<()> {
         let check = async |tail: &Listed| match depth {
             Depth::Quick => self.read_footer::<Tail>(tail).await.map(drop),
             Depth::Checksums => match self

@@ -32,7 +32,8 @@ use crate::remote::Session;
 /// The backups of the cluster, as far as this node takes part.
 #[derive(Default)]
 pub struct Backups {
-    /// The time of the newest backup that lacks no records, by the store's clock, or else the time since which there is none. Only the controller knows it.
+    /// The time of the newest backup that lacks no records, by the store's clock, or else the time since which there is none.
+    /// Only the controller knows it.
     newest_ms: Mutex<Option<i64>>,
     tasks: tasks::Tasks,
 }

@@ -308,51 +308,38 @@ fn describe_lacks(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
             "Empty:        {name}, which has dlog.remote.copy=false"
         )?;
     }
-    let topic_of = |id: &PartitionId| {
-        recovery
-            .image
-            .topic_by_id(id.topic)
-            .map_or("", |topic| &topic.name)
-    };
-    if !recovery.uncopied.is_empty() {
-        let count = recovery.uncopied.len();
-        writeln!(
-            text,
-            "INCOMPLETE:   {count} partitions have no manifest, or were never copied to their end. A backup, or an earlier cluster, may have their records:"
-        )?;
+    let uncopied = recovery.uncopied.iter().map(|id| (*id, String::new()));
+    let cause = "have no manifest, or were never copied to their end. A backup, or an earlier cluster, may have their records";
+    list_partitions(recovery, text, ("INCOMPLETE:", cause), uncopied)?;
+    let gaps = recovery
+        .gaps
+        .iter()
+        .map(|(id, end)| (*id, format!(" at offset {end}")));
+    let cause = format!("end at a missing tail; {NO_TAIL}");
+    list_partitions(recovery, text, ("INCOMPLETE:", &cause), gaps)?;
+    let damaged = recovery
+        .damaged
+        .iter()
+        .map(|(id, error)| (*id, format!(": {error}")));
+    let cause =
+        "will not serve until their objects are back, or dlog.remote.restore.skip.damaged is set";
+    list_partitions(recovery, text, ("Damaged:", cause), damaged)
+}
+
+/// Writes the number of partitions with one problem, and names the first ones with their details. Without any it writes nothing.
+fn list_partitions(
+    recovery: &Recovery,
+    text: &mut String,
+    (label, problem): (&str, &str),
+    partitions: impl ExactSizeIterator<Item = (PartitionId, String)>,
+) -> std::fmt::Result {
+    if let count @ 1.. = partitions.len() {
+        writeln!(text, "{label:14}{count} partitions {problem}:")?;
     }
-    for id in recovery.uncopied.iter().take(MAX_NAMED) {
-        writeln!(text, "              {}-{}", topic_of(id), id.partition)?;
-    }
-    if !recovery.gaps.is_empty() {
-        let count = recovery.gaps.len();
-        writeln!(
-            text,
-            "INCOMPLETE:   {count} partitions end at a missing tail; {NO_TAIL}:"
-        )?;
-    }
-    for (id, end) in recovery.gaps.iter().take(MAX_NAMED) {
-        writeln!(
-            text,
-            "              {}-{} at offset {end}",
-            topic_of(id),
-            id.partition
-        )?;
-    }
-    if !recovery.damaged.is_empty() {
-        let count = recovery.damaged.len();
-        writeln!(
-            text,
-            "Damaged:      {count} partitions will not serve until their objects are back, or dlog.remote.restore.skip.damaged is set:"
-        )?;
-    }
-    for (id, error) in recovery.damaged.iter().take(MAX_NAMED) {
-        writeln!(
-            text,
-            "              {}-{}: {error}",
-            topic_of(id),
-            id.partition
-        )?;
+    for (id, detail) in partitions.take(MAX_NAMED) {
+        let topic = recovery.image.topic_by_id(id.topic);
+        let name = topic.map_or("", |topic| &topic.name);
+        writeln!(text, "              {name}-{}{detail}", id.partition)?;
     }
     Ok(())
 }
