@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dlog_storage::disk::{Disk, SimDisk};
+use dlog_storage::disk::{Disk, SimDisk, SimFault};
 use dlog_storage::record::{BatchBuilder, BatchHeader, Compression};
 use dlog_storage::{
     AppendMode, CleanupPolicy, CompactionEnd, CompactionOptions, CompactionReport, FlushPolicy,
@@ -559,4 +559,86 @@ fn a_follower_takes_a_compacted_leaders_batches() {
     }
     assert_eq!(found(&follower), found(&leader));
     assert_eq!(follower.log_end_offset(), leader.log_end_offset());
+}
+
+/// Copies the leader's batches until an append fails. The follower learns of the gaps at the first one.
+fn copy_without_flush(leader: &Log, follower: &Log) -> Result<(), StorageError> {
+    let mut from = 0;
+    while from < leader.log_end_offset() {
+        let slice = leader.read_range(from, 300, ReadLimit::End).unwrap();
+        let mut bytes = slice.to_bytes().unwrap();
+        let header = BatchHeader::parse(&bytes).unwrap();
+        if header.base_offset > from {
+            follower.allow_holes_before(leader.holes_before())?;
+        }
+        let batch = bytes.split_to(header.total_bytes());
+        follower.append_batches(batch, AppendMode::Follower { leader_epoch: 0 })?;
+        from = header.next_offset();
+    }
+    Ok(())
+}
+
+/// A compacted log with several segments before its first gap, and several behind it.
+fn leader_with_late_gaps() -> Arc<Log> {
+    let leader = open(&SimDisk::new(), config());
+    for number in 0..90 {
+        let key = match number {
+            30.. if number % 3 == 0 => "again".to_owned(),
+            _ => format!("key-{number}"),
+        };
+        leader.append(Some(key.as_bytes()), Some(&[7; 40])).unwrap();
+    }
+    leader.checkpoint().unwrap();
+    compact(&leader, i64::MAX / 2);
+    assert!(leader.holes_before() > 60);
+    leader
+}
+
+/// Opens the log, which must have every record of `all` before its end.
+fn check_prefix(disk: &SimDisk, all: &Written, what: &str) {
+    let log = open(disk, config());
+    let expected = all.range(..log.log_end_offset()).map(|(offset, _)| offset);
+    let (expected, found): (Vec<_>, _) = (expected.collect(), found(&log));
+    assert_eq!(found.keys().collect::<Vec<_>>(), expected, "{what}");
+}
+
+#[test]
+fn a_power_loss_leaves_no_gap_in_the_copy_of_a_compacted_log() {
+    let leader = leader_with_late_gaps();
+    let all = found(&leader);
+    for changes in 0.. {
+        let disk = SimDisk::new();
+        let follower = open(&disk, config());
+        disk.set_fault(SimFault {
+            power_fails_after: Some(changes),
+            ..SimFault::default()
+        });
+        let copied = copy_without_flush(&leader, &follower);
+        for seed in 0..8 {
+            let what = format!("after {changes} changes, seed {seed}");
+            check_prefix(&disk.power_loss(seed), &all, &what);
+        }
+        if copied.is_ok() {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_failed_sync_leaves_no_gap_in_the_copy_of_a_compacted_log() {
+    let leader = leader_with_late_gaps();
+    let all = found(&leader);
+    for sync in 0.. {
+        let disk = SimDisk::new();
+        let follower = open(&disk, config());
+        disk.set_fault(SimFault {
+            sync_loses_at: Some(sync),
+            ..SimFault::default()
+        });
+        let copied = copy_without_flush(&leader, &follower).and_then(|()| follower.flush());
+        check_prefix(&disk.power_loss(sync), &all, &format!("sync {sync}"));
+        if copied.is_ok() {
+            break;
+        }
+    }
 }

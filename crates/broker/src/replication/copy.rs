@@ -30,7 +30,7 @@ pub(super) enum DiskStep {
     Truncate((i32, i64)),
     /// The records here are useless: the leader's log begins at this offset.
     BeginAt(i64),
-    /// Append records that do not directly follow the last one here.
+    /// Append records that may not directly follow the last one here.
     Append(Unlinked),
 }
 
@@ -80,7 +80,9 @@ pub(super) fn read(log: &Log, is_first: bool, data: &mut PartitionData) -> Resul
         true => begins_inside(&records, end)?,
         false => None,
     };
-    if !records.is_empty() && (compacted.holes_before > log.holes_before() || begins_at.is_some()) {
+    // In the compacted section, an append that rolls the log waits for the disk.
+    let may_wait = compacted.holes_before > log.holes_before() || end < log.holes_before();
+    if !records.is_empty() && (may_wait || begins_at.is_some()) {
         return Ok(Step::Disk(DiskStep::Append(Unlinked {
             records,
             compacted,

@@ -350,6 +350,9 @@ impl LogCore {
     ) -> Result<()> {
         let old = writer.active.clone();
         let interval = config.index_interval_bytes;
+        if old.size() > 0 && base_offset <= self.holes_before() {
+            self.sync_before_roll(writer)?;
+        }
         // Create the new segment before sealing the old one: if that fails (disk full), smaller appends
         // still fit in the old one.
         let new = Arc::new(Segment::create(

@@ -8,7 +8,7 @@
 //! # Locks
 //!
 //! Locks are taken in this order: a thread that holds one takes only locks below it, or two threads could
-//! deadlock. Readers take none of the first five.
+//! deadlock. Readers take none of the first six.
 //!
 //! | lock | what it protects | held during disk I/O |
 //! |---|---|---|
@@ -17,6 +17,7 @@
 //! | `manifest` | the manifest file | yes |
 //! | `flushing` | one flush at a time: it syncs its segments, or puts them back on the list, before the next begins | yes |
 //! | `writer` | [`WriterState`], and replacing the segment list | only by a roll, an undo and a truncation |
+//! | `syncing` | one sync of segments at a time: Linux reports a write error only to one of two concurrent syncs | yes |
 //! | `ends` | log end offset, durable end, and the transactions that hold the last stable offset back | no |
 //! | a segment's indexes and open file, the waiters, the flush queue, the list of [open files](crate::disk::KeptOpen) | themselves | no |
 //!
@@ -25,6 +26,7 @@
 //! Invariants:
 //! - one writer at a time holds [`WriterState`]; readers never take its lock;
 //! - `log_start ≤ durable end ≤ log end`; all bytes before the durable end were synced;
+//! - a segment that begins at or before `holes_before` is created only after all earlier ones are durable;
 //! - the segment list is replaced, never changed, so that readers keep a consistent view;
 //! - after a failed sync, or another I/O error after which the files may not hold what memory says, the log
 //!   stays offline until it is opened again.
@@ -308,6 +310,8 @@ pub struct LogCore {
     commit_waiters: Waiters,
     /// One flush at a time.
     flushing: Mutex<()>,
+    /// One sync of segments at a time, by a flush or by a roll.
+    syncing: Mutex<()>,
     /// In a simulation: what was synced, but not acknowledged yet.
     synced: Mutex<Option<Synced>>,
     /// Threads that wait for a flush; one of them does it for all.
@@ -508,6 +512,10 @@ impl LogCore {
     fn note_holes(&self, holes_before: i64, deleted_before: i64) -> Result<()> {
         let mut checkpoint = self.checkpoint.lock();
         self.check_open()?;
+        if holes_before > checkpoint.holes_before {
+            // Otherwise recovery would take the lost end of a sealed segment for a gap of compaction.
+            self.flush()?;
+        }
         let next = Checkpoint {
             holes_before: holes_before.max(checkpoint.holes_before),
             deleted_before: deleted_before.max(checkpoint.deleted_before),

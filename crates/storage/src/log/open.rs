@@ -122,6 +122,7 @@ impl Log {
             waiters: Waiters::default(),
             commit_waiters: Waiters::default(),
             flushing: Mutex::new(()),
+            syncing: Mutex::new(()),
             synced: Mutex::default(),
             group: FlushGroup::default(),
             flush_queue: FlushQueue::default(),
@@ -370,7 +371,8 @@ impl Recovery<'_> {
         let mut next_offset = start_offset;
         let mut index = Some(index);
         // Compaction never reached behind the recovery point. A gap there is one that a follower took over from its
-        // leader, and noted first; any other was made by the crash, and what follows it must go.
+        // leader, and noted first; any other was made by the crash, and what follows it must go. The crash made none
+        // before `holes_before`: see `LogCore::sync_before_roll`.
         let may_be_missing = |offset| match stored {
             Some(stored) => offset < stored.holes_before,
             None => self.config.cleanup.compact,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{LogCore, LogEvent, LogPosition, snapshots};
+use super::{LogCore, LogEvent, LogPosition, WriterState, snapshots};
 use crate::checkpoint::{self, Checkpoint};
 use crate::config::FlushPolicy;
 use crate::disk::{self, DirHandle, DiskFile, replace_file_named};
@@ -205,7 +205,25 @@ impl LogCore {
         writer.dir_changed |= target.sync_dir;
     }
 
+    /// Syncs the segment that a roll is about to seal, and its name. Recovery accepts a gap before `holes_before`, so it could
+    /// not tell the lost end of a segment from records that compaction removed.
+    pub(super) fn sync_before_roll(&self, writer: &WriterState) -> Result<()> {
+        let target = FlushTarget {
+            end: self.ends.lock().end,
+            segments: vec![writer.active.clone()],
+            sync_dir: true,
+        };
+        self.sync_target(&target, &self.open_target(&target)?)
+    }
+
+    /// Syncs the files. A failure takes the log offline before the next sync begins.
     fn sync_target(&self, target: &FlushTarget, open: &OpenTarget<'_>) -> Result<()> {
+        let _syncing = self.syncing.lock();
+        self.check_online()?;
+        self.offline_on_failed_sync(self.sync_files(target, open))
+    }
+
+    fn sync_files(&self, target: &FlushTarget, open: &OpenTarget<'_>) -> Result<()> {
         for (segment, file) in target.segments.iter().zip(&open.files) {
             file.sync_data().context("sync", segment.path())?;
         }
