@@ -121,6 +121,20 @@ impl Ledger {
         partitions.map(|one| one.entries.len()).sum()
     }
 
+    /// Adds the restored records of compacted partitions, which end at `ends`. Compaction may have removed some during the restore,
+    /// before their partition had a leader. The store has them until this cluster has copied the partition.
+    pub fn inherit(&mut self, old: &Self, ends: &BTreeMap<PartitionId, i64>) {
+        for (id, end) in ends {
+            let both = self.partitions.get_mut(id).zip(old.partitions.get(id));
+            let Some((new, old)) = both.filter(|(_, old)| old.is_compacted) else {
+                continue;
+            };
+            for (offset, entry) in old.entries.range(..end) {
+                new.entries.entry(*offset).or_insert_with(|| entry.clone());
+            }
+        }
+    }
+
     /// Adds the records that were committed since the last call.
     ///
     /// # Errors

@@ -73,6 +73,7 @@ impl<'a> LostDisks<'a> {
         let plan = self.recover(&old.cluster)?;
         let restored = judge::check(&old, &plan, &self.read(&plan)?);
         restored.context("the restored records are wrong")?;
+        self.ledger.inherit(&old, &plan.ends);
         let settled = self.settle(&[INPUT, OUTPUT]);
         settled.context("in the new cluster")?;
         judge::check_new_offsets(&old, &plan, &self.read(&plan)?)?;
