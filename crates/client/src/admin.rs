@@ -153,11 +153,25 @@ impl Client {
     /// # Errors
     /// [`ClientError::Refused`], for example when it does not exist.
     pub async fn delete_topic(&self, name: &str) -> Result<()> {
+        let topic = DeleteTopicState::default().with_name(Some(TopicName(text(name))));
+        self.delete(name, topic).await
+    }
+
+    /// As [`Client::delete_topic`], but never deletes a newer topic of the same name.
+    ///
+    /// # Errors
+    /// As [`Client::delete_topic`].
+    pub async fn delete_topic_by_id(&self, name: &str, id: uuid::Uuid) -> Result<()> {
+        let topic = DeleteTopicState::default()
+            .with_name(None)
+            .with_topic_id(id);
+        self.delete(name, topic).await
+    }
+
+    async fn delete(&self, name: &str, topic: DeleteTopicState) -> Result<()> {
         // Versions up to 5 have names, later ones topics.
         let request = DeleteTopicsRequest::default()
-            .with_topics(vec![
-                DeleteTopicState::default().with_name(Some(TopicName(text(name)))),
-            ])
+            .with_topics(vec![topic])
             .with_timeout_ms(self.admin_timeout_ms());
         let answer = self.call_controller(&request, 6).await?;
         for topic in &answer.responses {

@@ -211,6 +211,12 @@ impl Client {
     /// # Errors
     /// [`ClientError::Unreachable`].
     pub async fn any(&self) -> Result<Arc<Connection>> {
+        if let Some((_, own)) = &self.shared.config.own
+            // The broker of this process cannot hang while its client runs.
+            && let Ok(connection) = self.open(own).await
+        {
+            return Ok(connection);
+        }
         let addresses: Vec<String> = {
             let cache = self.shared.cache.lock();
             let open = cache.slots.values().find_map(|slot| {

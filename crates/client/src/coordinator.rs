@@ -66,10 +66,11 @@ impl Client {
 
     /// Sends a request to the coordinator of a group. Repeats it, for at most [`Client::timeout`], while the broker answers that
     /// it does not coordinate the group or is still loading it.
-    pub(crate) async fn ask_group<T>(
+    pub(crate) async fn ask_group<T, F: Future<Output = Result<T>>>(
         &self,
         group: &str,
-        ask: impl AsyncFn(Arc<Connection>) -> Result<T>,
+        // With `AsyncFn`, the compiler cannot prove that the future of the caller is `Send`.
+        ask: impl Fn(Arc<Connection>) -> F,
     ) -> Result<T> {
         let began = Instant::now();
         loop {

@@ -6,6 +6,7 @@
 //! batch.
 
 mod aborted;
+mod once;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tokio::task::{JoinError, JoinSet};
 use crate::cluster::Client;
 use crate::consumer::{ConsumerConfig, Fetched, topic_name};
 use crate::error::{ClientError, Result};
+pub use once::{FetchAt, FetchResult};
 
 /// A partition of a topic.
 pub type TopicPartition = (Arc<str>, i32);
@@ -257,7 +259,7 @@ impl Fetcher {
                 if self.next.get(at) != Some(from) {
                     continue;
                 }
-                match self.fetched(&at.0, slot, *from) {
+                match fetched(&self.config, &at.0, slot, *from) {
                     Ok(fetched) => {
                         has_progress |= fetched.next > *from;
                         self.next.insert(at.clone(), fetched.next);
@@ -269,55 +271,60 @@ impl Fetcher {
         }
         has_progress
     }
+}
 
-    fn fetched(&self, topic: &str, slot: PartitionData, from: i64) -> Result<Fetched> {
-        let partition = slot.partition_index;
-        let what = || format!("fetch from {topic}-{partition} at offset {from}");
-        let hint = (slot.error_code == ResponseError::OffsetOutOfRange.code()).then_some(
-            "the records there were deleted, or never written; start from beginning or end",
-        );
-        ClientError::check(slot.error_code, what, hint)?;
-        let mut bytes: Bytes = slot.records.unwrap_or_default();
-        let wrong = |source| ClientError::Record {
-            topic: topic.to_owned(),
-            partition,
-            offset: from,
-            source,
+/// Splits the answer for a partition into whole batches.
+fn fetched(
+    config: &ConsumerConfig,
+    topic: &str,
+    slot: PartitionData,
+    from: i64,
+) -> Result<Fetched> {
+    let partition = slot.partition_index;
+    let what = || format!("fetch from {topic}-{partition} at offset {from}");
+    let hint = (slot.error_code == ResponseError::OffsetOutOfRange.code())
+        .then_some("the records there were deleted, or never written; start from beginning or end");
+    ClientError::check(slot.error_code, what, hint)?;
+    let mut bytes: Bytes = slot.records.unwrap_or_default();
+    let wrong = |source| ClientError::Record {
+        topic: topic.to_owned(),
+        partition,
+        offset: from,
+        source,
+    };
+    let mut batches = Vec::new();
+    let mut next = from;
+    loop {
+        let split = Batch::split_first(&mut bytes).and_then(|batch| match batch {
+            Some(batch) if config.check_crcs => batch.verify_crc().map(|()| Some(batch)),
+            batch => Ok(batch),
+        });
+        let batch = match split {
+            Ok(Some(batch)) => batch,
+            Ok(None) => break,
+            // Return the sound batches before the damage. The next fetch begins at the damage and reports it.
+            Err(_) if next > from => break,
+            Err(error) => return Err(wrong(error)),
         };
-        let mut batches = Vec::new();
-        let mut next = from;
-        loop {
-            let split = Batch::split_first(&mut bytes).and_then(|batch| match batch {
-                Some(batch) if self.config.check_crcs => batch.verify_crc().map(|()| Some(batch)),
-                batch => Ok(batch),
-            });
-            let batch = match split {
-                Ok(Some(batch)) => batch,
-                Ok(None) => break,
-                // Return the sound batches before the damage. The next fetch begins at the damage and reports it.
-                Err(_) if next > from => break,
-                Err(error) => return Err(wrong(error)),
-            };
-            // Brokers may send batches again that were already read.
-            if batch.header().next_offset() > next {
-                next = batch.header().next_offset();
-                batches.push(batch);
-            }
+        // Brokers may send batches again that were already read.
+        if batch.header().next_offset() > next {
+            next = batch.header().next_offset();
+            batches.push(batch);
         }
-        if self.config.committed_only {
-            let aborted = slot.aborted_transactions.unwrap_or_default();
-            aborted::drop_aborted(&mut batches, &aborted).map_err(wrong)?;
-        }
-        Ok(Fetched {
-            partition,
-            high_watermark: slot.high_watermark,
-            end: match slot.last_stable_offset {
-                stable @ 0.. if self.config.committed_only => stable.min(slot.high_watermark),
-                _ => slot.high_watermark,
-            },
-            batches: batches.into(),
-            from,
-            next,
-        })
     }
+    if config.committed_only {
+        let aborted = slot.aborted_transactions.unwrap_or_default();
+        aborted::drop_aborted(&mut batches, &aborted).map_err(wrong)?;
+    }
+    Ok(Fetched {
+        partition,
+        high_watermark: slot.high_watermark,
+        end: match slot.last_stable_offset {
+            stable @ 0.. if config.committed_only => stable.min(slot.high_watermark),
+            _ => slot.high_watermark,
+        },
+        batches: batches.into(),
+        from,
+        next,
+    })
 }

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use dlog_protocol::{FieldError, FieldReader};
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
 use kafka_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup};
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::offset_commit_request::{
@@ -15,10 +18,10 @@ use kafka_protocol::messages::offset_delete_request::{
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest,
-    DescribeShareGroupOffsetsRequest, GroupId, ListGroupsRequest, OffsetCommitRequest,
-    OffsetDeleteRequest, OffsetFetchRequest, ShareGroupDescribeRequest, TopicName,
-    describe_groups_response,
+    AlterShareGroupOffsetsRequest, ConsumerGroupDescribeRequest, DeleteGroupsRequest,
+    DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, GroupId, ListGroupsRequest,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, ShareGroupDescribeRequest,
+    TopicName, describe_groups_response,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -211,6 +214,43 @@ impl Client {
             let slots = answer.topics.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter();
                 partitions.map(|slot| (&topic.name, slot.partition_index, slot.error_code))
+            });
+            check_offsets(group, slots)
+        };
+        self.ask_group(group, set).await
+    }
+
+    /// Sets start offsets of a share group without members. The group forgets which later records it has processed.
+    ///
+    /// # Errors
+    /// As [`Client::set_offsets`].
+    pub async fn set_share_offsets(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<(String, i32), i64>,
+    ) -> Result<()> {
+        let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for ((topic, partition), offset) in offsets {
+            let partition = AlterShareGroupOffsetsRequestPartition::default()
+                .with_partition_index(*partition)
+                .with_start_offset(*offset);
+            topics.entry(topic).or_default().push(partition);
+        }
+        let topics = topics.into_iter().map(|(name, partitions)| {
+            AlterShareGroupOffsetsRequestTopic::default()
+                .with_topic_name(TopicName(text(name)))
+                .with_partitions(partitions)
+        });
+        let request = AlterShareGroupOffsetsRequest::default()
+            .with_group_id(id(group))
+            .with_topics(topics.collect());
+        let set = async |coordinator: Arc<Connection>| {
+            let answer = coordinator.call(&request, 0).await?;
+            let code = answer.error_code;
+            ClientError::check(code, || format!("group {group}"), advice(code))?;
+            let slots = answer.responses.iter().flat_map(|topic| {
+                let partitions = topic.partitions.iter();
+                partitions.map(|slot| (&topic.topic_name, slot.partition_index, slot.error_code))
             });
             check_offsets(group, slots)
         };

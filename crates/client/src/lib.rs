@@ -4,6 +4,7 @@
 //! * [`Client`]: the cluster, its metadata, and administration.
 //! * [`Producer`], [`Consumer`]: write and read one topic. Keys go to the same partition as with Java's client.
 //! * [`GroupConsumer`]: shares the partitions of its topics with the other members of its group.
+//! * [`Pool`]: clients for a port that serves many callers.
 //! * [`Connection`]: single requests to one broker, for everything else.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -22,6 +23,7 @@ mod last;
 mod login;
 pub mod partitioner;
 mod pending_starts;
+mod pool;
 mod producer;
 mod quotas;
 mod requests;
@@ -37,13 +39,14 @@ pub use connection::Connection;
 pub use consumer::{Consumer, ConsumerConfig, Fetched, Position};
 pub use coordinator::CoordinatorKind;
 pub use error::{ClientError, Result};
-pub use fetcher::{Fetcher, Polled, TopicPartition};
+pub use fetcher::{FetchAt, FetchResult, Fetcher, Polled, TopicPartition};
 pub use group_consumer::{GroupConsumer, GroupConsumerConfig, GroupEvent, Subscription};
 pub use groups::{
     CommittedOffset, CommittedOffsets, GroupInfo, GroupMember, ListedGroup, Partitions,
 };
 pub use login::ClientLogin;
 pub use pending_starts::PendingStarts;
+pub use pool::{Lease, LeaseError, Pool};
 pub use producer::{
     Delivered, DeliveryReport, Outgoing, Producer, ProducerConfig, ProducerIdentity, Resumption,
 };

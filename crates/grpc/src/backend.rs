@@ -1,23 +1,18 @@
 //! Kafka clients, through which the services reach the cluster. They connect to this node first. So records pass the same checks
 //! and quotas as those of all other clients, and count in the same metrics.
 //!
-//! Invariants: a connection answers in the order of its requests, so a client serves only one call at a time. *It serves only calls
-//! with the same login*: [`Backend::lease`] needs a [`Caller`], which only [`Backend::admit`] creates. The number of clients is
-//! bounded, because each has connections.
+//! *A client serves only calls with the same login*: [`Backend::lease`] needs a [`Caller`], which only [`Backend::admit`] creates.
 
-use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use dlog_client::{Client, ClientConfig};
+use dlog_client::{Client, ClientConfig, LeaseError, Pool};
 use dlog_security::Secret;
 use dlog_security::act_for::ActFor;
 use dlog_security::http::{HttpLogin, Refusal};
 use kafka_protocol::ResponseError;
-use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 use tonic::codegen::http::request::Parts;
 
@@ -26,8 +21,6 @@ use crate::status::{About, refused, status};
 
 /// Limit of clients in use. Each stream and each call has one.
 const MAX_CLIENTS: usize = 1000;
-/// Limit of idle clients that are kept for later calls.
-const MAX_IDLE_CLIENTS: usize = 64;
 
 /// The node of this port. Its answers take no request.
 pub trait Node: Send + Sync + 'static {
@@ -84,9 +77,7 @@ impl Caller {
 #[derive(Clone)]
 pub struct Backend {
     node: Arc<dyn Node>,
-    places: Arc<Semaphore>,
-    /// The one that has been idle for the longest time is first.
-    idle: Arc<Mutex<VecDeque<(Rights, Client)>>>,
+    pool: Pool,
 }
 
 impl Backend {
@@ -94,8 +85,7 @@ impl Backend {
     pub fn new(node: impl Node) -> Self {
         Self {
             node: Arc::new(node),
-            places: Arc::new(Semaphore::new(MAX_CLIENTS)),
-            idle: Arc::default(),
+            pool: Pool::new(MAX_CLIENTS),
         }
     }
 
@@ -158,20 +148,7 @@ impl Backend {
     /// # Errors
     /// A [`Status`] if no node answers, or if too many calls are open.
     pub async fn lease(&self, caller: &Caller) -> Result<Lease, Status> {
-        let place = self.place()?;
-        let idle = {
-            let mut idle = self.idle.lock();
-            // The newest: its connections are the last ones to be closed.
-            let found = idle
-                .iter()
-                .rposition(|(rights, _)| rights == caller.rights());
-            found.and_then(|at| idle.remove(at))
-        };
-        let client = match idle {
-            Some((_, client)) => client,
-            None => connect(caller.config.clone()).await?,
-        };
-        Ok(self.leased(caller, client, place))
+        self.leased(self.pool.lease(&caller.config).await)
     }
 
     /// Leases a client for a stream, like [`Backend::lease`]. The list of clients shows the address of the caller.
@@ -179,35 +156,24 @@ impl Backend {
     /// # Errors
     /// As [`Backend::lease`].
     pub async fn lease_for_stream(&self, caller: &Caller) -> Result<Lease, Status> {
-        let place = self.place()?;
         let config = ClientConfig {
             client_id: caller.description.clone(),
             ..caller.config.clone()
         };
-        Ok(self.leased(caller, connect(config).await?, place))
+        self.leased(self.pool.lease_new(&config).await)
     }
 
-    fn place(&self) -> Result<OwnedSemaphorePermit, Status> {
-        self.places.clone().try_acquire_owned().map_err(|_| {
-            let message = format!("this node already serves {MAX_CLIENTS} calls");
-            let error = ResponseError::ThrottlingQuotaExceeded;
-            refused(error, &message, About::default())
-        })
+    fn leased(&self, leased: Result<dlog_client::Lease, LeaseError>) -> Result<Lease, Status> {
+        let client = leased.map_err(|error| match &error {
+            LeaseError::Connect(error) => status(error, About::default()),
+            LeaseError::Busy(_) => {
+                let code = ResponseError::ThrottlingQuotaExceeded;
+                refused(code, &error.to_string(), About::default())
+            }
+        })?;
+        let node = self.node.clone();
+        Ok(Lease { client, node })
     }
-
-    fn leased(&self, caller: &Caller, client: Client, place: OwnedSemaphorePermit) -> Lease {
-        Lease {
-            client,
-            rights: caller.rights().clone(),
-            backend: self.clone(),
-            _place: place,
-        }
-    }
-}
-
-async fn connect(config: ClientConfig) -> Result<Client, Status> {
-    let client = Client::connect(config).await;
-    client.map_err(|error| status(&error, About::default()))
 }
 
 fn unauthenticated(message: &str) -> Status {
@@ -223,28 +189,21 @@ fn describe(peer: Option<&Peer>, software: &str) -> String {
     format!("grpc {address} {software}").trim_end().to_owned()
 }
 
-/// A client for one call or stream. If the call fails or is dropped, the client is dropped too, because an answer may still be in
-/// flight.
+/// A client for one call or stream, with the node of this port.
 pub struct Lease {
-    client: Client,
-    rights: Rights,
-    backend: Backend,
-    _place: OwnedSemaphorePermit,
+    client: dlog_client::Lease,
+    node: Arc<dyn Node>,
 }
 
 impl Lease {
     /// Returns the client to the pool, for the next call with the same rights.
     pub fn done(self) {
-        let mut idle = self.backend.idle.lock();
-        if idle.len() >= MAX_IDLE_CLIENTS {
-            idle.pop_front();
-        }
-        idle.push_back((self.rights, self.client));
+        self.client.done();
     }
 
     /// The node of this port.
     pub fn node(&self) -> &dyn Node {
-        self.backend.node()
+        &*self.node
     }
 }
 

@@ -1,0 +1,121 @@
+//! One fetch from each leader, for callers that keep their positions themselves.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest};
+
+use super::fetched;
+use crate::cluster::Client;
+use crate::consumer::{ConsumerConfig, Fetched, topic_name};
+use crate::error::{ClientError, Result};
+
+/// A position to fetch from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FetchAt {
+    /// Partition.
+    pub partition: i32,
+    /// Offset.
+    pub offset: i64,
+    /// Size limit of the partition's answer. Only the first batch from each leader may exceed it.
+    pub max_bytes: i32,
+}
+
+/// The answer for one partition. The partitions of a leader that fails share its error.
+pub type FetchResult = Result<Fetched, Arc<ClientError>>;
+
+impl Client {
+    /// Fetches from all leaders at once, without waiting for new records. Each leader has `time_limit`, and fills its answer in
+    /// the order of `wanted`. The results have that order, too.
+    pub async fn fetch_once(
+        &self,
+        topic: &str,
+        wanted: &[FetchAt],
+        config: &ConsumerConfig,
+        time_limit: Duration,
+    ) -> Vec<FetchResult> {
+        let mut results: Vec<(usize, FetchResult)> = Vec::with_capacity(wanted.len());
+        let mut shares: HashMap<String, Vec<(usize, FetchAt)>> = HashMap::new();
+        for (place, at) in wanted.iter().enumerate() {
+            match self.leader_address(topic, at.partition).await {
+                Ok(leader) => shares.entry(leader).or_default().push((place, *at)),
+                Err(error) => results.push((place, Err(Arc::new(error)))),
+            }
+        }
+        let asking = shares.into_iter().map(|(leader, share)| async move {
+            let request = request(topic, share.iter().map(|(_, at)| at), config);
+            let slots = self.fetch_from(&leader, &request, time_limit).await;
+            let mut slots = slots.map_err(Arc::new);
+            let result = move |(place, at): (usize, FetchAt)| {
+                let slots = slots.as_mut().map_err(|error| error.clone());
+                let slot = slots.map(|slots| slots.remove(&at.partition));
+                (
+                    place,
+                    slot.and_then(|slot| Ok(read(topic, slot, at, config)?)),
+                )
+            };
+            share.into_iter().map(result).collect::<Vec<_>>()
+        });
+        results.extend(join_all(asking).await.into_iter().flatten());
+        results.sort_by_key(|(place, _)| *place);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    async fn fetch_from(
+        &self,
+        leader: &str,
+        request: &FetchRequest,
+        time_limit: Duration,
+    ) -> Result<HashMap<i32, PartitionData>> {
+        let late = |_| ClientError::Timeout {
+            address: leader.to_owned(),
+            api: ApiKey::Fetch,
+            timeout_ms: time_limit.as_millis() as u64,
+        };
+        let opened = tokio::time::timeout(time_limit, self.open(leader)).await;
+        let connection = opened.map_err(late)??;
+        let answer = connection.call_within(request, 12, time_limit).await?;
+        ClientError::check(answer.error_code, || format!("fetch from {leader}"), None)?;
+        let slots = answer.responses.into_iter().flat_map(|it| it.partitions);
+        Ok(slots.map(|slot| (slot.partition_index, slot)).collect())
+    }
+}
+
+fn request<'a>(
+    topic: &str,
+    wanted: impl Iterator<Item = &'a FetchAt>,
+    config: &ConsumerConfig,
+) -> FetchRequest {
+    let partitions = wanted.map(|at| {
+        FetchPartition::default()
+            .with_partition(at.partition)
+            .with_current_leader_epoch(-1)
+            .with_fetch_offset(at.offset)
+            .with_partition_max_bytes(at.max_bytes)
+    });
+    let topic = FetchTopic::default()
+        .with_topic(topic_name(topic))
+        .with_partitions(partitions.collect());
+    FetchRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_max_bytes(config.max_bytes)
+        .with_isolation_level(i8::from(config.committed_only))
+        .with_session_epoch(-1)
+        .with_topics(vec![topic])
+}
+
+fn read(
+    topic: &str,
+    slot: Option<PartitionData>,
+    at: FetchAt,
+    config: &ConsumerConfig,
+) -> Result<Fetched> {
+    let slot = slot.ok_or_else(|| ClientError::Incomplete {
+        what: format!("fetch from {topic}-{}", at.partition),
+    })?;
+    fetched(config, topic, slot, at.offset)
+}
