@@ -47,6 +47,12 @@ impl ActFor {
         }
     }
 
+    /// The principal, such as `User:billing`.
+    #[must_use]
+    pub fn principal(&self) -> &str {
+        &self.principal
+    }
+
     /// The client, with its login.
     ///
     /// # Errors

@@ -93,7 +93,9 @@ impl HttpLogin {
         }
     }
 
-    fn is_private(&self) -> bool {
+    /// Whether others cannot read the request on its way.
+    #[must_use]
+    pub fn is_private(&self) -> bool {
         self.is_encrypted || self.host.to_canonical().is_loopback()
     }
 }

@@ -7,6 +7,7 @@
 //! | which user has this certificate | [`certificate::CertificateRules`] |
 //! | is the token valid | [`oauth::verify`] |
 //! | who sends a request to the gRPC or HTTP port | [`http::HttpLogin`] |
+//! | is the cookie of the console valid | [`session::Sessions`] |
 //! | may the caller do this | [`decide`], with the ACLs in [`acl::Acls`] and [`AccessSettings`] |
 //! | how does a client log in | [`scram::ScramClient`], [`plain::PlainMessage`] |
 //!
@@ -32,6 +33,7 @@ pub mod quota;
 pub mod sasl;
 pub mod scram;
 mod secret;
+pub mod session;
 mod settings;
 mod users;
 
