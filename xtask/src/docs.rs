@@ -1,7 +1,8 @@
 //! `cargo xtask docs`: updates the parts of the documents that are generated from the code.
 //!
 //! The table of APIs in `docs/KAFKA_COMPATIBILITY.md` comes from the broker's own table, and the program prints
-//! `docs/SETTINGS.md`. Every direct dependency must have its line in `docs/dependencies.md`. Links to files must not be broken.
+//! `docs/SETTINGS.md`. The handlers of the REST API give `openapi.json`, and that gives the types of the page.
+//! Every direct dependency must have its line in `docs/dependencies.md`. Links to files must not be broken.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,6 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use cargo_metadata::MetadataCommand;
 use dlog_test_clients::permissions::Served;
+use dlog_test_clients::steps::cargo;
 
 const BEGIN: &str = "<!-- apis:begin -->";
 const END: &str = "<!-- apis:end -->";
@@ -22,6 +24,16 @@ const END: &str = "<!-- apis:end -->";
 pub fn write(root: &Path) -> Result<()> {
     let (path, _, wanted) = compatibility(root)?;
     fs::write(&path, wanted).with_context(|| format!("cannot write {}", path.display()))?;
+    let describe = [
+        "test",
+        "--quiet",
+        "--package",
+        "dlog-console",
+        "--lib",
+        "the_description",
+    ];
+    cargo(root, &describe, &[("WRITE_OPENAPI", "1")])?;
+    crate::web::write_types(root)?;
     let path = root.join("docs/SETTINGS.md");
     // The program's own tests check that the document is up to date.
     let arguments = [

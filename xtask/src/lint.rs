@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use dlog_test_clients::steps::{Steps, cargo};
 
-use crate::{deny, docs, layers};
+use crate::{deny, docs, layers, web};
 
 /// Runs all checks that need no test run.
 pub fn run(steps: &mut Steps) {
@@ -30,6 +30,7 @@ pub fn run(steps: &mut Steps) {
         cargo(root, &arguments, &[("RUSTDOCFLAGS", "-D warnings")])
     });
     steps.step("documents", docs::check);
+    steps.step("built page", web::is_built);
     steps.step("layers of the broker", layers::check);
     steps.step("test files", no_test_is_forgotten);
     deny::run(steps);

@@ -11,6 +11,8 @@ mod layers;
 mod lint;
 mod sim;
 mod test;
+mod ui;
+mod web;
 
 use std::process::ExitCode;
 
@@ -37,6 +39,10 @@ enum Command {
     Lint,
     /// Updates the parts of the documents that are generated from the code.
     Docs,
+    /// Checks, tests and builds the page of the console.
+    Web,
+    /// Runs the console in Chromium against real nodes.
+    Ui(ui::UiOptions),
     /// Runs real Kafka clients against the server, or against a real Kafka.
     Compat(compat::CompatOptions),
     /// Measures the server and a real Kafka in the same run, with the same clients.
@@ -92,6 +98,8 @@ fn main() -> ExitCode {
         Command::Test(options) => test::run(&mut steps, &options),
         Command::Lint => lint::run(&mut steps),
         Command::Docs => steps.step("documents", docs::write),
+        Command::Web => web::run(&mut steps),
+        Command::Ui(options) => ui::run(&mut steps, &options),
         Command::Compat(options) => compat::run(&mut steps, &options),
         Command::Bench(options) => steps.step("bench", |root| bench::run(root, &options)),
         Command::Dataset(options) => dataset::run(&mut steps, &options),

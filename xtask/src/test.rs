@@ -1,7 +1,7 @@
 //! `cargo xtask test`: builds everything, runs unit, documentation, property and system tests, tries a release
 //! archive, then the real clients that can run on this machine, some of them also against a cluster with logins, the permissions of all
 //! requests, part of the real data set, short runs of transactions, share groups and a cluster with kills, the queries of the
-//! dashboards, and real clients with further logins and few rights.
+//! dashboards, real clients with further logins and few rights, and the console in a browser.
 
 use std::path::PathBuf;
 
@@ -20,6 +20,7 @@ use dlog_test_clients::watch::{self, WatchOptions};
 
 use crate::archive::{self, ArchiveOptions};
 use crate::docs;
+use crate::ui::{self, UiOptions};
 
 /// Clients that also log in to a cluster, because each has its own code for TLS, for logins, and to find the right node.
 const CLUSTER_CLIENTS: [&str; 5] = [
@@ -122,6 +123,7 @@ pub fn run(steps: &mut Steps, options: &TestOptions) {
     watch::run(steps, &WatchOptions::quick(program, options.all));
     let program = built_program(steps);
     security::run(steps, &SecurityOptions::quick(program, options.all));
+    ui::run(steps, &UiOptions::quick(built_program(steps), options.all));
     let program = built_program(steps);
     chaos::run(steps, &ChaosOptions::quick(program, options.all));
 }

@@ -18,14 +18,14 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::access::tokens;
+use crate::access::{PortClients, tokens};
 use crate::api::served;
 use crate::certificates::NodeTls;
 use crate::cluster::{bracketed, removal, supervisor};
 use crate::config::{BrokerConfig, protocol};
 use crate::error::{BrokerError, Result};
 use crate::metrics::Metrics;
-use crate::net::{accept, listener, login};
+use crate::net::{accept, from_here, listener, login};
 use crate::observe::probe;
 use crate::opening::{self, BackgroundThreads, Entered, Folder, Peers};
 use crate::settings::Reloaded;
@@ -316,6 +316,13 @@ impl Broker {
     /// The network for clients inside this process that act for others, and the address of this node in it.
     pub fn inside(&self) -> Option<&(Net, String)> {
         self.inside.as_ref()
+    }
+
+    /// How the gRPC or HTTP port reaches the cluster, with this client id. `None` without a listener for clients.
+    pub fn port_clients(&self, client_id: &str) -> Option<PortClients> {
+        let kafka = from_here(self.addresses.first()?.1).to_string();
+        let (node, inside) = (self.state.node_id(), self.inside.clone()?);
+        Some(PortClients::new(client_id, node, kafka, inside))
     }
 
     /// The TLS of this node's ports for clients, if it has certificates.

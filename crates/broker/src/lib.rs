@@ -7,6 +7,7 @@
 //!   a typed response; `dlog-protocol` reads and writes their bytes.
 //! * [`access`]: the permissions of callers, which handlers ask for.
 //! * [`observe`]: status, metrics, consumer lag and verification, for operators.
+//! * [`view`]: the snapshot of the cluster that the console shows.
 //! * [`coordinator`]: the shell around the state machines of groups and transactions. [`internal_topics`] are the topics of
 //!   their state.
 //! * [`topics`]: creates, grows, configures and deletes topics, for every API that does so.
@@ -68,6 +69,7 @@ mod throttle;
 pub mod topics;
 pub mod transactions;
 pub mod upkeep;
+pub mod view;
 
 pub use broker::Broker;
 pub use config::{BrokerConfig, ListenerConfig};

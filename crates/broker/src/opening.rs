@@ -64,6 +64,7 @@ use crate::runs::Runs;
 use crate::settings::Settings;
 use crate::state::BrokerState;
 use crate::upkeep::{self, Upkeep};
+use crate::view::{self, View};
 pub(crate) use admin_file::create_first_user;
 use folder::Owner;
 pub(crate) use folder::{Folder, found_cluster, mark_stopped};
@@ -467,6 +468,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
             cluster.random.clone(),
         ),
         lag: Lag::default(),
+        view: View::default(),
         loggers: OnceLock::new(),
         connections: Arc::new(ConnectionCounts::new(folder.most_connections)),
         clients: Clients::default(),
@@ -485,6 +487,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
     let cleaners = Cleaners::start(&state).map_err(io("start the compaction of", dir))?;
     replication::start(&state, receivers);
     state.runtime.spawn(lag::run(state.clone()));
+    state.runtime.spawn(view::run(state.clone()));
     Ok((state, (upkeep, cleaners)))
 }
 

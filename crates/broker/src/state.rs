@@ -11,6 +11,7 @@ use crate::loggers::Loggers;
 use crate::net::clients::Clients;
 use crate::net::counts::ConnectionCounts;
 use crate::observe::lag::Lag;
+use crate::view::View;
 
 /// The state of a running server.
 pub struct BrokerState {
@@ -22,6 +23,8 @@ pub struct BrokerState {
     pub follower_sessions: FollowerSessions,
     /// Consumer lag by group.
     pub lag: Lag,
+    /// The snapshot of the cluster that the console shows.
+    pub view: View,
     /// The loggers of the process, if the program set them.
     pub loggers: OnceLock<Arc<dyn Loggers>>,
     /// Number of open connections.

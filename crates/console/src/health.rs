@@ -8,6 +8,10 @@ use dlog_security::http::{HttpLogin, Refusal};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 
+use crate::access::Access;
+use crate::api::Api;
+use crate::node::Node;
+
 /// The phase of the server between its start and its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -43,7 +47,13 @@ pub struct ConsoleState {
     reasons_to_keep: OnceLock<ReasonsToKeep>,
     has_lost_majority: OnceLock<HasLostMajority>,
     is_superseded: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    access: OnceLock<Access>,
+    start_progress: OnceLock<StartProgress>,
+    api: OnceLock<Arc<Api>>,
 }
+
+/// Returns the number of partitions that a start has opened, and of those that remain.
+pub type StartProgress = Box<dyn Fn() -> (u64, u64) + Send + Sync>;
 
 /// Returns whether the node has been without a majority of the metadata quorum for some time.
 pub type HasLostMajority = Box<dyn Fn() -> bool + Send + Sync>;
@@ -118,6 +128,35 @@ impl ConsoleState {
     /// Sets the source of the answer whether another cluster has replaced this one. Only the first call has an effect.
     pub fn set_is_superseded(&self, is_superseded: Box<dyn Fn() -> bool + Send + Sync>) {
         drop(self.is_superseded.set(is_superseded));
+    }
+
+    /// Sets the settings of the console. Only a call before the first request has an effect.
+    pub fn set_access(&self, access: Access) {
+        drop(self.access.set(access));
+    }
+
+    /// Sets the source of the progress that the console shows during a start. Only the first call has an effect.
+    pub fn set_start_progress(&self, progress: StartProgress) {
+        drop(self.start_progress.set(progress));
+    }
+
+    /// Lets the API answer. Only the first call has an effect.
+    pub fn set_node(&self, node: impl Node) {
+        drop(self.api.set(Arc::new(Api::new(node, self.access()))));
+    }
+
+    pub(crate) fn access(&self) -> &Access {
+        self.access.get_or_init(Access::default)
+    }
+
+    pub(crate) fn api(&self) -> Option<&Arc<Api>> {
+        self.api.get()
+    }
+
+    /// The progress of the start. A server with logins does not show it.
+    pub(crate) fn start_progress(&self) -> Option<(u64, u64)> {
+        let progress = self.start_progress.get().filter(|_| !self.is_closed);
+        progress.map(|progress| progress())
     }
 
     pub(crate) fn is_superseded(&self) -> bool {

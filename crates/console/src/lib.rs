@@ -1,23 +1,34 @@
-//! The HTTP port: metrics for Prometheus, and health for service managers and load balancers.
+//! The HTTP port: the web console, metrics for Prometheus, and health for service managers and load balancers.
 //!
 //! | path | answer |
 //! |---|---|
-//! | `/` | names the other paths |
+//! | `/` | the console, whose source is in `web/` |
+//! | `/api/v1` | the REST API of the console; `/api/v1/openapi.json` describes it |
+//! | `/help` | names the other paths |
 //! | `/metrics` | metrics of the node and its process, OpenMetrics text 1.0, with at most 1,000 partitions |
 //! | `/metrics/partitions` | metrics of the partitions, topics and groups that `/metrics` leaves out |
 //! | `/health/live` | 200 as long as the process serves HTTP |
 //! | `/health/ready` | 200 if the server serves clients and the metadata quorum has a majority, otherwise 503 |
 //! | `/cluster/safe-to-stop?node=N` | 200 if node N can be stopped, otherwise 409 with the reasons |
 //!
-//! On a cluster whose ACLs count, all paths but those below `/health` need a login with the right DESCRIBE on the cluster.
+//! On a cluster whose ACLs count, the API needs a login and has the rights of its user. Metrics need a login with the right DESCRIBE
+//! on the cluster. The files of the page and the paths below `/health` need none.
 //!
 //! Invariants: the port opens before the logs, so that a long recovery can be watched. Clients cannot use more resources than
-//! [`Limits`] allows. No request changes the server's state.
+//! [`Limits`] allows. No GET request changes the cluster. Records are read and changes are made as a Kafka client, so ACLs and
+//! quotas apply.
 
+mod access;
+mod api;
 mod health;
+mod idle;
+mod node;
+mod page;
 mod process;
 mod routes;
 mod server;
 
-pub use health::{CheckLogin, ConsoleState, HasLostMajority, Health, ReasonsToKeep};
+pub use access::{Access, Reach};
+pub use health::{CheckLogin, ConsoleState, HasLostMajority, Health, ReasonsToKeep, StartProgress};
+pub use node::{Admitted, Answer, Node, NodeInfo, Rights};
 pub use server::{Console, ConsoleError, ConsolePort, Limits};

@@ -1,4 +1,4 @@
-//! The handlers of all paths. Each is a small function of the state.
+//! All paths, and the handlers of those outside the console. Each is a small function of the state.
 
 use std::sync::Arc;
 
@@ -8,24 +8,25 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use dlog_security::Secret;
-use dlog_security::http::{HttpLogin, Refusal};
+use dlog_security::http::Refusal;
 use parking_lot::Mutex;
 use prometheus_client::encoding::text;
 use prometheus_client::registry::Registry;
 
 use crate::health::{ConsoleState, Health};
-use crate::process;
 use crate::server::Peer;
+use crate::{api, page, process};
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-const INDEX: &str = "<!doctype html>
+const HELP: &str = "<!doctype html>
 <html lang=\"en\">
 <meta charset=\"utf-8\">
 <title>DistributedLog</title>
 <h1>DistributedLog</h1>
 <ul>
+<li><a href=\"/\">/</a>: the console</li>
+<li><a href=\"/api/v1/openapi.json\">/api/v1/openapi.json</a>: the REST API of the console</li>
 <li><a href=\"/metrics\">/metrics</a>: metrics for Prometheus</li>
 <li><a href=\"/metrics/partitions\">/metrics/partitions</a>: partitions, topics and groups that /metrics leaves out</li>
 <li><a href=\"/health/live\">/health/live</a>: whether the process runs</li>
@@ -44,13 +45,34 @@ pub fn router(state: Arc<ConsoleState>) -> Router {
         )
         .route("/health/ready", get(ready));
     let others = Router::new()
-        .route("/", get(|| async { Html(INDEX) }))
+        .route("/help", get(|| async { Html(HELP) }))
         .route("/metrics", get(metrics))
         .route("/metrics/partitions", get(partitions))
         .route("/cluster/safe-to-stop", get(safe_to_stop))
-        .fallback(|| async { (StatusCode::NOT_FOUND, "no such path; see /\n") })
+        .fallback(|| async { (StatusCode::NOT_FOUND, "no such path; see /help\n") })
         .layer(from_fn_with_state(state.clone(), with_login));
-    health.merge(others).with_state(state)
+    let page = page::router().route_layer(from_fn_with_state(state.clone(), with_access));
+    let api = api::router(&state);
+    health
+        .merge(page)
+        .merge(api)
+        .merge(others)
+        .with_state(state)
+}
+
+/// Answers a request for a file of the page, if its browser may open the console.
+async fn with_access(
+    State(state): State<Arc<ConsoleState>>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let Err(denied) = state.access().check(peer.host, request.headers()) else {
+        return next.run(request).await;
+    };
+    let text = format!("{denied}\n{}\nOther paths: /help\n", denied.help());
+    let as_text = [(header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
+    (as_text, no_store(StatusCode::FORBIDDEN, text)).into_response()
 }
 
 /// Answers a request if its client may see the state of the cluster.
@@ -60,14 +82,7 @@ async fn with_login(
     request: Request,
     next: Next,
 ) -> Response {
-    let authorization = request.headers().get(header::AUTHORIZATION);
-    let login = HttpLogin {
-        authorization: authorization.map(|value| Secret::new(value.as_bytes().to_vec())),
-        host: peer.host,
-        is_encrypted: peer.is_encrypted,
-        certificate: peer.certificate,
-    };
-    match state.check_login(login).await {
+    match state.check_login(peer.login(request.headers())).await {
         Some(Ok(())) => next.run(request).await,
         Some(Err(refusal)) => refuse(refusal),
         None => no_store(

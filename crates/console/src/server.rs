@@ -7,8 +7,11 @@ use std::time::Duration;
 use axum::Router;
 use dlog_env::Stream;
 use dlog_env::tls::TlsServer;
+use dlog_security::Secret;
+use dlog_security::http::HttpLogin;
 use hyper::Request;
 use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -21,12 +24,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::health::ConsoleState;
+use crate::idle::{Activity, IdleConnections};
 use crate::routes::router;
 
 /// Bounds of the port.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Limit of open connections. Further connections wait to be accepted.
+    /// Limit of open connections. A further one takes the place of the connection that has been idle longest.
     pub max_connections: usize,
     /// Size limit of a request's head, at least 8 KiB.
     pub max_head_bytes: usize,
@@ -95,6 +99,7 @@ impl ConsolePort {
             tls,
             router: router(state),
             slots: Arc::new(Semaphore::new(limits.max_connections.max(1))),
+            idle: Arc::default(),
             limits,
             stop: stop.clone(),
             tasks: tasks.clone(),
@@ -141,11 +146,25 @@ pub struct Peer {
     pub certificate: Option<Arc<[u8]>>,
 }
 
+impl Peer {
+    /// The part of a request that its login depends on.
+    pub(crate) fn login(&self, headers: &HeaderMap) -> HttpLogin {
+        let authorization = headers.get(AUTHORIZATION);
+        HttpLogin {
+            authorization: authorization.map(|value| Secret::new(value.as_bytes().to_vec())),
+            host: self.host,
+            is_encrypted: self.is_encrypted,
+            certificate: self.certificate.clone(),
+        }
+    }
+}
+
 struct Port {
     listener: TcpListener,
     tls: Option<TlsServer>,
     router: Router,
     slots: Arc<Semaphore>,
+    idle: Arc<IdleConnections>,
     limits: Limits,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -169,9 +188,10 @@ impl Port {
                         router: self.router.clone(),
                         limits: self.limits.clone(),
                         stop: self.stop.clone(),
+                        activity: Arc::new(Activity::new(&self.idle)),
                         _slot: slot,
                     };
-                    self.tasks.spawn(connection.serve(stream, self.tls.clone()));
+                    self.tasks.spawn(connection.run(stream, self.tls.clone()));
                 }
                 Err(error) => {
                     // The process is probably out of file descriptors. An immediate retry would spin.
@@ -183,9 +203,14 @@ impl Port {
     }
 
     async fn accept_one(&self) -> std::io::Result<(TcpStream, IpAddr, OwnedSemaphorePermit)> {
-        let slot = self.slots.clone().acquire_owned().await;
-        let slot = slot.expect("the semaphore is never closed");
         let (stream, address) = self.listener.accept().await?;
+        let free = || self.slots.clone().acquire_owned();
+        let slot = tokio::select! {
+            biased;
+            slot = free() => slot,
+            () = self.idle.close_longest() => free().await,
+        };
+        let slot = slot.expect("the semaphore is never closed");
         Ok((stream, address.ip(), slot))
     }
 }
@@ -195,11 +220,23 @@ struct Connection {
     router: Router,
     limits: Limits,
     stop: CancellationToken,
+    activity: Arc<Activity>,
     /// Counts the connection towards the limit until it ends.
     _slot: OwnedSemaphorePermit,
 }
 
 impl Connection {
+    /// Serves a connection until it ends, or must make room.
+    async fn run(self, stream: TcpStream, tls: Option<TlsServer>) {
+        let activity = self.activity.clone();
+        tokio::select! {
+            // First, so that an answer that is ready still leaves.
+            biased;
+            () = self.serve(stream, tls) => {}
+            () = activity.until_closed() => {}
+        }
+    }
+
     /// Serves a connection, after its TLS handshake if the port has TLS.
     async fn serve(mut self, stream: TcpStream, tls: Option<TlsServer>) {
         let Some(tls) = tls else {
@@ -230,7 +267,13 @@ impl Connection {
         let (router, peer) = (TowerToHyperService::new(self.router.clone()), &self.peer);
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(peer.clone());
-            router.call(request)
+            self.activity.set_busy();
+            let (answering, activity) = (router.call(request), self.activity.clone());
+            async move {
+                let answer = answering.await;
+                activity.set_idle();
+                answer
+            }
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())

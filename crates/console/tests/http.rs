@@ -131,7 +131,7 @@ async fn metrics_are_open_metrics() {
 #[tokio::test]
 async fn the_index_lists_all_paths_and_others_are_not_found() {
     let (console, _state) = start(Limits::default()).await;
-    let index = get(&console, "/").await;
+    let index = get(&console, "/help").await;
     for path in ["/metrics", "/health/live", "/health/ready"] {
         assert!(index.contains(path));
     }
@@ -212,7 +212,7 @@ async fn everything_but_the_health_needs_a_login() {
     let state = ConsoleState::with_logins();
     let console = serve(state.clone(), Limits::default()).await;
     assert_eq!(status(&get(&console, "/health/live").await), "200");
-    for path in ["/", "/metrics", "/nothing"] {
+    for path in ["/help", "/metrics", "/nothing"] {
         let response = get(&console, path).await;
         assert_eq!(status(&response), "503", "{path}: {response}");
     }
@@ -238,7 +238,7 @@ async fn everything_but_the_health_needs_a_login() {
         ("authorization: wrong\r\n", "401", true),
         ("authorization: forbidden\r\n", "403", false),
     ] {
-        for path in ["/", "/metrics/partitions", "/nothing"] {
+        for path in ["/help", "/metrics/partitions", "/nothing"] {
             let response = ask(path, authorization).await;
             assert_eq!(status(&response), code, "{path}: {response}");
             let challenge = "\r\nwww-authenticate: Basic realm=\"dlog\"\r\n";
@@ -247,6 +247,9 @@ async fn everything_but_the_health_needs_a_login() {
             assert_eq!(reason.lines().count(), 1, "{reason}");
         }
     }
-    assert_eq!(status(&ask("/", "authorization: right\r\n").await), "200");
+    assert_eq!(
+        status(&ask("/help", "authorization: right\r\n").await),
+        "200"
+    );
     assert_eq!(status(&get(&console, "/health/live").await), "200");
 }

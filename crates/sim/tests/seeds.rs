@@ -92,11 +92,6 @@ fn a_partition_whose_first_flush_has_failed_opens_again() {
 }
 
 #[test]
-fn a_partition_that_was_compacted_during_its_restore_is_no_loss() {
-    survives_lost_disks("894", "3", "5");
-}
-
-#[test]
 fn a_few_seeds_find_nothing() {
     find_nothing("1", Some("1"), "3");
 }

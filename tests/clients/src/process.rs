@@ -43,6 +43,20 @@ pub fn is_installed(program: &str, version_flag: &str) -> bool {
     output.is_ok_and(|output| output.status.success())
 }
 
+/// Installs a package of Debian, and returns whether that has worked. It needs root on Debian or a derivative.
+pub fn install_package(name: &str) -> bool {
+    let apt = |arguments: &[&str]| {
+        must(
+            Command::new("apt-get")
+                .env("DEBIAN_FRONTEND", "noninteractive")
+                .args(arguments),
+        )
+    };
+    // An old list of packages may still be good enough.
+    drop(apt(&["update", "-q"]));
+    apt(&["install", "-q", "-y", "--no-install-recommends", name]).is_ok()
+}
+
 /// Runs a program to its end. Returns its output without the last line end.
 ///
 /// # Errors

@@ -11,6 +11,9 @@ use anyhow::{Context, Result};
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package, PackageId};
 use dlog_test_clients::process::must;
 
+use crate::docs::read;
+use crate::web::WEB;
+
 /// Prefixes of the names of licence files.
 const FILE_PREFIXES: [&str; 5] = ["license", "licence", "copying", "notice", "copyright"];
 
@@ -45,6 +48,12 @@ pub fn text(root: &Path) -> Result<String> {
             names.join(", ")
         )?;
     }
+    let page = read(&root.join(WEB).join("dist/licences.md"))?;
+    write!(
+        text,
+        "\n{}\nThe page of the console\n\n{page}",
+        "=".repeat(80)
+    )?;
     Ok(text)
 }
 

@@ -170,7 +170,7 @@ impl Denials {
 }
 
 /// The denials of all nodes that answer, without those that the ACLs allow by now.
-pub(crate) async fn denied_requests(state: &Arc<BrokerState>) -> DeniedRequests {
+pub async fn denied_requests(state: &Arc<BrokerState>) -> DeniedRequests {
     let others = state
         .cluster
         .ask_others(&PeerRequest::Denials, PEER_TIMEOUT);

@@ -4,13 +4,15 @@
 //! keeps for operators. *The rules themselves are in [`dlog_security::decide`]; no handler reads ACLs.*
 //!
 //! * `changes`: changes of users, ACLs, the access mode and quotas.
-//! * `passwords`: those that arrive as text. `ports`: the clients of the gRPC and HTTP ports.
+//! * `passwords`: those that arrive as text. `ports`: the clients of the gRPC and HTTP ports. `port_clients`: how these ports
+//!   reach the cluster.
 //! * `tokens`: those of an identity provider.
 //! * `quotas`: pauses clients.
 
 mod changes;
 mod denials;
 mod passwords;
+mod port_clients;
 mod ports;
 mod quotas;
 pub(crate) mod tokens;
@@ -30,10 +32,10 @@ use crate::partitions::TopicRef;
 use crate::settings::CurrentSettings;
 use crate::topics::TopicError;
 
-pub(crate) use denials::denied_requests;
-pub use denials::{Denial, Denials, DeniedRequests, Times};
+pub use denials::{Denial, Denials, DeniedRequests, Times, denied_requests};
 pub(crate) use passwords::Passwords;
-pub use ports::PortLogins;
+pub use port_clients::PortClients;
+pub use ports::{PortLogins, PortRights};
 pub use quotas::{Quotas, Traffic};
 pub(crate) use tokens::Tokens;
 

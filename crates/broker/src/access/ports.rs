@@ -1,16 +1,20 @@
 //! Clients of the gRPC and HTTP ports. They show their credentials with each request, and have the same rights as on Kafka's port.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_metadata::MetadataImage;
 use dlog_metadata::record::SECURITY_VERSION;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::act_for::ActFor;
 use dlog_security::http::{Credentials, HttpLogin, Refusal};
 use dlog_security::sasl::Step;
-use dlog_security::{AccessMode, Login, Proof};
+use dlog_security::session::{Session, Sessions};
+use dlog_security::{AccessMode, Caller, Login, Proof, Secret};
 
 use crate::config::Protocol;
+use crate::settings::CurrentSettings;
 use crate::state::BrokerState;
 
 /// Checks the logins of these ports.
@@ -21,6 +25,37 @@ pub struct PortLogins {
     has_secured_listener: bool,
     /// Whether a listener of this node admits clients without a login. *These ports are never more open than the listeners.*
     admits_anonymous: bool,
+    /// Signs sessions while the cluster has no secret.
+    own_secret: Secret,
+}
+
+/// The rights of a client of these ports at one time. They decide what a page shows, so no denial is recorded.
+pub struct PortRights {
+    image: Arc<MetadataImage>,
+    settings: Arc<CurrentSettings>,
+    /// `None` on a server without logins.
+    caller: Option<Caller>,
+}
+
+impl PortRights {
+    /// Whether the client may do an operation on a resource.
+    pub fn may(&self, operation: Operation, on: Resource<'_>) -> bool {
+        let (acls, access) = (&self.image.security().acls, &self.settings.access);
+        self.allows(|caller| {
+            dlog_security::decide(acls, access, caller, operation, on).is_allowed()
+        })
+    }
+
+    /// Whether the client may do an operation on any topic, existing or not.
+    pub fn may_on_any_topic(&self, operation: Operation) -> bool {
+        let (acls, access) = (&self.image.security().acls, &self.settings.access);
+        let decide = dlog_security::decide_any_topic;
+        self.allows(|caller| decide(acls, access, caller, operation).is_allowed())
+    }
+
+    fn allows(&self, decide: impl FnOnce(&Caller) -> bool) -> bool {
+        self.image.security().mode != AccessMode::On || self.caller.as_ref().is_some_and(decide)
+    }
 }
 
 impl PortLogins {
@@ -31,6 +66,7 @@ impl PortLogins {
             state: state.clone(),
             has_secured_listener: state.config.has_listener(is_secured),
             admits_anonymous: state.config.admits_anonymous(),
+            own_secret: Secret::new(state.cluster.random.bytes::<32>().to_vec()),
         }
     }
 
@@ -39,26 +75,83 @@ impl PortLogins {
     /// # Errors
     /// When the login is wrong, or missing on a cluster whose ACLs count.
     pub async fn admit(&self, request: &HttpLogin) -> Result<Option<ActFor>, Refusal> {
-        let image = self.state.image();
-        let (mode, host) = (image.security().mode, request.host);
-        let is_secured = mode != AccessMode::Off || self.has_secured_listener;
-        // A node of an earlier release cannot serve the calls that this one passes on.
-        let has_older_node = || !image.readers_below(SECURITY_VERSION).is_empty();
-        if !is_secured || (self.admits_anonymous && has_older_node()) {
+        if !self.has_logins() {
             return Ok(None);
         }
         let Some(credentials) = request.read()? else {
             // A local proxy makes all requests look local, so their address grants nothing.
+            let mode = self.state.image().security().mode;
             return match self.admits_anonymous && mode != AccessMode::On {
-                true => Ok(Some(ActFor::new(None, host))),
+                true => Ok(Some(ActFor::new(None, request.host))),
                 false => Err(request.missing()),
             };
         };
+        let login = self.log_in(credentials, request.host).await?;
+        Ok(Some(ActFor::new(Some(&login), request.host)))
+    }
+
+    /// Whether these ports check logins. Otherwise they ignore them.
+    pub fn has_logins(&self) -> bool {
+        let image = self.state.image();
+        let is_secured = image.security().mode != AccessMode::Off || self.has_secured_listener;
+        // A node of an earlier release cannot serve the calls that this one passes on.
+        let has_older_node = || !image.readers_below(SECURITY_VERSION).is_empty();
+        is_secured && !(self.admits_anonymous && has_older_node())
+    }
+
+    /// As [`PortLogins::admit`], for a request of the console. A valid session counts after the header `authorization`, and before a
+    /// certificate, which may be that of a proxy.
+    ///
+    /// # Errors
+    /// As [`PortLogins::admit`].
+    pub async fn admit_session(
+        &self,
+        request: &HttpLogin,
+        cookie: Option<&Secret>,
+    ) -> Result<Option<ActFor>, Refusal> {
+        let counts = request.authorization.is_none() && request.is_private() && self.has_logins();
+        let cookie = cookie.filter(|_| counts);
+        match cookie
+            .and_then(|it| self.with_sessions(|sessions, now_ms| sessions.check(it, now_ms)))
+        {
+            Some(login) => Ok(Some(ActFor::new(Some(&login), request.host))),
+            None => self.admit(request).await,
+        }
+    }
+
+    /// Checks the password or token of a request, and begins a session of the console.
+    ///
+    /// # Errors
+    /// When the login is wrong or missing.
+    pub async fn begin_session(&self, request: &HttpLogin) -> Result<Session, Refusal> {
+        let credentials = request.read()?.ok_or_else(|| request.missing())?;
+        let login = self.log_in(credentials, request.host).await?;
+        let session = self.with_sessions(|sessions, now_ms| sessions.begin(&login, now_ms));
+        session.ok_or(Refusal::NoLogin)
+    }
+
+    fn with_sessions<T>(&self, work: impl FnOnce(&Sessions<'_>, i64) -> T) -> T {
+        let (image, cluster_id) = (self.state.image(), &self.state.identity.cluster_id);
+        let sessions = Sessions::new(cluster_id, &image.security().users, &self.own_secret);
+        work(&sessions, self.state.now_ms())
+    }
+
+    /// The current rights of a client that was admitted.
+    pub fn rights(&self, client: Option<&ActFor>) -> PortRights {
+        PortRights {
+            image: self.state.image(),
+            settings: Arc::clone(&self.state.settings()),
+            caller: client.and_then(|client| Some(client.caller().ok()?.0)),
+        }
+    }
+
+    /// Checks credentials. A failure is logged, and is answered after a delay.
+    async fn log_in(&self, credentials: Credentials, host: IpAddr) -> Result<Login, Refusal> {
         let state = &self.state;
         let checked = self.check(credentials).await;
         state.metrics.login(checked.is_ok());
         let (refusal, reason) = match checked {
-            Ok(login) => return Ok(Some(ActFor::new(Some(&login), host))),
+            Ok(login) => return Ok(login),
             Err(failure) => failure,
         };
         // Before the delay: the request is dropped when its client disconnects.

@@ -40,6 +40,10 @@ pub enum Purpose {
     Copies,
     /// The steps of backups. Commits wait for some of them.
     Backups,
+    /// The figures for the console's snapshot. Their time limit is short, so no other request may come before them.
+    View,
+    /// Offsets for one page of the console.
+    Offsets,
 }
 
 /// Time limit for opening a connection. A lost packet is sent again after a second.

@@ -35,6 +35,16 @@ impl LatencyHistogram {
         self.0.sum_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
+    /// The upper bound of each bucket in µs, and its count. The last bucket has no bound; it gets twice the one before.
+    pub(crate) fn buckets(&self) -> Vec<(u64, u64)> {
+        let counts = self.0.buckets.iter().map(|it| it.load(Ordering::Relaxed));
+        (0..)
+            .map(|at| (FIRST_NS << at) / 1000)
+            .take(BOUNDED + 1)
+            .zip(counts)
+            .collect()
+    }
+
     /// Number of durations so far.
     pub fn count(&self) -> u64 {
         let buckets = self.0.buckets.iter();

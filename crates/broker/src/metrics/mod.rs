@@ -60,7 +60,7 @@ pub struct Metrics {
     registry: Arc<Mutex<Registry>>,
     /// The metrics of `/metrics/partitions`.
     details: Arc<Mutex<Registry>>,
-    requests: Requests,
+    pub(crate) requests: Requests,
     pub(crate) topics: Topics,
     connections: Gauge,
     connections_opened: Counter,
@@ -277,6 +277,12 @@ impl Metrics {
     /// The metrics of `/metrics/partitions`.
     pub fn details(&self) -> Arc<Mutex<Registry>> {
         self.details.clone()
+    }
+
+    /// A function that returns the progress of the start: the partitions that were opened, and those that remain.
+    pub fn start_progress(&self) -> impl Fn() -> (u64, u64) + Send + Sync + use<> {
+        let (opened, to_open) = (self.opened.clone(), self.to_open.clone());
+        move || (opened.get(), u64::try_from(to_open.get()).unwrap_or(0))
     }
 
     /// A request arrived.

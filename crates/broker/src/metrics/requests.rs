@@ -183,6 +183,11 @@ impl Requests {
         }
     }
 
+    /// The durations of the requests of an API.
+    pub(crate) fn latency(&self, api: ApiKey) -> &LatencyHistogram {
+        &self.apis[(api as usize).min(API_SLOTS - 1)].seconds
+    }
+
     /// The reply to a request was handed to the kernel. `errors` are the error codes in it.
     pub(crate) fn finished(&self, timer: RequestTimer, waits: &Waits, errors: &[i16]) {
         let of_api = &self.apis[timer.slot];

@@ -102,16 +102,6 @@ impl UsedTopics {
     }
 }
 
-impl Connected {
-    fn sort(&mut self) {
-        let busy = |client: &ConnectedClient| client.received_per_s + client.sent_per_s;
-        self.clients.sort_by(|one, other| {
-            let busier = busy(other).total_cmp(&busy(one));
-            busier.then_with(|| (one.node, one.connection).cmp(&(other.node, other.connection)))
-        });
-    }
-}
-
 /// All open connections.
 #[derive(Debug, Default)]
 pub struct Clients(Mutex<ConnectionTable>);
@@ -235,7 +225,7 @@ pub(crate) async fn connected_here(state: &BrokerState) -> Connected {
 }
 
 /// The clients that are connected to any node of the cluster.
-pub(crate) async fn connected(state: &Arc<BrokerState>) -> Connected {
+pub async fn connected(state: &Arc<BrokerState>) -> Connected {
     let others = state
         .cluster
         .ask_others(&PeerRequest::Clients, PEER_TIMEOUT);

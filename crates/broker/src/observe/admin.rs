@@ -297,13 +297,27 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
 impl Cluster {
     /// Calls `look` with the newest metadata, or with the last known ones if no majority of the controllers answers.
     async fn look<T>(&self, look: impl FnOnce(&Planner<'_>, Quorum<'_>) -> T) -> T {
+        self.look_now(self.has_majority().await, look)
+    }
+
+    /// Whether a majority of the controllers answers. If so, this node has the newest metadata afterwards.
+    pub(crate) async fn has_majority(&self) -> bool {
         let caught_up = tokio::time::timeout(METADATA_TIMEOUT, self.catch_up()).await;
+        caught_up.unwrap_or(false)
+    }
+
+    /// Calls `look` with the metadata that this node has.
+    pub(crate) fn look_now<T>(
+        &self,
+        has_majority: bool,
+        look: impl FnOnce(&Planner<'_>, Quorum<'_>) -> T,
+    ) -> T {
         let image = self.image();
         let voters = self.controller.voters();
         let quorum = Quorum {
             voters: &voters.into_iter().map(|voter| voter.node).collect(),
             controller: self.controller.leader().map(|leader| leader.node),
-            has_majority: caught_up.unwrap_or(false),
+            has_majority,
             is_there: &|node| self.is_there(&image, node),
         };
         look(&self.planner(&image), quorum)

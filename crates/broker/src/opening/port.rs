@@ -280,6 +280,10 @@ impl PeerPort {
                 Some(state) => PeerAnswer::Offline(offline::here(state)),
                 None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),
             },
+            (PeerRequest::Figures, Some(_)) => PeerAnswer::Figures(match self.state.get() {
+                Some(state) => crate::view::figures_here(state).await.map(Box::new),
+                None => None,
+            }),
             (PeerRequest::Remote(request), Some(_)) => match self.state.get() {
                 Some(state) => PeerAnswer::Remote(crate::backup::answer_node(state, request).await),
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),

@@ -5,6 +5,7 @@
 //! the ready line.
 
 mod arguments;
+mod console;
 mod grpc;
 mod http;
 mod logging;
@@ -18,13 +19,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail};
+use dlog_broker::net::from_here;
 use dlog_broker::{Broker, BrokerError, identity};
-use dlog_console::{Console, ConsoleState, Health};
+use dlog_console::{Console, ConsoleState, Health, Reach};
 use dlog_env::Env;
 use dlog_grpc::GrpcServer;
 
 use super::remote::DEFAULT_BROKER;
-use crate::config::{ConfigError, ServerConfig};
+use crate::config::{ConfigError, PortAddress, ServerConfig};
 use logging::Loggers;
 use pid_file::PidFile;
 use signals::{SignalRequest, Signals};
@@ -78,6 +80,8 @@ async fn serve(
         true => ConsoleState::with_logins(),
         false => ConsoleState::new(),
     };
+    let reach = config.console.reach;
+    state.set_access(config.console);
     let http_port = http::bind(config.http).await?;
     let grpc_port = grpc::bind(config.grpc).await?;
     let pid_file = config.pid_file.clone();
@@ -89,6 +93,7 @@ async fn serve(
     let mut console = None;
     let starting = Broker::start_watched(config.broker, |metrics, tls| {
         state.set_metrics(metrics.registry(), metrics.details());
+        state.set_start_progress(Box::new(metrics.start_progress()));
         console = http::serve(http_port, &state, tls);
     });
     let broker = tokio::select! {
@@ -100,10 +105,16 @@ async fn serve(
     // Fails only if they were set before, and this server is new.
     drop(broker.state().loggers.set(loggers.clone()));
     http::show(&state, broker.state());
+    console::connect(&state, &broker);
     let pid_file = pid_file.map(PidFile::write).transpose()?;
     let grpc = grpc::serve(grpc_port, &broker).await;
     state.set_health(Health::Ready);
-    announce(&broker, console.as_ref(), grpc.as_ref());
+    let page = console
+        .as_ref()
+        .zip(config.http)
+        .filter(|_| reach != Reach::Off);
+    let page = page.map(|(port, at)| page_address(port, at));
+    announce(&broker, console.as_ref(), grpc.as_ref(), page.as_deref());
 
     let mut is_member = true;
     let end = loop {
@@ -182,8 +193,19 @@ fn another_address(error: &std::io::Error, setting: &str) -> &'static str {
     }
 }
 
-/// Prints the ready line; on a terminal also example commands.
-fn announce(broker: &Broker, console: Option<&Console>, grpc: Option<&GrpcServer>) {
+/// The address of the console for a browser on this machine.
+fn page_address(port: &Console, at: PortAddress) -> String {
+    let scheme = if at.has_tls { "https" } else { "http" };
+    format!("{scheme}://{}", from_here(port.address()))
+}
+
+/// Prints the ready line; on a terminal also the address of the console, and example commands.
+fn announce(
+    broker: &Broker,
+    console: Option<&Console>,
+    grpc: Option<&GrpcServer>,
+    page: Option<&str>,
+) {
     let kafka: Vec<String> = broker
         .kafka_addrs()
         .iter()
@@ -212,6 +234,9 @@ fn announce(broker: &Broker, console: Option<&Console>, grpc: Option<&GrpcServer
             None | Some(DEFAULT_BROKER) => String::new(),
             Some(first) => format!(" -b {first}"),
         };
+        if let Some(page) = page {
+            line += &format!("\nConsole: {page}\n");
+        }
         line += &format!(
             "\nIn another terminal:\n  \
              echo hello | {dlog} produce greetings{broker}\n  \

@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use dlog_broker::BrokerConfig;
+use dlog_console::Access;
 
 /// Everything that `dlog serve` needs to know.
 #[derive(Clone, Debug)]
@@ -24,6 +25,8 @@ pub struct ServerConfig {
     pub broker: BrokerConfig,
     /// Address of the HTTP port; `None` when it is off.
     pub http: Option<PortAddress>,
+    /// Settings of the console on that port.
+    pub console: Access,
     /// Address of the gRPC port; `None` when it is off.
     pub grpc: Option<PortAddress>,
     /// File that gets the process id.

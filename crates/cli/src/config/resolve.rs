@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use dlog_broker::cluster::PEER_LISTENER;
 use dlog_broker::config::TLS_SCHEME;
 use dlog_broker::{BrokerConfig, ListenerConfig};
+use dlog_console::{Access, Reach};
 use dlog_metadata::configs::broker::{self, BrokerValues, ServerValues};
 use dlog_metadata::configs::{ConfigDef, Served, StaticConfigs, split_list, topic};
 use tracing_subscriber::filter::LevelFilter;
@@ -157,7 +158,9 @@ fn finish(
     let data_dir = values.data_dir.as_ref().map(expand).transpose();
     let data_dir = data_dir.map_err(wrong(&ServerValues::data_dir))?;
     let pid_file = values.pid_file.as_ref().map(expand).transpose();
+    let console = console(&values).map_err(wrong(&ServerValues::console_hosts))?;
     Ok(ServerConfig {
+        console,
         broker: BrokerConfig {
             data_dir: data_dir
                 .or_else(default_data_dir)
@@ -176,6 +179,23 @@ fn finish(
             "json" => LogFormat::Json,
             _ => LogFormat::Auto,
         },
+    })
+}
+
+/// The settings of the console. The error is about `console.hosts`.
+fn console(values: &ServerValues) -> Result<Access, String> {
+    let hosts = values
+        .console_hosts
+        .iter()
+        .map(|entry| Access::host_name(entry));
+    Ok(Access {
+        reach: match values.console_access.as_str() {
+            "open" => Reach::Open,
+            "off" => Reach::Off,
+            _ => Reach::Local,
+        },
+        is_read_only: values.console_read_only,
+        hosts: hosts.collect::<Result<_, _>>()?,
     })
 }
 

@@ -477,7 +477,7 @@ async fn a_certificate_is_a_login_on_both_ports() {
     // The header counts before the certificate.
     let https = with_certificate(&authority, "admin", "Example");
     assert_eq!(
-        get(&https, &server, "/", Some(&basic(BILLING))).await.0,
+        get(&https, &server, "/help", Some(&basic(BILLING))).await.0,
         401
     );
     assert_eq!(
@@ -496,10 +496,10 @@ async fn without_acls_both_ports_still_need_the_login_that_all_listeners_need() 
     as_admin(dir, &server, &["acl", "mode", "off", "--yes"]);
     let https = encrypted(dir);
     assert_eq!(
-        get(&https, &server, "/", Some(&basic(BILLING))).await.0,
+        get(&https, &server, "/help", Some(&basic(BILLING))).await.0,
         200
     );
-    assert_eq!(get(&https, &server, "/", None).await.0, 401);
+    assert_eq!(get(&https, &server, "/help", None).await.0, 401);
     // The message of this call never arrives, so the refusal comes before it is read.
     let mut client = tonic::client::Grpc::new(channel(dir, &server).await);
     client.ready().await.unwrap();

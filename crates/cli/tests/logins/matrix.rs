@@ -248,14 +248,16 @@ async fn each_path_but_those_of_the_health_needs_describe_on_the_cluster() {
     }
     allow(&admin, "other", Describe, (Topic, "*")).await;
     allow(&admin, "exact", Describe, (Cluster, "kafka-cluster")).await;
-    // The first page links the paths that need no argument.
-    let (_, index) = get(&https, &server, "/", Some(&basic(ADMIN))).await;
+    // This page links the paths that need no argument.
+    let (_, index) = get(&https, &server, "/help", Some(&basic(ADMIN))).await;
     let linked = index
         .split("href=\"")
         .skip(1)
         .filter_map(|rest| rest.split('"').next());
     let paths: Vec<_> = linked
-        .chain(["/", "/cluster/safe-to-stop?node=1", "/unknown"])
+        // The files of the console have no data of the cluster.
+        .filter(|path| !["/", "/api/v1/openapi.json"].contains(path))
+        .chain(["/help", "/cluster/safe-to-stop?node=1", "/unknown"])
         .collect();
     assert!(paths.len() >= 7, "{paths:?}");
     for path in paths {

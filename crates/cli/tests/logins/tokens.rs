@@ -68,7 +68,7 @@ async fn a_token_is_a_login_on_both_ports_until_it_expires() {
             Code::Unauthenticated,
         ),
     ] {
-        assert_eq!(get(&https, &server, "/", Some(&token)).await.0, status);
+        assert_eq!(get(&https, &server, "/help", Some(&token)).await.0, status);
         assert_eq!(
             matrix::outcome(&channel, "CreateTopic", Some(&token), "empty").await,
             code

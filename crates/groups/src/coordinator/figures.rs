@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dlog_coordination::Phase;
 
 use super::GroupCoordinator;
+use crate::api::GroupType;
 use crate::group::GroupState;
 
 /// A group in numbers.
@@ -12,6 +13,8 @@ use crate::group::GroupState;
 pub struct GroupFigures {
     /// The group.
     pub group_id: Arc<str>,
+    /// Its type.
+    pub group_type: GroupType,
     /// Its state.
     pub state: GroupState,
     /// How many members it has.
@@ -28,6 +31,7 @@ impl GroupCoordinator {
         }
         let figures = self.groups.values().map(|group| GroupFigures {
             group_id: group.id.clone(),
+            group_type: group.group_type(),
             state: group.state(),
             members: group.member_count(),
             epoch: group.epoch(),

@@ -375,19 +375,24 @@ impl Group {
     }
 
     pub(crate) fn listing(&self) -> GroupListing {
-        let (protocol_type, group_type) = match &self.kind {
-            Kind::Classic(classic) => (
-                classic.protocol_type.clone().unwrap_or_default(),
-                GroupType::Classic,
-            ),
-            Kind::Consumer(_) => (CONSUMER_PROTOCOL_TYPE.to_owned(), GroupType::Consumer),
-            Kind::Share(_) => (sharing::PROTOCOL_TYPE.to_owned(), GroupType::Share),
+        let protocol_type = match &self.kind {
+            Kind::Classic(classic) => classic.protocol_type.clone().unwrap_or_default(),
+            Kind::Consumer(_) => CONSUMER_PROTOCOL_TYPE.to_owned(),
+            Kind::Share(_) => sharing::PROTOCOL_TYPE.to_owned(),
         };
         GroupListing {
             group_id: self.id.clone(),
             protocol_type,
             state: self.state(),
-            group_type,
+            group_type: self.group_type(),
+        }
+    }
+
+    pub(crate) fn group_type(&self) -> GroupType {
+        match &self.kind {
+            Kind::Classic(_) => GroupType::Classic,
+            Kind::Consumer(_) => GroupType::Consumer,
+            Kind::Share(_) => GroupType::Share,
         }
     }
 

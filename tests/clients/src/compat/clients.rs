@@ -15,7 +15,7 @@ use anyhow::{Context, Result};
 
 use super::report::StepResult;
 use crate::kafka::{Distribution, ReleaseLine};
-use crate::process::{is_installed, must};
+use crate::process::{install_package, is_installed, must};
 
 /// The bound for one client; each step has a tighter one of its own.
 const CLIENT_BOUND: Duration = Duration::from_secs(900);
@@ -227,15 +227,9 @@ fn python(root: &Path, program: &str, package: &str) -> Result<Prepared> {
 }
 
 fn kcat(root: &Path) -> Result<Prepared> {
-    if !is_installed("kcat", "-V") {
-        // The installation works only for root on Debian or a derivative.
-        let update = Command::new("apt-get").args(["update", "-q"]).output();
-        let install = Command::new("apt-get")
-            .args(["install", "-q", "-y", "kcat"])
-            .output();
-        if update.is_err() || install.is_err() || !is_installed("kcat", "-V") {
-            return Ok(Prepared::Missing("kcat is not installed".to_owned()));
-        }
+    let is_there = || is_installed("kcat", "-V");
+    if !(is_there() || (install_package("kcat") && is_there())) {
+        return Ok(Prepared::Missing("kcat is not installed".to_owned()));
     }
     let version = must(Command::new("kcat").arg("-V"))?;
     let version = version

@@ -9,6 +9,7 @@ pub mod remote;
 use std::borrow::Cow;
 
 use dlog_controller::VoterId;
+use dlog_view::figures::Figures;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -16,10 +17,10 @@ use super::command::{Answer, Command};
 use super::outdated::{FolderAnswer, FolderQuestion};
 use super::quorum::Quorum;
 pub use crate::partitions::Held;
-pub use figures::{
-    Ahead, Connected, ConnectedClient, Denial, DeniedRequests, FullDisk, Offline, OfflineReplica,
-    Position, Read, RecordRange, Sum, Times,
+pub use dlog_view::answers::{
+    Ahead, Connected, ConnectedClient, Denial, DeniedRequests, Position, Times,
 };
+pub use figures::{FullDisk, Offline, OfflineReplica, Read, RecordRange, Sum};
 
 /// The progress report of a follower to a leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -83,6 +84,8 @@ pub enum PeerRequest {
     Offline,
     /// List the requests that the asked node has denied.
     Denials,
+    /// Return the counters and groups of the asked node, for the console.
+    Figures,
     /// Copy the asked node's replica again, because it differs from that of the leader.
     #[serde(rename = "begin_anew")]
     ReplaceReplica {
@@ -182,6 +185,8 @@ pub enum PeerAnswer {
     Offline(Offline),
     /// The answer to `Denials`.
     Denials(Vec<(Denial, Times)>),
+    /// The answer to `Figures`; `None` from a node that is still starting.
+    Figures(Option<Box<Figures>>),
     /// The answer to `Ahead`, in the same order; `None` where the asked node does not lead.
     Ahead(Vec<Option<Ahead>>),
     /// The answer to `Remote`.

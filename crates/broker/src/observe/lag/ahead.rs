@@ -1,9 +1,11 @@
 //! Asks the leaders of partitions for the records that follow a position.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_storage::record::NO_TIMESTAMP;
+use futures_util::future::join_all;
 
 pub use crate::cluster::message::{Ahead, Position};
 use crate::cluster::{PeerAnswer, PeerRequest, Purpose};
@@ -15,10 +17,40 @@ const MAX_POSITIONS: usize = 5_000;
 /// Timeout of a request. The leader may have to read the header of a batch for each position.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Asks the leaders of all positions at once, each for a limited time. The answers are in the order of the positions; `None`
+/// where the leader gives no answer.
+pub async fn ask_leaders(
+    state: &Arc<BrokerState>,
+    positions: &[Position],
+    time_limit: Duration,
+) -> Vec<Option<Ahead>> {
+    let image = state.image();
+    let mut by_leader: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
+    for (at, position) in positions.iter().enumerate() {
+        let topic = image.topic_by_id(position.topic);
+        if let Some(leader) = topic.and_then(|it| it.partition(position.partition)?.leader) {
+            by_leader.entry(leader).or_default().push(at);
+        }
+    }
+    by_leader.retain(|leader, _| state.cluster.is_there(&image, *leader));
+    let asking = by_leader.into_iter().map(|(leader, places)| async move {
+        let asked = places.iter().map(|at| positions[*at]).collect();
+        let answers = ask(state, leader, Purpose::Offsets, asked);
+        let answers = tokio::time::timeout(time_limit, answers).await;
+        places.into_iter().zip(answers.unwrap_or_default())
+    });
+    let mut answers = vec![None; positions.len()];
+    for (at, answer) in join_all(asking).await.into_iter().flatten() {
+        answers[at] = answer;
+    }
+    answers
+}
+
 /// Asks a leader. The answers are in the order of the positions; `None` where the leader gives no answer.
 pub(super) async fn ask(
     state: &Arc<BrokerState>,
     leader: i32,
+    purpose: Purpose,
     positions: Vec<Position>,
 ) -> Vec<Option<Ahead>> {
     if leader == state.node_id() {
@@ -29,7 +61,7 @@ pub(super) async fn ask(
         let request = PeerRequest::Ahead(asked.to_vec());
         let answer = state
             .cluster
-            .ask_node(leader, Purpose::Figures, &request, REQUEST_TIMEOUT);
+            .ask_node(leader, purpose, &request, REQUEST_TIMEOUT);
         match answer.await {
             Ok(PeerAnswer::Ahead(ahead)) => answers.extend(ahead),
             Ok(answer) => tracing::debug!(
@@ -94,5 +126,6 @@ fn ahead_of(state: &BrokerState, position: &Position) -> Option<Ahead> {
         start,
         end,
         since_ms,
+        bytes: Some(log.size_bytes()),
     })
 }

@@ -4,7 +4,7 @@
 //! records. So each coordinator asks the leaders every few seconds, with one request for many partitions, and keeps the answers.
 //! Only the coordinator of a group shows its lag, so sums over all nodes are right.
 //!
-//! Invariants: a scrape reads memory only. Leaders are asked only while the metrics are scraped. The age of a record is read (the
+//! Invariants: a scrape reads memory only. Leaders are asked only while the metrics are scraped or a console is open. The age of a record is read (the
 //! header of one batch) only if the group has moved since the last time: a group that stands still costs no disk access, however
 //! old its records are.
 
@@ -14,19 +14,25 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use dlog_groups::GroupCoordinator;
 use dlog_metadata::MetadataImage;
 use dlog_share::StateCoordinator;
 use futures_util::future::join_all;
+use tokio::sync::watch;
+use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::cluster::Purpose;
+use crate::metrics::Watched;
 use crate::state::BrokerState;
 pub(crate) use ahead::answer;
-pub use ahead::{Ahead, Position};
+pub use ahead::{Ahead, Position, ask_leaders};
 
 /// Pause between two measurements.
 const MEASURE_PAUSE: Duration = Duration::from_secs(5);
+
+/// An older measurement is not shown in the console. One that waits for a hanging leader still counts.
+const MAX_AGE: Duration = Duration::from_secs(20);
 
 /// Maximum number of committed offsets in one measurement. Groups beyond it are counted, but their lag is not measured.
 const MAX_OFFSETS: usize = 50_000;
@@ -68,6 +74,8 @@ pub struct PartitionLag {
     pub offset: i64,
     /// Records from `offset` on, without those that members of a share group have finished.
     pub records: i64,
+    /// Whether the leader has answered since the group committed `offset`. Otherwise `records` is 0.
+    pub is_known: bool,
     /// Number of records after `offset` that members of a share group have finished.
     done: i64,
     /// Offset of the first unread record. It is not `offset` if that record was deleted.
@@ -83,24 +91,45 @@ pub struct LagSnapshot {
     pub groups: Vec<GroupLag>,
     /// Number of groups whose lag is not measured, because there are too many offsets.
     pub left_out: usize,
+    /// When the offsets were read, Unix ms.
+    pub measured_ms: i64,
+    /// When the measurement ended; `None` before the first one.
+    ended: Option<Instant>,
 }
 
 /// Publishes the last measurement.
 #[derive(Debug, Default)]
-pub struct Lag(ArcSwap<LagSnapshot>);
+pub struct Lag {
+    last: watch::Sender<Arc<LagSnapshot>>,
+    /// Whether a console shows the lag. Its requests do not count as scrapes, because those also start the probe.
+    watched: Watched,
+}
 
 impl Lag {
     /// The last measurement.
     pub fn known(&self) -> Arc<LagSnapshot> {
-        self.0.load_full()
+        self.last.borrow().clone()
+    }
+
+    /// A recent measurement, for a console. This starts measurements, and waits a limited time for the first one.
+    pub(crate) async fn recent(&self, time_limit: Duration) -> Option<Arc<LagSnapshot>> {
+        self.watched.note_scrape();
+        let mut last = self.last.subscribe();
+        let recent = last.wait_for(|last| last.ended.is_some_and(|at| at.elapsed() < MAX_AGE));
+        let recent = tokio::time::timeout(time_limit, recent).await.ok()?;
+        recent.ok().map(|recent| recent.clone())
     }
 }
 
-/// Measures the lag again and again while the metrics are scraped, until the server stops.
+/// Measures the lag again and again while the metrics are scraped or a console is open, until the server stops.
 pub(crate) async fn run(state: Arc<BrokerState>) {
     let looking = async {
         loop {
-            state.metrics.watched.until_recent().await;
+            tokio::select! {
+                biased;
+                () = state.metrics.watched.until_recent() => {}
+                () = state.lag.watched.until_recent() => {}
+            }
             measure(&state).await;
             tokio::time::sleep(MEASURE_PAUSE).await;
         }
@@ -137,7 +166,7 @@ pub async fn measure(state: &Arc<BrokerState>) {
         }
     }
     let asking = by_leader.into_iter().map(|(leader, asked)| async move {
-        let answers = ahead::ask(state, leader, asked.positions).await;
+        let answers = ahead::ask(state, leader, Purpose::Figures, asked.positions).await;
         asked.places.into_iter().zip(answers)
     });
     let answers: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
@@ -147,7 +176,8 @@ pub async fn measure(state: &Arc<BrokerState>) {
         let known = earlier.get(&key(group, &group.partitions[at])).copied();
         found.groups[group_at].partitions[at].apply_answer(answer, known);
     }
-    state.lag.0.store(Arc::new(found));
+    found.ended = Some(Instant::now());
+    state.lag.last.send_replace(Arc::new(found));
 }
 
 /// The positions in a request to one leader, and the places of the answers: indexes of group and partition.
@@ -174,6 +204,7 @@ fn earlier(known: &LagSnapshot) -> HashMap<Key<'_>, &PartitionLag> {
 fn gather(state: &BrokerState) -> LagSnapshot {
     let image = state.image();
     let (mut found, mut room) = (LagSnapshot::default(), MAX_OFFSETS);
+    found.measured_ms = state.now_ms();
     for shard in state.groups.here() {
         for figures in shard.read(GroupCoordinator::figures) {
             // The lock is taken for one group at a time, so that others can commit meanwhile.
@@ -254,6 +285,7 @@ impl PartitionLag {
             partition,
             offset,
             records: 0,
+            is_known: false,
             done: 0,
             first: offset,
             since_ms: None,
@@ -275,6 +307,7 @@ impl PartitionLag {
             }
             return;
         };
+        self.is_known = true;
         self.first = self.offset.max(ahead.start);
         // Finished records that were deleted since must not be subtracted twice.
         let done = (self.done - (self.first - self.offset)).max(0);
@@ -301,6 +334,7 @@ mod tests {
             start,
             end,
             since_ms,
+            bytes: None,
         })
     }
 

@@ -1,12 +1,10 @@
 //! The gRPC port of a server. Its services are Kafka clients of the cluster, and ask this node first.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::anyhow;
-use dlog_broker::access::PortLogins;
+use dlog_broker::access::{PortClients, PortLogins};
 use dlog_broker::cluster::bracketed;
-use dlog_broker::net::from_here;
 use dlog_broker::{Broker, BrokerState};
 use dlog_client::ClientConfig;
 use dlog_grpc::{Answer, Backend, GrpcPort, GrpcServer, Node, RecordLimits};
@@ -50,44 +48,23 @@ struct ThisNode {
     logins: PortLogins,
     /// The first listener for clients.
     listener: String,
-    /// How callers reach a cluster without logins. The other nodes are reached at what the first address of `kafka` advertises.
-    open: ClientConfig,
-    /// How this node reaches the cluster when it acts for a caller.
-    inside: ClientConfig,
+    clients: PortClients,
 }
 
 impl ThisNode {
     fn new(broker: &Broker) -> Option<Self> {
-        let (listener, kafka) = broker.kafka_addrs().first()?;
-        let (net, own) = broker.inside()?.clone();
-        let config = |address: String| ClientConfig {
-            client_id: "grpc".to_owned(),
-            // Shorter than the default, because clients of this port cannot try another node while this one waits for an answer.
-            timeout: Duration::from_secs(10),
-            own: Some((broker.state().node_id(), address.clone())),
-            ..ClientConfig::new(address)
-        };
         Some(Self {
             broker: broker.state().clone(),
             logins: PortLogins::new(broker.state()),
-            listener: listener.clone(),
-            open: config(from_here(*kafka).to_string()),
-            inside: ClientConfig { net, ..config(own) },
+            listener: broker.kafka_addrs().first()?.0.clone(),
+            clients: broker.port_clients("grpc")?,
         })
     }
 }
 
 impl Node for ThisNode {
     fn admit<'a>(&'a self, login: &'a HttpLogin) -> Answer<'a, Result<ClientConfig, Refusal>> {
-        Box::pin(async {
-            Ok(match self.logins.admit(login).await? {
-                None => self.open.clone(),
-                act_for => ClientConfig {
-                    act_for,
-                    ..self.inside.clone()
-                },
-            })
-        })
+        Box::pin(async { Ok(self.clients.config(self.logins.admit(login).await?)) })
     }
 
     fn until_ended<'a>(&'a self, caller: &'a ActFor) -> Answer<'a, ()> {

@@ -1,4 +1,4 @@
-//! The HTTP port of a server: its metrics and its health.
+//! The HTTP port of a server: its metrics and its health. `console` connects the web console to the broker.
 
 use std::sync::Arc;
 

@@ -19,8 +19,17 @@ settings! {
     /// Addresses to which clients connect, each NAME://host:port; without it those of kafka.
     advertised_listeners: Vec<String> = ("advertised.listeners", None, Any, ReadOnly);
 
-    /// Address of the HTTP port with /metrics and /health, tls://host:port for one with TLS, or off.
+    /// Address of the HTTP port with the console, /metrics and /health, tls://host:port for one with TLS, or off.
     http: String = ("http", Some("127.0.0.1:9644"), Address, ReadOnly);
+
+    /// Browsers that may open the console: local (only on this machine), open (all that reach the HTTP port), or off.
+    console_access: String = ("console.access", Some("local"), OneOf(&["local", "open", "off"]), ReadOnly);
+
+    /// Whether the console refuses all changes.
+    console_read_only: bool = ("console.read.only", Some("false"), Any, ReadOnly);
+
+    /// Host names under which browsers open the console, besides localhost and IP addresses; for example that of a proxy.
+    console_hosts: Vec<String> = ("console.hosts", None, Any, ReadOnly);
 
     /// Address of the gRPC port, for clients without a Kafka library, tls://host:port for one with TLS, or off.
     grpc: String = ("grpc", Some("off"), Address, ReadOnly);

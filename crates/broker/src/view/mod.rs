@@ -1,0 +1,205 @@
+//! The snapshot of the cluster that the console shows. All browsers of a node share it.
+//!
+//! While a console is open, this node asks all nodes for their `figures` in rounds. Each answer and each change of the metadata
+//! leads to a new snapshot.
+//!
+//! Invariants: a request reads the last snapshot, so it waits for no other node. Without requests, nothing runs.
+
+mod figures;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use dlog_view::figures::Figures;
+use dlog_view::{Contact, Facts, Readings, Snapshot};
+use futures_util::future::join_all;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::{PeerAnswer, PeerRequest, Purpose};
+use crate::internal_topics::is_internal;
+use crate::metrics::Watched;
+use crate::observe::status;
+use crate::state::BrokerState;
+pub(crate) use figures::figures_here;
+
+/// Pause between two rounds.
+const ROUND_PAUSE: Duration = Duration::from_secs(5);
+
+/// The pause after a round without rates, and the shortest pause before a round that follows a change of the metadata.
+const SHORT_PAUSE: Duration = Duration::from_secs(1);
+
+/// Time limit for the answer of a node.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Shortest time between two snapshots.
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(50);
+
+/// A snapshot whose last round is older was made before a time without requests.
+const MAX_ROUND_AGE: Duration = Duration::from_secs(15);
+
+/// How long the first request waits for the first round.
+const FIRST_ROUND_WAIT: Duration = Duration::from_millis(150);
+
+/// The last snapshot, and the answers that the next one is made of.
+#[derive(Debug, Default)]
+pub struct View {
+    watched: Watched,
+    answers: watch::Sender<Answers>,
+    published: watch::Sender<Option<Published>>,
+    /// The time of this node's first figures, by both clocks.
+    started: OnceLock<(Instant, i64)>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Answers {
+    readings: Readings,
+    /// Whether the majority of the voters failed to answer in the last round.
+    has_lost_majority: bool,
+    /// When all nodes had answered or timed out for the last time.
+    round_ended: Option<Instant>,
+}
+
+#[derive(Clone, Debug)]
+struct Published {
+    snapshot: Arc<Snapshot>,
+    made: Instant,
+    round_ended: Option<Instant>,
+}
+
+impl View {
+    /// The last snapshot. After a time without requests, this waits for a new one, which may lack figures at first.
+    pub async fn snapshot(&self) -> Arc<Snapshot> {
+        self.watched.note_scrape();
+        let mut published = self.published.subscribe();
+        let is_recent = |at: Instant| at.elapsed() < MAX_ROUND_AGE;
+        let complete = published.wait_for(|it| {
+            it.as_ref()
+                .and_then(|it| it.round_ended)
+                .is_some_and(is_recent)
+        });
+        drop(timeout(FIRST_ROUND_WAIT, complete).await);
+        let recent = published.wait_for(|it| it.as_ref().is_some_and(|it| is_recent(it.made)));
+        // The sender lives as long as `self`.
+        let recent = recent.await.ok().and_then(|it| it.clone());
+        recent.map(|it| it.snapshot).unwrap_or_default()
+    }
+
+    fn started(&self, now_ms: i64) -> (Instant, i64) {
+        *self.started.get_or_init(|| (Instant::now(), now_ms))
+    }
+}
+
+/// Keeps the snapshot current while a console is open, until the server stops.
+pub(crate) async fn run(state: Arc<BrokerState>) {
+    tokio::select! {
+        biased;
+        () = state.stopping.cancelled() => {}
+        () = ask_in_rounds(&state) => {}
+        () = publish_changes(&state) => {}
+    }
+}
+
+async fn ask_in_rounds(state: &Arc<BrokerState>) {
+    let view = &state.view;
+    let mut metadata = state.cluster.controller.watch();
+    let mut last_round: Option<Instant> = None;
+    loop {
+        view.watched.until_recent().await;
+        if last_round.is_some_and(|at| at.elapsed() >= MAX_ROUND_AGE) {
+            // Otherwise the old figures would pass for current ones until the nodes answer.
+            view.answers.send_replace(Answers::default());
+        }
+        metadata.mark_unchanged();
+        tokio::join!(ask_nodes(state), check_majority(state));
+        last_round = Some(Instant::now());
+        sleep(SHORT_PAUSE).await;
+        if view.answers.borrow().readings.have_rates() {
+            // New topics and leaders get their figures sooner.
+            drop(timeout(ROUND_PAUSE - SHORT_PAUSE, metadata.changed()).await);
+        }
+    }
+}
+
+async fn ask_nodes(state: &Arc<BrokerState>) {
+    let (image, answers) = (state.image(), &state.view.answers);
+    let asking = image.brokers().map(|broker| async {
+        let node = broker.node_id;
+        let answer = match node == state.node_id() || state.cluster.is_there(&image, node) {
+            true => ask(state, node).await,
+            false => Err(Contact::Silent),
+        };
+        answers.send_modify(|answers| match answer {
+            Ok(figures) => answers.readings.answered(node, figures, state.now_ms()),
+            Err(contact) => answers.readings.missed(node, contact),
+        });
+    });
+    join_all(asking).await;
+    answers.send_modify(|answers| {
+        answers.readings.retain(|node| image.broker(node).is_some());
+        answers.round_ended = Some(Instant::now());
+    });
+}
+
+async fn ask(state: &Arc<BrokerState>, node: i32) -> Result<Figures, Contact> {
+    if node == state.node_id() {
+        let figures = timeout(ANSWER_TIMEOUT, figures_here(state)).await;
+        return figures.ok().flatten().ok_or(Contact::Silent);
+    }
+    let (cluster, request) = (&state.cluster, PeerRequest::Figures);
+    let answer = cluster.ask_node(node, Purpose::View, &request, ANSWER_TIMEOUT);
+    match answer.await {
+        Ok(PeerAnswer::Figures(Some(figures))) => Ok(*figures),
+        Ok(PeerAnswer::Unavailable(_)) => Err(Contact::OlderRelease),
+        _ => Err(Contact::Silent),
+    }
+}
+
+async fn check_majority(state: &BrokerState) {
+    let is_lost = !state.cluster.has_majority().await;
+    let answers = &state.view.answers;
+    answers.send_if_modified(|it| std::mem::replace(&mut it.has_lost_majority, is_lost) != is_lost);
+}
+
+async fn publish_changes(state: &Arc<BrokerState>) {
+    let view = &state.view;
+    let (mut answers, mut metadata) = (view.answers.subscribe(), state.cluster.controller.watch());
+    loop {
+        view.watched.until_recent().await;
+        metadata.mark_unchanged();
+        let known = answers.borrow_and_update().clone();
+        let (round_ended, reading) = (known.round_ended, state.clone());
+        let made = state.spawn_blocking(move || make_snapshot(&reading, &known));
+        let Ok(snapshot) = made.await else { return };
+        view.published.send_replace(Some(Published {
+            snapshot: Arc::new(snapshot),
+            made: Instant::now(),
+            round_ended,
+        }));
+        sleep(SNAPSHOT_PAUSE).await;
+        tokio::select! {
+            biased;
+            _ = answers.changed() => {}
+            Ok(()) = metadata.changed() => {}
+        }
+    }
+}
+
+fn make_snapshot(state: &BrokerState, answers: &Answers) -> Snapshot {
+    let has_majority = !answers.has_lost_majority;
+    state.cluster.look_now(has_majority, |planner, quorum| {
+        let min_insync = |topic: &_, now: &_| planner.min_insync(topic, now);
+        let facts = Facts {
+            image: planner.image,
+            controller: quorum.controller.filter(|_| has_majority),
+            voters: quorum.voters,
+            is_there: quorum.is_there,
+            is_internal: &is_internal,
+            min_insync: &min_insync,
+            reasons_to_keep: &|node| {
+                status::reasons_to_keep(planner.image, quorum, node, &min_insync)
+            },
+        };
+        Snapshot::new(&facts, &answers.readings)
+    })
+}

@@ -1,0 +1,244 @@
+//! The caller of a request: its rights, and its way to the cluster.
+//!
+//! *A handler gets the node only through a [`Caller`], and can change the cluster only through a [`Changer`].*
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use dlog_client::{Client, ClientError, Lease};
+use dlog_metadata::TopicImage;
+use dlog_security::acl::{Operation, Resource};
+use dlog_security::http::{HttpLogin, Refusal};
+use dlog_view::answers::{Ahead, Position};
+use tokio::time::timeout;
+
+use super::error::{ApiError, Result};
+use super::{Api, session};
+use crate::node::{Admitted, Node};
+use crate::server::Peer;
+
+/// Time limit for reading from the cluster. The page waits 5 s for an answer.
+const READ_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Time limit for a change.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// A leader has one second, and one more for this many positions.
+const POSITIONS_PER_SECOND: usize = 4000;
+
+/// A request before its login is checked.
+pub(super) struct Stranger {
+    pub(super) api: Arc<Api>,
+    pub(super) login: HttpLogin,
+}
+
+impl<S: Sync> FromRequestParts<S> for Stranger {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        let found = parts
+            .extensions
+            .get::<Arc<Api>>()
+            .zip(parts.extensions.get::<Peer>());
+        let (api, peer) = found.ok_or_else(|| ApiError::starting(None))?;
+        Ok(Self {
+            api: api.clone(),
+            login: peer.login(&parts.headers),
+        })
+    }
+}
+
+/// A caller whose login was checked.
+pub(super) struct Caller {
+    pub(super) api: Arc<Api>,
+    admitted: Admitted,
+    /// Whether others cannot read the request on its way.
+    is_private: bool,
+}
+
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
+        let Stranger { api, login } = Stranger::from_request_parts(parts, state).await?;
+        let cookie = session::cookie(&parts.headers, api.node.info());
+        let admitted = api.node.admit(&login, cookie.as_ref()).await?;
+        let is_private = login.is_private();
+        Ok(Self {
+            api,
+            admitted,
+            is_private,
+        })
+    }
+}
+
+impl Caller {
+    pub(super) fn node(&self) -> &dyn Node {
+        &*self.api.node
+    }
+
+    /// The principal, such as `User:billing`; `None` on a server without logins.
+    pub(super) fn principal(&self) -> Option<&str> {
+        self.admitted
+            .config
+            .act_for
+            .as_ref()
+            .map(|it| it.principal())
+    }
+
+    pub(super) fn may(&self, operation: Operation, on: Resource<'_>) -> bool {
+        self.admitted.rights.may(operation, on)
+    }
+
+    pub(super) fn may_create_topics(&self) -> bool {
+        self.may(Operation::Create, Resource::CLUSTER)
+            || self.admitted.rights.may_on_any_topic(Operation::Create)
+    }
+
+    pub(super) fn sees_topic(&self, name: &str) -> bool {
+        self.may(Operation::Describe, Resource::topic(name))
+    }
+
+    pub(super) fn sees_group(&self, id: &str) -> bool {
+        self.may(Operation::Describe, Resource::group(id))
+    }
+
+    pub(super) fn sees_cluster(&self) -> bool {
+        self.may(Operation::Describe, Resource::CLUSTER)
+    }
+
+    /// The names of the operations that the caller may not do on a resource.
+    pub(super) fn missing_rights(&self, on: Resource<'_>) -> Vec<&'static str> {
+        let all = on.resource_type.operations().iter();
+        all.filter(|it| !self.may(**it, on))
+            .map(|it| it.name())
+            .collect()
+    }
+
+    pub(super) fn require(&self, operation: Operation, on: Resource<'_>) -> Result<()> {
+        if self.may(operation, on) {
+            return Ok(());
+        }
+        let (user, kind) = (self.principal().unwrap_or("the user"), on.resource_type);
+        let message = format!(
+            "{user} lacks the right {operation} on the {kind} {}",
+            on.name
+        );
+        Err(ApiError::forbidden(message))
+    }
+
+    /// Refuses a request with a secret that others could read on its way.
+    pub(super) fn require_private(&self) -> Result<()> {
+        self.is_private
+            .then_some(())
+            .ok_or_else(|| Refusal::NoTls.into())
+    }
+
+    /// The metadata of a topic. A caller without DESCRIBE does not learn whether it exists.
+    pub(super) fn topic(&self, name: &str) -> Result<Arc<TopicImage>> {
+        self.require(Operation::Describe, Resource::topic(name))?;
+        let missing = || {
+            ApiError::not_found(
+                format!("there is no topic {name}"),
+                "It may have been deleted.",
+            )
+        };
+        self.node().image().topic(name).cloned().ok_or_else(missing)
+    }
+
+    /// Asks the leaders for the offsets around positions. The caller must see their topics.
+    pub(super) async fn ahead(&self, positions: &[Position]) -> Vec<Option<Ahead>> {
+        let seconds = 1 + positions.len() / POSITIONS_PER_SECOND;
+        self.node()
+            .ahead(positions, Duration::from_secs(seconds as u64))
+            .await
+    }
+
+    /// A Kafka client with the rights of the caller.
+    pub(super) async fn client(&self) -> Result<Lease> {
+        Ok(self.api.clients.lease(&self.admitted.config).await?)
+    }
+
+    /// Reads from the cluster as a Kafka client, for a limited time. `read` gets a clone of the client.
+    pub(super) async fn read<T, F>(&self, read: impl FnOnce(Client) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let client = self.client().await?;
+        let late =
+            |_| ApiError::unavailable(format!("a node did not answer within {READ_TIMEOUT:?}"));
+        let result = timeout(READ_TIMEOUT, read(client.clone()))
+            .await
+            .map_err(late)?;
+        let value = result.map_err(|error| ApiError::of_read(&error))?;
+        client.done();
+        Ok(value)
+    }
+}
+
+/// A caller of a request that changes the cluster.
+pub(super) struct Changer(Caller);
+
+impl<S: Sync> FromRequestParts<S> for Changer {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
+        let caller = Caller::from_request_parts(parts, state).await?;
+        if caller.api.is_read_only {
+            let (status, help) = (
+                StatusCode::FORBIDDEN,
+                "Use a dlog command, or turn console.read.only off.",
+            );
+            return Err(ApiError::new(
+                status,
+                "read_only",
+                "this console makes no changes",
+                help,
+            ));
+        }
+        Ok(Self(caller))
+    }
+}
+
+impl Changer {
+    /// Changes the cluster as a Kafka client, for a limited time. `change` gets a clone of the client.
+    pub(super) async fn change<T, F>(&self, change: impl FnOnce(Client) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let client = self.client().await?;
+        let late = |_| {
+            ApiError::uncertain(format!(
+                "the cluster did not answer within {CHANGE_TIMEOUT:?}"
+            ))
+        };
+        let result = timeout(CHANGE_TIMEOUT, change(client.clone()))
+            .await
+            .map_err(late)?;
+        let value = result.map_err(|error| ApiError::of_change(&error))?;
+        client.done();
+        Ok(value)
+    }
+}
+
+impl Deref for Changer {
+    type Target = Caller;
+
+    fn deref(&self) -> &Caller {
+        &self.0
+    }
+}
+
+/// A position whose answer has the first offset, the end and the size of a partition.
+pub(super) fn ends_of(topic: &TopicImage, partition: i32) -> Position {
+    Position {
+        topic: topic.id,
+        partition,
+        offset: 0,
+        wants_time: false,
+    }
+}

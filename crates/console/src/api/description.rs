@@ -1,0 +1,58 @@
+//! Generates `openapi.json` from the handlers. `cargo xtask docs` writes it, and a test checks that it is up to date.
+
+use serde_json::{Value, json};
+use utoipa::OpenApi;
+
+use super::error::ApiError;
+use super::{
+    group, groups, nodes, overview, records, reset, security, session, topic, topic_changes, topics,
+};
+
+#[derive(OpenApi)]
+#[openapi(
+    info(
+        title = "DistributedLog",
+        description = "The REST API of the console. Numbers of 64 bits are strings. Each answer has the headers Dlog-Release, \
+            Dlog-Page (a checksum of the page) and Dlog-Time (the clock of the node, Unix ms)."
+    ),
+    servers((url = "/api/v1")),
+    paths(
+        session::read, session::begin, session::end, overview::read, nodes::list,
+        topics::list, topic::read, topic::settings, topic::clients,
+        topic_changes::create, topic_changes::alter, topic_changes::delete,
+        records::query::query, records::download::download, records::produce::produce,
+        groups::list, group::read, reset::plan, reset::execute,
+        security::users, security::set_password, security::remove_user,
+        security::acls, security::add_acl, security::remove_acl,
+        security::quotas, security::set_quota, security::denials,
+    ),
+    components(schemas(ApiError, topics::TopicOrder, groups::GroupOrder, records::download::Part))
+)]
+struct Description;
+
+/// Gives each operation a unique id, and the answer that all errors have.
+fn complete(operation: &mut Value) {
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let module = text(&operation["tags"][0]).replace("::", "_");
+    operation["operationId"] = format!("{module}_{}", text(&operation["operationId"])).into();
+    let error = json!({ "schema": { "$ref": "#/components/schemas/ApiError" } });
+    operation["responses"]["default"] =
+        json!({ "description": "An error.", "content": { "application/json": error } });
+}
+
+#[test]
+fn the_description_is_up_to_date() {
+    let mut description = serde_json::to_value(Description::openapi()).unwrap();
+    let paths = description["paths"].as_object_mut().unwrap().values_mut();
+    paths
+        .flat_map(|path| path.as_object_mut().unwrap().values_mut())
+        .for_each(complete);
+    let text = format!("{description:#}\n");
+    if std::env::var_os("WRITE_OPENAPI").is_some() {
+        return std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json"), text).unwrap();
+    }
+    assert!(
+        text == super::OPENAPI,
+        "openapi.json is not up to date: run cargo xtask docs"
+    );
+}

@@ -1,0 +1,253 @@
+//! The details of a group: its members, and its offsets with their lag.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use axum::Json;
+use dlog_client::{Client, GroupInfo, GroupMember};
+use dlog_security::acl::Resource;
+use dlog_view::answers::{Ahead, Position};
+use dlog_view::figures::Lag;
+use serde::{Deserialize, Serialize};
+
+use super::caller::Caller;
+use super::error::Result;
+use super::groups::GroupLag;
+use super::now_ms;
+use super::wire::{Long, Page, Params};
+
+/// Limit of partitions in an answer.
+const MAX_ROWS: usize = 1000;
+
+/// Limit of members in an answer.
+const MAX_MEMBERS: usize = 1000;
+
+/// Limit of partitions whose leaders are asked. The lag of further ones is unknown.
+const MAX_MEASURED: usize = 10_000;
+
+/// Limit of partitions in the row of a member.
+const MAX_ASSIGNED: usize = 50;
+
+/// A topic and a partition.
+pub(super) type PartitionKey = (String, i32);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(super) struct DetailsQuery {
+    /// The group.
+    id: String,
+    /// Number of partitions to skip.
+    after: Option<usize>,
+    /// Number of partitions, at most 1,000.
+    limit: Option<usize>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct GroupDetails {
+    id: String,
+    /// `classic`, `consumer` or `share`.
+    kind: &'static str,
+    state: String,
+    /// The first 1,000.
+    members: Vec<MemberRow>,
+    member_count: usize,
+    /// The topics that it has offsets in or is assigned to.
+    topics: Vec<String>,
+    /// Null while it is unknown. For a share group it includes later records that members have finished.
+    lag: Option<GroupLag>,
+    /// The partition with the most unread records is first.
+    partitions: Vec<OffsetRow>,
+    page: Page,
+    /// The operations that the user may not do on the group.
+    missing_rights: Vec<&'static str>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct MemberRow {
+    id: String,
+    instance_id: Option<String>,
+    client_id: String,
+    host: String,
+    /// Its first 50 partitions, by topic.
+    assigned: BTreeMap<String, Vec<i32>>,
+    assigned_count: usize,
+}
+
+/// A group in one partition.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct OffsetRow {
+    topic: String,
+    partition: i32,
+    /// The offset of the next record; null before the first commit.
+    committed: Option<Long>,
+    /// The first offset that can be read; null if the leader has not answered.
+    start: Option<Long>,
+    /// The high watermark; null if the leader has not answered.
+    end: Option<Long>,
+    /// Null without `committed` or `end`.
+    lag: Option<GroupLag>,
+    /// The client id of the member that reads it.
+    client_id: Option<String>,
+}
+
+/// Reads the members of a group, and its offsets in the topics that the caller sees.
+pub(super) async fn describe(
+    caller: &Caller,
+    id: &str,
+) -> Result<(GroupInfo, BTreeMap<PartitionKey, i64>)> {
+    let read = |client: Client| async move {
+        let info = client.group(id).await?;
+        let offsets = match info.kind {
+            "share" => client.share_offsets(id).await?,
+            _ => client.committed(id).await?,
+        };
+        Ok((info, offsets))
+    };
+    let (mut info, offsets) = caller.read(read).await?;
+    for member in &mut info.members {
+        member.assigned.retain(|topic, _| caller.sees_topic(topic));
+    }
+    let offsets = offsets
+        .into_iter()
+        .filter(|(key, _)| caller.sees_topic(&key.0));
+    Ok((info, offsets.map(|(key, it)| (key, it.offset)).collect()))
+}
+
+/// Asks the leaders for the records from these offsets on. Without an offset, the answer has no time.
+pub(super) async fn ahead_of(
+    caller: &Caller,
+    offsets: impl Iterator<Item = (&PartitionKey, Option<i64>)>,
+) -> Vec<Option<Ahead>> {
+    let image = caller.node().image();
+    let positions = offsets.map(|((topic, partition), offset)| Position {
+        // No leader answers for the id of a deleted topic.
+        topic: image.topic(topic).map(|it| it.id).unwrap_or_default(),
+        partition: *partition,
+        offset: offset.unwrap_or(0),
+        wants_time: offset.is_some(),
+    });
+    let positions: Vec<_> = positions.collect();
+    caller.ahead(&positions).await
+}
+
+/// Shows a group.
+#[cfg_attr(test, utoipa::path(get, path = "/group", params(DetailsQuery), responses((status = 200, body = GroupDetails))))]
+pub(super) async fn read(
+    caller: Caller,
+    Params(query): Params<DetailsQuery>,
+) -> Result<Json<GroupDetails>> {
+    let (info, offsets) = describe(&caller, &query.id).await?;
+    let owners = owners(&info, &offsets);
+    let measured = owners
+        .keys()
+        .take(MAX_MEASURED)
+        .map(|key| (key, offsets.get(key).copied()));
+    let measured: Vec<_> = measured.collect();
+    let answers = ahead_of(&caller, measured.into_iter()).await;
+    let answers = answers.into_iter().chain(std::iter::repeat(None));
+    let mut rows = Vec::with_capacity(owners.len());
+    for ((key, owner), ahead) in owners.iter().zip(answers) {
+        let committed = offsets.get(key).copied();
+        let lag = committed.map(|committed| lag(committed, ahead, now_ms()));
+        rows.push((lag, offset_row(key, *owner, committed, ahead, lag)));
+    }
+    rows.sort_by_key(|(lag, _)| Reverse(lag.map(|lag| lag.records)));
+    let total = rows
+        .iter()
+        .filter_map(|(lag, _)| *lag)
+        .fold(Lag::default(), Lag::plus);
+    let (rows, page) = Page::cut(rows, query.after, query.limit, MAX_ROWS);
+    let mut topics: Vec<_> = owners.keys().map(|key| &key.0).collect();
+    topics.dedup();
+    Ok(Json(GroupDetails {
+        missing_rights: caller.missing_rights(Resource::group(&query.id)),
+        id: query.id,
+        kind: info.kind,
+        state: info.state.clone(),
+        members: info
+            .members
+            .iter()
+            .take(MAX_MEMBERS)
+            .map(member_row)
+            .collect(),
+        member_count: info.members.len(),
+        topics: topics.into_iter().cloned().collect(),
+        lag: GroupLag::known(total),
+        partitions: rows.into_iter().map(|(_, row)| row).collect(),
+        page,
+    }))
+}
+
+/// All partitions with an offset or a member.
+fn owners<'a>(
+    info: &'a GroupInfo,
+    offsets: &BTreeMap<PartitionKey, i64>,
+) -> BTreeMap<PartitionKey, Option<&'a GroupMember>> {
+    let mut owners: BTreeMap<_, _> = offsets.keys().map(|key| (key.clone(), None)).collect();
+    for member in &info.members {
+        for (topic, partitions) in &member.assigned {
+            owners.extend(
+                partitions
+                    .iter()
+                    .map(|at| ((topic.clone(), *at), Some(member))),
+            );
+        }
+    }
+    owners
+}
+
+/// The lag begins at the log start offset: deleted records do not count.
+fn lag(committed: i64, ahead: Option<Ahead>, now_ms: i64) -> Lag {
+    let Some(ahead) = ahead else {
+        return Lag {
+            unknown_partitions: 1,
+            ..Lag::default()
+        };
+    };
+    let records = ahead.end.saturating_sub(committed.max(ahead.start)).max(0);
+    Lag {
+        records,
+        age_ms: ahead.since_ms.map(|ms| now_ms.saturating_sub(ms).max(0)),
+        known_partitions: 1,
+        unknown_partitions: 0,
+    }
+}
+
+fn offset_row(
+    (topic, partition): &PartitionKey,
+    owner: Option<&GroupMember>,
+    committed: Option<i64>,
+    ahead: Option<Ahead>,
+    lag: Option<Lag>,
+) -> OffsetRow {
+    OffsetRow {
+        topic: topic.clone(),
+        partition: *partition,
+        committed: committed.map(Long),
+        start: ahead.map(|it| Long(it.start)),
+        end: ahead.map(|it| Long(it.end)),
+        lag: lag.and_then(GroupLag::known),
+        client_id: owner.map(|member| member.client_id.clone()),
+    }
+}
+
+fn member_row(member: &GroupMember) -> MemberRow {
+    let all = member.assigned.iter();
+    let all = all.flat_map(|(topic, partitions)| partitions.iter().map(move |at| (topic, *at)));
+    let mut assigned: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    for (topic, partition) in all.clone().take(MAX_ASSIGNED) {
+        assigned.entry(topic.clone()).or_default().push(partition);
+    }
+    MemberRow {
+        id: member.member_id.clone(),
+        instance_id: member.instance_id.clone(),
+        client_id: member.client_id.clone(),
+        host: member.host.clone(),
+        assigned,
+        assigned_count: all.count(),
+    }
+}

@@ -1,0 +1,177 @@
+//! The REST API below `/api/v1`.
+//!
+//! * `caller`: the login and the rights of a request. `session`: logins of browsers.
+//! * `overview`, `topics`, `groups`, `nodes`: lists, which come from the shared snapshot. `problems`: the findings of the overview.
+//! * `topic`, `group`: details, which are read for each request. `topic_changes`, `reset`: their changes.
+//! * `records`: reads and writes records.
+//! * `security`: users, ACLs, quotas and denied requests.
+//! * `wire`, `error`: the forms of requests and answers.
+//!
+//! `openapi.json` is generated from the types and attributes in these modules; the test in `description` compares them.
+
+mod caller;
+#[cfg(test)]
+mod description;
+mod error;
+mod group;
+mod groups;
+mod nodes;
+mod overview;
+mod problems;
+mod records;
+mod reset;
+mod security;
+mod session;
+mod topic;
+mod topic_changes;
+mod topics;
+mod wire;
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use dlog_client::Pool;
+use tokio::sync::Semaphore;
+
+use crate::access::Access;
+use crate::health::{ConsoleState, Health};
+use crate::node::Node;
+use crate::page;
+use crate::server::Peer;
+use error::ApiError;
+
+/// Limit of Kafka clients in use. Each request has one at most, so this is the limit of connections.
+const MAX_CLIENTS: usize = 256;
+
+/// The description of the API.
+const OPENAPI: &str = include_str!("../../openapi.json");
+
+/// The state that all requests share.
+pub(crate) struct Api {
+    node: Box<dyn Node>,
+    is_read_only: bool,
+    clients: Pool,
+    reading: records::ReadLimits,
+    logins: Semaphore,
+}
+
+impl Api {
+    pub(crate) fn new(node: impl Node, access: &Access) -> Self {
+        Self {
+            node: Box::new(node),
+            is_read_only: access.is_read_only,
+            clients: Pool::new(MAX_CLIENTS),
+            reading: records::ReadLimits::default(),
+            logins: Semaphore::new(session::MAX_LOGINS),
+        }
+    }
+}
+
+pub(crate) fn router(state: &Arc<ConsoleState>) -> Router<Arc<ConsoleState>> {
+    let description = || async { ([(header::CONTENT_TYPE, "application/json")], OPENAPI) };
+    let api = Router::new()
+        .route("/openapi.json", get(description))
+        .route(
+            "/session",
+            get(session::read).post(session::begin).delete(session::end),
+        )
+        .route("/overview", get(overview::read))
+        .route("/nodes", get(nodes::list))
+        .route("/topics", get(topics::list).post(topic_changes::create))
+        .route(
+            "/topics/{topic}",
+            get(topic::read)
+                .patch(topic_changes::alter)
+                .delete(topic_changes::delete),
+        )
+        .route("/topics/{topic}/settings", get(topic::settings))
+        .route("/topics/{topic}/clients", get(topic::clients))
+        .route("/topics/{topic}/records", post(records::produce::produce))
+        .route("/topics/{topic}/records/query", post(records::query::query))
+        .route(
+            "/topics/{topic}/records/{partition}/{offset}",
+            get(records::download::download),
+        )
+        .route("/groups", get(groups::list))
+        .route("/group", get(group::read))
+        .route("/group/offsets/plan", post(reset::plan))
+        .route("/group/offsets", post(reset::execute))
+        .merge(security::router())
+        .fallback(async || {
+            ApiError::not_found("there is no such path", "See /api/v1/openapi.json.")
+        })
+        .method_not_allowed_fallback(async || {
+            let status = StatusCode::METHOD_NOT_ALLOWED;
+            ApiError::new(
+                status,
+                "wrong_method",
+                "this path has no such method",
+                "See /api/v1/openapi.json.",
+            )
+        })
+        .layer(from_fn_with_state(state.clone(), answer));
+    Router::new().nest("/api/v1", api)
+}
+
+/// Passes a request to its handler if the console may and can answer it. Adds the headers that all answers have.
+async fn answer(
+    State(state): State<Arc<ConsoleState>>,
+    Extension(peer): Extension<Peer>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let mut response = match serving_api(&state, &peer, &request) {
+        Ok(api) => {
+            request.extensions_mut().insert(api);
+            next.run(request).await
+        }
+        Err(error) => error.into_response(),
+    };
+    let headers = response.headers_mut();
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(
+        header::X_CONTENT_TYPE_OPTIONS,
+        HeaderValue::from_static("nosniff"),
+    );
+    headers.insert(
+        "dlog-release",
+        HeaderValue::from_static(env!("CARGO_PKG_VERSION")),
+    );
+    headers.insert("dlog-page", HeaderValue::from_static(page::VERSION));
+    headers.insert("dlog-time", HeaderValue::from(now_ms()));
+    response
+}
+
+fn serving_api(state: &ConsoleState, peer: &Peer, request: &Request) -> Result<Arc<Api>, ApiError> {
+    let access = state.access().check(peer.host, request.headers());
+    access.map_err(|denied| {
+        ApiError::new(StatusCode::FORBIDDEN, "no_access", &denied, denied.help())
+    })?;
+    match (state.health(), state.api()) {
+        (Health::Ready, Some(api)) => Ok(api.clone()),
+        (Health::Stopping, _) => {
+            let status = StatusCode::SERVICE_UNAVAILABLE;
+            Err(ApiError::new(
+                status,
+                "stopping",
+                "this node is stopping",
+                "Open the console of another node.",
+            ))
+        }
+        _ => Err(ApiError::starting(state.start_progress())),
+    }
+}
+
+/// The clock of this node, Unix ms.
+fn now_ms() -> i64 {
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,97 @@
+//! The overview: the state of the cluster, its problems and its totals. It covers only what the caller sees.
+
+use axum::Json;
+use dlog_view::TopicSummary;
+use serde::Serialize;
+
+use super::caller::Caller;
+use super::groups::{self, GroupOrder, GroupRow};
+use super::nodes::{self, NodeRow};
+use super::problems::{self, Problem};
+use super::topics::{self, MAX_LISTED_GROUPS, PartitionHealth, TopicOrder, TopicRow, Traffic};
+
+/// Limit of problems in an answer.
+const MAX_PROBLEMS: usize = 20;
+
+/// Limit of nodes in an answer.
+const MAX_NODES: usize = 20;
+
+/// Number of the busiest topics.
+const BUSIEST_TOPICS: usize = 8;
+
+/// The state of the cluster. Counts and rates leave out the topics that the servers use themselves.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct Overview {
+    /// Null while no majority of the voters answers. Topics and users cannot be changed then.
+    controller: Option<i32>,
+    node_count: usize,
+    topic_count: usize,
+    partition_count: usize,
+    group_count: usize,
+    /// Groups whose oldest unread record is a minute old or more.
+    groups_behind: usize,
+    /// Whether all running nodes have reported all their groups.
+    has_all_groups: bool,
+    /// This includes the topics of the servers.
+    health: PartitionHealth,
+    /// The first 20, the most serious first.
+    problems: Vec<Problem>,
+    problem_count: usize,
+    /// Null while a leader has not reported its rates.
+    traffic: Option<Traffic>,
+    /// The 99th percentile of produce requests is at most this. Null without requests, or without DESCRIBE on the cluster.
+    produce_p99_ms: Option<f64>,
+    /// The group with the oldest unread record.
+    highest_lag: Option<GroupRow>,
+    busiest: Vec<TopicRow>,
+    /// The first 20.
+    nodes: Vec<NodeRow>,
+}
+
+/// Shows the state of the cluster.
+#[cfg_attr(test, utoipa::path(get, path = "/overview", responses((status = 200, body = Overview))))]
+pub(super) async fn read(caller: Caller) -> Json<Overview> {
+    let snapshot = caller.node().snapshot().await;
+    let seen = snapshot.topics.iter();
+    let seen: Vec<_> = seen
+        .filter(|it| caller.sees_topic(&it.topic.name))
+        .collect();
+    let mut of_users: Vec<_> = seen.iter().copied().filter(|it| !it.is_internal).collect();
+    topics::sort(&mut of_users, TopicOrder::Traffic);
+    let mut groups = groups::seen(&caller, &snapshot, None);
+    groups::sort(&mut groups, GroupOrder::Lag);
+    let nodes = nodes::rows(&caller, &snapshot, &seen);
+    let problems = problems::find(snapshot.controller.is_some(), &nodes, &seen, &groups);
+    let busiest = of_users.iter().take(BUSIEST_TOPICS);
+    let p99_us = snapshot.produce_p99_us().filter(|_| caller.sees_cluster());
+    Json(Overview {
+        controller: snapshot.controller,
+        node_count: nodes.len(),
+        topic_count: of_users.len(),
+        partition_count: of_users.iter().map(|it| it.topic.partitions.len()).sum(),
+        group_count: groups.len(),
+        groups_behind: groups.iter().filter(|it| it.is_behind()).count(),
+        has_all_groups: groups::missing_nodes(&snapshot).is_empty(),
+        health: seen
+            .iter()
+            .fold(PartitionHealth::default(), |sum, it| sum.plus(it.health)),
+        problem_count: problems.len(),
+        problems: problems.into_iter().take(MAX_PROBLEMS).collect(),
+        traffic: total_traffic(&of_users),
+        produce_p99_ms: p99_us.map(|us| us as f64 / 1000.0),
+        highest_lag: groups.first().map(|it| it.row()),
+        busiest: busiest
+            .map(|it| topics::row(&caller, &snapshot, it, MAX_LISTED_GROUPS))
+            .collect(),
+        nodes: nodes.into_iter().take(MAX_NODES).collect(),
+    })
+}
+
+fn total_traffic(topics: &[&TopicSummary]) -> Option<Traffic> {
+    let none = dlog_view::Traffic::default();
+    let sum = topics
+        .iter()
+        .try_fold(none, |sum, it| Some(sum.plus(it.traffic?)));
+    sum.map(Traffic::from)
+}

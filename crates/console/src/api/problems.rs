@@ -1,0 +1,115 @@
+//! The findings that need attention, the most serious first.
+
+use std::sync::Arc;
+
+use dlog_view::{Health, TopicSummary};
+use serde::Serialize;
+
+use super::groups::{GroupLag, SeenGroup};
+use super::nodes::{Disk, NodeContact, NodeRow, NodeState};
+
+/// A finding that needs attention. Where many topics have the same problem, one finding names the first and counts the others.
+#[derive(Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) enum Problem {
+    /// No majority of the voters answers.
+    NoController,
+    /// Partitions accept and return no records.
+    WithoutLeader(Affected),
+    /// Partitions refuse records with `acks=all`.
+    BelowMinimum(Affected),
+    NodeDown {
+        node: i32,
+    },
+    /// The node runs, but does not report its figures.
+    NodeSilent {
+        node: i32,
+    },
+    /// The release of the node has no figures.
+    OlderRelease {
+        node: i32,
+    },
+    Disk {
+        node: i32,
+        disk: Disk,
+    },
+    OfflineReplicas {
+        node: i32,
+        replicas: usize,
+    },
+    UnderReplicated(Affected),
+    GroupBehind {
+        group: Arc<str>,
+        /// The topic with the oldest unread record.
+        topic: Arc<str>,
+        members: usize,
+        lag: GroupLag,
+    },
+}
+
+/// Partitions with the same problem.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct Affected {
+    partitions: usize,
+    topics: usize,
+    /// The first of these topics.
+    topic: Arc<str>,
+}
+
+/// All findings. The groups are in the order of their lag.
+pub(super) fn find(
+    has_controller: bool,
+    nodes: &[NodeRow],
+    topics: &[&TopicSummary],
+    groups: &[SeenGroup<'_>],
+) -> Vec<Problem> {
+    let mut problems = Vec::from_iter((!has_controller).then_some(Problem::NoController));
+    problems.extend(affected(topics, |it| it.without_leader).map(Problem::WithoutLeader));
+    problems.extend(affected(topics, |it| it.below_minimum).map(Problem::BelowMinimum));
+    problems.extend(nodes.iter().flat_map(of_node));
+    problems.extend(affected(topics, |it| it.under_replicated).map(Problem::UnderReplicated));
+    problems.extend(
+        groups
+            .iter()
+            .filter(|it| it.is_behind())
+            .filter_map(of_group),
+    );
+    problems
+}
+
+fn affected(topics: &[&TopicSummary], count: fn(Health) -> usize) -> Option<Affected> {
+    let affected = || topics.iter().filter(|it| count(it.health) > 0);
+    let first = affected().min_by_key(|it| it.is_internal)?;
+    Some(Affected {
+        partitions: affected().map(|it| count(it.health)).sum(),
+        topics: affected().count(),
+        topic: first.topic.name.clone(),
+    })
+}
+
+fn of_node(row: &NodeRow) -> Vec<Problem> {
+    let node = row.id;
+    match (row.state, row.contact) {
+        (NodeState::Down, _) => vec![Problem::NodeDown { node }],
+        (NodeState::Serving, NodeContact::Silent) => vec![Problem::NodeSilent { node }],
+        (NodeState::Serving, NodeContact::OlderRelease) => vec![Problem::OlderRelease { node }],
+        _ => {
+            let disk = row.disk.filter(|disk| disk.is_filling_up);
+            let disk = disk.map(|disk| Problem::Disk { node, disk });
+            let offline = row.offline_replicas.filter(|replicas| *replicas > 0);
+            let offline = offline.map(|replicas| Problem::OfflineReplicas { node, replicas });
+            disk.into_iter().chain(offline).collect()
+        }
+    }
+}
+
+fn of_group(seen: &SeenGroup<'_>) -> Option<Problem> {
+    Some(Problem::GroupBehind {
+        group: seen.summary.group.id.clone(),
+        topic: seen.topics.first()?.topic.clone(),
+        members: seen.summary.group.members,
+        lag: GroupLag::known(seen.lag?)?,
+    })
+}

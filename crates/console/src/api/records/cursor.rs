@@ -1,0 +1,103 @@
+//! The state of a query between two requests. Clients send it back unchanged, but it is checked like all input.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::api::error::{ApiError, Result};
+
+/// Limit of partitions in a query.
+pub(super) const MAX_PARTITIONS: usize = 1000;
+
+/// The offsets of the first fetch backwards.
+const FIRST_WINDOW: i64 = 64;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Cursor {
+    /// A topic that is created again has other records at the same offsets.
+    pub(super) topic: Uuid,
+    /// Number of offsets in all ranges when they were looked up.
+    pub(super) total: i64,
+    /// The partitions whose range is not known yet, because their leader has not answered.
+    pub(super) unknown: Vec<i32>,
+    pub(super) ranges: Vec<Range>,
+}
+
+/// The offsets of a partition that are not delivered yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Range {
+    #[serde(rename = "p")]
+    pub(super) partition: i32,
+    #[serde(rename = "f")]
+    pub(super) from: i64,
+    /// The offset after the last one. In a live tail it is the end of the partition as it was last seen.
+    #[serde(rename = "t")]
+    pub(super) to: i64,
+    /// The timestamp up to which the partition was read. Records of other partitions up to this time can be delivered.
+    #[serde(rename = "m")]
+    pub(super) reached_ms: Option<i64>,
+    /// The offsets of the next fetch backwards.
+    #[serde(rename = "w")]
+    pub(super) window: i64,
+}
+
+impl Range {
+    pub(super) fn new(partition: i32, from: i64, to: i64) -> Self {
+        Self {
+            partition,
+            from,
+            to: to.max(from),
+            reached_ms: None,
+            window: FIRST_WINDOW,
+        }
+    }
+
+    pub(super) fn len(&self) -> i64 {
+        self.to - self.from
+    }
+}
+
+/// Number of offsets in ranges.
+pub(super) fn offsets_in(ranges: &[Range]) -> i64 {
+    ranges.iter().map(Range::len).fold(0, i64::saturating_add)
+}
+
+impl Cursor {
+    pub(super) fn encode(&self) -> String {
+        // This cannot fail: a cursor has only numbers and an id.
+        URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default())
+    }
+
+    pub(super) fn decode(text: &str) -> Result<Self> {
+        let json = URL_SAFE_NO_PAD.decode(text).ok();
+        let cursor = json.and_then(|json| serde_json::from_slice::<Self>(&json).ok());
+        let wrong = || ApiError::invalid("the cursor is not one that an answer had");
+        cursor.filter(Self::is_sound).ok_or_else(wrong)
+    }
+
+    /// Adds the ranges of partitions that were unknown.
+    pub(super) fn add(&mut self, found: Vec<Range>) {
+        self.total = self.total.saturating_add(offsets_in(&found));
+        self.unknown
+            .retain(|at| found.iter().all(|range| range.partition != *at));
+        self.ranges.extend(found);
+    }
+
+    /// All partitions.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = i32> {
+        let known = self.ranges.iter().map(|range| range.partition);
+        known.chain(self.unknown.iter().copied())
+    }
+
+    fn is_sound(&self) -> bool {
+        let mut partitions: Vec<i32> = self.partitions().collect();
+        partitions.sort_unstable();
+        partitions.len() <= MAX_PARTITIONS
+            && partitions.is_sorted_by(|one, next| one < next)
+            && self
+                .ranges
+                .iter()
+                .all(|it| 0 <= it.from && it.from <= it.to && it.window > 0)
+    }
+}

@@ -1,0 +1,148 @@
+//! One whole record, as a file.
+
+use std::time::Duration;
+
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use dlog_client::{ConsumerConfig, FetchAt, FetchResult};
+use dlog_storage::record::{Batch, RecordError, RecordRef};
+use kafka_protocol::ResponseError;
+use serde::Deserialize;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use super::reading::is;
+use super::shown::json_line;
+use super::{MAX_BATCH_BYTES, learn_leaders, unpacking};
+use crate::api::caller::Caller;
+use crate::api::error::{ApiError, Result};
+use crate::api::wire::{InPath, Params};
+
+/// Time limit of the leader.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(in crate::api) struct DownloadQuery {
+    /// The value without it.
+    part: Option<Part>,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(in crate::api) enum Part {
+    Key,
+    #[default]
+    Value,
+    /// The whole record, as a line of `dlog consume --json`.
+    Record,
+}
+
+/// The content of a download. It keeps its place until the last byte has left.
+struct File {
+    content: Vec<u8>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for File {
+    fn as_ref(&self) -> &[u8] {
+        &self.content
+    }
+}
+
+/// Downloads a record of at most 32 MiB. A node serves two downloads at a time.
+#[cfg_attr(test, utoipa::path(get, path = "/topics/{topic}/records/{partition}/{offset}",
+    params(("topic" = String, Path), ("partition" = i32, Path), ("offset" = i64, Path), DownloadQuery),
+    responses((status = 200, content_type = "application/octet-stream"))))]
+pub(in crate::api) async fn download(
+    caller: Caller,
+    InPath((name, partition, offset)): InPath<(String, i32, i64)>,
+    Params(query): Params<DownloadQuery>,
+) -> Result<Response> {
+    let limits = &caller.api.reading;
+    let place = limits.enter(&limits.downloads).await?;
+    let began = Instant::now();
+    let batch = fetch_batch(&caller, &name, partition, offset).await?;
+    limits.count(batch.bytes().len(), began);
+    let part = query.part.unwrap_or_default();
+    // The name of a topic that exists has only letters, digits, and `._-`.
+    let file_name = match part {
+        Part::Key => format!("{name}-{partition}-{offset}.key"),
+        Part::Value => format!("{name}-{partition}-{offset}.value"),
+        Part::Record => format!("{name}-{partition}-{offset}.json"),
+    };
+    let read = move |record: &RecordRef<'_>| match part {
+        Part::Key => record.key.map(<[u8]>::to_vec),
+        Part::Value => record.value.map(<[u8]>::to_vec),
+        Part::Record => Some(json_line(&name, partition, record)),
+    };
+    let content = unpacking(move || with_record(&batch, offset, read)).await?;
+    let content = content.map_err(ApiError::invalid)?.ok_or_else(missing)?;
+    let content = content.ok_or_else(|| {
+        ApiError::not_found("this part of the record is null", "Use part=record.")
+    })?;
+    let headers = [
+        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (
+            header::CONTENT_DISPOSITION,
+            format!("attachment; filename=\"{file_name}\""),
+        ),
+    ];
+    Ok((
+        headers,
+        Bytes::from_owner(File {
+            content,
+            _place: place,
+        }),
+    )
+        .into_response())
+}
+
+fn missing() -> ApiError {
+    ApiError::not_found(
+        "there is no record at this offset",
+        "It may have been deleted or compacted.",
+    )
+}
+
+async fn fetch_batch(caller: &Caller, name: &str, partition: i32, offset: i64) -> Result<Batch> {
+    let topic = caller.topic(name)?;
+    let client = caller.client().await?;
+    learn_leaders(&client, &topic).await?;
+    // The first batch comes whole, whatever the limit is.
+    let wanted = [FetchAt {
+        partition,
+        offset,
+        max_bytes: 1,
+    }];
+    let results = client
+        .fetch_once(name, &wanted, &ConsumerConfig::default(), FETCH_TIMEOUT)
+        .await;
+    let is_inside = |result: &FetchResult| !is(result, ResponseError::OffsetOutOfRange);
+    let fetched = results.into_iter().find(is_inside).ok_or_else(missing)?;
+    let mut fetched = fetched.map_err(|error| ApiError::of_read(&error))?;
+    client.done();
+    let batch = fetched.batches.pop_front();
+    batch
+        .filter(|batch| !batch.header().is_control())
+        .ok_or_else(missing)
+}
+
+fn with_record<T>(
+    batch: &Batch,
+    offset: i64,
+    read: impl FnOnce(&RecordRef<'_>) -> T,
+) -> Result<Option<T>, RecordError> {
+    let section = batch.section(MAX_BATCH_BYTES)?;
+    if section.bytes().len() > MAX_BATCH_BYTES {
+        let bytes = section.bytes().len() as u64;
+        return Err(RecordError::TooLarge { bytes });
+    }
+    let found = section
+        .refs()
+        .find(|record| record.as_ref().map_or(true, |it| it.offset == offset));
+    Ok(found.transpose()?.map(|record| read(&record)))
+}

@@ -1,0 +1,200 @@
+//! Decides whether a record matches a query.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use dlog_storage::record::RecordRef;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::api::error::{ApiError, Result};
+use crate::api::wire::{check_count, check_name};
+
+/// Limit of filters in a query.
+const MAX_FILTERS: usize = 16;
+
+/// Limit of the names in the path of a JSON field.
+const MAX_PATH_NAMES: usize = 16;
+
+/// A condition on a record. Case matters.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct Filter {
+    pub(super) field: Field,
+    /// The name of a header, or the path of a JSON field, such as `customer.id` or `items.0.price`.
+    pub(super) name: Option<String>,
+    pub(super) test: Test,
+    /// Numbers in JSON are compared as they are written: `1.10` is not `1.1`.
+    #[serde(default)]
+    pub(super) text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) enum Field {
+    Key,
+    Value,
+    Header,
+    /// One field of a value in JSON.
+    Json,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) enum Test {
+    /// The field is the text.
+    Is,
+    /// The field contains the text.
+    Has,
+    /// The field is null.
+    Null,
+}
+
+/// All conditions of a query.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Matcher {
+    filters: Vec<Filter>,
+    from_ms: Option<i64>,
+    until_ms: Option<i64>,
+}
+
+impl Matcher {
+    pub(super) fn new(
+        filters: Vec<Filter>,
+        from_ms: Option<i64>,
+        until_ms: Option<i64>,
+    ) -> Result<Self> {
+        check_count("filters", filters.len(), MAX_FILTERS)?;
+        for filter in &filters {
+            check_name("the text of a filter", &filter.text)?;
+            let name = filter.name.as_deref();
+            if name.is_some() != matches!(filter.field, Field::Header | Field::Json) {
+                return Err(ApiError::invalid(
+                    "filters of headers and JSON fields have a name, and others have none",
+                ));
+            }
+            if filter.field == Field::Json {
+                check_count(
+                    "names in a path",
+                    name.unwrap_or_default().split('.').count(),
+                    MAX_PATH_NAMES,
+                )?;
+            }
+        }
+        Ok(Self {
+            filters,
+            from_ms,
+            until_ms,
+        })
+    }
+
+    /// Whether most records may fail to match.
+    pub(super) fn is_search(&self) -> bool {
+        !self.filters.is_empty()
+    }
+
+    /// The key that all matching records have.
+    pub(super) fn key(&self) -> Option<&str> {
+        let is_key = |it: &&Filter| it.field == Field::Key && it.test == Test::Is;
+        self.filters.iter().find(is_key).map(|it| it.text.as_str())
+    }
+
+    pub(super) fn matches(&self, record: &RecordRef<'_>) -> bool {
+        self.from_ms
+            .is_none_or(|from_ms| record.timestamp_ms >= from_ms)
+            && self
+                .until_ms
+                .is_none_or(|until_ms| record.timestamp_ms < until_ms)
+            && self.filters.iter().all(|filter| filter.matches(record))
+    }
+}
+
+impl Filter {
+    fn matches(&self, record: &RecordRef<'_>) -> bool {
+        let name = self.name.as_deref().unwrap_or_default();
+        match self.field {
+            Field::Key => self.passes(record.key),
+            Field::Value => self.passes(record.value),
+            Field::Header => record
+                .headers()
+                .any(|(key, value)| key == name.as_bytes() && self.passes(value)),
+            Field::Json => {
+                let field = record.value.and_then(|value| json_field(value, name));
+                field.is_some_and(|field| self.passes_json(field))
+            }
+        }
+    }
+
+    fn passes(&self, bytes: Option<&[u8]>) -> bool {
+        match (self.test, bytes) {
+            (Test::Null, bytes) => bytes.is_none(),
+            (_, None) => false,
+            (Test::Is, Some(bytes)) => bytes == self.text.as_bytes(),
+            (Test::Has, Some(bytes)) => memchr::memmem::find(bytes, self.text.as_bytes()).is_some(),
+        }
+    }
+
+    /// A string is compared without its quotes and escapes. All other values are compared as they are written.
+    fn passes_json(&self, field: &RawValue) -> bool {
+        let written = field.get();
+        if self.test == Test::Null {
+            return written == "null";
+        }
+        let text = serde_json::from_str(written).map_or(Cow::Borrowed(written), Cow::<str>::Owned);
+        self.passes(Some(text.as_bytes()))
+    }
+}
+
+fn json_field<'a>(value: &'a [u8], path: &str) -> Option<&'a RawValue> {
+    let whole: &RawValue = serde_json::from_slice(value).ok()?;
+    path.split('.').try_fold(whole, |outer, name| {
+        let written = outer.get();
+        if written.starts_with('[') {
+            let items: Vec<&RawValue> = serde_json::from_str(written).ok()?;
+            return items.get(name.parse::<usize>().ok()?).copied();
+        }
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(written).ok()?;
+        fields.get(name).copied()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_fields_are_compared_as_they_are_written() {
+        let value = br#" {"id": 9007199254740993, "price": 1.10, "to": {"name": "J\u00fcrgen", "tags": [null, "a"]}}"#;
+        let passes = |value: &[u8], name: &str, test, text: &str| {
+            let filter = Filter {
+                field: Field::Json,
+                name: None,
+                test,
+                text: text.to_owned(),
+            };
+            json_field(value, name).is_some_and(|field| filter.passes_json(field))
+        };
+        assert!(passes(value, "id", Test::Is, "9007199254740993"));
+        assert!(!passes(value, "id", Test::Is, "9007199254740992"));
+        assert!(
+            passes(value, "price", Test::Is, "1.10") && !passes(value, "price", Test::Is, "1.1")
+        );
+        assert!(
+            passes(value, "to.name", Test::Is, "Jürgen")
+                && passes(value, "to.name", Test::Has, "ü")
+        );
+        assert!(
+            passes(value, "to.tags.0", Test::Null, "") && passes(value, "to.tags.1", Test::Is, "a")
+        );
+        assert!(
+            !passes(value, "to.tags.2", Test::Null, "") && !passes(value, "id.x", Test::Has, "")
+        );
+        let deep = "[".repeat(1 << 20);
+        for wrong in [&b"{"[..], b"\xff", b"", deep.as_bytes()] {
+            assert!(!passes(wrong, "0", Test::Has, ""));
+        }
+    }
+}

@@ -1,0 +1,367 @@
+//! The reading of one partition during one request: the next fetch, and the matches that wait for their turn.
+
+use std::collections::VecDeque;
+
+use dlog_client::FetchAt;
+use dlog_storage::record::{Batch, Fault, RecordError, RecordRef};
+use serde::{Deserialize, Serialize};
+
+use super::MAX_BATCH_BYTES;
+use super::cursor::Range;
+use super::filter::Matcher;
+use super::shown::Record;
+use crate::api::wire::Long;
+
+/// Size limit of the fetch of a partition. A single batch may be larger.
+pub(super) const MAX_FETCH_BYTES: usize = 4 << 20;
+
+/// The window of a fetch backwards grows at most by this factor at a time.
+const MAX_GROWTH: i64 = 8;
+
+/// The order of the records. Partitions are merged by timestamp.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) enum Order {
+    #[default]
+    Newest,
+    Oldest,
+    /// New records as they arrive. The query never ends.
+    Live,
+}
+
+/// Offsets that a query could not read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct Gap {
+    pub(super) partition: i32,
+    pub(super) reason: GapReason,
+    /// The first offset; null with `unavailable`.
+    pub(super) from: Option<Long>,
+    /// The offset after the last one; null with `unavailable`.
+    pub(super) to: Option<Long>,
+    pub(super) message: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) enum GapReason {
+    /// The records were deleted during the query.
+    Deleted,
+    /// A batch has more than 32 MiB after unpacking.
+    TooLarge,
+    /// A batch cannot be decoded.
+    Unreadable,
+    /// The records follow a transaction that is still open.
+    OpenTransaction,
+    /// The partition cannot be read now. The cursor still has it.
+    Unavailable,
+}
+
+impl Gap {
+    pub(super) fn of(partition: i32, reason: GapReason, from: i64, to: i64) -> Self {
+        Self {
+            partition,
+            reason,
+            from: Some(Long(from)),
+            to: Some(Long(to)),
+            message: None,
+        }
+    }
+
+    pub(super) fn unavailable(partition: i32, message: String) -> Self {
+        Self {
+            partition,
+            reason: GapReason::Unavailable,
+            from: None,
+            to: None,
+            message: Some(message),
+        }
+    }
+}
+
+/// The answer to the fetch of a partition.
+#[derive(Clone, Debug)]
+pub(super) struct Piece {
+    /// Whole batches, without those of aborted transactions if the query leaves them out.
+    pub(super) batches: Vec<Batch>,
+    /// The offset after all fetched batches. The fetch offset if there were none.
+    pub(super) next: i64,
+    /// The offset up to which the query can read now.
+    pub(super) end: i64,
+    pub(super) high_watermark: i64,
+}
+
+/// The state that the lanes of one round share while they take their pieces.
+pub(super) struct Round<'a> {
+    pub(super) matcher: &'a Matcher,
+    /// Limit of the matches of a lane.
+    pub(super) max_matches: usize,
+    /// Bytes that may still be unpacked. The batch that exceeds them is the last.
+    pub(super) room_bytes: usize,
+    /// Whether an earlier fetch of the round has returned a batch. Otherwise an empty piece is no result of the size limits.
+    pub(super) has_batches: bool,
+    pub(super) gaps: &'a mut Vec<Gap>,
+}
+
+#[derive(Debug)]
+pub(super) struct Lane {
+    /// The offsets that were not scanned yet.
+    pub(super) range: Range,
+    /// Scanned matches, in the order of their delivery.
+    pub(super) matches: VecDeque<Record>,
+    /// Whether this request fetches no more from it.
+    pub(super) is_paused: bool,
+    /// The least size limit of its next fetch. It grows while batches do not fit.
+    least_bytes: usize,
+    order: Order,
+}
+
+impl Lane {
+    pub(super) fn new(range: Range, order: Order) -> Self {
+        Self {
+            range,
+            matches: VecDeque::new(),
+            is_paused: false,
+            least_bytes: 0,
+            order,
+        }
+    }
+
+    /// Whether it needs a fetch before it can deliver.
+    pub(super) fn is_hungry(&self) -> bool {
+        self.matches.is_empty()
+            && !self.is_paused
+            && (self.order == Order::Live || self.range.len() > 0)
+    }
+
+    pub(super) fn next_fetch(&self, share_bytes: usize) -> FetchAt {
+        let Range {
+            partition,
+            from,
+            to,
+            window,
+            ..
+        } = self.range;
+        FetchAt {
+            partition,
+            offset: match self.order {
+                Order::Newest => to.saturating_sub(window).max(from),
+                Order::Oldest | Order::Live => from,
+            },
+            max_bytes: share_bytes.max(self.least_bytes).min(MAX_FETCH_BYTES) as i32,
+        }
+    }
+
+    /// The offsets that were not delivered yet: those that were not scanned, and those from the first waiting match on.
+    pub(super) fn rest(&self) -> Range {
+        let Some(first) = self.matches.front() else {
+            return self.range;
+        };
+        let range = Range {
+            reached_ms: Some(first.timestamp_ms.0),
+            ..self.range
+        };
+        match self.order {
+            Order::Newest => Range {
+                to: first.offset.0 + 1,
+                ..range
+            },
+            Order::Oldest | Order::Live => Range {
+                from: first.offset.0,
+                ..range
+            },
+        }
+    }
+
+    /// Limits the range to the offsets that the log has, after a fetch was out of range.
+    pub(super) fn fit(&mut self, start: i64, end: i64, gaps: &mut Vec<Gap>) {
+        let Range {
+            partition,
+            from,
+            to,
+            ..
+        } = self.range;
+        if from < start {
+            let lost_to = if self.order == Order::Live {
+                start
+            } else {
+                start.min(to)
+            };
+            gaps.push(Gap::of(partition, GapReason::Deleted, from, lost_to));
+            (self.range.from, self.range.to) = (start, to.max(start));
+        } else if end < to {
+            // An unclean election has truncated the log.
+            gaps.push(Gap::of(partition, GapReason::Deleted, end.max(from), to));
+            (self.range.from, self.range.to) = (from.min(end), end);
+        } else {
+            self.is_paused = true;
+        }
+    }
+
+    /// Takes the answer to a fetch.
+    pub(super) fn take(&mut self, asked: FetchAt, piece: &Piece, round: &mut Round<'_>) {
+        self.follow_end(piece, round.gaps);
+        if piece.next > asked.offset {
+            return match self.order {
+                Order::Newest => self.take_backward(asked, piece, round),
+                Order::Oldest | Order::Live => self.take_forward(piece, round),
+            };
+        }
+        if self.range.len() == 0 || piece.end < self.range.to {
+            // A live tail has all records, or a new leader does not know its high watermark yet.
+            self.is_paused = self.order == Order::Live || self.range.len() > 0;
+        } else if round.has_batches {
+            self.least_bytes = asked.max_bytes as usize * 4;
+        } else if self.order == Order::Newest {
+            // Compaction has removed the last records.
+            self.range.to = asked.offset.min(self.range.to);
+            self.range.window = self.range.window.saturating_mul(MAX_GROWTH);
+        } else {
+            self.range.from = self.range.to;
+        }
+    }
+
+    fn follow_end(&mut self, piece: &Piece, gaps: &mut Vec<Gap>) {
+        let Range {
+            partition,
+            from,
+            to,
+            ..
+        } = self.range;
+        if self.order == Order::Live {
+            self.range.to = piece.end.max(from);
+        } else if piece.end < to && to <= piece.high_watermark {
+            self.range.to = piece.end.max(from);
+            gaps.push(Gap::of(
+                partition,
+                GapReason::OpenTransaction,
+                self.range.to,
+                to,
+            ));
+        }
+    }
+
+    fn take_forward(&mut self, piece: &Piece, round: &mut Round<'_>) {
+        for batch in &piece.batches {
+            if batch.header().base_offset >= self.range.to {
+                break;
+            }
+            if !self.has_room(round) || !self.scan(batch, round) {
+                return;
+            }
+            self.range.from = batch.header().next_offset().min(self.range.to);
+        }
+        self.range.from = piece.next.min(self.range.to);
+        self.is_paused = self.order == Order::Live && self.range.len() == 0;
+    }
+
+    fn take_backward(&mut self, asked: FetchAt, piece: &Piece, round: &mut Round<'_>) {
+        let (start, to) = (asked.offset, self.range.to);
+        if piece.next < to {
+            // The newest records of the window did not fit. The next fetch begins later.
+            let fitting = (piece.next - start) / 4 * 3;
+            self.range.window = fitting.clamp(1, to - piece.next);
+            self.least_bytes = asked.max_bytes as usize * 2;
+            return;
+        }
+        let inside = || {
+            piece
+                .batches
+                .iter()
+                .filter(|it| it.header().base_offset < to)
+        };
+        let bytes: usize = inside().map(|it| it.bytes().len()).sum();
+        let fitting = (to - start) as f64 * f64::from(asked.max_bytes) * 0.75 / bytes.max(1) as f64;
+        self.range.window = (fitting as i64).clamp(1, self.range.window.saturating_mul(MAX_GROWTH));
+        for batch in inside().rev() {
+            if !self.has_room(round) || !self.scan(batch, round) {
+                return;
+            }
+            self.range.to = batch.header().base_offset.max(self.range.from);
+        }
+        self.range.to = self.range.to.min(start).max(self.range.from);
+    }
+
+    fn has_room(&self, round: &Round<'_>) -> bool {
+        round.room_bytes > 0 && self.matches.len() < round.max_matches
+    }
+
+    /// Adds the matches of a batch. Returns `false` if they did not all fit; the range then ends at the last one that did.
+    fn scan(&mut self, batch: &Batch, round: &mut Round<'_>) -> bool {
+        let header = batch.header();
+        if header.is_control() {
+            return true;
+        }
+        let scanned = batch.section(MAX_BATCH_BYTES).and_then(|section| {
+            round.room_bytes = round.room_bytes.saturating_sub(section.bytes().len());
+            self.keep(section.refs(), round)
+        });
+        scanned.unwrap_or_else(|error| {
+            let reason = match error.fault() {
+                Fault::TooLarge => GapReason::TooLarge,
+                _ => GapReason::Unreadable,
+            };
+            // The attempt may have unpacked as much as the limit.
+            round.room_bytes = round.room_bytes.saturating_sub(MAX_BATCH_BYTES);
+            round.gaps.push(Gap {
+                message: Some(error.to_string()),
+                ..Gap::of(
+                    self.range.partition,
+                    reason,
+                    header.base_offset,
+                    header.next_offset(),
+                )
+            });
+            true
+        })
+    }
+
+    fn keep<'a>(
+        &mut self,
+        records: impl Iterator<Item = Result<RecordRef<'a>, RecordError>>,
+        round: &Round<'_>,
+    ) -> Result<bool, RecordError> {
+        let (room, is_backward) = (
+            round.max_matches - self.matches.len(),
+            self.order == Order::Newest,
+        );
+        let (mut kept, mut is_all, mut reached_ms) = (VecDeque::new(), true, None);
+        for record in records {
+            let record = record?;
+            if !(self.range.from..self.range.to).contains(&record.offset) {
+                continue;
+            }
+            if reached_ms.is_none() || !is_backward {
+                reached_ms = Some(record.timestamp_ms);
+            }
+            if !round.matcher.matches(&record) {
+                continue;
+            }
+            if kept.len() == room {
+                is_all = false;
+                if !is_backward {
+                    break;
+                }
+                kept.pop_back();
+            }
+            match is_backward {
+                true => kept.push_front(record),
+                false => kept.push_back(record),
+            }
+        }
+        self.range.reached_ms = reached_ms.or(self.range.reached_ms);
+        if let Some(last) = kept.back().filter(|_| !is_all) {
+            self.range.reached_ms = Some(last.timestamp_ms);
+            match is_backward {
+                true => self.range.to = last.offset,
+                false => self.range.from = last.offset + 1,
+            }
+        }
+        let partition = self.range.partition;
+        self.matches
+            .extend(kept.iter().map(|record| Record::new(partition, record)));
+        Ok(is_all)
+    }
+}

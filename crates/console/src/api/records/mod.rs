@@ -1,0 +1,110 @@
+//! Reads and writes records, as a Kafka client with the rights of the caller.
+//!
+//! * `query`: browses, searches and tails. `reading` sends its fetches. `scan` and `lane` decide what to fetch and what to deliver.
+//!   `cursor` carries the state to the next request. `filter` and `shown` match and preview records.
+//! * `download`: one whole record. `produce`: new records.
+//!
+//! Invariants: the server keeps no state between requests. A cursor covers only delivered records and records that did not match, so
+//! each record is delivered once. Records are unpacked on blocking threads.
+
+mod cursor;
+pub(super) mod download;
+mod filter;
+mod lane;
+pub(super) mod produce;
+pub(super) mod query;
+mod reading;
+mod scan;
+mod shown;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_client::Client;
+use dlog_metadata::TopicImage;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::error::{ApiError, Result};
+
+/// Size limit of a batch after unpacking. The records of a larger batch are not shown.
+const MAX_BATCH_BYTES: usize = 32 << 20;
+
+/// Limit of queries in progress on a node.
+const MAX_QUERIES: usize = 4;
+
+/// Limit of downloads in progress on a node.
+const MAX_DOWNLOADS: usize = 2;
+
+/// Limit of the bytes that all queries and downloads of a node read.
+const MAX_BYTES_PER_SECOND: f64 = (64 << 20) as f64;
+
+/// How long a request waits for these limits before it is refused.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+
+/// The limits that all readers of a node share, so that Kafka clients keep their speed.
+pub(super) struct ReadLimits {
+    queries: Arc<Semaphore>,
+    downloads: Arc<Semaphore>,
+    /// When the bytes that were read so far are within the limit.
+    paid_until: Mutex<Instant>,
+}
+
+impl Default for ReadLimits {
+    fn default() -> Self {
+        Self {
+            queries: Arc::new(Semaphore::new(MAX_QUERIES)),
+            downloads: Arc::new(Semaphore::new(MAX_DOWNLOADS)),
+            paid_until: Mutex::new(Instant::now()),
+        }
+    }
+}
+
+impl ReadLimits {
+    /// Waits for one of the places, and until reading is within its limit.
+    async fn enter(&self, places: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit> {
+        let deadline = Instant::now() + MAX_WAIT;
+        match timeout_at(deadline, places.clone().acquire_owned()).await {
+            Ok(Ok(place)) if self.wait_for_rate(deadline).await => Ok(place),
+            _ => Err(ApiError::busy(
+                "this node is reading records for other requests",
+            )),
+        }
+    }
+
+    /// Waits until reading is within its limit. Returns `false` at once if that is after the deadline.
+    async fn wait_for_rate(&self, deadline: Instant) -> bool {
+        let paid_until = *self.paid_until.lock();
+        if paid_until <= deadline {
+            sleep_until(paid_until).await;
+        }
+        paid_until <= deadline
+    }
+
+    /// Counts bytes that were read since `began`.
+    fn count(&self, bytes: usize, began: Instant) {
+        let cost = Duration::from_secs_f64(bytes as f64 / MAX_BYTES_PER_SECOND);
+        let mut paid_until = self.paid_until.lock();
+        *paid_until = began.max(*paid_until) + cost;
+    }
+}
+
+/// Refreshes a client's metadata of a topic if they differ from those of this node.
+async fn learn_leaders(client: &Client, topic: &TopicImage) -> Result<()> {
+    let failed = |error| ApiError::of_read(&error);
+    let known = client.topic(&topic.name).await.map_err(failed)?;
+    let leaders = topic.partitions.iter().map(|it| it.leader.unwrap_or(-1));
+    if known.id != topic.id || !leaders.eq(known.partitions.iter().map(|it| it.leader)) {
+        client.refresh(&topic.name, false).await.map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Runs work on a blocking thread.
+async fn unpacking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| ApiError::unavailable(format!("the records were not read: {error}")))
+}

@@ -1,0 +1,198 @@
+//! Writes records.
+
+use std::time::Duration;
+
+use axum::Json;
+use bytes::Bytes;
+use dlog_client::{Client, Outgoing, Producer, ProducerConfig};
+use dlog_storage::record::Header;
+use serde::{Deserialize, Serialize};
+
+use crate::api::caller::Changer;
+use crate::api::error::{ApiError, Result};
+use crate::api::now_ms;
+use crate::api::wire::{Body, InPath, Long, check_count, check_name};
+
+/// Limit of records in a request.
+const MAX_RECORDS: usize = 100;
+
+/// Size limit of the keys, values and headers of a request.
+const MAX_BYTES: usize = 1 << 20;
+
+/// Time limit for writing the records, with all retries.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(in crate::api) struct NewRecords {
+    /// At most 100, with 1 MiB together.
+    records: Vec<NewRecord>,
+}
+
+/// Key and value are text, hex, or null.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct NewRecord {
+    key: Option<String>,
+    key_hex: Option<String>,
+    value: Option<String>,
+    value_hex: Option<String>,
+    #[serde(default)]
+    headers: Vec<NewHeader>,
+    /// Without it the key decides, as with Java's client.
+    partition: Option<i32>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct NewHeader {
+    key: String,
+    value: Option<String>,
+    value_hex: Option<String>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(in crate::api) struct Produced {
+    batches: Vec<ProducedBatch>,
+}
+
+/// Records with consecutive offsets.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct ProducedBatch {
+    partition: i32,
+    /// The offset of the first record.
+    offset: Long,
+    records: usize,
+}
+
+struct Decoded {
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+    headers: Vec<Header>,
+    partition: Option<i32>,
+}
+
+/// Writes records with `acks=all`. A missing topic is created if the cluster does that for producers.
+#[cfg_attr(test, utoipa::path(post, path = "/topics/{topic}/records", params(("topic" = String, Path)),
+    request_body = NewRecords, responses((status = 200, body = Produced))))]
+pub(in crate::api) async fn produce(
+    caller: Changer,
+    InPath(name): InPath<String>,
+    Body(new): Body<NewRecords>,
+) -> Result<Json<Produced>> {
+    check_name("the name", &name)?;
+    check_count("records", new.records.len(), MAX_RECORDS)?;
+    let records = new
+        .records
+        .into_iter()
+        .map(decode)
+        .collect::<Result<Vec<_>>>()?;
+    check_count(
+        "bytes of records",
+        records.iter().map(Decoded::bytes).sum(),
+        MAX_BYTES,
+    )?;
+    if records.is_empty() {
+        return Err(ApiError::invalid("the request has no records"));
+    }
+    let delivered = caller
+        .change(|client| send(client, &name, &records))
+        .await?;
+    let batches = delivered.into_iter().map(|batch| ProducedBatch {
+        partition: batch.partition,
+        offset: Long(batch.base_offset),
+        records: batch.records,
+    });
+    let batches = batches.collect();
+    Ok(Json(Produced { batches }))
+}
+
+async fn send(
+    client: Client,
+    topic: &str,
+    records: &[Decoded],
+) -> dlog_client::Result<Vec<dlog_client::Delivered>> {
+    let config = ProducerConfig {
+        delivery_timeout: DELIVERY_TIMEOUT,
+        // No batch leaves before all records were accepted.
+        batch_bytes: usize::MAX,
+        max_batch_bytes: usize::MAX,
+        ..ProducerConfig::default()
+    };
+    let mut producer = Producer::new(client, topic, config).await?;
+    for record in records {
+        let outgoing = Outgoing {
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &record.headers,
+            timestamp_ms: now_ms(),
+            partition: record.partition,
+        };
+        producer.send(outgoing).await?;
+    }
+    producer.flush().await?;
+    Ok(producer.take_delivered())
+}
+
+impl Decoded {
+    fn bytes(&self) -> usize {
+        let headers = self
+            .headers
+            .iter()
+            .flat_map(|it| [Some(&it.key), it.value.as_ref()]);
+        let parts = headers.chain([self.key.as_ref(), self.value.as_ref()]);
+        parts.flatten().map(Bytes::len).sum()
+    }
+}
+
+fn decode(record: NewRecord) -> Result<Decoded> {
+    let headers = record.headers.into_iter().map(|header| {
+        Ok(Header {
+            key: header.key.into(),
+            value: bytes_of("value", header.value, header.value_hex)?,
+        })
+    });
+    Ok(Decoded {
+        headers: headers.collect::<Result<_>>()?,
+        key: bytes_of("key", record.key, record.key_hex)?,
+        value: bytes_of("value", record.value, record.value_hex)?,
+        partition: record.partition,
+    })
+}
+
+/// Hex may have spaces and line breaks.
+fn bytes_of(name: &str, text: Option<String>, hex: Option<String>) -> Result<Option<Bytes>> {
+    let hex = match (text, hex) {
+        (text, None) => return Ok(text.map(Bytes::from)),
+        (None, Some(hex)) => hex,
+        (Some(_), Some(_)) => {
+            return Err(ApiError::invalid(format!(
+                "a record has {name} or {name}_hex, not both"
+            )));
+        }
+    };
+    let digits = hex
+        .chars()
+        .filter(|c| !c.is_whitespace())
+        .map(|c| c.to_digit(16));
+    let digits: Option<Vec<u32>> = digits.collect();
+    let wrong = || {
+        ApiError::invalid(format!(
+            "{name}_hex must have pairs of the digits 0 to 9 and a to f"
+        ))
+    };
+    let digits = digits
+        .filter(|digits| digits.len() % 2 == 0)
+        .ok_or_else(wrong)?;
+    Ok(Some(
+        digits
+            .chunks(2)
+            .map(|pair| (pair[0] * 16 + pair[1]) as u8)
+            .collect(),
+    ))
+}

@@ -1,0 +1,241 @@
+//! The request that browses, searches and tails a topic.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use dlog_client::partitioner::partition_for_key;
+use dlog_metadata::TopicImage;
+use dlog_security::acl::{Operation, Resource};
+use serde::{Deserialize, Serialize};
+
+use super::cursor::{Cursor, MAX_PARTITIONS, Range, offsets_in};
+use super::filter::{Filter, Matcher};
+use super::lane::{Gap, Order};
+use super::learn_leaders;
+use super::reading::Reading;
+use super::scan::Scan;
+use super::shown::Record;
+use crate::api::caller::Caller;
+use crate::api::error::{ApiError, Result};
+use crate::api::wire::{Body, InPath, Long, check_count};
+
+/// Limit of records in an answer.
+const MAX_RECORDS: usize = 500;
+
+/// A query. To continue it, send it again with the `cursor` of its last answer.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(in crate::api) struct RecordQuery {
+    #[serde(default)]
+    pub(super) order: Order,
+    /// At most 1,000. Without it: the partition of the key in `filters`, or the first 1,000.
+    partitions: Option<Vec<i32>>,
+    /// Searches a key in all partitions, not only in the one that Kafka's partitioner selects.
+    #[serde(default)]
+    any_partition: bool,
+    /// The first offset in each partition. A live tail begins at the end without this and `from_ms`.
+    pub(super) from_offset: Option<Long>,
+    /// The offset after the last one in each partition.
+    pub(super) until_offset: Option<Long>,
+    /// Only records of this time or later, Unix ms.
+    pub(super) from_ms: Option<Long>,
+    /// Each partition ends before its first record of this time or later, Unix ms.
+    pub(super) until_ms: Option<Long>,
+    /// A record must match all of them.
+    #[serde(default)]
+    filters: Vec<Filter>,
+    /// Leaves out the records of aborted and open transactions.
+    #[serde(default)]
+    pub(super) committed_only: bool,
+    /// Number of records, from 1 to 500.
+    limit: Option<usize>,
+    cursor: Option<String>,
+}
+
+/// A part of the result. It may have no records although the query is not finished.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(in crate::api) struct RecordAnswer {
+    records: Vec<Record>,
+    /// The offsets that this answer covers.
+    read: Vec<ReadRange>,
+    gaps: Vec<Gap>,
+    /// Null when the query is finished.
+    cursor: Option<String>,
+    /// Number of offsets that the whole query covers.
+    total: Long,
+    /// Number of offsets that remain. In a live tail: how far it is behind.
+    remaining: Long,
+    /// The time up to which all partitions were read.
+    reached_ms: Option<Long>,
+    /// The only partition that is read, because Kafka's partitioner selects it for the key.
+    key_partition: Option<i32>,
+    /// Partitions of the topic that the query leaves out.
+    other_partitions: usize,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct ReadRange {
+    partition: i32,
+    from: Long,
+    /// The offset after the last one.
+    to: Long,
+}
+
+/// Reads records. A request ends after 500 records, 1 MiB of answer, 32 MiB of reading or 500 ms.
+#[cfg_attr(test, utoipa::path(post, path = "/topics/{topic}/records/query", params(("topic" = String, Path)),
+    request_body = RecordQuery, responses((status = 200, body = RecordAnswer))))]
+pub(in crate::api) async fn query(
+    caller: Caller,
+    InPath(name): InPath<String>,
+    Body(query): Body<RecordQuery>,
+) -> Result<Json<RecordAnswer>> {
+    let topic = caller.topic(&name)?;
+    caller.require(Operation::Read, Resource::topic(&name))?;
+    let matcher = query.matcher()?;
+    let (partitions, key_partition) = query.choose(&topic, &matcher)?;
+    let mut cursor = query.cursor(&topic, &partitions, key_partition.is_some())?;
+    let _place = caller
+        .api
+        .reading
+        .enter(&caller.api.reading.queries)
+        .await?;
+    let client = caller.client().await?;
+    learn_leaders(&client, &topic).await?;
+    let reading = Reading {
+        caller: &caller,
+        client: &client,
+        topic: &topic,
+        query: &query,
+    };
+    let found = reading.ranges(&cursor.unknown).await;
+    cursor.add(found);
+    let limit = query.limit.unwrap_or(MAX_RECORDS).clamp(1, MAX_RECORDS);
+    let scan = reading
+        .run(Scan::new(query.order, matcher, limit, &cursor.ranges))
+        .await?;
+    // After a failure, an answer may still be in flight.
+    if cursor.unknown.is_empty() && scan.gaps.is_empty() {
+        client.done();
+    }
+    Ok(Json(RecordAnswer {
+        key_partition,
+        other_partitions: topic.partitions.len() - partitions.len(),
+        ..answer(query.order, cursor, scan)
+    }))
+}
+
+impl RecordQuery {
+    fn matcher(&self) -> Result<Matcher> {
+        if self.order == Order::Live && (self.until_offset.is_some() || self.until_ms.is_some()) {
+            return Err(ApiError::invalid(
+                "a live tail has no end: leave out until_offset and until_ms",
+            ));
+        }
+        Matcher::new(
+            self.filters.clone(),
+            self.from_ms.map(|it| it.0),
+            self.until_ms.map(|it| it.0),
+        )
+    }
+
+    /// The partitions to read, and the partition of the key if that is the only one.
+    fn choose(
+        &self,
+        topic: &TopicImage,
+        matcher: &Matcher,
+    ) -> Result<(BTreeSet<i32>, Option<i32>)> {
+        let count = topic.partitions.len();
+        if let Some(named) = &self.partitions {
+            check_count("partitions", named.len(), MAX_PARTITIONS)?;
+            return match named.iter().find(|at| topic.partition(**at).is_none()) {
+                Some(at) => Err(ApiError::invalid(format!(
+                    "{} has {count} partitions, and none is {at}",
+                    topic.name
+                ))),
+                None => Ok((named.iter().copied().collect(), None)),
+            };
+        }
+        Ok(
+            match matcher.key().filter(|_| !self.any_partition && count > 1) {
+                Some(key) => {
+                    let partition =
+                        partition_for_key(key.as_bytes(), i32::try_from(count).unwrap_or(i32::MAX));
+                    (BTreeSet::from([partition]), Some(partition))
+                }
+                None => ((0..).take(count.min(MAX_PARTITIONS)).collect(), None),
+            },
+        )
+    }
+
+    /// The cursor of the request, or a new one. A live tail reads a new partition from its beginning. A key may move to an old
+    /// partition then, whose records are not new.
+    fn cursor(
+        &self,
+        topic: &TopicImage,
+        partitions: &BTreeSet<i32>,
+        is_by_key: bool,
+    ) -> Result<Cursor> {
+        let Some(text) = &self.cursor else {
+            return Ok(Cursor {
+                topic: topic.id,
+                total: 0,
+                unknown: partitions.iter().copied().collect(),
+                ranges: Vec::new(),
+            });
+        };
+        let mut cursor = Cursor::decode(text)?;
+        if cursor.topic != topic.id {
+            return Err(ApiError::changed(format!(
+                "{} was deleted and created again",
+                topic.name
+            )));
+        }
+        if self.order == Order::Live && !is_by_key {
+            let known: BTreeSet<i32> = cursor.partitions().collect();
+            let new = partitions
+                .difference(&known)
+                .take(MAX_PARTITIONS - known.len());
+            cursor
+                .ranges
+                .extend(new.map(|partition| Range::new(*partition, 0, 0)));
+        }
+        Ok(cursor)
+    }
+}
+
+fn answer(order: Order, mut cursor: Cursor, scan: Scan) -> RecordAnswer {
+    let (rest, reached_ms) = (scan.rest(), scan.reached_ms());
+    let read = cursor.ranges.iter().zip(&rest).filter_map(|(before, now)| {
+        let (from, to) = match order {
+            Order::Newest => (now.to, before.to),
+            Order::Oldest | Order::Live => (before.from, now.from),
+        };
+        (from < to).then_some(ReadRange {
+            partition: now.partition,
+            from: Long(from),
+            to: Long(to),
+        })
+    });
+    let read = read.collect();
+    let mut gaps = scan.gaps;
+    let silent = |at: &i32| Gap::unavailable(*at, "its leader does not answer".to_owned());
+    gaps.extend(cursor.unknown.iter().map(silent));
+    cursor.ranges = rest;
+    cursor
+        .ranges
+        .retain(|range| order == Order::Live || range.len() > 0);
+    RecordAnswer {
+        records: scan.records,
+        read,
+        gaps,
+        total: Long(cursor.total),
+        remaining: Long(offsets_in(&cursor.ranges)),
+        reached_ms: reached_ms.map(Long),
+        cursor: cursor.partitions().next().map(|_| cursor.encode()),
+        key_partition: None,
+        other_partitions: 0,
+    }
+}

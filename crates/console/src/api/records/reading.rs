@@ -1,0 +1,156 @@
+//! The I/O of a query: looks up the ranges of partitions, and sends the fetches of a scan.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dlog_client::{Client, ClientError, ConsumerConfig, FetchAt, FetchResult, Position};
+use dlog_metadata::TopicImage;
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, timeout};
+
+use super::cursor::Range;
+use super::lane::{Order, Piece};
+use super::query::RecordQuery;
+use super::scan::{Outcome, ROUND_BYTES, Scan};
+use super::unpacking;
+use crate::api::caller::{Caller, ends_of};
+use crate::api::error::{ApiError, Result};
+
+/// A request begins no further round of fetches after this time.
+const SCAN_TIME: Duration = Duration::from_millis(500);
+
+/// Time limit of a leader for a fetch, and for the lookup of a time.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The reading of one request.
+pub(super) struct Reading<'a> {
+    pub(super) caller: &'a Caller,
+    pub(super) client: &'a Client,
+    pub(super) topic: &'a TopicImage,
+    pub(super) query: &'a RecordQuery,
+}
+
+impl Reading<'_> {
+    /// The ranges that the query covers in these partitions. Partitions whose leader does not answer are left out.
+    pub(super) async fn ranges(&self, partitions: &[i32]) -> Vec<Range> {
+        let query = self.query;
+        let positions: Vec<_> = partitions
+            .iter()
+            .map(|at| ends_of(self.topic, *at))
+            .collect();
+        let ends = partitions.iter().zip(self.caller.ahead(&positions).await);
+        let ends: Vec<_> = ends.filter_map(|(at, ends)| Some((*at, ends?))).collect();
+        let answering: Vec<i32> = ends.iter().map(|(at, _)| *at).collect();
+        let (from_ms, until_ms) = (query.from_ms.map(|it| it.0), query.until_ms.map(|it| it.0));
+        let (firsts, lasts) = tokio::join!(
+            self.offsets_at(&answering, from_ms, i64::MIN),
+            self.offsets_at(&answering, until_ms, i64::MAX)
+        );
+        let is_from_now =
+            query.order == Order::Live && query.from_offset.is_none() && from_ms.is_none();
+        let ranges = ends.into_iter().filter_map(|(partition, ends)| {
+            let from = query
+                .from_offset
+                .map_or(0, |it| it.0)
+                .max(*firsts.get(&partition)?);
+            let from = if is_from_now {
+                ends.end
+            } else {
+                from.min(ends.end).max(ends.start)
+            };
+            let to = query
+                .until_offset
+                .map_or(i64::MAX, |it| it.0)
+                .min(*lasts.get(&partition)?);
+            Some(Range::new(partition, from, to.min(ends.end)))
+        });
+        ranges.collect()
+    }
+
+    /// The offset of the first record of this time or later in each partition. Without a time it is `otherwise`.
+    async fn offsets_at(
+        &self,
+        partitions: &[i32],
+        time_ms: Option<i64>,
+        otherwise: i64,
+    ) -> BTreeMap<i32, i64> {
+        let Some(time_ms) = time_ms.filter(|_| !partitions.is_empty()) else {
+            return partitions.iter().map(|at| (*at, otherwise)).collect();
+        };
+        let position = Position::Timestamp(time_ms);
+        let looking = self
+            .client
+            .known_offsets(&self.topic.name, partitions, position, false);
+        timeout(LEADER_TIMEOUT, looking)
+            .await
+            .map(|found| found.0)
+            .unwrap_or_default()
+    }
+
+    /// Fetches until the scan is complete, or its time is over. The first round is always sent.
+    pub(super) async fn run(&self, mut scan: Scan) -> Result<Scan> {
+        let (limits, deadline) = (&self.caller.api.reading, Instant::now() + SCAN_TIME);
+        let config = ConsumerConfig {
+            max_bytes: ROUND_BYTES as i32,
+            committed_only: self.query.committed_only,
+            ..ConsumerConfig::default()
+        };
+        loop {
+            let (fetches, began, read_before) =
+                (scan.next_fetches(), Instant::now(), scan.read_bytes);
+            if fetches.is_empty() {
+                return Ok(scan);
+            }
+            let fetching =
+                self.client
+                    .fetch_once(&self.topic.name, &fetches, &config, LEADER_TIMEOUT);
+            let outcomes = self.outcomes(&fetches, fetching.await).await?;
+            let taking = move || {
+                scan.take(outcomes);
+                scan
+            };
+            scan = unpacking(taking).await?;
+            limits.count(scan.read_bytes - read_before, began);
+            if Instant::now() >= deadline || !limits.wait_for_rate(deadline).await {
+                return Ok(scan);
+            }
+        }
+    }
+
+    async fn outcomes(
+        &self,
+        fetches: &[FetchAt],
+        results: Vec<FetchResult>,
+    ) -> Result<Vec<Outcome>> {
+        let is_outside = |result: &FetchResult| is(result, ResponseError::OffsetOutOfRange);
+        let outside = fetches
+            .iter()
+            .zip(&results)
+            .filter(|(_, result)| is_outside(result));
+        let positions: Vec<_> = outside
+            .map(|(at, _)| ends_of(self.topic, at.partition))
+            .collect();
+        let mut ends = self.caller.ahead(&positions).await.into_iter();
+        let outcomes = results.into_iter().map(|result| {
+            let ends = is_outside(&result).then(|| ends.next().flatten()).flatten();
+            let is_forbidden = is(&result, ResponseError::TopicAuthorizationFailed);
+            match (result, ends) {
+                (Err(error), _) if is_forbidden => Err(ApiError::of_read(&error)),
+                (Err(_), Some(ends)) => Ok(Outcome::OutOfRange(ends.start, ends.end)),
+                (Err(error), None) => Ok(Outcome::Unavailable(error.to_string())),
+                (Ok(fetched), _) => Ok(Outcome::Piece(Piece {
+                    next: fetched.next_offset(),
+                    end: fetched.end,
+                    high_watermark: fetched.high_watermark,
+                    batches: fetched.batches.into(),
+                })),
+            }
+        });
+        outcomes.collect()
+    }
+}
+
+pub(super) fn is(result: &FetchResult, code: ResponseError) -> bool {
+    let error: Option<&ClientError> = result.as_ref().err().map(|error| &**error);
+    error.and_then(ClientError::response_error) == Some(code)
+}

@@ -1,0 +1,161 @@
+//! Records as the API shows them: as previews, and in the JSON of `dlog consume --json`.
+
+use dlog_storage::record::RecordRef;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use crate::api::wire::Long;
+
+/// Size limit of the preview of a key or a value.
+const PREVIEW_BYTES: usize = 2 << 10;
+
+/// Size limit of the preview of a header's name or value.
+const HEADER_PREVIEW_BYTES: usize = 256;
+
+/// Limit of headers in a preview.
+const MAX_HEADERS: usize = 32;
+
+/// Approximate size of a record or a header in an answer, without its bytes.
+const FRAME_BYTES: usize = 128;
+
+/// The preview of a record.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct Record {
+    pub(super) partition: i32,
+    pub(super) offset: Long,
+    /// Unix ms; -1 without a timestamp.
+    pub(super) timestamp_ms: Long,
+    key: Option<Preview>,
+    value: Option<Preview>,
+    /// The first 32.
+    headers: Vec<RecordHeader>,
+    header_count: usize,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct RecordHeader {
+    key: Preview,
+    value: Option<Preview>,
+}
+
+/// The beginning of some bytes: as `text` if all of them are UTF-8, otherwise as `hex`.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct Preview {
+    /// The size of the whole.
+    bytes: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    text: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hex: Option<String>,
+    /// Whether the whole is longer.
+    is_cut: bool,
+}
+
+impl Preview {
+    fn new(bytes: &[u8], limit: usize) -> Self {
+        let text = str::from_utf8(bytes).ok();
+        Self {
+            bytes: bytes.len(),
+            text: text.map(|text| text[..text.floor_char_boundary(limit)].to_owned()),
+            hex: text
+                .is_none()
+                .then(|| hex(&bytes[..bytes.len().min(limit)])),
+            is_cut: bytes.len() > limit,
+        }
+    }
+
+    /// JSON writes a control character as six bytes, and others as at most two.
+    fn answer_bytes(&self) -> usize {
+        let text = self.text.as_ref().or(self.hex.as_ref());
+        let escaped = |byte: u8| match byte {
+            ..b' ' => 6,
+            b'"' | b'\\' => 2,
+            _ => 1,
+        };
+        text.map_or(0, |text| text.bytes().map(escaped).sum())
+    }
+}
+
+impl Record {
+    pub(super) fn new(partition: i32, record: &RecordRef<'_>) -> Self {
+        let headers = record
+            .headers()
+            .take(MAX_HEADERS)
+            .map(|(key, value)| RecordHeader {
+                key: Preview::new(key, HEADER_PREVIEW_BYTES),
+                value: value.map(|value| Preview::new(value, HEADER_PREVIEW_BYTES)),
+            });
+        Self {
+            partition,
+            offset: Long(record.offset),
+            timestamp_ms: Long(record.timestamp_ms),
+            key: record.key.map(|key| Preview::new(key, PREVIEW_BYTES)),
+            value: record.value.map(|value| Preview::new(value, PREVIEW_BYTES)),
+            headers: headers.collect(),
+            header_count: record.header_count(),
+        }
+    }
+
+    /// Its approximate size in an answer.
+    pub(super) fn answer_bytes(&self) -> usize {
+        let headers = self
+            .headers
+            .iter()
+            .flat_map(|it| [Some(&it.key), it.value.as_ref()]);
+        let previews = headers
+            .chain([self.key.as_ref(), self.value.as_ref()])
+            .flatten();
+        FRAME_BYTES * (2 + self.headers.len()) + previews.map(Preview::answer_bytes).sum::<usize>()
+    }
+}
+
+/// A whole record in the form that `dlog consume --json` prints and `dlog produce --input json` reads.
+pub(super) fn json_line(topic: &str, partition: i32, record: &RecordRef<'_>) -> Vec<u8> {
+    let pair = |key: Option<&[u8]>, value: Option<&[u8]>| {
+        let fields =
+            [("key", key), ("value", value)].map(|(name, bytes)| match bytes.map(str::from_utf8) {
+                None => (name.to_owned(), Value::Null),
+                Some(Ok(text)) => (name.to_owned(), text.into()),
+                Some(Err(_)) => (format!("{name}_hex"), hex(bytes.unwrap_or_default()).into()),
+            });
+        Map::from_iter(fields)
+    };
+    let mut object = pair(record.key, record.value);
+    let headers = record
+        .headers()
+        .map(|(key, value)| Value::Object(pair(Some(key), value)));
+    object.insert("headers".to_owned(), headers.collect());
+    object.insert("topic".to_owned(), topic.into());
+    object.insert("partition".to_owned(), partition.into());
+    object.insert("offset".to_owned(), record.offset.into());
+    object.insert("timestamp_ms".to_owned(), record.timestamp_ms.into());
+    format!("{}\n", Value::Object(object)).into_bytes()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble)]);
+    bytes
+        .iter()
+        .flat_map(|byte| [digit(byte >> 4), digit(byte & 15)])
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_preview_cuts_no_character_and_shows_other_bytes_as_hex() {
+        let cut = Preview::new("aä".as_bytes(), 2);
+        assert_eq!(
+            (cut.text.as_deref(), cut.bytes, cut.is_cut),
+            (Some("a"), 3, true)
+        );
+        let binary = Preview::new(b"ab\xff", 2);
+        assert_eq!((binary.text, binary.hex.as_deref()), (None, Some("6162")));
+        assert!(!Preview::new(b"ab", 2).is_cut);
+    }
+}

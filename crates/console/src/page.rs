@@ -1,0 +1,69 @@
+//! The files of the page. `cargo xtask web` builds them into `web/dist`, and the program embeds them.
+//!
+//! Their names are the same in all releases, so that no file is missing during a rolling upgrade. Browsers check them by `ETag`.
+
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+
+/// The checksum of the page's sources.
+pub(crate) const VERSION: &str = include_str!("../web/dist/sources.sha256").trim_ascii_end();
+
+/// Path, type and content of each file.
+const FILES: [(&str, &str, &[u8]); 4] = [
+    (
+        "/",
+        "text/html; charset=utf-8",
+        include_bytes!("../web/dist/index.html"),
+    ),
+    (
+        "/console.js",
+        "text/javascript; charset=utf-8",
+        include_bytes!("../web/dist/console.js"),
+    ),
+    (
+        "/console.css",
+        "text/css; charset=utf-8",
+        include_bytes!("../web/dist/console.css"),
+    ),
+    (
+        "/icon.svg",
+        "image/svg+xml",
+        include_bytes!("../web/dist/icon.svg"),
+    ),
+];
+
+/// The page runs only its own script, talks only to its own node, and cannot be framed.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+    base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
+
+pub(crate) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
+    FILES
+        .into_iter()
+        .fold(Router::new(), |router, (path, kind, content)| {
+            router.route(
+                path,
+                get(move |headers: HeaderMap| async move { file(&headers, kind, content) }),
+            )
+        })
+}
+
+fn file(request: &HeaderMap, kind: &'static str, content: &'static [u8]) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, kind),
+        (header::CACHE_CONTROL, "no-cache"),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "same-origin"),
+    ];
+    let tag = [(header::ETAG, format!("\"{VERSION}\""))];
+    // A proxy that compresses the file makes the tag a weak one.
+    let known = request
+        .get(header::IF_NONE_MATCH)
+        .and_then(|tags| tags.to_str().ok());
+    match known.is_some_and(|tags| tags.contains(VERSION)) {
+        true => (StatusCode::NOT_MODIFIED, headers, tag).into_response(),
+        false => (headers, tag, content).into_response(),
+    }
+}

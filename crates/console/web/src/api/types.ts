@@ -1,0 +1,459 @@
+// Generated from openapi.json by `cargo xtask docs`.
+
+export type Long = string;
+export type Field = "key" | "value" | "header" | "json";
+export type Test = "is" | "has" | "null";
+export type GapReason = "deleted" | "too_large" | "unreadable" | "open_transaction" | "unavailable";
+export type GroupOrder = "lag" | "records" | "name" | "state" | "members";
+export type NodeContact = "asking" | "answers" | "silent" | "older_release";
+export type NodeState = "serving" | "starting" | "stopping" | "down";
+export type Order = "newest" | "oldest" | "live";
+export type Problem =
+  | {
+      kind: "no_controller";
+    }
+  | (Affected & {
+      kind: "without_leader";
+    })
+  | (Affected & {
+      kind: "below_minimum";
+    })
+  | {
+      kind: "node_down";
+      node: number;
+    }
+  | {
+      kind: "node_silent";
+      node: number;
+    }
+  | {
+      kind: "older_release";
+      node: number;
+    }
+  | {
+      disk: Disk;
+      kind: "disk";
+      node: number;
+    }
+  | {
+      kind: "offline_replicas";
+      node: number;
+      replicas: number;
+    }
+  | (Affected & {
+      kind: "under_replicated";
+    })
+  | {
+      group: string;
+      kind: "group_behind";
+      lag: GroupLag;
+      members: number;
+      topic: string;
+    };
+export type Part = "key" | "value" | "record";
+export type Target =
+  | "earliest"
+  | "latest"
+  | {
+      time_ms: Long;
+    }
+  | {
+      offset: Long;
+    }
+  | {
+      shift: Long;
+    }
+  | {
+      offsets: NewOffset[];
+    };
+export type TopicChange =
+  | {
+      partitions: {
+        expected: number;
+        total: number;
+      };
+    }
+  | {
+      settings: SettingChange[];
+    };
+export type TopicOrder = "name" | "partitions" | "traffic" | "size" | "problems";
+
+export interface Api {}
+export interface Acl {
+  host: string;
+  name: string;
+  operation: string;
+  pattern_type: string;
+  permission: string;
+  principal: string;
+  resource_type: string;
+}
+export interface AclList {
+  acls: Acl[];
+  mode: string;
+  page: Page;
+}
+export interface Page {
+  next?: number | null;
+  total: number;
+}
+export interface Affected {
+  partitions: number;
+  topic: string;
+  topics: number;
+}
+export interface ApiError {
+  error: string;
+  help: string;
+  message: string;
+  progress?: Progress | null;
+}
+export interface Progress {
+  opened: Long;
+  remaining: Long;
+}
+export interface ClientRow {
+  address: string;
+  client_id?: string | null;
+  node: number;
+  software?: string | null;
+  user?: string | null;
+}
+export interface Denial {
+  count: Long;
+  host: string;
+  last_ms: Long;
+  name: string;
+  operation: string;
+  principal: string;
+  resource_type: string;
+}
+export interface DenialList {
+  denials: Denial[];
+  page: Page;
+  silent_nodes: number[];
+}
+export interface Disk {
+  free_bytes: Long;
+  is_filling_up: boolean;
+  is_full: boolean;
+  used_bytes: Long;
+}
+export interface Filter {
+  field: Field;
+  name?: string | null;
+  test: Test;
+  text?: string;
+}
+export interface Gap {
+  from?: Long | null;
+  message?: string | null;
+  partition: number;
+  reason: GapReason;
+  to?: Long | null;
+}
+export interface GroupDetails {
+  id: string;
+  kind: string;
+  lag?: GroupLag | null;
+  member_count: number;
+  members: MemberRow[];
+  missing_rights: string[];
+  page: Page;
+  partitions: OffsetRow[];
+  state: string;
+  topics: string[];
+}
+export interface GroupLag {
+  age_ms?: Long | null;
+  is_behind: boolean;
+  records: Long;
+  unknown_partitions: number;
+}
+export interface MemberRow {
+  assigned: {
+    [k: string]: number[];
+  };
+  assigned_count: number;
+  client_id: string;
+  host: string;
+  id: string;
+  instance_id?: string | null;
+}
+export interface OffsetRow {
+  client_id?: string | null;
+  committed?: Long | null;
+  end?: Long | null;
+  lag?: GroupLag | null;
+  partition: number;
+  start?: Long | null;
+  topic: string;
+}
+export interface GroupList {
+  behind: number;
+  groups: GroupRow[];
+  missing_nodes: number[];
+  page: Page;
+}
+export interface GroupRow {
+  id: string;
+  kind: string;
+  lag?: GroupLag | null;
+  members: number;
+  old_since_ms?: Long | null;
+  state: string;
+  topic_count: number;
+  topics: string[];
+}
+export interface Login {
+  password?: string | null;
+  token?: string | null;
+  user?: string | null;
+}
+export interface Move {
+  from?: Long | null;
+  partition: number;
+  to?: Long | null;
+  topic: string;
+}
+export interface NewHeader {
+  key: string;
+  value?: string | null;
+  value_hex?: string | null;
+}
+export interface NewOffset {
+  offset?: Long | null;
+  partition: number;
+  topic: string;
+}
+export interface NewPassword {
+  password: string;
+  user: string;
+}
+export interface NewRecord {
+  headers?: NewHeader[];
+  key?: string | null;
+  key_hex?: string | null;
+  partition?: number | null;
+  value?: string | null;
+  value_hex?: string | null;
+}
+export interface NewRecords {
+  records: NewRecord[];
+}
+export interface NewTopic {
+  name: string;
+  partitions?: number | null;
+  replicas?: number | null;
+  settings?: {
+    [k: string]: string;
+  };
+}
+export interface NodeList {
+  nodes: NodeRow[];
+  page: Page;
+}
+export interface NodeRow {
+  address?: string | null;
+  bytes?: Long | null;
+  contact: NodeContact;
+  disk?: Disk | null;
+  id: number;
+  in_sync: number;
+  is_controller: boolean;
+  is_leaving: boolean;
+  leads: number;
+  offline_replicas?: number | null;
+  old_since_ms?: Long | null;
+  rack?: string | null;
+  reasons_to_keep?: string[] | null;
+  records_in?: number | null;
+  release?: string | null;
+  replicas: number;
+  state: NodeState;
+  votes: boolean;
+}
+export interface Overview {
+  busiest: TopicRow[];
+  controller?: number | null;
+  group_count: number;
+  groups_behind: number;
+  has_all_groups: boolean;
+  health: PartitionHealth;
+  highest_lag?: GroupRow | null;
+  node_count: number;
+  nodes: NodeRow[];
+  partition_count: number;
+  problem_count: number;
+  problems: Problem[];
+  produce_p99_ms?: number | null;
+  topic_count: number;
+  traffic?: Traffic | null;
+}
+export interface TopicRow {
+  bytes?: Long | null;
+  group_count: number;
+  groups: Reader[];
+  health: PartitionHealth;
+  is_internal: boolean;
+  name: string;
+  offsets?: Long | null;
+  old_since_ms?: Long | null;
+  partitions: number;
+  replicas: number;
+  traffic?: Traffic | null;
+}
+export interface Reader {
+  id: string;
+  lag?: GroupLag | null;
+  members: number;
+}
+export interface PartitionHealth {
+  below_minimum: number;
+  moving: number;
+  under_replicated: number;
+  without_leader: number;
+}
+export interface Traffic {
+  bytes_in: number;
+  bytes_out: number;
+  records_in: number;
+}
+export interface PartitionRow {
+  bytes?: Long | null;
+  end?: Long | null;
+  in_sync: number[];
+  is_moving: boolean;
+  leader?: number | null;
+  partition: number;
+  replicas: number[];
+  start?: Long | null;
+}
+export interface Preview {
+  bytes: number;
+  hex?: string | null;
+  is_cut: boolean;
+  text?: string | null;
+}
+export interface Produced {
+  batches: ProducedBatch[];
+}
+export interface ProducedBatch {
+  offset: Long;
+  partition: number;
+  records: number;
+}
+export interface Quota {
+  client_id?: string | null;
+  consumer_byte_rate?: number | null;
+  producer_byte_rate?: number | null;
+  user?: string | null;
+}
+export interface QuotaList {
+  page: Page;
+  quotas: Quota[];
+}
+export interface ReadRange {
+  from: Long;
+  partition: number;
+  to: Long;
+}
+export interface ShownRecord {
+  header_count: number;
+  headers: RecordHeader[];
+  key?: Preview | null;
+  offset: Long;
+  partition: number;
+  timestamp_ms: Long;
+  value?: Preview | null;
+}
+export interface RecordHeader {
+  key: Preview;
+  value?: Preview | null;
+}
+export interface RecordAnswer {
+  cursor?: string | null;
+  gaps: Gap[];
+  key_partition?: number | null;
+  other_partitions: number;
+  reached_ms?: Long | null;
+  read: ReadRange[];
+  records: ShownRecord[];
+  remaining: Long;
+  total: Long;
+}
+export interface RecordQuery {
+  any_partition?: boolean;
+  committed_only?: boolean;
+  cursor?: string | null;
+  filters?: Filter[];
+  from_ms?: Long | null;
+  from_offset?: Long | null;
+  limit?: number | null;
+  order?: Order;
+  partitions?: number[] | null;
+  until_ms?: Long | null;
+  until_offset?: Long | null;
+}
+export interface ResetExecution {
+  moves: Move[];
+}
+export interface ResetPlan {
+  adjusted: number;
+  members: number;
+  moves: Move[];
+  repeated: Long;
+  skipped: Long;
+}
+export interface ResetRequest {
+  partitions?: number[] | null;
+  to: Target;
+  topic?: string | null;
+}
+export interface Session {
+  bootstrap?: string | null;
+  cluster_id: string;
+  has_logins: boolean;
+  is_read_only: boolean;
+  may_create_topics: boolean;
+  missing_rights: string[];
+  node: number;
+  user?: string | null;
+}
+export interface SettingChange {
+  expected?: string | null;
+  name: string;
+  value?: string | null;
+}
+export interface SettingRow {
+  has_effect: boolean;
+  help?: string | null;
+  is_set: boolean;
+  name: string;
+  value?: string | null;
+}
+export interface TopicClients {
+  clients: ClientRow[];
+  is_incomplete: boolean;
+  page: Page;
+}
+export interface TopicDetails {
+  id: string;
+  missing_rights: string[];
+  name: string;
+  page: Page;
+  partition_count: number;
+  partitions: PartitionRow[];
+  summary?: TopicRow | null;
+}
+export interface TopicList {
+  page: Page;
+  topics: TopicRow[];
+}
+export interface TopicSettings {
+  settings: SettingRow[];
+}
+export interface UserList {
+  page: Page;
+  users: string[];
+}

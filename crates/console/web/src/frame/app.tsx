@@ -1,0 +1,135 @@
+// The frame around all pages, and the screens for a node that starts or asks for a login.
+
+import type { JSX } from "preact";
+import { useEffect } from "preact/hooks";
+import { type Failure, isLost, isOutdated, needsLogin } from "../api/client";
+import { loading, usePoll } from "../api/poll";
+import type { Overview, Session } from "../api/types";
+import { counted, sentence, whole } from "../lib/format";
+import { AccessPage } from "../pages/access/page";
+import { GroupPage } from "../pages/group";
+import { GroupsPage } from "../pages/groups";
+import { NodesPage } from "../pages/nodes";
+import { OverviewPage } from "../pages/overview";
+import { TopicPage } from "../pages/topic";
+import { TopicsPage } from "../pages/topics";
+import { Copy, Head, Warning } from "../parts/layout";
+import { addSamples } from "./history";
+import { Keys } from "./keys";
+import { Login } from "./login";
+import { Navigation, TopBar } from "./navigation";
+import { address, command, notice, overview, session } from "./state";
+
+export function App(): JSX.Element {
+  // Nothing of one user stays on the screen for the next: the login loads the page again.
+  return needsLogin.value ? <Login /> : <Connected />;
+}
+
+function Connected(): JSX.Element {
+  const { data, failure } = usePoll<Session>("session");
+  useEffect(() => {
+    session.value = data;
+  }, [data]);
+  return session.value ? <Frame failure={failure} /> : <Waiting failure={failure} />;
+}
+
+function startText(failure: Failure): string {
+  const { opened = "0", remaining = "0" } = failure.details.progress ?? {};
+  if (opened === "0" && remaining === "0") return "It reads its metadata, or waits for the other nodes. Its log has the details.";
+  return `It has opened ${counted(opened, "partition")}, and ${whole(remaining)} remain.`;
+}
+
+function Waiting({ failure }: { failure?: Failure }): JSX.Element {
+  const { opened, remaining } = failure?.details.progress ?? {};
+  const total = Number(opened) + Number(remaining);
+  return (
+    <main class="alone" aria-live="polite">
+      {failure?.code === "starting" ? (
+        <Head title="This node is starting." facts={startText(failure)} />
+      ) : (
+        <Head title={failure ? sentence(failure.message) : "Connecting…"} facts={failure?.details.help} />
+      )}
+      {total > 0 && <progress aria-label="Opened partitions" value={Number(opened)} max={total} />}
+    </main>
+  );
+}
+
+function Frame({ failure }: { failure?: Failure }): JSX.Element {
+  const { data } = usePoll<Overview>("overview");
+  useEffect(() => {
+    overview.value = data;
+    if (data) addSamples(data);
+  }, [data]);
+  return (
+    <div class={isLost.value ? "app lost" : "app"}>
+      <TopBar />
+      <Navigation />
+      <main>
+        {loading.value > 0 && <div class="loading" />}
+        <div role="status">
+          <Banners failure={failure} />
+        </div>
+        <Page />
+      </main>
+      <CommandBar />
+      <Keys />
+    </div>
+  );
+}
+
+function Banners({ failure }: { failure?: Failure }): JSX.Element {
+  const here = session.value?.node;
+  const others = overview.value?.nodes.filter((node) => node.id !== here) ?? [];
+  const names = others.map((node) => `node ${node.id}${node.address ? ` (${node.address.replace(/:\d+$/, "")})` : ""}`);
+  return (
+    <>
+      {failure && (
+        <Warning>
+          {failure.code === "starting"
+            ? `Node ${here} is starting. ${startText(failure)}`
+            : `Node ${here} ${failure.code === "stopping" ? "is stopping" : "does not answer"}.`}{" "}
+          The values below are old, and the page keeps trying. {names.length > 0 && `Also with a console: ${names.join(", ")}.`}
+        </Warning>
+      )}
+      {isOutdated.value && (
+        <p class="note">
+          The node has another release than this page.{" "}
+          <button type="button" class="link" onClick={() => location.reload()}>
+            Reload the page
+          </button>
+        </p>
+      )}
+      {notice.value && (
+        <p class="note row">
+          <bdi class="grow">{notice.value}</bdi>
+          <button type="button" class="small" onClick={() => (notice.value = undefined)}>
+            Dismiss
+          </button>
+        </p>
+      )}
+    </>
+  );
+}
+
+function Page(): JSX.Element {
+  const { path, query } = address.value;
+  const [page, name, tab] = path;
+  if (page === undefined) return <OverviewPage />;
+  if (page === "topics") return name ? <TopicPage key={name} name={name} tab={tab ?? "records"} /> : <TopicsPage />;
+  if (page === "groups") return <GroupsPage />;
+  if (page === "group" && query.id !== undefined) return <GroupPage key={query.id} id={query.id} />;
+  if (page === "nodes") return <NodesPage />;
+  if (page === "access") return <AccessPage tab={name ?? "users"} />;
+  return <Head title="There is no such page." facts={<a href="#/">Go to the overview</a>} />;
+}
+
+function CommandBar(): JSX.Element {
+  const line = command.value;
+  return (
+    <footer class="command">
+      <span class="dim">As a command</span>
+      <code class="grow cut">{line ?? "none: a name has control characters"}</code>
+      {line && <Copy text={line} />}
+    </footer>
+  );
+}

@@ -1,0 +1,58 @@
+// Finds topics, groups and nodes by a part of their name.
+
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { usePoll } from "../api/poll";
+import type { GroupList, TopicList } from "../api/types";
+import { groupHref, topicHref } from "../lib/address";
+import { Dialog } from "../parts/dialog";
+import { moveFocus } from "../parts/table";
+import { Name } from "../parts/values";
+import { overview } from "./state";
+
+/** The results of each kind. */
+const LIMIT = 6;
+const REFRESH_MS = 30_000;
+
+export function Search({ onClose }: { onClose: () => void }): JSX.Element {
+  const [text, setText] = useState("");
+  const query = { filter: text, sort: "name", limit: LIMIT };
+  const topics = usePoll<TopicList>("topics", query, REFRESH_MS).data;
+  const groups = usePoll<GroupList>("groups", query, REFRESH_MS).data;
+  const has = (name: string): boolean => name.toLowerCase().includes(text.trim().toLowerCase());
+  const nodes = overview.value?.nodes.filter((node) => has(`node ${node.id} ${node.address ?? ""} ${node.rack ?? ""}`)) ?? [];
+  // The answers may still be those to an earlier text.
+  const results = [
+    ...(topics?.topics ?? []).map(({ name }) => ({ kind: "topic", name, target: topicHref(name) })).filter((it) => has(it.name)),
+    ...(groups?.groups ?? []).map(({ id }) => ({ kind: "group", name: id, target: groupHref(id) })).filter((it) => has(it.name)),
+    ...nodes.slice(0, LIMIT).map(({ id }) => ({ kind: "node", name: `node ${id}`, target: "#/nodes" })),
+  ];
+  const onKeyDown = (event: KeyboardEvent): void => {
+    const within = event.currentTarget as HTMLElement;
+    if (event.key === "Enter" && event.target instanceof HTMLInputElement) within.querySelector("a")?.click();
+    else if (event.key === "ArrowDown" || event.key === "ArrowUp") moveFocus(within, event.key === "ArrowDown" ? 1 : -1);
+    else return;
+    event.preventDefault();
+  };
+  return (
+    <Dialog title="Search" onClose={onClose}>
+      <form class="search" onKeyDown={onKeyDown}>
+        <input
+          aria-label="Topic, group or node"
+          placeholder="Topic, group or node"
+          onInput={(event) => setText(event.currentTarget.value)}
+        />
+        {results.map(({ kind, name, target }) => (
+          <a key={kind + name} class="open row" href={target} onClick={onClose}>
+            <span class="grow cut">
+              <Name of={name} />
+            </span>
+            <small>{kind}</small>
+          </a>
+        ))}
+        {results.length === 0 && <p class="dim">No topic, group or node has this in its name.</p>}
+        {(topics?.page.next != null || groups?.page.next != null) && <small>There are more. Type more of the name.</small>}
+      </form>
+    </Dialog>
+  );
+}

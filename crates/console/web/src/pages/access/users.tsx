@@ -1,0 +1,100 @@
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { change, read } from "../../api/client";
+import type { UserList } from "../../api/types";
+import { dlog, session, useView } from "../../frame/state";
+import { type Change, ChangeDialog, Field } from "../../parts/dialog";
+import { Action, Warning } from "../../parts/layout";
+import { type Column, Table } from "../../parts/table";
+import { Name } from "../../parts/values";
+import { blockedBy, List, useList } from "./list";
+
+async function exists(user: string): Promise<boolean> {
+  return (await read<UserList>("users", { query: { filter: user } })).users.includes(user);
+}
+
+export function Users(): JSX.Element {
+  useView("Users", dlog("user list"));
+  const list = useList<UserList>("users");
+  const [dialog, setDialog] = useState<{ user?: string; removes?: boolean }>();
+  const [blocked, close] = [blockedBy("ALTER"), (): void => setDialog(undefined)];
+  const actions = (user: string): JSX.Element => (
+    <span class="row">
+      <Action blocked={blocked} onClick={() => setDialog({ user })}>
+        New password…
+      </Action>
+      <Action blocked={blocked} onClick={() => setDialog({ user, removes: true })}>
+        Remove…
+      </Action>
+    </span>
+  );
+  const columns: Column<string>[] = [
+    { title: "User", class: "wide", cell: (user) => <Name of={user} /> },
+    { title: "Change", cell: actions },
+  ];
+  const add = (
+    <Action blocked={blocked} onClick={() => setDialog({})}>
+      Add user…
+    </Action>
+  );
+  return (
+    <>
+      <List what="users" list={list} tools={add}>
+        <Table
+          label="Users"
+          columns={columns}
+          rows={list.data?.users ?? []}
+          rowKey={(user) => user}
+          source={`${list.source} ${list.data?.page.total}`}
+          empty="No such user has a password."
+        />
+      </List>
+      {dialog?.removes && dialog.user ? (
+        <RemoveDialog user={dialog.user} onClose={close} />
+      ) : (
+        dialog && <PasswordDialog user={dialog.user} onClose={close} />
+      )}
+    </>
+  );
+}
+
+function PasswordDialog({ user, onClose }: { user?: string; onClose: () => void }): JSX.Element {
+  const prepare = (field: (name: string) => string): Change => {
+    const body = { user: user ?? field("user").trim(), password: field("password") };
+    return {
+      send: async () => {
+        if (!user && (await exists(body.user))) throw new Error(`The user ${body.user} exists. Its row sets a new password.`);
+        await change("PUT", "users", { body });
+      },
+      // No request shows a password, and setting it twice does no harm.
+      isMade: async () => !user && (await exists(body.user)),
+      done: () => (user ? `${user} has a new password.` : `The user ${body.user} is added. ACLs give it rights.`),
+    };
+  };
+  return (
+    <ChangeDialog title={user ? `New password for ${user}` : "Add a user"} submit="Save" prepare={prepare} onClose={onClose}>
+      {!user && (
+        <Field label="User">
+          <input name="user" required autocomplete="off" autocapitalize="none" />
+        </Field>
+      )}
+      <Field label="Password" hint={user && "The user's sessions in the console end. Open Kafka connections stay."}>
+        <input name="password" type="password" required autocomplete="new-password" />
+      </Field>
+    </ChangeDialog>
+  );
+}
+
+function RemoveDialog({ user, onClose }: { user: string; onClose: () => void }): JSX.Element {
+  const prepare = (): Change => ({
+    send: () => change("DELETE", "users", { query: { user } }),
+    isMade: async () => !(await exists(user)),
+    done: () => `The user ${user} is removed.`,
+  });
+  return (
+    <ChangeDialog title={`Remove ${user}`} submit="Remove" isDangerous prepare={prepare} onClose={onClose}>
+      <p>The connections of this user end at once. Its ACLs stay.</p>
+      {user === session.value?.user && <Warning>You are logged in as this user.</Warning>}
+    </ChangeDialog>
+  );
+}

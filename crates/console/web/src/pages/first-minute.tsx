@@ -1,0 +1,62 @@
+// The overview of a cluster without topics: commands that send a record, and the records as they arrive.
+
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { dlog, overview, session, useView } from "../frame/state";
+import { topicHref } from "../lib/address";
+import { commandLine } from "../lib/shell";
+import { Action, Copy, Head, Panel } from "../parts/layout";
+import { ProduceDialog } from "./records/produce";
+import { useReader } from "./records/reader";
+import { RecordTable } from "./records/table";
+
+const TOPIC = "greetings";
+const SHOWN_RECORDS = 8;
+
+export function FirstMinute(): JSX.Element {
+  useView("Overview", dlog("consume", [TOPIC], { "--from": "beginning" }));
+  const [isProducing, setIsProducing] = useState(false);
+  const broker = session.value?.bootstrap ?? "127.0.0.1:9092";
+  const topic = overview.value?.busiest[0]?.name;
+  const examples = [
+    ["From a terminal", `echo hello | ${dlog("produce", [TOPIC])}`],
+    ["With kcat", `echo hello | ${commandLine("kcat -P", [], { "-b": broker, "-t": TOPIC })}`],
+    [
+      "From Python",
+      `from kafka import KafkaProducer\np = KafkaProducer(bootstrap_servers=${JSON.stringify(broker)})\np.send("${TOPIC}", b"hello").get()`,
+    ],
+  ] as const;
+  return (
+    <div class="first">
+      <Head
+        title={topic ? "The first topic is there." : "The cluster runs, and has no topics yet."}
+        facts={`Every Kafka client works with ${broker}. Records appear here when they arrive.`}
+      />
+      <div class="halves">
+        <Panel>
+          {examples.map(([title, text]) => (
+            <div key={title} class="item">
+              <div class="row">
+                <h2 class="grow">{title}</h2>
+                <Copy text={text} />
+              </div>
+              <pre class="well">{text}</pre>
+            </div>
+          ))}
+        </Panel>
+        <Panel
+          title={topic ? <a href={topicHref(topic)}>{topic}</a> : "Records"}
+          tools={<Action onClick={() => setIsProducing(true)}>Produce…</Action>}
+        >
+          {topic ? <Arrivals key={topic} topic={topic} /> : <p class="empty">Waiting for the first record.</p>}
+        </Panel>
+      </div>
+      {isProducing && <ProduceDialog topic={topic ?? TOPIC} onClose={() => setIsProducing(false)} />}
+    </div>
+  );
+}
+
+function Arrivals({ topic }: { topic: string }): JSX.Element {
+  const { records } = useReader(topic, { order: "live", from_offset: "0" });
+  return <RecordTable topic={topic} records={records.slice(0, SHOWN_RECORDS)} query={{}} empty="Waiting for the first record." />;
+}

@@ -1,0 +1,113 @@
+import type { JSX } from "preact";
+import { useRef } from "preact/hooks";
+import type { Overview, TopicRow } from "../api/types";
+import { history } from "../frame/history";
+import { dlog, overview, session, useView } from "../frame/state";
+import { groupHref } from "../lib/address";
+import { counted, durationText, rateText, sizeText, whole } from "../lib/format";
+import { Head, Panel } from "../parts/layout";
+import { Plot, Sparkline } from "../parts/plot";
+import { type Column, Table } from "../parts/table";
+import { Lag, Name, Rate } from "../parts/values";
+import { FirstMinute } from "./first-minute";
+import { DiskUse, NodeState, safetyText } from "./nodes";
+import { Problems } from "./problems";
+import { TOPIC_COLUMNS } from "./topics";
+
+const SINCE_OPENED: Column<TopicRow> = {
+  title: "Trend",
+  class: "minor",
+  cell: (topic) => <Sparkline points={history.value.topics.get(topic.name) ?? []} />,
+};
+
+export function OverviewPage(): JSX.Element {
+  const totals = overview.value;
+  // The first minute stays on the screen when its topic appears. A user may also see no topic because of missing rights.
+  const isNew = useRef<boolean | undefined>(undefined);
+  if (totals) isNew.current ??= totals.topic_count === 0 && totals.problem_count === 0 && !session.value?.user;
+  if (!totals) return <Head title="Overview" />;
+  return isNew.current && totals.topic_count <= 1 && totals.problem_count === 0 ? <FirstMinute /> : <Cluster totals={totals} />;
+}
+
+function headline({ controller, health, problem_count }: Overview): string {
+  const some = (count: number, one: string, more: string): string =>
+    `${counted(count, "partition")} ${count === 1 ? one : more}.`;
+  const state =
+    (controller == null && "No controller has a majority.") ||
+    (health.without_leader > 0 && some(health.without_leader, "has no leader", "have no leader")) ||
+    (health.under_replicated > 0 && some(health.under_replicated, "is not in sync", "are not in sync")) ||
+    "All partitions are in sync.";
+  return problem_count === 0
+    ? state
+    : `${state} ${counted(problem_count, "thing")} need${problem_count === 1 ? "s" : ""} attention.`;
+}
+
+function Cluster({ totals }: { totals: Overview }): JSX.Element {
+  useView("Overview", dlog("cluster status"));
+  const { name, traffic, size, groups } = TOPIC_COLUMNS;
+  const columns = [name, traffic, SINCE_OPENED, size, groups].map((column) => ({ ...column, sort: undefined }));
+  const counts = [
+    counted(totals.node_count, "node"),
+    counted(totals.topic_count, "topic"),
+    counted(totals.partition_count, "partition"),
+  ];
+  const safety = totals.node_count === totals.nodes.length ? [safetyText(totals.nodes)] : [];
+  return (
+    <>
+      <Head title={headline(totals)} facts={[...counts, ...safety].join(" · ")} />
+      <div class="columns">
+        <div class="stack">
+          <Problems totals={totals} />
+          <Plots totals={totals} />
+          <Panel title="Busiest topics and their groups" tools={<a href="#/topics">All {whole(totals.topic_count)}</a>}>
+            <Table
+              label="Busiest topics"
+              columns={columns}
+              rows={totals.busiest}
+              rowKey={(it) => it.name}
+              empty="You see no topics."
+            />
+          </Panel>
+        </div>
+        <Panel title="Nodes" tools={<a href="#/nodes">All {totals.node_count}</a>}>
+          {totals.nodes.map((node) => (
+            <div key={node.id} class="item">
+              <div class="row">
+                <b>node {node.id}</b>
+                <span class="grow dim">
+                  <NodeState node={node} />
+                </span>
+                <span class="dim">leads {whole(node.leads)}</span>
+              </div>
+              <DiskUse node={node} />
+            </div>
+          ))}
+        </Panel>
+      </div>
+    </>
+  );
+}
+
+function Plots({ totals }: { totals: Overview }): JSX.Element {
+  const { traffic, produce_p99_ms: latency, highest_lag: group } = totals;
+  const milliseconds = (ms: number): string => `${rateText(ms)} ms`;
+  const bytes = traffic && `${sizeText(traffic.bytes_in)}/s in · ${sizeText(traffic.bytes_out)}/s out`;
+  const groupLink = group && (
+    <a href={groupHref(group.id)}>
+      <Name of={group.id} />
+    </a>
+  );
+  return (
+    <div class="plots">
+      <Plot title="Records" aside={bytes} points={history.value.records} text={rateText}>
+        <Rate of={traffic?.records_in} /> <small>a second in</small>
+      </Plot>
+      <Plot title="Produce latency" aside="p99" points={history.value.latency} text={milliseconds}>
+        {latency == null ? <small>{traffic?.records_in === 0 ? "no requests" : "unknown"}</small> : `≤ ${milliseconds(latency)}`}
+      </Plot>
+      <Plot title="Highest lag" aside={groupLink} points={history.value.lag} text={durationText}>
+        {group ? <Lag of={group.lag} /> : <small>{totals.has_all_groups ? "no groups" : "unknown"}</small>}
+      </Plot>
+    </div>
+  );
+}

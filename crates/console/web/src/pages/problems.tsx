@@ -1,0 +1,91 @@
+// The findings of the overview, as sentences with a link to their evidence.
+
+import type { ComponentChildren, JSX } from "preact";
+import type { Affected, Overview, Problem } from "../api/types";
+import { groupHref, href, topicHref } from "../lib/address";
+import { counted, sizeText, whole } from "../lib/format";
+import { Panel } from "../parts/layout";
+import { Flag, lagText, Name } from "../parts/values";
+
+interface Finding {
+  title: ComponentChildren;
+  text: string;
+  target?: string;
+  isBad?: boolean;
+}
+
+function ofPartitions({ partitions, topics, topic }: Affected, state: string, text: string): Finding {
+  const others = topics > 1 ? ` and ${counted(topics - 1, "other topic")}` : "";
+  return {
+    title: `${counted(partitions, "partition")} of ${topic}${others} ${partitions === 1 ? "has" : "have"} ${state}.`,
+    text,
+    target: topics > 1 ? href(["topics"], { sort: "problems", internal: true }) : topicHref(topic, "partitions"),
+  };
+}
+
+function finding(problem: Problem): Finding {
+  switch (problem.kind) {
+    case "no_controller":
+      return {
+        title: "No controller has a majority.",
+        text: "No leader can be elected, and topics cannot be changed. Start the nodes that are down.",
+        isBad: true,
+      };
+    case "without_leader":
+      return { ...ofPartitions(problem, "no leader", "Clients can neither read nor write there."), isBad: true };
+    case "below_minimum":
+      return { ...ofPartitions(problem, "too few in-sync replicas", "Producers with acks=all are refused there."), isBad: true };
+    case "under_replicated":
+      return ofPartitions(problem, "a replica that is not in sync", "Clients are served with fewer copies.");
+    case "node_down":
+      return { title: `Node ${problem.node} is down.`, text: "Start it again, or see its log.", isBad: true };
+    case "node_silent":
+      return { title: `Node ${problem.node} does not report its figures.`, text: "Its values are old or unknown." };
+    case "older_release":
+      return {
+        title: `Node ${problem.node} has a release without the console.`,
+        text: "Its groups, lag, sizes and traffic are missing until it is upgraded.",
+      };
+    case "disk": {
+      const [isBad, free] = [problem.disk.is_full, `${sizeText(problem.disk.free_bytes)} are free.`];
+      const title = `The disk of node ${problem.node} is ${isBad ? "full, so producers are refused" : "filling up"}.`;
+      return { title, text: `${free} Lower the retention, or add space.`, isBad };
+    }
+    case "offline_replicas":
+      return {
+        title: `Node ${problem.node} cannot use ${counted(problem.replicas, "replica")}.`,
+        text: "dlog cluster status has the reasons.",
+        isBad: true,
+      };
+    case "group_behind":
+      return {
+        title: [<Name key="group" of={problem.group} />, ` has a lag of ${lagText(problem.lag)} in ${problem.topic}.`],
+        text: `It has ${counted(problem.lag.records, "unread record")} and ${problem.members === 0 ? "no members" : counted(problem.members, "member")}.`,
+        target: groupHref(problem.group),
+      };
+  }
+}
+
+export function Problems({ totals }: { totals: Overview }): JSX.Element | null {
+  if (totals.problem_count === 0) return null;
+  const hidden = totals.problem_count - totals.problems.length;
+  return (
+    <Panel>
+      {totals.problems.map((problem) => {
+        const { title, text, target = "#/nodes", isBad } = finding(problem);
+        const key = problem.kind + ("node" in problem ? problem.node : "group" in problem ? problem.group : "");
+        return (
+          <div key={key} class="item row problem">
+            <p class="grow">
+              <Flag isBad={isBad}>{title}</Flag> <span class="dim">{text}</span>
+            </p>
+            <a class="button small open" href={target}>
+              Show
+            </a>
+          </div>
+        );
+      })}
+      {hidden > 0 && <footer class="dim">{whole(hidden)} more are in the lists of groups and nodes.</footer>}
+    </Panel>
+  );
+}

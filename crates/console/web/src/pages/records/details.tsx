@@ -1,0 +1,191 @@
+// One record, beside the list.
+
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { apiAddress, Failure, read, readFile, topicPath } from "../../api/client";
+import type { Preview, RecordAnswer, ShownRecord } from "../../api/types";
+import { setQuery, zone } from "../../frame/state";
+import { topicHref } from "../../lib/address";
+import { hexOf, sizeText, whole } from "../../lib/format";
+import { indented, isJson } from "../../lib/json";
+import { timeText } from "../../lib/time";
+import { Icon } from "../../parts/icon";
+import { Action, Copy, Failed, Panel, Pick } from "../../parts/layout";
+import { Num } from "../../parts/values";
+import { isWhole, recordPath } from "./save";
+import { Line, recordId } from "./table";
+
+/** Larger keys and values can only be downloaded. */
+const MAX_SHOWN_BYTES = 256 << 10;
+const FORMATS = [
+  ["json", "JSON"],
+  ["text", "Text"],
+  ["hex", "Hex"],
+] as const;
+type Format = (typeof FORMATS)[number][0];
+
+function Content({ of, format }: { of: Preview; format: Format }): JSX.Element {
+  if (format === "text") return <>{of.text}</>;
+  if (format === "hex") return <>{(of.hex ?? hexOf(new TextEncoder().encode(of.text ?? ""))).replace(/../g, "$& ").trimEnd()}</>;
+  return (
+    <>
+      {indented(of.text ?? "").map(({ kind, text }, at) =>
+        kind === "syntax" ? (
+          text
+        ) : (
+          <bdi key={at} class={`json-${kind}`}>
+            {text}
+          </bdi>
+        ),
+      )}
+    </>
+  );
+}
+
+function Part({ title, path, preview }: { title: "Key" | "Value"; path: string; preview?: Preview | null }): JSX.Element {
+  const [shown, setShown] = useState(preview);
+  const [chosen, setChosen] = useState<Format>();
+  const [failure, setFailure] = useState<Failure>();
+  const part = title.toLowerCase();
+  if (!shown)
+    return (
+      <p class="item">
+        <b>{title}</b> <i class="faint">null{title === "Value" && ", a tombstone"}</i>
+      </p>
+    );
+  const fits = { json: isJson(shown.text ?? "", shown.is_cut), text: shown.text != null, hex: true };
+  const wanted = chosen ?? FORMATS.map(([format]) => format).find((format) => fits[format]) ?? "hex";
+  const showAll = async (): Promise<void> => {
+    const bytes = new Uint8Array(await readFile(path, { part }));
+    const content =
+      shown.text == null ? { hex: hexOf(bytes) } : { text: new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes) };
+    setShown({ bytes: bytes.length, is_cut: false, ...content });
+  };
+  return (
+    <div class="item">
+      <div class="row">
+        <h3>{title}</h3>
+        <a class="grow" href={apiAddress(path, { part })} download>
+          Download {sizeText(shown.bytes)}
+        </a>
+        <Pick label={`Format of the ${part}`} options={FORMATS} value={wanted} onPick={setChosen} />
+      </div>
+      {!fits[wanted] && <p class="dim">This is not {wanted === "json" ? "JSON" : "UTF-8 text"}, so it is shown as hex.</p>}
+      <pre data-part={part}>
+        <Content of={shown} format={fits[wanted] ? wanted : "hex"} />
+      </pre>
+      {shown.is_cut && (
+        <p class="dim">
+          These are the first 2 KiB.{" "}
+          {shown.bytes <= MAX_SHOWN_BYTES && (
+            <button type="button" class="link" onClick={() => showAll().catch((error) => setFailure(Failure.of(error)))}>
+              Show all
+            </button>
+          )}
+        </p>
+      )}
+      <Failed action={`Cannot read the ${part}`} failure={failure} />
+    </div>
+  );
+}
+
+/** The record that the address names. It is read on its own if the list does not have it. */
+function useRecord(topic: string, id: string, listed: ShownRecord[]): { record?: ShownRecord; failure?: Failure } {
+  const [state, setState] = useState<{ record?: ShownRecord; failure?: Failure }>({
+    record: listed.find((it) => recordId(it) === id),
+  });
+  useEffect(() => {
+    if (state.record) return;
+    const find = async (): Promise<ShownRecord> => {
+      const [, partition, offset] = /^(\d+)\/(\d+)$/.exec(id) ?? [];
+      const body = offset && {
+        order: "oldest",
+        partitions: [Number(partition)],
+        from_offset: offset,
+        until_offset: String(BigInt(offset) + 1n),
+      };
+      const [record] = body ? (await read<RecordAnswer>(topicPath(topic, "/records/query"), { body })).records : [];
+      if (!record) throw new Error("It was deleted or compacted, or its partition cannot be read now.");
+      return record;
+    };
+    find().then(
+      (record) => setState({ record }),
+      (error) => setState({ failure: Failure.of(error) }),
+    );
+  }, []);
+  return state;
+}
+
+interface Props {
+  topic: string;
+  id: string;
+  listed: ShownRecord[];
+  /** The reason why the user cannot produce. */
+  blocked?: string;
+  onProduce: (record: ShownRecord) => void;
+}
+
+export function Details({ topic, id, listed, blocked, onProduce }: Props): JSX.Element {
+  const { record, failure } = useRecord(topic, id, listed);
+  const close = (): void => setQuery({ record: null });
+  useEffect(() => {
+    const onKey = (event: KeyboardEvent): unknown => event.key === "Escape" && !document.querySelector("dialog") && close();
+    addEventListener("keydown", onKey);
+    return () => removeEventListener("keydown", onKey);
+  }, []);
+  const tools = (
+    <>
+      <Copy text={new URL(topicHref(topic, "records", { record: id }), location.href).href} label="Link" />
+      <button type="button" class="plain" aria-label="Close the record" onClick={close}>
+        <Icon name="close" />
+      </button>
+    </>
+  );
+  const title = record ? [`Partition ${record.partition} · offset `, <Num key="offset" of={record.offset} />] : "Record";
+  return (
+    <div class="details">
+      <Panel title={title} tools={tools}>
+        <Failed action="Cannot show the record" failure={failure} />
+        {record && <Parts topic={topic} record={record} />}
+        {record && isWhole(record) && (
+          <footer>
+            <Action blocked={blocked} onClick={() => onProduce(record)}>
+              Produce again…
+            </Action>
+          </footer>
+        )}
+      </Panel>
+    </div>
+  );
+}
+
+function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.Element {
+  const path = recordPath(topic, record);
+  return (
+    <>
+      <p class="item row">
+        <span class="grow">
+          {timeText(Number(record.timestamp_ms), zone.value)} {zone.value}
+        </span>
+        <a href={apiAddress(path, { part: "record" })} download>
+          Download as JSON
+        </a>
+      </p>
+      <Part title="Key" path={path} preview={record.key} />
+      <Part title="Value" path={path} preview={record.value} />
+      {record.header_count > 0 && (
+        <div class="item">
+          <h3>
+            Headers{record.header_count > record.headers.length && `, ${record.headers.length} of ${whole(record.header_count)}`}
+          </h3>
+          {record.headers.map(({ key, value }, at) => (
+            <pre key={at}>
+              <Line of={key} />: <Line of={value} />
+              {value && value.bytes > 200 && <span class="dim">… {sizeText(value.bytes)}</span>}
+            </pre>
+          ))}
+        </div>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,114 @@
+// The filters of the records tab: those that are set, and the form that adds one.
+
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { Failure, now } from "../../api/client";
+import { setQuery, zone } from "../../frame/state";
+import type { Query } from "../../lib/address";
+import { parsePartitions, parseWhole } from "../../lib/format";
+import { parseTime, timeText } from "../../lib/time";
+import { Icon } from "../../parts/icon";
+import { Failed } from "../../parts/layout";
+import { Name } from "../../parts/values";
+import { filterOf, MAX_PARTITIONS, type Params } from "./query";
+
+/** By parameter: its title, and an example of its text. Without an example it has no text. */
+const KINDS = new Map<string, [string, string?]>([
+  ["value.has", ["Value has", "declined"]],
+  ["key", ["Key is", "c-81734"]],
+  ["key.has", ["Key has", "c-81"]],
+  ["json", ["JSON field", "customer.id=c-81734"]],
+  ["header", ["Header", "trace-id=4bf92f"]],
+  ["from", ["From time", "13:45 or -10m"]],
+  ["until", ["Until time", "2026-12-26 13:45"]],
+  ["partitions", ["Partitions", "0, 4, 8 or 100-199"]],
+  ["offset", ["From offset", "1500"]],
+  ["value.null", ["Value is null"]],
+  ["key.null", ["Key is null"]],
+  ["committed", ["Only committed transactions"]],
+]);
+
+/** The parameters for the text of a filter. Throws an error that says what to write. */
+function paramsOf(kind: string, text: string): Query {
+  if (!KINDS.get(kind)?.[1]) return { [kind]: true };
+  if (kind === "from" || kind === "until") return { [kind]: new Date(parseTime(text, zone.value, now())).toISOString() };
+  if (kind === "offset") return { offset: parseWhole(text, "The offset"), order: "oldest" };
+  if (kind === "partitions") parsePartitions(text, MAX_PARTITIONS);
+  if (kind !== "json" && kind !== "header") return { [kind]: text };
+  const [, name, value] = /^\s*([^=]+?)\s*=\s*(.*)$/.exec(text) ?? [];
+  if (!name) throw new Error(`Write the name, = and the value, as in ${KINDS.get(kind)?.[1]}.`);
+  return { [`${kind}.${name}`]: value };
+}
+
+/** The title and the text of a parameter, if it is a filter. */
+function described(name: string, text: string): [string, string?] | undefined {
+  const filter = filterOf(name, text);
+  if (filter?.name) return [`${KINDS.get(filter.field)?.[0]} ${filter.name} is`, text];
+  const [title, example] = KINDS.get(name) ?? (filter ? ["Value is", text] : []);
+  const ms = name === "from" || name === "until" ? Date.parse(text) : Number.NaN;
+  if (!title) return undefined;
+  return example === undefined ? [title] : [title, Number.isNaN(ms) ? text : timeText(ms, zone.value)];
+}
+
+function Token({ name, text }: { name: string; text: string }): JSX.Element | null {
+  const [title, shown] = described(name, text) ?? [];
+  if (!title) return null;
+  return (
+    <span class="chip token">
+      <bdi class="dim">{title}</bdi> {shown !== undefined && <Name of={shown} />}
+      <button
+        type="button"
+        class="plain"
+        aria-label={`Remove the filter ${title}`}
+        onClick={() => setQuery({ [name]: null, record: null })}
+      >
+        <Icon name="close" />
+      </button>
+    </span>
+  );
+}
+
+export function Filters({ params }: { params: Params }): JSX.Element {
+  const [kind, setKind] = useState("value.has");
+  const [text, setText] = useState("");
+  const [failure, setFailure] = useState<Failure>();
+  const [title, example] = KINDS.get(kind) ?? [];
+  const add = (event: SubmitEvent): void => {
+    event.preventDefault();
+    try {
+      setQuery({ ...paramsOf(kind, text), record: null });
+      setText("");
+      setFailure(undefined);
+    } catch (error) {
+      setFailure(Failure.of(error));
+    }
+  };
+  return (
+    <>
+      <form class="panel filters" onSubmit={add}>
+        {Object.entries(params).map(([name, text]) => (
+          <Token key={name} name={name} text={text} />
+        ))}
+        <select aria-label="Kind of filter" value={kind} onChange={(event) => setKind(event.currentTarget.value)}>
+          {[...KINDS].map(([kind, [title]]) => (
+            <option key={kind} value={kind}>
+              {title}
+            </option>
+          ))}
+        </select>
+        {example && (
+          <input
+            class="grow"
+            required
+            aria-label={title}
+            placeholder={example}
+            value={text}
+            onInput={(event) => setText(event.currentTarget.value)}
+          />
+        )}
+        <button type="submit">Add filter</button>
+      </form>
+      <Failed action="The filter is not set" failure={failure} />
+    </>
+  );
+}

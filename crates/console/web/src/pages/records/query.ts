@@ -1,0 +1,58 @@
+// The query of the records tab. Its address has one parameter for each filter.
+
+import { topicPath } from "../../api/client";
+import type { Filter, Order, RecordQuery } from "../../api/types";
+import { curl, dlog } from "../../frame/state";
+import { parsePartitions, parseWhole } from "../../lib/format";
+import { parseTime } from "../../lib/time";
+
+export const MAX_PARTITIONS = 1000;
+
+export type Params = Record<string, string>;
+
+/** The filter of a parameter such as `key`, `value.has`, `value.null`, `header.trace-id` or `json.customer.id`. */
+export function filterOf(name: string, text: string): Filter | undefined {
+  const [, field, test = "is"] = /^(key|value)(?:\.(has|null))?$/.exec(name) ?? [];
+  if (field) return { field, test, text } as Filter;
+  const [, named, rest] = /^(header|json)\.(.+)$/s.exec(name) ?? [];
+  return named ? ({ field: named, name: rest, test: "is", text } as Filter) : undefined;
+}
+
+export function orderOf(params: Params): Order {
+  return params.order === "oldest" || params.order === "live" ? params.order : "newest";
+}
+
+/** The request for an address, whose times are UTC. Throws an error for a wrong parameter. */
+export function recordQuery(params: Params, nowMs: number): RecordQuery {
+  const order = orderOf(params);
+  const time = (text?: string): string | undefined => text && String(Math.round(parseTime(text, "UTC", nowMs)));
+  const offset = (text?: string): string | undefined => text && parseWhole(text, "The offset");
+  return {
+    order,
+    partitions: params.partitions ? parsePartitions(params.partitions, MAX_PARTITIONS) : undefined,
+    any_partition: Boolean(params.any),
+    committed_only: Boolean(params.committed),
+    from_offset: offset(params.offset),
+    from_ms: time(params.from),
+    until_ms: order === "live" ? undefined : time(params.until),
+    filters: Object.entries(params).flatMap(([name, text]) => filterOf(name, text) ?? []),
+  };
+}
+
+/** The command that reads the same records. `dlog consume` filters only by key. */
+export function recordCommand(topic: string, query: RecordQuery): string | undefined {
+  const { filters = [], from_ms, from_offset, until_ms, order } = query;
+  const key = filters.find((filter) => filter.field === "key" && filter.test === "is");
+  if (filters.length > Number(Boolean(key)) || (from_ms && from_offset)) return curl(topicPath(topic, "/records/query"), query);
+  const time = (ms?: string | null): string | undefined => (ms ? new Date(Number(ms)).toISOString() : undefined);
+  const start = { live: "end", oldest: "beginning", newest: key || until_ms ? "beginning" : "-100" }[order ?? "newest"];
+  return dlog("consume", [topic], {
+    "--partitions": query.partitions?.join(","),
+    "--key": key?.text,
+    "--from": from_offset ?? time(from_ms) ?? start,
+    "--until": time(until_ms),
+    "--follow": order === "live",
+    "--committed": query.committed_only,
+    "--json": true,
+  });
+}

@@ -1,0 +1,113 @@
+// Reads the records of a query, request after request.
+
+import { useEffect, useRef, useState } from "preact/hooks";
+import { Failure, read, topicPath } from "../../api/client";
+import { pause } from "../../api/poll";
+import type { Gap, RecordAnswer, RecordQuery, ShownRecord } from "../../api/types";
+
+/** The records that the page keeps. */
+export const MAX_ROWS = 2000;
+/** A search pauses after this many further records. */
+const PAGE_ROWS = 100;
+const MAX_GAPS = 20;
+const IDLE_PAUSE_MS = 300;
+const RETRY_PAUSE_MS = 1000;
+/** A request may wait for a place, and for several silent leaders. */
+const TIMEOUT_MS = 15_000;
+
+export interface Results {
+  /** In a live tail the newest is first. */
+  records: ShownRecord[];
+  /** The number of all delivered records, also of those that the page has dropped. */
+  count: number;
+  gaps: Gap[];
+  /** The last answer. */
+  answer?: RecordAnswer;
+  failure?: Failure;
+}
+
+export interface Reader extends Results {
+  isReading: boolean;
+  /** Changes when the reading begins again. */
+  source: string;
+  stop: () => void;
+  resume: () => void;
+  restart: () => void;
+}
+
+const NOTHING: Results = { records: [], count: 0, gaps: [] };
+
+function withAnswer(last: Results, answer: RecordAnswer, isLive: boolean): Results {
+  const records = isLive
+    ? [...answer.records.toReversed(), ...last.records].slice(0, MAX_ROWS)
+    : [...last.records, ...answer.records].slice(-MAX_ROWS);
+  // Each answer repeats the partitions that are still unavailable, and may repeat other gaps.
+  const gaps = [...answer.gaps, ...last.gaps.filter((gap) => gap.reason !== "unavailable")];
+  const distinct = new Map(gaps.map((gap) => [`${gap.partition} ${gap.reason} ${gap.from}`, gap]));
+  const lasting = [...distinct.values()].filter((gap) => gap.reason !== "unavailable").slice(0, MAX_GAPS);
+  const unavailable = answer.gaps.filter((gap) => gap.reason === "unavailable");
+  return { records, count: last.count + answer.records.length, gaps: [...unavailable, ...lasting], answer };
+}
+
+function pauseAfter(answer: RecordAnswer, isLive: boolean): number {
+  if (answer.read.length > 0) return 0;
+  if (isLive) return IDLE_PAUSE_MS;
+  return answer.gaps.length > 0 ? RETRY_PAUSE_MS : 0;
+}
+
+/** Continues at the cursor of `results`. A failed request is repeated with the same cursor, so no record is lost or doubled. */
+async function readOn(
+  topic: string,
+  query: RecordQuery,
+  results: Results,
+  stop: AbortSignal,
+  show: (results: Results) => void,
+): Promise<void> {
+  const isLive = query.order === "live";
+  const wanted = isLive ? Infinity : results.count + PAGE_ROWS;
+  let [last, pauseMs] = [results, 0];
+  while (last.count < wanted && last.answer?.cursor !== null) {
+    await pause(pauseMs, stop);
+    try {
+      const body = { ...query, cursor: last.answer?.cursor, limit: isLive ? undefined : wanted - last.count };
+      const answer = await read<RecordAnswer>(topicPath(topic, "/records/query"), { body, signal: stop, timeoutMs: TIMEOUT_MS });
+      [last, pauseMs] = [withAnswer(last, answer, isLive), pauseAfter(answer, isLive)];
+    } catch (error) {
+      [last, pauseMs] = [{ ...last, failure: Failure.of(error) }, RETRY_PAUSE_MS];
+    }
+    if (stop.aborted) return;
+    show(last);
+    if (last.failure && !last.failure.isTemporary) return;
+  }
+}
+
+export function useReader(topic: string, query: RecordQuery): Reader {
+  const [restarts, setRestarts] = useState(0);
+  const source = JSON.stringify([topic, query, restarts]);
+  const [state, setState] = useState({ source, results: NOTHING, isReading: true });
+  const running = useRef(new AbortController());
+  const begin = (results: Results): void => {
+    running.current.abort();
+    running.current = new AbortController();
+    const { signal } = running.current;
+    setState({ source, results, isReading: true });
+    const reading = readOn(topic, query, results, signal, (results) => setState({ source, results, isReading: true }));
+    void reading.then(() => signal.aborted || setState((last) => ({ ...last, isReading: false })));
+  };
+  useEffect(() => {
+    begin(NOTHING);
+    return () => running.current.abort();
+  }, [source]);
+  const { results, isReading } = state.source === source ? state : { results: NOTHING, isReading: true };
+  return {
+    ...results,
+    isReading,
+    source,
+    stop: () => {
+      running.current.abort();
+      setState((last) => ({ ...last, isReading: false }));
+    },
+    resume: () => begin(results),
+    restart: () => setRestarts((count) => count + 1),
+  };
+}

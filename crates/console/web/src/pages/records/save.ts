@@ -1,0 +1,46 @@
+// Saves records as the JSON lines that `dlog produce --input json` reads.
+
+import { Failure, readFile, topicPath } from "../../api/client";
+import type { Preview, ShownRecord } from "../../api/types";
+import { sizeText } from "../../lib/format";
+import { saveFile } from "../../parts/layout";
+
+/** The size limit of the keys and values in a file, which the browser holds in memory. */
+const MAX_BYTES = 256 << 20;
+
+export function recordPath(topic: string, record: ShownRecord): string {
+  return topicPath(topic, `/records/${record.partition}/${record.offset}`);
+}
+
+/** Whether the preview has the whole record. */
+export function isWhole({ key, value, headers, header_count }: ShownRecord): boolean {
+  const parts = [key, value, ...headers.flatMap((header) => [header.key, header.value])];
+  return headers.length === header_count && !parts.some((part) => part?.is_cut);
+}
+
+function field(name: string, preview: Preview | null | undefined): object {
+  return preview?.hex == null ? { [name]: preview?.text ?? null } : { [`${name}_hex`]: preview.hex };
+}
+
+function line(topic: string, record: ShownRecord): string {
+  const pair = ({ key, value }: Pick<ShownRecord, "key" | "value">): object => ({
+    ...field("key", key),
+    ...field("value", value),
+  });
+  const rest = JSON.stringify({ topic, partition: record.partition, ...pair(record), headers: record.headers.map(pair) });
+  // These numbers are joined as text, so that they are not rounded.
+  return `{"offset":${record.offset},"timestamp_ms":${record.timestamp_ms},${rest.slice(1)}\n`;
+}
+
+/** Records whose preview is cut are read again. The file is complete, or there is none. */
+export async function saveRecords(topic: string, records: ShownRecord[]): Promise<void> {
+  const bytes = records.reduce((sum, { key, value }) => sum + (key?.bytes ?? 0) + (value?.bytes ?? 0), 0);
+  if (bytes > MAX_BYTES) {
+    const message = `the records have ${sizeText(bytes)}, and the limit is ${sizeText(MAX_BYTES)}`;
+    throw new Failure({ error: "invalid", message, help: "Use the command at the bottom of the page." });
+  }
+  const lines: BlobPart[] = [];
+  for (const record of records)
+    lines.push(isWhole(record) ? line(topic, record) : await readFile(recordPath(topic, record), { part: "record" }));
+  saveFile(`${topic}.jsonl`, lines);
+}

@@ -1,0 +1,136 @@
+// The records tab: browse, search and tail.
+
+import type { JSX } from "preact";
+import { useMemo, useState } from "preact/hooks";
+import { Failure, now } from "../../api/client";
+import type { RecordQuery, ShownRecord, TopicDetails } from "../../api/types";
+import { address, dlog, setQuery, useView } from "../../frame/state";
+import { lacks } from "../../parts/dialog";
+import { Action, Failed, Panel, Pick, Warning } from "../../parts/layout";
+import { Details } from "./details";
+import { Filters } from "./filters";
+import { ProduceDialog } from "./produce";
+import { orderOf, type Params, recordCommand, recordQuery } from "./query";
+import { type Reader, useReader } from "./reader";
+import { saveRecords } from "./save";
+import { Status } from "./status";
+import { RecordTable } from "./table";
+
+const ORDERS = [
+  ["newest", "Newest first"],
+  ["oldest", "Oldest first"],
+  ["live", "Live tail"],
+] as const;
+
+export function RecordsTab({ topic }: { topic: TopicDetails }): JSX.Element {
+  const params = address.value.query;
+  // A time such as -10m is read once, and not again when a record is opened.
+  const query = useMemo(() => {
+    try {
+      return recordQuery(params, now());
+    } catch (error) {
+      return Failure.of(error);
+    }
+  }, [JSON.stringify({ ...params, record: undefined })]);
+  return (
+    <>
+      <Filters params={params} />
+      {query instanceof Failure ? (
+        <Failed action="The address has a wrong filter" failure={query} />
+      ) : (
+        <Records topic={topic} query={query} params={params} />
+      )}
+    </>
+  );
+}
+
+function emptyText(topic: string, { answer }: Reader, query: RecordQuery): JSX.Element | string {
+  if (query.order === "live") return "Waiting for new records.";
+  if (answer?.cursor !== null) return answer ? "No match so far." : " ";
+  if (query.filters?.length || query.from_ms || query.until_ms || query.from_offset || query.partitions)
+    return "No record matches.";
+  return (
+    <>
+      The topic has no records: <code>echo hello | {dlog("produce", [topic])}</code>
+    </>
+  );
+}
+
+function Records({
+  topic: { name, missing_rights },
+  query,
+  params,
+}: {
+  topic: TopicDetails;
+  query: RecordQuery;
+  params: Params;
+}): JSX.Element {
+  useView(name, recordCommand(name, query));
+  const reader = useReader(name, query);
+  const [producing, setProducing] = useState<{ like?: ShownRecord }>();
+  const [saving, setSaving] = useState<Failure | "busy">();
+  const [order, blocked] = [orderOf(params), lacks(missing_rights, "WRITE", "topic")];
+  // Records that are on the screen go with the right to read them.
+  const unreadable = lacks(missing_rights, "READ", "topic");
+  const save = (): void => {
+    setSaving("busy");
+    saveRecords(name, order === "oldest" ? reader.records : reader.records.toReversed()).then(
+      () => setSaving(undefined),
+      (error) => setSaving(Failure.of(error)),
+    );
+  };
+  return (
+    <>
+      <div class="row tools">
+        <Pick label="Order" options={ORDERS} value={order} onPick={(order) => setQuery({ order, record: null })} />
+        <span class="grow" />
+        <button type="button" onClick={reader.restart}>
+          Reload
+        </button>
+        <button type="button" disabled={reader.count === 0 || saving === "busy" || Boolean(unreadable)} onClick={save}>
+          Save results
+        </button>
+        <Action blocked={blocked} onClick={() => setProducing({})}>
+          Produce…
+        </Action>
+      </div>
+      {saving !== "busy" && <Failed action="The results are not saved" failure={saving} />}
+      {unreadable ? (
+        <Warning>The records are not shown. {unreadable}.</Warning>
+      ) : (
+        <Status reader={reader} order={order} params={params} />
+      )}
+      {!unreadable && (
+        <div class={params.record ? "columns with-record" : undefined}>
+          <Panel>
+            <RecordTable
+              topic={name}
+              records={reader.records}
+              query={params}
+              source={reader.source}
+              empty={emptyText(name, reader, query)}
+            />
+          </Panel>
+          {params.record && (
+            <Details
+              key={params.record}
+              topic={name}
+              id={params.record}
+              listed={reader.records}
+              blocked={blocked}
+              onProduce={(like) => setProducing({ like })}
+            />
+          )}
+        </div>
+      )}
+      {producing && (
+        <ProduceDialog
+          topic={name}
+          like={producing.like}
+          onDone={order === "live" ? undefined : reader.restart}
+          onClose={() => setProducing(undefined)}
+        />
+      )}
+    </>
+  );
+}

@@ -1,0 +1,79 @@
+import type { ComponentChildren, JSX } from "preact";
+import { useMemo, useState } from "preact/hooks";
+import { now } from "../../api/client";
+import type { Preview, ShownRecord } from "../../api/types";
+import { zone } from "../../frame/state";
+import { topicHref } from "../../lib/address";
+import { whole } from "../../lib/format";
+import { timeText } from "../../lib/time";
+import { type Column, Table } from "../../parts/table";
+import { Num } from "../../parts/values";
+import type { Params } from "./query";
+
+/** The characters of a preview that a row has room for. */
+const ROW_CHARS = 200;
+/** A live tail draws only its newest rows, so that the browser keeps up. */
+const LIVE_ROWS = 100;
+
+/** The value of the parameter `record` in the address. */
+export function recordId({ partition, offset }: ShownRecord): string {
+  return `${partition}/${offset}`;
+}
+
+/** One line of a key or a value. `marked` is the text that the search asks for. */
+export function Line({ of, marked }: { of: Preview | null | undefined; marked?: string }): JSX.Element {
+  if (!of) return <i class="faint">null</i>;
+  if (of.bytes === 0) return <i class="faint">empty</i>;
+  const text = (of.text ?? `0x${of.hex}`).slice(0, ROW_CHARS);
+  const at = marked ? text.indexOf(marked) : -1;
+  if (!marked || at < 0) return <bdi>{text}</bdi>;
+  return (
+    <bdi>
+      {text.slice(0, at)}
+      <mark>{marked}</mark>
+      {text.slice(at + marked.length)}
+    </bdi>
+  );
+}
+
+interface Props {
+  topic: string;
+  records: ShownRecord[];
+  /** The parameters of the address. */
+  query: Params;
+  source?: string;
+  empty?: ComponentChildren;
+}
+
+export function RecordTable({ topic, records, query, source, empty }: Props): JSX.Element {
+  const [showsAll, setShowsAll] = useState(false);
+  const shown = query.order === "live" && !showsAll ? records.slice(0, LIVE_ROWS) : records;
+  const columns = useMemo((): Column<ShownRecord>[] => {
+    const link = (record: ShownRecord): JSX.Element => (
+      <a class="open" href={topicHref(topic, "records", { ...query, record: recordId(record) })}>
+        {timeText(Number(record.timestamp_ms), zone.value, now())}
+      </a>
+    );
+    return [
+      { title: `Time, ${zone.value}`, cell: link },
+      {
+        title: "Partition · offset",
+        class: "minor dim",
+        cell: (record) => [`${record.partition} · `, <Num key="offset" of={record.offset} />],
+      },
+      { title: "Key", class: "key", cell: (record) => <Line of={record.key} marked={query["key.has"]} /> },
+      { title: "Value", class: "wide", cell: (record) => <Line of={record.value} marked={query["value.has"]} /> },
+    ];
+  }, [topic, query, zone.value]);
+  const rowClass = (record: ShownRecord): string | undefined => (recordId(record) === query.record ? "chosen" : undefined);
+  return (
+    <div class="records">
+      <Table label="Records" columns={columns} rows={shown} rowKey={recordId} rowClass={rowClass} source={source} empty={empty} />
+      {shown.length < records.length && (
+        <button type="button" class="link item" onClick={() => setShowsAll(true)}>
+          Show all {whole(records.length)}
+        </button>
+      )}
+    </div>
+  );
+}

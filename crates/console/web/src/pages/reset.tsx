@@ -1,0 +1,219 @@
+// Resets the offsets of a group: the user chooses a target, sees the plan, and then executes it.
+
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { change, Failure, now, read } from "../api/client";
+import type { GroupDetails, Move, ResetPlan, ResetRequest, Target } from "../api/types";
+import { zone } from "../frame/state";
+import { counted, parsePartitions, parseWhole, whole } from "../lib/format";
+import { parseTime, secondsText } from "../lib/time";
+import { type Change, ChangeDialog, Field } from "../parts/dialog";
+import { Action, Failed, Pick, saveFile, Warning } from "../parts/layout";
+import { type Column, Table } from "../parts/table";
+import { Num } from "../parts/values";
+import { keepUndo, type Undo, undoFile, undoOf } from "./undo";
+
+const KINDS = [
+  ["time", "Time"],
+  ["earliest", "Earliest"],
+  ["latest", "Latest"],
+  ["offset", "Offset"],
+  ["shift", "Shift"],
+] as const;
+type Kind = (typeof KINDS)[number][0];
+
+const MAX_PARTITIONS = 10_000;
+const SHOWN_MOVES = 8;
+/** The pause after the last key before a plan is requested. */
+const TYPING_MS = 250;
+
+interface Choice {
+  kind: Kind;
+  text: string;
+  topic: string;
+  partitions: string;
+}
+
+const MOVE_COLUMNS: Column<Move>[] = [
+  { title: "Partition", class: "title", cell: (move) => `${move.topic} · ${move.partition}` },
+  { title: "Committed", class: "number", cell: (move) => (move.from == null ? "nothing" : <Num of={move.from} />) },
+  { title: "New", class: "number", cell: (move) => (move.to == null ? "nothing" : <Num of={move.to} />) },
+];
+
+function target({ kind, text }: Choice): Target {
+  if (kind === "time") return { time_ms: String(Math.round(parseTime(text, zone.value, now()))) };
+  if (kind === "offset") return { offset: parseWhole(text, "The offset") };
+  return kind === "shift" ? { shift: parseWhole(text, "The number of records") } : kind;
+}
+
+function requestOf(choice: Choice): ResetRequest {
+  const partitions = choice.partitions.trim() ? parsePartitions(choice.partitions, MAX_PARTITIONS) : null;
+  return { to: target(choice), topic: choice.topic || null, partitions };
+}
+
+/** A request for the offsets on one side of some moves. */
+function toSide(moves: Move[], side: "from" | "to"): ResetRequest {
+  return { to: { offsets: moves.map((move) => ({ topic: move.topic, partition: move.partition, offset: move[side] })) } };
+}
+
+function planOf(id: string, body: ResetRequest, signal?: AbortSignal): Promise<ResetPlan> {
+  return read<ResetPlan>("group/offsets/plan", { query: { id }, body, signal });
+}
+
+/** The plan for a request. It is gone as soon as one of `inputs` changes, so that no old plan is executed. */
+function usePlan(id: string, request: () => ResetRequest, inputs: unknown[]): { plan?: ResetPlan; failure?: Failure } {
+  const key = JSON.stringify(inputs);
+  const [state, setState] = useState<{ key?: string; plan?: ResetPlan; failure?: Failure }>({});
+  useEffect(() => {
+    const stop = new AbortController();
+    const timer = setTimeout(async () => {
+      try {
+        setState({ key, plan: await planOf(id, request(), stop.signal) });
+      } catch (error) {
+        if (!stop.signal.aborted) setState({ key, failure: Failure.of(error) });
+      }
+    }, TYPING_MS);
+    return () => {
+      clearTimeout(timer);
+      stop.abort();
+    };
+  }, [key]);
+  return state.key === key ? state : {};
+}
+
+export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; undo?: Undo; onClose: () => void }): JSX.Element {
+  const { id, member_count: members } = group;
+  const [choice, setChoice] = useState<Choice>({ kind: "time", text: "-10m", topic: "", partitions: "" });
+  const [conflicts, setConflicts] = useState(0);
+  const request = (): ResetRequest => (undo ? toSide(undo.moves, "from") : requestOf(choice));
+  // Members commit offsets when they stop, so the plan is made again then.
+  const { plan, failure } = usePlan(id, request, [choice, members > 0, conflicts, zone.value]);
+  const moves = plan?.moves ?? [];
+  const prepare = (): Change => ({
+    send: () => change("POST", "group/offsets", { query: { id }, body: { moves } }),
+    isMade: async () => (await planOf(id, toSide(moves, "to"))).moves.every((move) => move.from === move.to),
+    done: () => {
+      const isKept = keepUndo(id, moves);
+      return `${counted(moves.length, "offset")} ${undo ? "restored" : "reset"}.${isKept ? "" : " This browser forgets the old ones with this page."}`;
+    },
+  });
+  const afterReset = new Map(undo?.moves.map((move) => [`${move.topic} ${move.partition}`, move.to]));
+  const hasCommitted = undo && moves.some((move) => afterReset.get(`${move.topic} ${move.partition}`) !== move.from);
+  return (
+    <ChangeDialog
+      title={undo ? "Undo the reset" : "Reset offsets"}
+      submit={undo ? "Restore offsets" : "Reset offsets"}
+      prepare={prepare}
+      isBlocked={members > 0 || moves.length === 0}
+      onConflict={() => setConflicts(conflicts + 1)}
+      onClose={onClose}
+    >
+      {!undo && <Choices choice={choice} topics={group.topics} onChange={setChoice} />}
+      {hasCommitted && <Warning>The group has committed offsets since the reset. This new plan begins at those.</Warning>}
+      <div class="plan" aria-live="polite">
+        <Failed action="No plan" failure={failure} />
+        {plan && <Plan plan={plan} />}
+      </div>
+      {members > 0 && (
+        <Warning>
+          The group has {counted(members, "member")}, which would overwrite the offsets. Stop them; the button then becomes
+          active.
+        </Warning>
+      )}
+    </ChangeDialog>
+  );
+}
+
+function Choices({
+  choice,
+  topics,
+  onChange,
+}: {
+  choice: Choice;
+  topics: string[];
+  onChange: (choice: Choice) => void;
+}): JSX.Element {
+  const set = (name: keyof Choice) => (event: Event) =>
+    onChange({ ...choice, [name]: (event.currentTarget as HTMLInputElement).value });
+  const fields: Partial<Record<Kind, [string, string, string]>> = {
+    time: [`Time, ${zone.value}`, "For example 2026-12-26 13:45, or -10m for ten minutes ago.", "-10m"],
+    offset: ["Offset", "The same in each partition.", "0"],
+    shift: ["Records", "A negative number goes back.", "-100"],
+  };
+  const [label, hint] = fields[choice.kind] ?? [];
+  return (
+    <>
+      <Pick
+        label="Target"
+        options={KINDS}
+        value={choice.kind}
+        onPick={(kind) => onChange({ ...choice, kind, text: fields[kind]?.[2] ?? "" })}
+      />
+      {label && (
+        <Field label={label} hint={hint}>
+          <input value={choice.text} onInput={set("text")} />
+        </Field>
+      )}
+      <div class="halves">
+        <Field label="Topic">
+          <select value={choice.topic} onChange={set("topic")}>
+            <option value="">All with offsets</option>
+            {topics.map((topic) => (
+              <option key={topic}>{topic}</option>
+            ))}
+          </select>
+        </Field>
+        <Field label="Partitions">
+          <input value={choice.partitions} placeholder="all" onInput={set("partitions")} />
+        </Field>
+      </div>
+    </>
+  );
+}
+
+function Plan({ plan: { moves, skipped, repeated, adjusted } }: { plan: ResetPlan }): JSX.Element {
+  if (moves.length === 0) return <p>No partition fits these choices.</p>;
+  const distance = (move: Move): number => Math.abs(Number(move.to ?? 0) - Number(move.from ?? 0));
+  const shown = moves.toSorted((one, other) => distance(other) - distance(one)).slice(0, SHOWN_MOVES);
+  const effects = [
+    repeated !== "0" && `reads ${counted(repeated, "record")} again`,
+    skipped !== "0" && `skips ${counted(skipped, "record")}`,
+  ];
+  return (
+    <>
+      <p>
+        The group <b>{effects.filter(Boolean).join(" and ") || "skips and repeats no record"}</b> in{" "}
+        {counted(moves.length, "partition")}.
+        {adjusted > 0 && ` In ${whole(adjusted)} of them the target is outside the log, so the plan takes its start or end.`}
+      </p>
+      <Table label="Plan" columns={MOVE_COLUMNS} rows={shown} rowKey={(move) => `${move.topic} ${move.partition}`} />
+      {moves.length > shown.length && <p class="dim">and {whole(moves.length - shown.length)} more</p>}
+    </>
+  );
+}
+
+export function UndoNote({
+  group,
+  blocked,
+  onUndo,
+}: {
+  group: string;
+  blocked?: string;
+  onUndo: (undo: Undo) => void;
+}): JSX.Element | null {
+  const undo = undoOf(group);
+  if (!undo) return null;
+  return (
+    <p class="note row">
+      <span class="grow">
+        This browser changed the offsets at {secondsText(undo.atMs, zone.value, now())}. It keeps the old ones for 24 hours.
+      </span>
+      <button type="button" onClick={() => saveFile("offsets.csv", [undoFile(undo)])}>
+        Save as CSV
+      </button>
+      <Action blocked={blocked} onClick={() => onUndo(undo)}>
+        Undo…
+      </Action>
+    </p>
+  );
+}

@@ -1,0 +1,152 @@
+// The dialogs that create, grow and delete a topic.
+
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { change, Failure, read, topicPath } from "../api/client";
+import { usePoll } from "../api/poll";
+import type { GroupList, NewTopic, TopicChange, TopicClients, TopicDetails } from "../api/types";
+import { goTo } from "../frame/state";
+import { topicHref } from "../lib/address";
+import { counted, parsePairs, parseWhole, sizeText, whole } from "../lib/format";
+import { type Change, ChangeDialog, Field } from "../parts/dialog";
+import { Warning } from "../parts/layout";
+import { Name } from "../parts/values";
+
+/** The clients and groups that the dialog of a deletion names. */
+const NAMED = 10;
+/** Each node measures its clients for a second. */
+export const CLIENTS_INTERVAL_MS = 10_000;
+
+/** The topic as the node has it now, if it exists. */
+async function currentTopic(name: string): Promise<TopicDetails | undefined> {
+  try {
+    return await read<TopicDetails>(topicPath(name), { query: { limit: 0 } });
+  } catch (error) {
+    if (Failure.of(error).code === "not_found") return undefined;
+    throw error;
+  }
+}
+
+export function CreateDialog({ onClose }: { onClose: () => void }): JSX.Element {
+  const prepare = (field: (name: string) => string): Change => {
+    const count = (name: string, what: string): number | null =>
+      field(name).trim() ? Number(parseWhole(field(name), what)) : null;
+    const body: NewTopic = {
+      name: field("topic").trim(),
+      partitions: count("partitions", "The number of partitions"),
+      replicas: count("replicas", "The number of replicas"),
+      settings: Object.fromEntries(parsePairs(field("settings"), "setting")),
+    };
+    return {
+      send: () => change("POST", "topics", { body }),
+      isMade: async () => (await currentTopic(body.name)) !== undefined,
+      done: () => {
+        goTo(topicHref(body.name));
+        return `The topic ${body.name} is created.`;
+      },
+    };
+  };
+  return (
+    <ChangeDialog title="Create a topic" submit="Create" prepare={prepare} onClose={onClose}>
+      <Field label="Name" hint="Letters, digits, dots, hyphens and underscores.">
+        <input name="topic" required autocomplete="off" autocapitalize="none" />
+      </Field>
+      <div class="halves">
+        <Field label="Partitions">
+          <input name="partitions" inputmode="numeric" placeholder="default" />
+        </Field>
+        <Field label="Replicas">
+          <input name="replicas" inputmode="numeric" placeholder="default" />
+        </Field>
+      </div>
+      <Field label="Settings" hint="One on each line. Values may have units, such as 7d or 10GB.">
+        <textarea name="settings" rows={3} placeholder="retention.ms=7d" />
+      </Field>
+    </ChangeDialog>
+  );
+}
+
+export function GrowDialog({ topic, onClose }: { topic: TopicDetails; onClose: () => void }): JSX.Element {
+  const { name, partition_count: expected } = topic;
+  const prepare = (field: (name: string) => string): Change => {
+    const total = Number(parseWhole(field("total"), "The number of partitions"));
+    const body: TopicChange = { partitions: { expected, total } };
+    return {
+      send: () => change("PATCH", topicPath(name), { body }),
+      isMade: async () => (await currentTopic(name))?.partition_count === total,
+      done: () => `${name} has ${counted(total, "partition")} now.`,
+    };
+  };
+  return (
+    <ChangeDialog title="Add partitions" submit="Add partitions" prepare={prepare} onClose={onClose}>
+      <Field label="New number of partitions" hint={`${name} has ${whole(expected)} now.`}>
+        <input name="total" required inputmode="numeric" />
+      </Field>
+      <Warning>
+        This cannot be undone. Most keys get another partition, so their new records may be read before their old ones.
+      </Warning>
+    </ChangeDialog>
+  );
+}
+
+function Names({ title, names, total }: { title: string; names?: string[]; total?: number }): JSX.Element {
+  return (
+    <>
+      <dt>{title}</dt>
+      <dd class="chips">
+        {names?.map((name) => (
+          <span key={name} class="chip">
+            <Name of={name} />
+          </span>
+        ))}
+        {names === undefined ? "unknown" : `${whole(total ?? 0)} in all`}
+      </dd>
+    </>
+  );
+}
+
+interface DeleteProps {
+  name: string;
+  shown: TopicDetails | undefined;
+  onClose: () => void;
+}
+
+export function DeleteDialog({ name, shown, onClose }: DeleteProps): JSX.Element {
+  // The deletion is about the topic that the page showed when the dialog opened.
+  const [topic] = useState(shown);
+  const [typed, setTyped] = useState("");
+  const groups = usePoll<GroupList>("groups", { topic: name, limit: NAMED }).data;
+  const { data: clients, failure } = usePoll<TopicClients>(topicPath(name, "/clients"), { limit: NAMED }, CLIENTS_INTERVAL_MS);
+  const prepare = (): Change => ({
+    send: () => change("DELETE", topicPath(name), { query: { id: topic?.id } }),
+    isMade: async () => (await currentTopic(name))?.id !== topic?.id,
+    done: () => {
+      goTo("#/topics");
+      return `The topic ${name} is deleted.`;
+    },
+  });
+  const bytes = topic?.summary?.bytes;
+  const isBlocked = typed.trim() !== name || !(clients || failure);
+  return (
+    <ChangeDialog title="Delete the topic" submit="Delete" isDangerous isBlocked={isBlocked} prepare={prepare} onClose={onClose}>
+      <p>
+        This deletes <b class="name">{name}</b> with all its records{bytes != null && ` (${sizeText(bytes)})`}, and the offsets of
+        its groups.
+      </p>
+      <dl class="facts">
+        <Names title="Groups" names={groups?.groups.map((it) => it.id)} total={groups?.page.total} />
+        <Names
+          title="Connections"
+          names={clients?.clients.map((it) => `${it.client_id ?? ""} ${it.address}`)}
+          total={clients?.page.total}
+        />
+      </dl>
+      {(clients?.is_incomplete || Boolean(groups?.missing_nodes.length)) && (
+        <Warning>A node has not answered, so these lists may lack some.</Warning>
+      )}
+      <Field label="Type the name of the topic">
+        <input autocomplete="off" autocapitalize="none" onInput={(event) => setTyped(event.currentTarget.value)} />
+      </Field>
+    </ChangeDialog>
+  );
+}

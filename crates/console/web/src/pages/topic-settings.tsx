@@ -1,0 +1,103 @@
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { change, read, topicPath } from "../api/client";
+import { usePoll } from "../api/poll";
+import type { SettingRow, TopicChange, TopicDetails, TopicSettings } from "../api/types";
+import { address, dlog, useView } from "../frame/state";
+import { durationText, sizeText } from "../lib/format";
+import { type Change, ChangeDialog, Field, lacks, noController } from "../parts/dialog";
+import { Action, Failed, Panel, Warning } from "../parts/layout";
+import { type Column, FilterInput, Table } from "../parts/table";
+
+const INTERVAL_MS = 5000;
+
+/** The value that the topic has of its own. */
+function own(setting: SettingRow | undefined): string | null {
+  return setting?.is_set ? (setting.value ?? null) : null;
+}
+
+/** A size or a duration with its unit. */
+function meaning({ name, value }: SettingRow): string | undefined {
+  if (value === "9223372036854775807" || (value === "-1" && name.startsWith("retention."))) return "no limit";
+  if (!(Number(value) >= 1000)) return undefined;
+  if (name.endsWith(".ms")) return durationText(Number(value));
+  return name.endsWith(".bytes") ? sizeText(Number(value)) : undefined;
+}
+
+export function SettingsTab({ topic: { name, missing_rights } }: { topic: TopicDetails }): JSX.Element {
+  useView(name, dlog("topic describe", [name]));
+  const { data, failure } = usePoll<TopicSettings>(topicPath(name, "/settings"), undefined, INTERVAL_MS);
+  const [edited, setEdited] = useState<SettingRow>();
+  const filter = address.value.query.filter?.trim().toLowerCase() ?? "";
+  const rank = (setting: SettingRow): number => Number(!setting.is_set) + Number(!setting.has_effect);
+  const rows = (data?.settings ?? []).filter((it) => it.name.includes(filter)).sort((one, other) => rank(one) - rank(other));
+  const blocked = lacks(missing_rights, "ALTER_CONFIGS", "topic") ?? noController();
+  const columns: Column<SettingRow>[] = [
+    { title: "Setting", cell: (setting) => <code>{setting.name}</code> },
+    {
+      title: "Value",
+      class: "text",
+      cell: (setting) => (
+        <>
+          <code>{setting.value}</code> <span class="dim">{meaning(setting) && `(${meaning(setting)})`}</span>
+        </>
+      ),
+    },
+    { title: "Origin", cell: (setting) => (setting.is_set ? <b>this topic</b> : "default") },
+    { title: "Meaning", class: "text minor dim", cell: (setting) => setting.help },
+    {
+      title: "Change",
+      cell: (setting) => (
+        <Action blocked={blocked} onClick={() => setEdited(setting)}>
+          <span class="unseen">{setting.name}: </span>Change…
+        </Action>
+      ),
+    },
+  ];
+  if (failure && !data) return <Failed action="Cannot show the settings" failure={failure} />;
+  return (
+    <Panel tools={<FilterInput label="Filter settings" />}>
+      <Table
+        label="Settings"
+        columns={columns}
+        rows={rows}
+        rowKey={(it) => it.name}
+        source={`${Boolean(data)} ${filter}`}
+        empty={data && "No setting matches the filter."}
+      />
+      {edited && <SettingDialog topic={name} shown={edited} onClose={() => setEdited(undefined)} />}
+    </Panel>
+  );
+}
+
+function SettingDialog({ topic, shown, onClose }: { topic: string; shown: SettingRow; onClose: () => void }): JSX.Element {
+  // The value that the user has seen. It is read again only after a conflict.
+  const [setting, setSetting] = useState(shown);
+  const { name } = setting;
+  const current = async (): Promise<SettingRow | undefined> =>
+    (await read<TopicSettings>(topicPath(topic, "/settings"))).settings.find((it) => it.name === name);
+  const prepare = (field: (name: string) => string): Change => {
+    const value = field("value").trim() || null;
+    const body: TopicChange = { settings: [{ name, expected: own(setting), value }] };
+    return {
+      send: () => change("PATCH", topicPath(topic), { body }),
+      isMade: async () => own(await current()) === value,
+      done: () => `${name} of ${topic} is ${value ?? "the default"} now.`,
+    };
+  };
+  const readAgain = (): void => void current().then((now) => now && setSetting(now), onClose);
+  return (
+    <ChangeDialog title={`Change ${name}`} submit="Save" prepare={prepare} onConflict={readAgain} onClose={onClose}>
+      <p class="dim">{setting.help}</p>
+      <p>
+        It is <code>{setting.value}</code> now{setting.is_set ? "" : ", the default"}.
+      </p>
+      <Field label="New value" hint="Empty for the default. Sizes and durations may have units, such as 10GB or 7d.">
+        <input name="value" autocomplete="off" autocapitalize="none" defaultValue={own(shown) ?? ""} />
+      </Field>
+      {/^(retention\.|cleanup\.policy)/.test(name) && (
+        <Warning>Records that the new value does not keep are deleted within minutes.</Warning>
+      )}
+    </ChangeDialog>
+  );
+}

@@ -1,0 +1,43 @@
+// The offsets before the last reset of a group. This browser keeps them for a day.
+
+import { signal } from "@preact/signals";
+import { now } from "../api/client";
+import type { Move } from "../api/types";
+import { session, store, stored } from "../frame/state";
+
+const KEEP_MS = 24 * 60 * 60 * 1000;
+
+export interface Undo {
+  group: string;
+  atMs: number;
+  moves: Move[];
+}
+
+/** Also holds them if the browser's storage is full or forbidden. */
+const kept = signal<Undo[]>([]);
+
+function key(): string {
+  return `undo.${session.value?.cluster_id}`;
+}
+
+function all(): Undo[] {
+  const saved: Undo[] = JSON.parse(stored(key()) ?? "[]");
+  const newestFirst = [...kept.value, ...saved].sort((one, other) => other.atMs - one.atMs);
+  const isLatest = (undo: Undo, at: number): boolean => newestFirst.findIndex((it) => it.group === undo.group) === at;
+  return newestFirst.filter((undo, at) => undo.atMs > now() - KEEP_MS && isLatest(undo, at));
+}
+
+export function undoOf(group: string): Undo | undefined {
+  return all().find((undo) => undo.group === group);
+}
+
+/** Returns whether the offsets outlive this page. */
+export function keepUndo(group: string, moves: Move[]): boolean {
+  kept.value = [{ group, atMs: now(), moves }, ...all()];
+  return store(key(), JSON.stringify(all()));
+}
+
+/** The old offsets, as `kafka-consumer-groups --reset-offsets --from-file` reads them. */
+export function undoFile({ moves }: Undo): string {
+  return moves.flatMap(({ topic, partition, from }) => (from == null ? [] : `${topic},${partition},${from}\n`)).join("");
+}

@@ -1,0 +1,159 @@
+// Dialogs, and the steps of a change: send it, and after a lost answer find out whether it was made.
+
+import type { ComponentChildren, JSX } from "preact";
+import { useEffect, useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { Failure } from "../api/client";
+import { pause, reloadAll } from "../api/poll";
+import { notice, overview } from "../frame/state";
+import { Icon } from "./icon";
+import { Failed, Warning } from "./layout";
+
+const CHECK_PAUSE_MS = 1000;
+
+interface DialogProps {
+  title: string;
+  onClose: () => void;
+  children: ComponentChildren;
+}
+
+export function Dialog({ title, onClose, children }: DialogProps): JSX.Element {
+  const [element, id] = [useRef<HTMLDialogElement | null>(null), useId()];
+  useLayoutEffect(() => {
+    const dialog = element.current;
+    dialog?.showModal();
+    dialog?.querySelector<HTMLElement>("input, textarea")?.focus();
+    // Closing gives the focus back to the button that opened the dialog.
+    return () => dialog?.close();
+  }, []);
+  return (
+    <dialog ref={element} aria-labelledby={id} onCancel={onClose}>
+      <header>
+        <h2 id={id} class="grow">
+          {title}
+        </h2>
+        <button type="button" class="plain" aria-label="Close" onClick={onClose}>
+          <Icon name="close" />
+        </button>
+      </header>
+      {children}
+    </dialog>
+  );
+}
+
+export interface Change {
+  send: () => Promise<unknown>;
+  /** Reads the current state, and says whether it has the change. */
+  isMade: () => Promise<boolean>;
+  /** Runs when the change is made. Returns the sentence that reports it. */
+  done: () => string;
+}
+
+interface ChangeProps extends DialogProps {
+  /** The text of the button that sends the change. */
+  submit: string;
+  /** Makes the change from the fields of the form. It throws an error for a wrong field. */
+  prepare: (field: (name: string) => string) => Change;
+  isBlocked?: boolean;
+  isDangerous?: boolean;
+  /** Runs when the node refuses the change because its expected values are no longer current. */
+  onConflict?: () => void;
+}
+
+type Step = "editing" | "sending" | "checking" | "not made";
+
+/** Repeats the check until the node answers it, or the dialog is closed. */
+async function check(change: Change, closed: AbortSignal): Promise<boolean> {
+  while (!closed.aborted) {
+    await pause(CHECK_PAUSE_MS, closed);
+    try {
+      return await change.isMade();
+    } catch (error) {
+      if (!Failure.of(error).isTemporary) return false;
+    }
+  }
+  return false;
+}
+
+/** A form that makes one change. After a lost answer it reads the current state before it offers a retry. */
+export function ChangeDialog(props: ChangeProps): JSX.Element {
+  const [step, setStep] = useState<Step>("editing");
+  const [failure, setFailure] = useState<Failure>();
+  const closed = useMemo(() => new AbortController(), []);
+  useEffect(() => () => closed.abort(), []);
+
+  const make = async (change: Change): Promise<boolean> => {
+    try {
+      await change.send();
+      return true;
+    } catch (error) {
+      if (!["lost", "uncertain"].includes(Failure.of(error).code)) throw error;
+      setStep("checking");
+      return check(change, closed.signal);
+    }
+  };
+  const submit = async (form: HTMLFormElement): Promise<void> => {
+    setFailure(undefined);
+    setStep("sending");
+    try {
+      // `FormData` would turn the line breaks of a text into CRLF.
+      const change = props.prepare((name) => (form.elements.namedItem(name) as HTMLInputElement | null)?.value ?? "");
+      if (!(await make(change))) return setStep("not made");
+      notice.value = change.done();
+      props.onClose();
+    } catch (error) {
+      setFailure(Failure.of(error));
+      setStep("editing");
+      if (["changed", "has_members"].includes(Failure.of(error).code)) props.onConflict?.();
+    } finally {
+      reloadAll();
+    }
+  };
+  const isDisabled = props.isBlocked || step === "sending" || step === "checking";
+  const onSubmit = (event: SubmitEvent): void => {
+    event.preventDefault();
+    if (!isDisabled) void submit(event.currentTarget as HTMLFormElement);
+  };
+  return (
+    <Dialog title={props.title} onClose={props.onClose}>
+      <form onSubmit={onSubmit}>
+        {props.children}
+        <Failed action={`${props.submit} failed`} failure={failure} />
+        <div role="status">
+          {step === "checking" && <Warning>The answer was lost. Reading the current state…</Warning>}
+          {step === "not made" && <Warning>The answer was lost, and the current state does not show the change.</Warning>}
+        </div>
+        <footer>
+          <button type="button" onClick={props.onClose}>
+            Cancel
+          </button>
+          <button type="submit" class={props.isDangerous ? "danger" : "main"} disabled={isDisabled}>
+            {step === "not made" ? "Try again" : props.submit}
+          </button>
+        </footer>
+      </form>
+    </Dialog>
+  );
+}
+
+export function Field({ label, hint, children }: { label: string; hint?: string; children: ComponentChildren }): JSX.Element {
+  return (
+    <div class="field">
+      {/* biome-ignore lint/a11y/noLabelWithoutControl: the children are the control */}
+      <label>
+        <span>{label}</span>
+        {children}
+      </label>
+      {hint && <small>{hint}</small>}
+    </div>
+  );
+}
+
+/** The reason why a user cannot do an operation, if it is among the missing rights. */
+export function lacks(missing: string[] | undefined, operation: string, on: string): string | undefined {
+  return missing?.includes(operation) ? `Needs ${operation} on the ${on}` : undefined;
+}
+
+/** The reason why the metadata cannot be changed now. */
+export function noController(): string | undefined {
+  return overview.value && overview.value.controller == null ? "No controller has a majority" : undefined;
+}

@@ -1,0 +1,68 @@
+// Small values that many pages show. An unknown value is never shown as 0.
+
+import type { ComponentChildren, JSX } from "preact";
+import { now } from "../api/client";
+import type { GroupLag, Long } from "../api/types";
+import { counted, durationText, rateText, sizeText } from "../lib/format";
+import { Icon } from "./icon";
+
+export function Unknown(): JSX.Element {
+  return <span class="faint">unknown</span>;
+}
+
+/** Text that a client has chosen. Its direction does not affect the text around it. */
+export function Name({ of }: { of: string }): JSX.Element {
+  return <bdi class="name">{of === "" ? <i>empty name</i> : of}</bdi>;
+}
+
+/** A whole number. CSS separates its groups of digits, so a copy has only digits. */
+export function Num({ of }: { of: Long | number | null | undefined }): JSX.Element {
+  if (of == null) return <Unknown />;
+  const groups = String(of).split(/\B(?=(?:\d{3})+$)/);
+  return <span class="digits">{groups.map((group, at) => (at === 0 ? group : <span key={at}>{group}</span>))}</span>;
+}
+
+export function Size({ of }: { of: Long | number | null | undefined }): JSX.Element {
+  return of == null ? <Unknown /> : <>{sizeText(of)}</>;
+}
+
+export function Rate({ of }: { of: number | null | undefined }): JSX.Element {
+  return of == null ? <Unknown /> : <>{rateText(of)}</>;
+}
+
+/** A problem always has an icon and words, besides its colour. */
+export function Flag({ isBad, children }: { isBad?: boolean; children: ComponentChildren }): JSX.Element {
+  return (
+    <span class={isBad ? "flag bad" : "flag warn"}>
+      <Icon name={isBad ? "bad" : "warn"} /> {children}
+    </span>
+  );
+}
+
+/** The age of the figures of a silent node. */
+export function Old({ sinceMs }: { sinceMs: Long | null | undefined }): JSX.Element | null {
+  return sinceMs == null ? null : <span class="faint"> · {durationText(now() - Number(sinceMs))} old</span>;
+}
+
+export function lagText(lag: GroupLag): string {
+  if (lag.age_ms != null) return durationText(lag.age_ms);
+  if (lag.records !== "0") return counted(lag.records, "record");
+  return lag.unknown_partitions > 0 ? "unknown" : "none";
+}
+
+/** A lag in time. */
+export function Lag({ of }: { of: GroupLag | null | undefined }): JSX.Element {
+  if (!of) return <Unknown />;
+  const text = (of.unknown_partitions > 0 && of.records !== "0" ? "at least " : "") + lagText(of);
+  return of.is_behind ? <Flag>{text} behind</Flag> : <>{text}</>;
+}
+
+/** A lag in records. */
+export function LagRecords({ of }: { of: GroupLag | null | undefined }): JSX.Element {
+  return (
+    <>
+      {of && of.unknown_partitions > 0 && "at least "}
+      <Num of={of?.records} />
+    </>
+  );
+}

@@ -1,0 +1,252 @@
+// Users with different rights, on three nodes whose ACLs count.
+
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { Page } from "playwright-core";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import description from "../../openapi.json";
+import type { NodeList, Overview, TopicDetails } from "../src/api/types";
+import { button, check, go, open, proxy, rows, shows } from "./browser";
+import { api, Cluster, request } from "./cluster";
+import { openShop } from "./shop";
+
+const PASSWORD = "a long test password";
+const LISTENER = "SASL_PLAINTEXT://";
+const cluster = new Cluster();
+
+/** Returns the flags of a node with logins, whose administrator runs the commands of the cluster. */
+function secure(of: Cluster): string[] {
+  const [admin, client] = [join(of.folder, "admin"), join(of.folder, "client.properties")];
+  writeFileSync(admin, `admin:${PASSWORD}\n`, { mode: 0o600 });
+  writeFileSync(
+    client,
+    `security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.username=admin\nsasl.password=${PASSWORD}\n`,
+    { mode: 0o600 },
+  );
+  of.clientFlags = ["--command-config", client];
+  return [
+    "--super-users",
+    "User:admin",
+    "--dlog-admin-file",
+    admin,
+    "--console-access",
+    "open",
+    "--broker-session-timeout-ms",
+    "30000",
+  ];
+}
+
+function as(user: string): Record<string, string> {
+  return { authorization: `Basic ${btoa(`${user}:${PASSWORD}`)}` };
+}
+
+function acl(verb: string, user: string, operations: string, ...resources: string[]): Promise<string> {
+  return cluster.run([
+    "acl",
+    verb,
+    "--allow",
+    user,
+    "--operation",
+    operations,
+    ...resources,
+    ...(verb === "remove" ? ["--yes"] : []),
+  ]);
+}
+
+async function logIn(page: Page, user: string, password = PASSWORD): Promise<void> {
+  await page.getByLabel("User").fill(user);
+  await page.getByLabel("Password").fill(password);
+  await button(page, "Log in").click();
+}
+
+beforeAll(async () => {
+  await cluster.addThree(secure(cluster), LISTENER);
+  await cluster.run(["acl", "mode", "on", "--yes"]);
+  await openShop(cluster);
+  await cluster.produce("payments", [{ value: "secret" }]);
+  await Promise.all([cluster.addGroup("billing", "payments"), cluster.addGroup("auditors", "payments")]);
+  for (const user of ["ann", "none", "probe"]) await cluster.run(["user", "add", user, "--password-file", "-"], PASSWORD);
+  await acl("add", "ann", "read", "--topic", "orders", "--group", "billing");
+});
+afterAll(() => cluster.stop());
+
+test("a user sees only its topics and groups, and the missing rights of its actions", async () => {
+  const page = await open(cluster.node(1).url);
+  await logIn(page, "ann", "wrong");
+  await shows(page.getByRole("alert"), "Wrong user or password");
+  await check(page, "login");
+  await logIn(page, "ann");
+  await shows(page, /1 topic · 6 partitions.*1,200 unread records/s);
+  await go(page, "#/topics/orders");
+  await shows(page, /Needs DELETE on the topic.*Needs WRITE on the topic.*100 records/s);
+  expect(await button(page, "Produce…").isDisabled()).toBe(true);
+  await check(page, "missing-rights");
+  for (const path of [
+    "overview",
+    "topics?internal=true",
+    "topics?filter=pay",
+    "groups",
+    "groups?topic=payments",
+    "group?id=billing",
+    "nodes",
+  ]) {
+    expect(JSON.stringify(await api(cluster.node(1), path, undefined, as("ann"))), path).not.toMatch(
+      /payments|auditors|__consumer/,
+    );
+  }
+  const { nodes } = await api<NodeList>(cluster.node(1), "nodes", undefined, as("ann"));
+  expect(nodes.map((node) => [node.replicas, node.disk])).toEqual(Array(3).fill([6, null]));
+  expect((await api<Overview>(cluster.node(1), "overview", undefined, as("admin"))).topic_count).toBe(3);
+
+  await acl("add", "ann", "describe", "--topic", "orders");
+  await acl("remove", "ann", "read", "--topic", "orders");
+  await shows(page, "The records are not shown. Needs READ on the topic.");
+  await acl("remove", "ann", "describe", "--topic", "orders");
+  await shows(page.getByRole("alert"), "User:ann lacks the right DESCRIBE");
+  await button(page, "Log out").click();
+  await shows(page.locator("h1"), "Log in");
+});
+
+test("an administrator manages users, ACLs and quotas, and allows a denied request", async () => {
+  const page = await open(`${cluster.node(2).url}#/access`);
+  await logIn(page, "admin");
+  await button(page, "Add user…").click();
+  await page.getByLabel("User", { exact: true }).fill("bob");
+  await page.getByLabel("Password").fill(PASSWORD);
+  await button(page, "Save").click();
+  await shows(rows(page, "Users"), "bob");
+  await check(page, "users");
+  const produce = async () =>
+    (await request(cluster.node(1), "POST", "topics/shipments/records", { records: [{ value: "x" }] }, as("bob"))).status;
+  await acl("add", "bob", "describe", "--topic", "shipments");
+  await acl("add", "bob", "write", "--topic", "other");
+  expect(await produce()).toBe(403);
+  await go(page, "#/access/denials");
+  await button(rows(page, "Denials").filter({ hasText: "WRITE on TOPIC shipments" }), "Allow…").click();
+  await check(page, "add-acl");
+  await button(page, "Add").click();
+  await shows(page, "Added: ALLOW WRITE on TOPIC shipments for User:bob");
+  await check(page, "denials");
+  expect(await produce()).toBe(200);
+  await go(page, "#/access/acls?filter=shipments");
+  await button(rows(page, "ACLs").filter({ hasText: "WRITE" }), "Remove…").click();
+  await button(page, "Remove").click();
+  await shows(page, "Removed: ALLOW WRITE");
+  await check(page, "acls");
+  expect(await produce()).toBe(403);
+  await go(page, "#/access/quotas");
+  await button(page, "Set quota…").click();
+  await page.getByLabel("User", { exact: true }).fill("bob");
+  await page.getByLabel("Produce, per second").fill("2 MB/s");
+  await button(page, "Save").click();
+  await shows(rows(page, "Quotas"), /bob\s+any\s+2\.0 MiB\/s\s+no limit/);
+  await check(page, "quotas");
+  expect(await cluster.run(["quota", "list", "--json"])).toContain("2097152");
+});
+
+test("a session continues on another node behind a proxy, beside another cluster, until its password changes", async () => {
+  const other = new Cluster();
+  onTestFinished(() => other.stop());
+  await other.add(secure(other), { listener: LISTENER });
+  let behind = cluster.node(3);
+  const address = await proxy(() => behind.url);
+  const page = await open(address);
+  await logIn(page, "ann");
+  await shows(page.locator(".top"), /node 3.*ann/s);
+  await behind.kill();
+  behind = cluster.node(1);
+  await shows(page.locator(".top"), /node 1.*ann/s);
+  for (const [url, user] of [
+    [cluster.node(1).url, "none"],
+    [other.node(1).url, "admin"],
+  ] as const) {
+    await page.goto(url);
+    await logIn(page, user);
+    await shows(page.locator(".top"), user);
+  }
+  for (const [url, user] of [
+    [cluster.node(2).url, "none"],
+    [address, "ann"],
+  ] as const) {
+    await page.goto(url);
+    await shows(page.locator(".top"), user);
+  }
+  await cluster.node(3).start([], LISTENER);
+  const changed = await request(cluster.node(1), "PUT", "users", { user: "ann", password: "another long password" }, as("admin"));
+  expect(changed.status).toBe(204);
+  await shows(page.locator("h1"), "Log in");
+});
+
+const [TOPIC, GROUP, CLUSTER] = [["--topic", "t"], ["--group", "g"], ["--cluster"]];
+const SOME_ACL = {
+  principal: "User:x",
+  host: "*",
+  permission: "ALLOW",
+  operation: "READ",
+  resource_type: "TOPIC",
+  pattern_type: "LITERAL",
+  name: "x",
+};
+
+/** Each request with its body, and the rights that it needs: an operation and a resource. */
+const MATRIX: [string, unknown, ...string[][]][] = [
+  ["post /topics", { name: "t" }, ["create", ...TOPIC]],
+  ["get /topics/t", undefined, ["describe", ...TOPIC]],
+  ["get /topics/t/settings", undefined, ["describe", ...TOPIC], ["describe_configs", ...TOPIC]],
+  ["get /topics/t/clients", undefined, ["describe", ...TOPIC], ["describe", ...CLUSTER]],
+  ["post /topics/t/records", { records: [{ value: "v", partition: 0 }] }, ["write", ...TOPIC]],
+  ["post /topics/t/records/query", {}, ["read", ...TOPIC]],
+  ["get /topics/t/records/0/0", undefined, ["read", ...TOPIC]],
+  ["patch /topics/t", { partitions: { expected: 1, total: 2 } }, ["alter", ...TOPIC]],
+  ["patch /topics/t", { settings: [{ name: "retention.ms", value: "1d" }] }, ["describe", ...TOPIC], ["alter_configs", ...TOPIC]],
+  ["get /group?id=g", undefined, ["describe", ...GROUP]],
+  ["post /group/offsets/plan?id=g", { to: "latest", topic: "t" }, ["describe", ...GROUP], ["describe", ...TOPIC]],
+  [
+    "post /group/offsets?id=g",
+    { moves: [{ topic: "t", partition: 0, from: "0", to: "1" }] },
+    ["read", ...GROUP],
+    ["read", ...TOPIC],
+  ],
+  ["delete /topics/t?id=ID", undefined, ["delete", ...TOPIC]],
+  ["get /users", undefined, ["describe", ...CLUSTER]],
+  ["put /users", { user: "x", password: PASSWORD }, ["alter", ...CLUSTER]],
+  ["delete /users?user=x", undefined, ["alter", ...CLUSTER]],
+  ["get /acls", undefined, ["describe", ...CLUSTER]],
+  ["post /acls", SOME_ACL, ["alter", ...CLUSTER]],
+  [`delete /acls?${new URLSearchParams(SOME_ACL)}`, undefined, ["alter", ...CLUSTER]],
+  ["get /quotas", undefined, ["describe_configs", ...CLUSTER]],
+  ["put /quotas", { user: "x", producer_byte_rate: 5000 }, ["alter_configs", ...CLUSTER]],
+  ["get /denials", undefined, ["describe", ...CLUSTER]],
+];
+/** These need only a login, and show what the user may see. */
+const LISTS = ["get /session", "get /overview", "get /topics", "get /groups", "get /nodes"];
+
+test("the matrix has each request of the API", () => {
+  const tested = [...MATRIX.map(([line]) => line.split("?")[0]), ...LISTS, "post /session", "delete /session"];
+  for (const [path, methods] of Object.entries(description.paths)) {
+    for (const method of Object.keys(methods))
+      expect(tested).toContain(`${method} ${path.replace("{topic}", "t").replace(/\{\w+\}/g, "0")}`);
+  }
+});
+
+test("each request needs exactly its rights", async () => {
+  const node = cluster.node(2);
+  for (const [line, body, ...rights] of [...MATRIX, ...LISTS.map((line) => [line, undefined] as [string, unknown])]) {
+    const [method = "", path = ""] = line.split(" /");
+    if (line === "get /group?id=g") await cluster.addGroup("g", "t");
+    const id = path.endsWith("ID") ? (await api<TopicDetails>(node, "topics/t", undefined, as("admin"))).id : "";
+    const status = async (headers: Record<string, string>) =>
+      (await request(node, method.toUpperCase(), path.replace(/ID$/, id), body, headers)).status;
+    const change = (verb: string, [operation = "", ...resource]: string[]) => acl(verb, "probe", operation, ...resource);
+    expect(await status({}), line).toBe(401);
+    for (const missing of rights) {
+      const others = rights.filter((right) => right !== missing);
+      for (const right of others) await change("add", right);
+      expect(await status(as("probe")), `${line} without ${missing}`).toBe(403);
+      for (const right of others) await change("remove", right);
+    }
+    for (const right of rights) await change("add", right);
+    expect([200, 204], line).toContain(await status(as("probe")));
+    for (const right of rights) await change("remove", right);
+  }
+});

@@ -1,0 +1,128 @@
+//! Answers of nodes about offsets, open connections and denied requests.
+//!
+//! *Nodes of different releases exchange these types.* `tests/messages` says how they may change.
+
+use dlog_security::acl::{Operation, ResourceType};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// A position in a partition.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Position {
+    /// Id of the topic.
+    #[serde(rename = "t")]
+    pub topic: Uuid,
+    /// Index in the topic.
+    #[serde(rename = "p")]
+    pub partition: i32,
+    /// The offset.
+    #[serde(rename = "o")]
+    pub offset: i64,
+    /// Whether the age of the record there is wanted.
+    #[serde(rename = "w")]
+    pub wants_time: bool,
+}
+
+/// The records ahead of a position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ahead {
+    /// First offset that can be read.
+    #[serde(rename = "s")]
+    pub start: i64,
+    /// The offset after the last one.
+    #[serde(rename = "e")]
+    pub end: i64,
+    /// When the next record was written, Unix ms, if that was wanted and there is one.
+    #[serde(rename = "m")]
+    pub since_ms: Option<i64>,
+    /// Size of the log. Earlier releases do not send it.
+    #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}
+
+/// A client, as operators see it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ConnectedClient {
+    /// The node that it is connected to.
+    pub node: i32,
+    /// Number of the connection on that node, as in its log lines.
+    pub connection: u64,
+    /// Where it comes from.
+    pub address: String,
+    /// The name that it gives itself.
+    pub client_id: Option<String>,
+    /// Name and version of its software, if it tells them.
+    pub software: Option<(String, String)>,
+    /// The user that it has logged in as. Earlier releases do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The protocol of its listener, such as `SASL_SSL`. Earlier releases do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<String>,
+    /// Topics that it produced to or fetched from.
+    pub topics: Vec<String>,
+    /// Whether there may be more of them.
+    #[serde(default)]
+    pub has_more_topics: bool,
+    /// For how long it has been connected, in seconds.
+    pub connected_s: u64,
+    /// Bytes that it sends in a second.
+    pub received_per_s: f64,
+    /// Bytes that it is sent in a second.
+    pub sent_per_s: f64,
+}
+
+/// The clients of one node, or of all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Connected {
+    /// The busiest first.
+    pub clients: Vec<ConnectedClient>,
+    /// Further ones that are not named.
+    pub others: usize,
+    /// Nodes that did not answer.
+    pub silent: Vec<i32>,
+}
+
+impl Connected {
+    /// Puts the busiest clients first.
+    pub fn sort(&mut self) {
+        let busy = |client: &ConnectedClient| client.received_per_s + client.sent_per_s;
+        self.clients.sort_by(|one, other| {
+            let busier = busy(other).total_cmp(&busy(one));
+            busier.then_with(|| (one.node, one.connection).cmp(&(other.node, other.connection)))
+        });
+    }
+}
+
+/// A kind of denial.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Denial {
+    /// The principal, such as `User:billing`.
+    pub principal: String,
+    /// The address of the client.
+    pub host: String,
+    /// The operation.
+    pub operation: Operation,
+    /// Type of the resource.
+    pub resource_type: ResourceType,
+    /// Name of the resource.
+    pub resource: String,
+}
+
+/// How often a kind of denial has happened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Times {
+    /// Number of times.
+    pub count: u64,
+    /// The last time, as Unix time in ms.
+    pub last_ms: i64,
+}
+
+/// The requests that the ACLs denied on all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeniedRequests {
+    /// Each kind, and how often it has happened.
+    pub kinds: Vec<(Denial, Times)>,
+    /// Nodes that did not answer.
+    pub silent: Vec<i32>,
+}

@@ -1,0 +1,154 @@
+//! The whole cluster at one time. All browsers of a node share one snapshot.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use dlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
+
+use crate::figures::Lag;
+use crate::groups::{self, GroupSummary};
+use crate::reading::{Contact, Reading, Readings};
+use crate::topics::TopicSummary;
+
+/// Checking whether a node may stop reads all partitions. Larger clusters leave it out.
+const MAX_CHECKED_NODES: usize = 100;
+
+/// The topic whose leaders coordinate the groups.
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// The knowledge of the asking node, besides the readings.
+#[derive(Clone, Copy)]
+pub struct Facts<'a> {
+    /// The metadata.
+    pub image: &'a MetadataImage,
+    /// The node of the active controller. `None` without a majority of the voters.
+    pub controller: Option<i32>,
+    /// The nodes that vote.
+    pub voters: &'a BTreeSet<i32>,
+    /// Whether a node serves.
+    pub is_there: &'a dyn Fn(i32) -> bool,
+    /// Whether the servers use a topic themselves.
+    pub is_internal: &'a dyn Fn(&str) -> bool,
+    /// The effective `min.insync.replicas` of a partition.
+    pub min_insync: &'a dyn Fn(&TopicImage, &PartitionImage) -> usize,
+    /// The reasons why a node must not be stopped now.
+    pub reasons_to_keep: &'a dyn Fn(i32) -> Vec<String>,
+}
+
+/// A node of the cluster.
+#[derive(Debug)]
+pub struct NodeSummary {
+    /// Its metadata.
+    pub broker: BrokerImage,
+    /// Whether it serves.
+    pub is_there: bool,
+    /// Whether it votes in the metadata quorum.
+    pub votes: bool,
+    /// The result of the last question to it.
+    pub contact: Contact,
+    /// Its last answer.
+    pub reading: Option<Arc<Reading>>,
+    /// The reasons why it must not be stopped now. `None` if that was not checked.
+    pub reasons_to_keep: Option<Vec<String>>,
+}
+
+/// The whole cluster at one time.
+#[derive(Debug, Default)]
+pub struct Snapshot {
+    /// The node of the active controller. `None` without a majority of the voters.
+    pub controller: Option<i32>,
+    /// The nodes, by id.
+    pub nodes: Vec<NodeSummary>,
+    /// The topics, by name.
+    pub topics: Vec<TopicSummary>,
+    /// The groups, by name.
+    pub groups: Vec<GroupSummary>,
+    /// By topic, the groups with offsets in it, as indexes into `groups`. The group with the oldest unread record is first.
+    readers: HashMap<Arc<str>, Vec<(usize, Lag)>>,
+}
+
+impl Snapshot {
+    /// Sums up the readings.
+    pub fn new(facts: &Facts<'_>, readings: &Readings) -> Self {
+        let topics = facts.image.topics();
+        let topics = topics.map(|topic| TopicSummary::new(topic, facts, readings));
+        let mut snapshot = Self {
+            controller: facts.controller,
+            nodes: nodes(facts, readings),
+            topics: topics.collect(),
+            ..Self::default()
+        };
+        let topics = &mut snapshot.topics;
+        topics.sort_by(|one, other| one.topic.name.cmp(&other.topic.name));
+        // The groups of a dead node have moved to other nodes, unless their partition has no leader.
+        let offsets = snapshot.topic(OFFSETS_TOPIC);
+        let have_moved = offsets.is_none_or(|topic| topic.health.without_leader == 0);
+        let keeps_groups = |node| (facts.is_there)(node) || !have_moved;
+        snapshot.groups = groups::merge(facts, readings, keeps_groups);
+        snapshot.readers = readers(&snapshot.groups);
+        snapshot
+    }
+
+    /// The topic with this name.
+    pub fn topic(&self, name: &str) -> Option<&TopicSummary> {
+        let found = self
+            .topics
+            .binary_search_by(|it| (*it.topic.name).cmp(name));
+        found.ok().map(|at| &self.topics[at])
+    }
+
+    /// The groups with offsets in a topic, and their lag there. The group with the oldest unread record is first.
+    pub fn readers(&self, topic: &str) -> impl Iterator<Item = (&GroupSummary, Lag)> {
+        let readers = self.readers.get(topic).into_iter().flatten();
+        readers.map(|(at, lag)| (&self.groups[*at], *lag))
+    }
+
+    /// The 99th percentile of produce requests on all answering nodes, as the upper bound of its bucket in µs. `None` without
+    /// requests.
+    pub fn produce_p99_us(&self) -> Option<u64> {
+        let answering = self
+            .nodes
+            .iter()
+            .filter(|it| it.contact == Contact::Answers);
+        let readings = answering.filter_map(|node| node.reading.as_deref());
+        let mut buckets: Vec<_> = readings.flat_map(Reading::produce_latency).collect();
+        buckets.sort();
+        let total: u64 = buckets.iter().map(|(_, count)| count).sum();
+        let mut below = 0;
+        let found = buckets.into_iter().find(|(_, count)| {
+            below += count;
+            *count > 0 && below >= total - total / 100
+        });
+        found.map(|(bound_us, _)| *bound_us)
+    }
+}
+
+fn nodes(facts: &Facts<'_>, readings: &Readings) -> Vec<NodeSummary> {
+    let is_checked = facts.image.brokers().count() <= MAX_CHECKED_NODES;
+    let nodes = facts.image.brokers().map(|broker| {
+        let id = broker.node_id;
+        NodeSummary {
+            broker: broker.clone(),
+            is_there: (facts.is_there)(id),
+            votes: facts.voters.contains(&id),
+            contact: readings.contact(id),
+            reading: readings.reading(id).cloned(),
+            reasons_to_keep: is_checked.then(|| (facts.reasons_to_keep)(id)),
+        }
+    });
+    nodes.collect()
+}
+
+fn readers(groups: &[GroupSummary]) -> HashMap<Arc<str>, Vec<(usize, Lag)>> {
+    let mut readers: HashMap<Arc<str>, Vec<(usize, Lag)>> = HashMap::new();
+    for (at, group) in groups.iter().enumerate() {
+        for one in group.lag.iter().flatten() {
+            let of_topic = readers.entry(one.topic.clone()).or_default();
+            of_topic.push((at, one.lag));
+        }
+    }
+    for of_topic in readers.values_mut() {
+        of_topic.sort_by_key(|(_, lag)| std::cmp::Reverse((lag.age_ms, lag.records)));
+    }
+    readers
+}
