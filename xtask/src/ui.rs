@@ -25,7 +25,7 @@ const PICTURES: [&str; 7] = [
 /// Options of `cargo xtask ui`.
 #[derive(Clone, Debug, Args)]
 pub struct UiOptions {
-    /// Leave out the large cluster, and shorten the load of the live tail.
+    /// Leave out the large cluster and the dark colours, and shorten the load of the live tail.
     #[arg(long)]
     pub quick: bool,
     /// Fail when Node.js or Chromium is missing.

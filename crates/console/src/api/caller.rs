@@ -14,6 +14,7 @@ use dlog_metadata::TopicImage;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, Refusal};
 use dlog_view::answers::{Ahead, Position};
+use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 
 use super::error::{ApiError, Result};
@@ -205,6 +206,14 @@ impl<S: Sync> FromRequestParts<S> for Changer {
 }
 
 impl Changer {
+    /// Waits for other changes with expected values on this node, so that only one of them finds these values.
+    pub(super) async fn turn(&self) -> Result<MutexGuard<'_, ()>> {
+        let waiting = timeout(READ_TIMEOUT, self.api.changing.lock());
+        waiting
+            .await
+            .map_err(|_| ApiError::busy("another change is in progress"))
+    }
+
     /// Changes the cluster as a Kafka client, for a limited time. `change` gets a clone of the client.
     pub(super) async fn change<T, F>(&self, change: impl FnOnce(Client) -> F) -> Result<T>
     where

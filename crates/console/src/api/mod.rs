@@ -37,7 +37,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use dlog_client::Pool;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::access::Access;
 use crate::health::{ConsoleState, Health};
@@ -59,6 +59,8 @@ pub(crate) struct Api {
     clients: Pool,
     reading: records::ReadLimits,
     logins: Semaphore,
+    /// Held by a change from the check of its expected values to its end.
+    changing: Mutex<()>,
 }
 
 impl Api {
@@ -68,6 +70,7 @@ impl Api {
             is_read_only: access.is_read_only,
             clients: Pool::new(MAX_CLIENTS),
             reading: records::ReadLimits::default(),
+            changing: Mutex::new(()),
             logins: Semaphore::new(session::MAX_LOGINS),
         }
     }

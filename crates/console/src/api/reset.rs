@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::http::StatusCode;
-use dlog_client::{Client, Partitions, Position};
+use dlog_client::{Client, ClientError, Partitions, Position};
 use dlog_security::acl::{Operation, Resource};
 use dlog_view::answers::Ahead;
 use serde::{Deserialize, Serialize};
@@ -252,6 +252,7 @@ pub(super) async fn execute(
 ) -> Result<StatusCode> {
     let (id, moves) = (group.id.as_str(), execution.moves);
     check_count("partitions", moves.len(), MAX_PARTITIONS)?;
+    let _turn = caller.turn().await?;
     let (info, committed) = describe(&caller, id).await?;
     let (mut set, mut deleted) = (BTreeMap::new(), Vec::new());
     for one in moves {
@@ -282,7 +283,14 @@ pub(super) async fn execute(
             _ => client.set_offsets(id, &set).await?,
         }
         if !deleted.is_empty() {
-            client.delete_offsets(id, &by_topic(deleted)).await?;
+            let deleting = client.delete_offsets(id, &by_topic(deleted)).await;
+            deleting.map_err(|error| match set.is_empty() {
+                true => error,
+                false => ClientError::Uncertain {
+                    what: "the offsets are set, but others were not removed".to_owned(),
+                    source: Box::new(error),
+                },
+            })?;
         }
         Ok(())
     };

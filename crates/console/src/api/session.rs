@@ -16,7 +16,7 @@ use super::now_ms;
 use super::wire::Body;
 use crate::node::NodeInfo;
 
-/// Limit of logins in progress. A failed one counts until its delay is over.
+/// Limit of logins in progress that begin a session. The broker limits the hashing of all passwords.
 pub(super) const MAX_LOGINS: usize = 10;
 
 /// The node behind the page, and its user.

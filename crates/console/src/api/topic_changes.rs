@@ -95,6 +95,7 @@ pub(super) async fn alter(
     InPath(name): InPath<String>,
     Body(change): Body<TopicChange>,
 ) -> Result<StatusCode> {
+    let _turn = caller.turn().await?;
     match change {
         TopicChange::Partitions { expected, total } => grow(&caller, &name, expected, total).await,
         TopicChange::Settings(changes) => configure(&caller, &name, &changes).await,

@@ -8,7 +8,9 @@ import { delimiter, join } from "node:path";
 import axe from "axe-core";
 import { type Browser, type BrowserContextOptions, chromium, type Locator, type Page } from "playwright-core";
 import { afterAll, expect, onTestFinished } from "vitest";
+import { IS_FULL } from "./cluster";
 
+const COLOR_SCHEMES = IS_FULL || process.env.UI_PICTURES ? (["dark", "light"] as const) : (["light"] as const);
 const PATIENCE_MS = 60_000;
 export const PHONE = { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true };
 
@@ -75,10 +77,10 @@ export function rows(page: Page, table: string): Locator {
   return page.locator(`table[aria-label="${table}"] tbody tr`);
 }
 
-/** Checks the page as it is now, light and dark. With `UI_PICTURES`, saves a picture of each in that folder. */
+/** Checks the page as it is now: light, and in the long version also dark. With `UI_PICTURES`, saves a picture of each in that folder. */
 export async function check(page: Page, name: string): Promise<void> {
   if (!(await page.evaluate("'axe' in window"))) await page.evaluate(axe.source);
-  for (const colorScheme of ["dark", "light"] as const) {
+  for (const colorScheme of COLOR_SCHEMES) {
     await page.emulateMedia({ colorScheme });
     const folder = process.env.UI_PICTURES;
     if (folder) {

@@ -10,7 +10,7 @@ import { promisify } from "node:util";
 import { expect, vi } from "vitest";
 import type { Overview } from "../src/api/types";
 
-export const DLOG = resolve(process.env.DLOG_BIN ?? "../../../target/debug/dlog");
+const DLOG = resolve(process.env.DLOG_BIN ?? "../../../target/debug/dlog");
 /** The long version of the tests: longer loads, the large cluster, and an older release. */
 export const IS_FULL = Boolean(process.env.UI_FULL);
 
@@ -107,6 +107,12 @@ export class Cluster {
     const running = promisify(execFile)(DLOG, this.command(words), { maxBuffer: 1 << 30 });
     running.child.stdin?.on("error", () => {}).end(input);
     return (await running).stdout;
+  }
+
+  /** Runs a command line of the page, and returns its output. */
+  async shell(line: string): Promise<string> {
+    const script = `dlog() { "$DLOG_BIN" "$@"; }; ${line}`;
+    return (await promisify(execFile)("sh", ["-c", script], { env: { ...process.env, DLOG_BIN: DLOG } })).stdout;
   }
 
   /** Begins a `dlog` command that runs until it is ended. */

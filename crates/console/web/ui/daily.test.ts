@@ -1,15 +1,12 @@
 // The pages of daily work, on three nodes.
 
-import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { dirname } from "node:path";
-import { promisify } from "node:util";
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { GroupDetails, RecordAnswer } from "../src/api/types";
 import { groupHref } from "../src/lib/address";
 import { button, check, go, loseAnswer, open, PHONE, proxy, rows, shows } from "./browser";
-import { api, Cluster, DLOG, end, request } from "./cluster";
+import { api, Cluster, end, request } from "./cluster";
 import { ORDERS, openShop, order } from "./shop";
 
 const cluster = new Cluster();
@@ -150,17 +147,17 @@ test("records that are deleted during a search are a gap", async () => {
 test("a search without matches shows its progress, and Stop ends the reading", async () => {
   await cluster.run(
     ["produce", "bulk", "--compression", "lz4", "--batch-bytes", "500000"],
-    `${"x".repeat(999)}\n`.repeat(150_000),
+    `${"x".repeat(999)}\n`.repeat(50_000),
   );
   const page = await open(url("#/topics/bulk/records?value.has=never"), {}, (page) =>
     // The second request waits, so that the search cannot end before the click.
     page.route(/query$/, (route) => (route.request().postDataJSON().cursor ? undefined : route.fallback())),
   );
-  await shows(page, /0 records\. [1-9][\d,]* of 150,000 offsets are read/);
+  await shows(page, /0 records\. [1-9][\d,]* of 50,000 offsets are read/);
   await Promise.all([page.waitForEvent("requestfailed"), button(page, "Stop").click()]);
   await page.unrouteAll();
   await button(page, "Continue").click();
-  await shows(page, "0 records. All 150,000 offsets are read.");
+  await shows(page, "0 records. All 50,000 offsets are read.");
   const { cursor } = await api<RecordAnswer>(cluster.node(1), "topics/bulk/records/query", { limit: 1 });
   expect((await request(cluster.node(1), "POST", "topics/orders/records/query", { cursor })).status).toBe(409);
 });
@@ -288,6 +285,36 @@ test("the repeated hour at the end of summer time has two names", async () => {
   expect(decodeURIComponent(page.url())).toContain("from=2026-10-25T01:15:00.000Z");
 });
 
+test("the API refuses lost updates and outdated cursors, and admits a produce that has failed in part", async () => {
+  const node = cluster.node(1);
+  await cluster.run(["topic", "create", "small", "--partitions", "2", "--config", "max.message.bytes=1000"]);
+  const statuses = ["1h", "2h", "3h"].map(
+    async (value) => (await request(node, "PATCH", "topics/small", { settings: [{ name: "retention.ms", value }] })).status,
+  );
+  expect((await Promise.all(statuses)).sort()).toEqual([204, 409, 409]);
+  const records = [
+    { value: "fits", partition: 0 },
+    { value: "x".repeat(2000), partition: 1 },
+  ];
+  const error = async (path: string, body: object) =>
+    (await (await request(node, "POST", `topics/small/${path}`, body)).json()).error;
+  expect([await error("records", { records }), await error("records", { records: records.slice(1) })]).toEqual([
+    "uncertain",
+    "invalid",
+  ]);
+  const tail = { order: "live", filters: [{ field: "key", test: "is", text: "a" }] };
+  const { cursor } = await api<RecordAnswer>(node, "topics/small/records/query", tail);
+  await request(node, "PATCH", "topics/small", { partitions: { expected: 2, total: 7 } });
+  expect(await error("records/query", { ...tail, cursor })).toBe("changed");
+});
+
+test("a record with many headers is saved whole", async () => {
+  const headers = Array.from({ length: 40 }, (_, at) => (at % 2 ? { key: `"${at}`, value: null } : { key: "", value_hex: "ff" }));
+  await api(cluster.node(1), "topics/headers/records", { records: [{ key_hex: "80", value: "a\nb", headers }] });
+  const printed = JSON.parse(await cluster.run(["consume", "headers", "--from", "beginning", "--json"]));
+  expect(await api(cluster.node(1), "topics/headers/records/0/0?part=record")).toEqual(printed);
+});
+
 const NAMES = ["..", "a/b", "<b>", "$(id)", "-x", "n".repeat(200), "קבוצה 1 (b)"];
 
 test("groups with any name have a page, and a command that runs", async () => {
@@ -298,9 +325,7 @@ test("groups with any name have a page, and a command that runs", async () => {
     await page.getByRole("link", { name: id, exact: true }).click();
     await shows(page.locator("h1"), `${id} has no members`);
     const command = await page.locator(".command code").innerText();
-    const { stdout } = await promisify(execFile)("/bin/sh", ["-c", command.replace("describe", "describe --json")], {
-      env: { PATH: dirname(DLOG) },
-    });
+    const stdout = await cluster.shell(command.replace("describe", "describe --json"));
     expect(JSON.parse(stdout).group).toBe(id);
   }
   await go(page, groupHref("line\nbreak"));

@@ -23,8 +23,11 @@ test("the live tail counts each record once while a node is killed", async () =>
   const page = await open(`${cluster.node(1).url}#/topics/payments/records?order=live`);
   const seen: string[] = [];
   page.on("response", async (answer) => {
-    if (answer.url().endsWith("/query") && answer.ok())
-      seen.push(...((await answer.json()) as RecordAnswer).records.map((it) => it.value?.text ?? ""));
+    // The last answer may be lost when the page closes.
+    const body: RecordAnswer | undefined = answer.url().endsWith("/query")
+      ? await answer.json().catch(() => undefined)
+      : undefined;
+    seen.push(...(body?.records ?? []).map((it) => it.value?.text ?? ""));
   });
   await shows(page, "The tail is at the end.");
   const producer = cluster.begin(["produce", "payments", "--key-separator", ":"]);

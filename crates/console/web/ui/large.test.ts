@@ -1,5 +1,6 @@
 // The long tests of `cargo xtask ui`: a large cluster, and one with a node of an older release.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, expect, test } from "vitest";
 import type { GroupList, Overview } from "../src/api/types";
 import { check, go, open, rows, shows } from "./browser";
@@ -11,6 +12,23 @@ afterAll(() => Promise.all([large.stop(), mixed.stop()]));
 const LISTS = ["overview", "topics?limit=100", "groups?limit=100", "nodes"];
 const CLIENTS = 20;
 const LOAD_MS = 20_000;
+
+/** Prints the throughput of a producer with and without clients that repeat the requests of a page, at its pace. */
+async function compareThroughput(): Promise<void> {
+  const [alone, beside] = [[] as string[], [] as string[]];
+  for (const results of [alone, beside, beside, alone, alone, beside]) {
+    let isOver = results === alone;
+    const client = async (_: unknown, at: number) => {
+      for (await sleep(at * 100); !isOver; await sleep(2000)) for (const path of LISTS) await api(large.node(1), path);
+    };
+    const clients = Promise.all(Array.from({ length: CLIENTS }, client));
+    const report = await large.run(["bench", "produce", "load", "--seconds", "5"]);
+    results.push(/[\d.]+ Mi?B\/s/.exec(report)?.[0] ?? report);
+    isOver = true;
+    await clients;
+  }
+  console.log(`a producer with one page: ${alone.join(", ")}; with ${CLIENTS} more clients: ${beside.join(", ")}`);
+}
 
 test.runIf(IS_FULL)("the lists are quick with 10,000 partitions and 1,000 groups", { timeout: 900_000 }, async () => {
   await large.addThree(["--broker-session-timeout-ms", "30000"]);
@@ -38,6 +56,8 @@ test.runIf(IS_FULL)("the lists are quick with 10,000 partitions and 1,000 groups
   const p95 = times.sort((one, other) => one - other)[Math.floor(times.length * 0.95)] ?? Infinity;
   console.log(`${times.length} requests of ${CLIENTS} clients without pauses: p95 ${p95.toFixed(0)} ms`);
   expect(p95).toBeLessThan(200);
+
+  await compareThroughput();
 
   await go(page, "#/topics/wide/partitions?after=9900");
   await shows(page, /partition 9999.*9,901 to 10,000 of 10,000/s);

@@ -1,16 +1,13 @@
 // The first minute, and the rules of access.
 
-import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { get } from "node:http";
 import { connect } from "node:net";
-import { dirname } from "node:path";
 import { text } from "node:stream/consumers";
-import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import description from "../../openapi.json";
 import { check, go, open, rows, shows } from "./browser";
-import { Cluster, DLOG, request } from "./cluster";
+import { Cluster, request } from "./cluster";
 
 const cluster = new Cluster();
 beforeAll(() => cluster.add());
@@ -28,7 +25,7 @@ test("the command on the first page sends a record, and the page shows it", asyn
   const page = await open(cluster.node(1).url);
   await shows(page, "has no topics yet");
   const command = await page.locator("pre").first().innerText();
-  await promisify(execFile)("sh", ["-c", command], { env: { PATH: `${dirname(DLOG)}:${process.env.PATH}` } });
+  await cluster.shell(command);
   await shows(rows(page, "Records"), /null\s+hello/);
   await check(page, "first-minute");
 });

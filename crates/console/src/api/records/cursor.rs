@@ -17,6 +17,10 @@ const FIRST_WINDOW: i64 = 64;
 pub(super) struct Cursor {
     /// A topic that is created again has other records at the same offsets.
     pub(super) topic: Uuid,
+    /// The time of the first request, Unix ms.
+    pub(super) began_ms: i64,
+    /// The only partition that is read, because it is that of the key.
+    pub(super) key_partition: Option<i32>,
     /// Number of offsets in all ranges when they were looked up.
     pub(super) total: i64,
     /// The partitions whose range is not known yet, because their leader has not answered.

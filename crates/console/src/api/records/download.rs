@@ -9,12 +9,11 @@ use dlog_client::{ConsumerConfig, FetchAt, FetchResult};
 use dlog_storage::record::{Batch, RecordError, RecordRef};
 use kafka_protocol::ResponseError;
 use serde::Deserialize;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::reading::is;
 use super::shown::json_line;
-use super::{MAX_BATCH_BYTES, learn_leaders, unpacking};
+use super::{MAX_BATCH_BYTES, Place, learn_leaders, unpacking};
 use crate::api::caller::Caller;
 use crate::api::error::{ApiError, Result};
 use crate::api::wire::{InPath, Params};
@@ -44,7 +43,7 @@ pub(in crate::api) enum Part {
 /// The content of a download. It keeps its place until the last byte has left.
 struct File {
     content: Vec<u8>,
-    _place: OwnedSemaphorePermit,
+    _place: Place,
 }
 
 impl AsRef<[u8]> for File {
@@ -75,12 +74,12 @@ pub(in crate::api) async fn download(
         Part::Record => format!("{name}-{partition}-{offset}.json"),
     };
     let read = move |record: &RecordRef<'_>| match part {
-        Part::Key => record.key.map(<[u8]>::to_vec),
-        Part::Value => record.value.map(<[u8]>::to_vec),
-        Part::Record => Some(json_line(&name, partition, record)),
+        Part::Key => Ok(record.key.map(<[u8]>::to_vec)),
+        Part::Value => Ok(record.value.map(<[u8]>::to_vec)),
+        Part::Record => json_line(&name, partition, record).map(Some),
     };
-    let content = unpacking(move || with_record(&batch, offset, read)).await?;
-    let content = content.map_err(ApiError::invalid)?.ok_or_else(missing)?;
+    let content = unpacking(&place, move || with_record(&batch, offset, read)).await?;
+    let content = content.map_err(ApiError::invalid)?.ok_or_else(missing)??;
     let content = content.ok_or_else(|| {
         ApiError::not_found("this part of the record is null", "Use part=record.")
     })?;

@@ -1,10 +1,11 @@
 //! Decides whether a record matches a query.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::fmt;
 
 use dlog_storage::record::RecordRef;
-use serde::Deserialize;
+use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer as _};
 use serde_json::value::RawValue;
 
 use crate::api::error::{ApiError, Result};
@@ -13,7 +14,7 @@ use crate::api::wire::{check_count, check_name};
 /// Limit of filters in a query.
 const MAX_FILTERS: usize = 16;
 
-/// Limit of the names in the path of a JSON field.
+/// Limit of the names in the paths of all JSON fields. Each name takes one pass over a value.
 const MAX_PATH_NAMES: usize = 16;
 
 /// A condition on a record. Case matters.
@@ -76,14 +77,8 @@ impl Matcher {
                     "filters of headers and JSON fields have a name, and others have none",
                 ));
             }
-            if filter.field == Field::Json {
-                check_count(
-                    "names in a path",
-                    name.unwrap_or_default().split('.').count(),
-                    MAX_PATH_NAMES,
-                )?;
-            }
         }
+        check_count("names in paths", path_names(&filters), MAX_PATH_NAMES)?;
         Ok(Self {
             filters,
             from_ms,
@@ -94,6 +89,11 @@ impl Matcher {
     /// Whether most records may fail to match.
     pub(super) fn is_search(&self) -> bool {
         !self.filters.is_empty()
+    }
+
+    /// How often the filters may parse a record. A request unpacks that much less, so that it ends in time.
+    pub(super) fn passes(&self) -> usize {
+        path_names(&self.filters).max(1)
     }
 
     /// The key that all matching records have.
@@ -148,17 +148,51 @@ impl Filter {
     }
 }
 
+fn path_names(filters: &[Filter]) -> usize {
+    let of_json = filters.iter().filter(|it| it.field == Field::Json);
+    of_json
+        .flat_map(|it| it.name.as_deref())
+        .map(|path| path.split('.').count())
+        .sum()
+}
+
 fn json_field<'a>(value: &'a [u8], path: &str) -> Option<&'a RawValue> {
-    let whole: &RawValue = serde_json::from_slice(value).ok()?;
-    path.split('.').try_fold(whole, |outer, name| {
-        let written = outer.get();
-        if written.starts_with('[') {
-            let items: Vec<&RawValue> = serde_json::from_str(written).ok()?;
-            return items.get(name.parse::<usize>().ok()?).copied();
+    let (mut outer, mut found) = (value, None);
+    for name in path.split('.') {
+        let inner = serde_json::Deserializer::from_slice(outer)
+            .deserialize_any(Member(name))
+            .ok()??;
+        (outer, found) = (inner.get().as_bytes(), Some(inner));
+    }
+    found
+}
+
+/// Finds a field of an object by its name, or an item of an array by its index. It keeps none of the others.
+struct Member<'n>(&'n str);
+
+impl<'de> Visitor<'de> for Member<'_> {
+    type Value = Option<&'de RawValue>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object or an array")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
+        let mut found = None;
+        while let Some((name, value)) = fields.next_entry::<String, &RawValue>()? {
+            found = (name == self.0).then_some(value).or(found);
         }
-        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(written).ok()?;
-        fields.get(name).copied()
-    })
+        Ok(found)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+        let (wanted, mut index, mut found) = (self.0.parse::<usize>().ok(), 0, None);
+        while let Some(item) = items.next_element()? {
+            found = (wanted == Some(index)).then_some(item).or(found);
+            index += 1;
+        }
+        Ok(found)
+    }
 }
 
 #[cfg(test)]

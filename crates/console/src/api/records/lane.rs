@@ -295,7 +295,8 @@ impl Lane {
             return true;
         }
         let scanned = batch.section(MAX_BATCH_BYTES).and_then(|section| {
-            round.room_bytes = round.room_bytes.saturating_sub(section.bytes().len());
+            let work = section.bytes().len() * round.matcher.passes();
+            round.room_bytes = round.room_bytes.saturating_sub(work);
             self.keep(section.refs(), round)
         });
         scanned.unwrap_or_else(|error| {

@@ -45,6 +45,9 @@ const MAX_BYTES_PER_SECOND: f64 = (64 << 20) as f64;
 /// How long a request waits for these limits before it is refused.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
+/// One of the places for queries or downloads. Work on a blocking thread keeps it, also after its client has disconnected.
+type Place = Arc<OwnedSemaphorePermit>;
+
 /// The limits that all readers of a node share, so that Kafka clients keep their speed.
 pub(super) struct ReadLimits {
     queries: Arc<Semaphore>,
@@ -65,10 +68,10 @@ impl Default for ReadLimits {
 
 impl ReadLimits {
     /// Waits for one of the places, and until reading is within its limit.
-    async fn enter(&self, places: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit> {
+    async fn enter(&self, places: &Arc<Semaphore>) -> Result<Place> {
         let deadline = Instant::now() + MAX_WAIT;
         match timeout_at(deadline, places.clone().acquire_owned()).await {
-            Ok(Ok(place)) if self.wait_for_rate(deadline).await => Ok(place),
+            Ok(Ok(place)) if self.wait_for_rate(deadline).await => Ok(Arc::new(place)),
             _ => Err(ApiError::busy(
                 "this node is reading records for other requests",
             )),
@@ -104,7 +107,15 @@ async fn learn_leaders(client: &Client, topic: &TopicImage) -> Result<()> {
 }
 
 /// Runs work on a blocking thread.
-async fn unpacking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    let done = tokio::task::spawn_blocking(work).await;
+async fn unpacking<T: Send + 'static>(
+    place: &Place,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
+    let place = place.clone();
+    let working = move || {
+        let _place = place;
+        work()
+    };
+    let done = tokio::task::spawn_blocking(working).await;
     done.map_err(|error| ApiError::unavailable(format!("the records were not read: {error}")))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Json;
 use bytes::Bytes;
-use dlog_client::{Client, Outgoing, Producer, ProducerConfig};
+use dlog_client::{Client, ClientError, Outgoing, Producer, ProducerConfig};
 use dlog_storage::record::Header;
 use serde::{Deserialize, Serialize};
 
@@ -135,8 +135,21 @@ async fn send(
         };
         producer.send(outgoing).await?;
     }
-    producer.flush().await?;
-    Ok(producer.take_delivered())
+    match producer.flush().await {
+        Ok(()) => Ok(producer.take_delivered()),
+        // Each partition has its own batch, and only some may have failed.
+        Err(error) if producer.failed_records() < records.len() as u64 => {
+            Err(ClientError::Uncertain {
+                what: format!(
+                    "{} of {} records failed",
+                    producer.failed_records(),
+                    records.len()
+                ),
+                source: Box::new(error),
+            })
+        }
+        Err(error) => Err(error),
+    }
 }
 
 impl Decoded {

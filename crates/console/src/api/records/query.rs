@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::Json;
+use axum::http::StatusCode;
 use dlog_client::partitioner::partition_for_key;
 use dlog_metadata::TopicImage;
 use dlog_security::acl::{Operation, Resource};
@@ -17,6 +18,7 @@ use super::scan::Scan;
 use super::shown::Record;
 use crate::api::caller::Caller;
 use crate::api::error::{ApiError, Result};
+use crate::api::now_ms;
 use crate::api::wire::{Body, InPath, Long, check_count};
 
 /// Limit of records in an answer.
@@ -96,8 +98,8 @@ pub(in crate::api) async fn query(
     caller.require(Operation::Read, Resource::topic(&name))?;
     let matcher = query.matcher()?;
     let (partitions, key_partition) = query.choose(&topic, &matcher)?;
-    let mut cursor = query.cursor(&topic, &partitions, key_partition.is_some())?;
-    let _place = caller
+    let mut cursor = query.cursor(&topic, &partitions, key_partition)?;
+    let place = caller
         .api
         .reading
         .enter(&caller.api.reading.queries)
@@ -109,8 +111,14 @@ pub(in crate::api) async fn query(
         client: &client,
         topic: &topic,
         query: &query,
+        place,
     };
-    let found = reading.ranges(&cursor.unknown).await;
+    let found = reading
+        .ranges(
+            &cursor.unknown,
+            query.cursor.as_ref().map(|_| cursor.began_ms),
+        )
+        .await;
     cursor.add(found);
     let limit = query.limit.unwrap_or(MAX_RECORDS).clamp(1, MAX_RECORDS);
     let scan = reading
@@ -170,30 +178,42 @@ impl RecordQuery {
         )
     }
 
-    /// The cursor of the request, or a new one. A live tail reads a new partition from its beginning. A key may move to an old
-    /// partition then, whose records are not new.
+    /// The cursor of the request, or a new one. A live tail reads a new partition from its beginning.
     fn cursor(
         &self,
         topic: &TopicImage,
         partitions: &BTreeSet<i32>,
-        is_by_key: bool,
+        key_partition: Option<i32>,
     ) -> Result<Cursor> {
         let Some(text) = &self.cursor else {
             return Ok(Cursor {
                 topic: topic.id,
+                began_ms: now_ms(),
+                key_partition,
                 total: 0,
                 unknown: partitions.iter().copied().collect(),
                 ranges: Vec::new(),
             });
         };
         let mut cursor = Cursor::decode(text)?;
+        let changed = |how| {
+            let message = format!("{} {how}", topic.name);
+            ApiError::new(
+                StatusCode::CONFLICT,
+                "changed",
+                message,
+                "Begin the query again.",
+            )
+        };
         if cursor.topic != topic.id {
-            return Err(ApiError::changed(format!(
-                "{} was deleted and created again",
-                topic.name
-            )));
+            return Err(changed("was deleted and created again"));
         }
-        if self.order == Order::Live && !is_by_key {
+        if cursor.key_partition != key_partition {
+            return Err(changed(
+                "has more partitions now, so the key may go to another one",
+            ));
+        }
+        if self.order == Order::Live {
             let known: BTreeSet<i32> = cursor.partitions().collect();
             let new = partitions
                 .difference(&known)

@@ -12,7 +12,7 @@ use super::cursor::Range;
 use super::lane::{Order, Piece};
 use super::query::RecordQuery;
 use super::scan::{Outcome, ROUND_BYTES, Scan};
-use super::unpacking;
+use super::{Place, unpacking};
 use crate::api::caller::{Caller, ends_of};
 use crate::api::error::{ApiError, Result};
 
@@ -28,11 +28,13 @@ pub(super) struct Reading<'a> {
     pub(super) client: &'a Client,
     pub(super) topic: &'a TopicImage,
     pub(super) query: &'a RecordQuery,
+    pub(super) place: Place,
 }
 
 impl Reading<'_> {
     /// The ranges that the query covers in these partitions. Partitions whose leader does not answer are left out.
-    pub(super) async fn ranges(&self, partitions: &[i32]) -> Vec<Range> {
+    /// `began_ms` is the time of the first request, if this is a later one: a live tail must not begin at the current end then.
+    pub(super) async fn ranges(&self, partitions: &[i32], began_ms: Option<i64>) -> Vec<Range> {
         let query = self.query;
         let positions: Vec<_> = partitions
             .iter()
@@ -42,12 +44,17 @@ impl Reading<'_> {
         let ends: Vec<_> = ends.filter_map(|(at, ends)| Some((*at, ends?))).collect();
         let answering: Vec<i32> = ends.iter().map(|(at, _)| *at).collect();
         let (from_ms, until_ms) = (query.from_ms.map(|it| it.0), query.until_ms.map(|it| it.0));
+        let is_from_end =
+            query.order == Order::Live && query.from_offset.is_none() && from_ms.is_none();
+        let (from_ms, is_from_now) = match is_from_end {
+            true => (began_ms, began_ms.is_none()),
+            false => (from_ms, false),
+        };
         let (firsts, lasts) = tokio::join!(
             self.offsets_at(&answering, from_ms, i64::MIN),
             self.offsets_at(&answering, until_ms, i64::MAX)
         );
-        let is_from_now =
-            query.order == Order::Live && query.from_offset.is_none() && from_ms.is_none();
+
         let ranges = ends.into_iter().filter_map(|(partition, ends)| {
             let from = query
                 .from_offset
@@ -96,8 +103,7 @@ impl Reading<'_> {
             ..ConsumerConfig::default()
         };
         loop {
-            let (fetches, began, read_before) =
-                (scan.next_fetches(), Instant::now(), scan.read_bytes);
+            let (fetches, began) = (scan.next_fetches(), Instant::now());
             if fetches.is_empty() {
                 return Ok(scan);
             }
@@ -105,12 +111,12 @@ impl Reading<'_> {
                 self.client
                     .fetch_once(&self.topic.name, &fetches, &config, LEADER_TIMEOUT);
             let outcomes = self.outcomes(&fetches, fetching.await).await?;
+            limits.count(outcomes.iter().map(Outcome::bytes).sum(), began);
             let taking = move || {
                 scan.take(outcomes);
                 scan
             };
-            scan = unpacking(taking).await?;
-            limits.count(scan.read_bytes - read_before, began);
+            scan = unpacking(&self.place, taking).await?;
             if Instant::now() >= deadline || !limits.wait_for_rate(deadline).await {
                 return Ok(scan);
             }

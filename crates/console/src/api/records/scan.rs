@@ -37,6 +37,16 @@ pub(super) enum Outcome {
     Unavailable(String),
 }
 
+impl Outcome {
+    /// The size of the fetched batches.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Piece(piece) => piece.batches.iter().map(|it| it.bytes().len()).sum(),
+            Self::OutOfRange(..) | Self::Unavailable(_) => 0,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Scan {
     order: Order,
@@ -49,7 +59,7 @@ pub(super) struct Scan {
     pub(super) gaps: Vec<Gap>,
     answer_bytes: usize,
     /// Bytes that were fetched.
-    pub(super) read_bytes: usize,
+    read_bytes: usize,
     unpacked_bytes: usize,
 }
 
@@ -119,13 +129,9 @@ impl Scan {
         };
         for ((at, fetch), outcome) in asked.into_iter().zip(outcomes) {
             let lane = &mut self.lanes[at];
+            self.read_bytes += outcome.bytes();
             match outcome {
                 Outcome::Piece(piece) => {
-                    self.read_bytes += piece
-                        .batches
-                        .iter()
-                        .map(|it| it.bytes().len())
-                        .sum::<usize>();
                     lane.take(fetch, &piece, &mut round);
                     round.has_batches |= piece.next > fetch.offset;
                 }

@@ -2,9 +2,13 @@
 
 use dlog_storage::record::RecordRef;
 use serde::Serialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
+use crate::api::error::{ApiError, Result};
 use crate::api::wire::Long;
+
+/// Size limit of a record as JSON. The largest value fits as hex; millions of empty headers do not.
+const MAX_LINE_BYTES: usize = 65 << 20;
 
 /// Size limit of the preview of a key or a value.
 const PREVIEW_BYTES: usize = 2 << 10;
@@ -113,26 +117,41 @@ impl Record {
 }
 
 /// A whole record in the form that `dlog consume --json` prints and `dlog produce --input json` reads.
-pub(super) fn json_line(topic: &str, partition: i32, record: &RecordRef<'_>) -> Vec<u8> {
-    let pair = |key: Option<&[u8]>, value: Option<&[u8]>| {
-        let fields =
-            [("key", key), ("value", value)].map(|(name, bytes)| match bytes.map(str::from_utf8) {
-                None => (name.to_owned(), Value::Null),
-                Some(Ok(text)) => (name.to_owned(), text.into()),
-                Some(Err(_)) => (format!("{name}_hex"), hex(bytes.unwrap_or_default()).into()),
-            });
-        Map::from_iter(fields)
-    };
-    let mut object = pair(record.key, record.value);
-    let headers = record
-        .headers()
-        .map(|(key, value)| Value::Object(pair(Some(key), value)));
-    object.insert("headers".to_owned(), headers.collect());
-    object.insert("topic".to_owned(), topic.into());
-    object.insert("partition".to_owned(), partition.into());
-    object.insert("offset".to_owned(), record.offset.into());
-    object.insert("timestamp_ms".to_owned(), record.timestamp_ms.into());
-    format!("{}\n", Value::Object(object)).into_bytes()
+pub(super) fn json_line(topic: &str, partition: i32, record: &RecordRef<'_>) -> Result<Vec<u8>> {
+    let (topic, offset, timestamp_ms) = (Value::from(topic), record.offset, record.timestamp_ms);
+    let mut line = format!(r#"{{"topic":{topic},"partition":{partition},"offset":{offset},"timestamp_ms":{timestamp_ms},"#).into_bytes();
+    push_pair(&mut line, record.key, record.value)?;
+    line.extend(br#","headers":["#);
+    for (at, (key, value)) in record.headers().enumerate() {
+        line.extend(if at == 0 { "{" } else { ",{" }.bytes());
+        push_pair(&mut line, Some(key), value)?;
+        line.push(b'}');
+    }
+    line.extend(b"]}\n");
+    Ok(line)
+}
+
+fn push_pair(line: &mut Vec<u8>, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<()> {
+    for (name, bytes) in [(r#""key"#, key), (r#","value"#, value)] {
+        line.extend(name.bytes());
+        let written = match bytes.map(str::from_utf8).transpose() {
+            Ok(text) => {
+                line.extend(br#"":"#);
+                serde_json::to_writer(&mut *line, &text)
+            }
+            Err(_) => {
+                line.extend(br#"_hex":"#);
+                serde_json::to_writer(&mut *line, &hex(bytes.unwrap_or_default()))
+            }
+        };
+        if written.is_err() || line.len() > MAX_LINE_BYTES {
+            let mib = MAX_LINE_BYTES >> 20;
+            return Err(ApiError::invalid(format!(
+                "the record has more than {mib} MiB as JSON: download its key and its value"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -89,14 +89,17 @@ export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; und
   // Members commit offsets when they stop, so the plan is made again then.
   const { plan, failure } = usePlan(id, request, [choice, members > 0, conflicts, zone.value]);
   const moves = plan?.moves ?? [];
-  const prepare = (): Change => ({
-    send: () => change("POST", "group/offsets", { query: { id }, body: { moves } }),
-    isMade: async () => (await planOf(id, toSide(moves, "to"))).moves.every((move) => move.from === move.to),
-    done: () => {
-      const isKept = keepUndo(id, moves);
-      return `${counted(moves.length, "offset")} ${undo ? "restored" : "reset"}.${isKept ? "" : " This browser forgets the old ones with this page."}`;
-    },
-  });
+  const prepare = (): Change => {
+    // The old offsets are kept first, because the page may be closed before an answer comes.
+    const [before, isKept] = [undoOf(id), keepUndo(id, { group: id, atMs: now(), moves })];
+    return {
+      send: () => change("POST", "group/offsets", { query: { id }, body: { moves } }),
+      isMade: async () => (await planOf(id, toSide(moves, "to"))).moves.every((move) => move.from === move.to),
+      refused: () => void keepUndo(id, before),
+      done: () =>
+        `${counted(moves.length, "offset")} ${undo ? "restored" : "reset"}.${isKept ? "" : " This browser forgets the old ones with this page."}`,
+    };
+  };
   const afterReset = new Map(undo?.moves.map((move) => [`${move.topic} ${move.partition}`, move.to]));
   const hasCommitted = undo && moves.some((move) => afterReset.get(`${move.topic} ${move.partition}`) !== move.from);
   return (

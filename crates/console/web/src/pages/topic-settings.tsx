@@ -77,11 +77,17 @@ function SettingDialog({ topic, shown, onClose }: { topic: string; shown: Settin
   const current = async (): Promise<SettingRow | undefined> =>
     (await read<TopicSettings>(topicPath(topic, "/settings"))).settings.find((it) => it.name === name);
   const prepare = (field: (name: string) => string): Change => {
-    const value = field("value").trim() || null;
+    let value = field("value").trim() || null;
     const body: TopicChange = { settings: [{ name, expected: own(setting), value }] };
     return {
       send: () => change("PATCH", topicPath(topic), { body }),
-      isMade: async () => own(await current()) === value,
+      isMade: async () => {
+        // The node stores a value without its unit, so each new value counts.
+        const found = own(await current());
+        const isMade = found === value || found !== own(setting);
+        value = found;
+        return isMade;
+      },
       done: () => `${name} of ${topic} is ${value ?? "the default"} now.`,
     };
   };

@@ -31,10 +31,10 @@ export function undoOf(group: string): Undo | undefined {
   return all().find((undo) => undo.group === group);
 }
 
-/** Returns whether the offsets outlive this page. */
-export function keepUndo(group: string, moves: Move[]): boolean {
-  kept.value = [{ group, atMs: now(), moves }, ...all()];
-  return store(key(), JSON.stringify(all()));
+/** Replaces the old offsets of a group. Returns whether they outlive this page. */
+export function keepUndo(group: string, undo: Undo | undefined): boolean {
+  kept.value = [...(undo ? [undo] : []), ...all().filter((it) => it.group !== group)];
+  return store(key(), JSON.stringify(kept.value));
 }
 
 /** The old offsets, as `kafka-consumer-groups --reset-offsets --from-file` reads them. */

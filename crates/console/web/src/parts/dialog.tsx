@@ -44,6 +44,8 @@ export interface Change {
   send: () => Promise<unknown>;
   /** Reads the current state, and says whether it has the change. */
   isMade: () => Promise<boolean>;
+  /** Runs when the node has clearly refused the change. */
+  refused?: () => void;
   /** Runs when the change is made. Returns the sentence that reports it. */
   done: () => string;
 }
@@ -59,19 +61,19 @@ interface ChangeProps extends DialogProps {
   onConflict?: () => void;
 }
 
-type Step = "editing" | "sending" | "checking" | "not made";
+type Step = "editing" | "sending" | "checking" | "made" | "not made" | "unknown";
 
 /** Repeats the check until the node answers it, or the dialog is closed. */
-async function check(change: Change, closed: AbortSignal): Promise<boolean> {
+async function check(change: Change, closed: AbortSignal): Promise<Step> {
   while (!closed.aborted) {
     await pause(CHECK_PAUSE_MS, closed);
     try {
-      return await change.isMade();
+      return (await change.isMade()) ? "made" : "not made";
     } catch (error) {
-      if (!Failure.of(error).isTemporary) return false;
+      if (!Failure.of(error).isTemporary) break;
     }
   }
-  return false;
+  return "unknown";
 }
 
 /** A form that makes one change. After a lost answer it reads the current state before it offers a retry. */
@@ -81,12 +83,15 @@ export function ChangeDialog(props: ChangeProps): JSX.Element {
   const closed = useMemo(() => new AbortController(), []);
   useEffect(() => () => closed.abort(), []);
 
-  const make = async (change: Change): Promise<boolean> => {
+  const make = async (change: Change): Promise<Step> => {
     try {
       await change.send();
-      return true;
+      return "made";
     } catch (error) {
-      if (!["lost", "uncertain"].includes(Failure.of(error).code)) throw error;
+      if (!["lost", "uncertain"].includes(Failure.of(error).code)) {
+        change.refused?.();
+        throw error;
+      }
       setStep("checking");
       return check(change, closed.signal);
     }
@@ -97,7 +102,8 @@ export function ChangeDialog(props: ChangeProps): JSX.Element {
     try {
       // `FormData` would turn the line breaks of a text into CRLF.
       const change = props.prepare((name) => (form.elements.namedItem(name) as HTMLInputElement | null)?.value ?? "");
-      if (!(await make(change))) return setStep("not made");
+      const result = await make(change);
+      if (result !== "made") return setStep(result);
       notice.value = change.done();
       props.onClose();
     } catch (error) {
@@ -120,6 +126,9 @@ export function ChangeDialog(props: ChangeProps): JSX.Element {
         <Failed action={`${props.submit} failed`} failure={failure} />
         <div role="status">
           {step === "checking" && <Warning>The answer was lost. Reading the current state…</Warning>}
+          {step === "unknown" && (
+            <Warning>The answer was lost, and the current state cannot be read. The change may have been made.</Warning>
+          )}
           {step === "not made" && <Warning>The answer was lost, and the current state does not show the change.</Warning>}
         </div>
         <footer>
@@ -127,7 +136,7 @@ export function ChangeDialog(props: ChangeProps): JSX.Element {
             Cancel
           </button>
           <button type="submit" class={props.isDangerous ? "danger" : "main"} disabled={isDisabled}>
-            {step === "not made" ? "Try again" : props.submit}
+            {step === "not made" ? "Try again" : step === "unknown" ? "Send again anyway" : props.submit}
           </button>
         </footer>
       </form>
