@@ -153,7 +153,7 @@ pub(super) async fn read(
     for ((key, owner), ahead) in owners.iter().zip(answers) {
         let committed = offsets.get(key).copied();
         let lag = committed.map(|committed| lag(committed, ahead, now_ms()));
-        rows.push((lag, offset_row(key, *owner, committed, ahead, lag)));
+        rows.push((lag, offset_row(key, *owner, committed, lag)));
     }
     rows.sort_by_key(|(lag, _)| Reverse(lag.map(|lag| lag.records)));
     let total = rows
@@ -161,6 +161,7 @@ pub(super) async fn read(
         .filter_map(|(lag, _)| *lag)
         .fold(Lag::default(), Lag::plus);
     let (rows, page) = Page::cut(rows, query.after, query.limit, MAX_ROWS);
+    let partitions = with_ends(&caller, rows.into_iter().map(|(_, row)| row).collect()).await;
     let mut topics: Vec<_> = owners.keys().map(|key| &key.0).collect();
     topics.dedup();
     Ok(Json(GroupDetails {
@@ -177,9 +178,25 @@ pub(super) async fn read(
         member_count: info.members.len(),
         topics: topics.into_iter().cloned().collect(),
         lag: GroupLag::known(total),
-        partitions: rows.into_iter().map(|(_, row)| row).collect(),
+        partitions,
         page,
     }))
+}
+
+/// Adds the ends of the logs. The answers for the lag do not have them: they end before the markers of transactions.
+async fn with_ends(caller: &Caller, mut rows: Vec<OffsetRow>) -> Vec<OffsetRow> {
+    let keys: Vec<PartitionKey> = rows
+        .iter()
+        .map(|row| (row.topic.clone(), row.partition))
+        .collect();
+    let asked: Vec<_> = keys.iter().map(|key| (key, None)).collect();
+    for (row, ends) in rows
+        .iter_mut()
+        .zip(ahead_of(caller, asked.into_iter()).await)
+    {
+        (row.start, row.end) = ends.map(|it| (Long(it.start), Long(it.end))).unzip();
+    }
+    rows
 }
 
 /// All partitions with an offset or a member.
@@ -221,15 +238,14 @@ fn offset_row(
     (topic, partition): &PartitionKey,
     owner: Option<&GroupMember>,
     committed: Option<i64>,
-    ahead: Option<Ahead>,
     lag: Option<Lag>,
 ) -> OffsetRow {
     OffsetRow {
         topic: topic.clone(),
         partition: *partition,
         committed: committed.map(Long),
-        start: ahead.map(|it| Long(it.start)),
-        end: ahead.map(|it| Long(it.end)),
+        start: None,
+        end: None,
         lag: lag.and_then(GroupLag::known),
         client_id: owner.map(|member| member.client_id.clone()),
     }

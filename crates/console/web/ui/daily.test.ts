@@ -173,7 +173,7 @@ test("a stopped consumer is rewound by ten minutes, catches up, and a reset is u
   expect(await button(page, "Reset offsets").isDisabled()).toBe(true);
   await end(consumer, "SIGINT");
   const atEnd = await offsets("mailer");
-  await shows(page.getByRole("dialog"), /reads [2-6]\d\d records again in 6 partitions/);
+  await shows(page.getByRole("dialog"), /reads up to [1-6]\d\d records again in 6 partitions/);
   await button(page, "Reset offsets").click({ trial: true });
   await check(page, "reset");
   await button(page, "Reset offsets").click();
@@ -198,7 +198,7 @@ test("a stopped consumer is rewound by ten minutes, catches up, and a reset is u
   await shows(page.locator("h1"), "has 1 member and no lag");
   await end(consumer, "SIGINT");
   await button(page, "Undo…").click();
-  await shows(page.getByRole("dialog"), /committed offsets since the reset.*reads 1 record again/s);
+  await shows(page.getByRole("dialog"), /committed offsets since the reset.*reads up to 1 record again/s);
 });
 
 test("a reset is refused if a member joins or an offset changes after its plan", async () => {

@@ -232,6 +232,14 @@ impl Lane {
         } = self.range;
         if self.order == Order::Live {
             self.range.to = piece.end.max(from);
+            if piece.end < piece.high_watermark {
+                gaps.push(Gap::of(
+                    partition,
+                    GapReason::OpenTransaction,
+                    piece.end,
+                    piece.high_watermark,
+                ));
+            }
         } else if piece.end < to && to <= piece.high_watermark {
             self.range.to = piece.end.max(from);
             gaps.push(Gap::of(

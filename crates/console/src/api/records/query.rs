@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cursor::{Cursor, MAX_PARTITIONS, Range, offsets_in};
 use super::filter::{Filter, Matcher};
-use super::lane::{Gap, Order};
+use super::lane::{Gap, GapReason, Order};
 use super::learn_leaders;
 use super::reading::Reading;
 use super::scan::Scan;
@@ -125,7 +125,12 @@ pub(in crate::api) async fn query(
         .run(Scan::new(query.order, matcher, limit, &cursor.ranges))
         .await?;
     // After a failure, an answer may still be in flight.
-    if cursor.unknown.is_empty() && scan.gaps.is_empty() {
+    if cursor.unknown.is_empty()
+        && scan
+            .gaps
+            .iter()
+            .all(|gap| gap.reason != GapReason::Unavailable)
+    {
         client.done();
     }
     Ok(Json(RecordAnswer {

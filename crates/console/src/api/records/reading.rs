@@ -43,51 +43,52 @@ impl Reading<'_> {
         let ends = partitions.iter().zip(self.caller.ahead(&positions).await);
         let ends: Vec<_> = ends.filter_map(|(at, ends)| Some((*at, ends?))).collect();
         let answering: Vec<i32> = ends.iter().map(|(at, _)| *at).collect();
-        let (from_ms, until_ms) = (query.from_ms.map(|it| it.0), query.until_ms.map(|it| it.0));
-        let is_from_end =
-            query.order == Order::Live && query.from_offset.is_none() && from_ms.is_none();
-        let (from_ms, is_from_now) = match is_from_end {
-            true => (began_ms, began_ms.is_none()),
-            false => (from_ms, false),
-        };
+        let until = query.until_ms.map(|it| Position::Timestamp(it.0));
         let (firsts, lasts) = tokio::join!(
-            self.offsets_at(&answering, from_ms, i64::MIN),
-            self.offsets_at(&answering, until_ms, i64::MAX)
+            self.offsets_at(&answering, self.beginning(began_ms), i64::MIN),
+            self.offsets_at(&answering, until, i64::MAX)
         );
-
         let ranges = ends.into_iter().filter_map(|(partition, ends)| {
             let from = query
                 .from_offset
                 .map_or(0, |it| it.0)
                 .max(*firsts.get(&partition)?);
-            let from = if is_from_now {
-                ends.end
-            } else {
-                from.min(ends.end).max(ends.start)
-            };
             let to = query
                 .until_offset
                 .map_or(i64::MAX, |it| it.0)
                 .min(*lasts.get(&partition)?);
-            Some(Range::new(partition, from, to.min(ends.end)))
+            Some(Range::new(
+                partition,
+                from.min(ends.end).max(ends.start),
+                to.min(ends.end),
+            ))
         });
         ranges.collect()
     }
 
-    /// The offset of the first record of this time or later in each partition. Without a time it is `otherwise`.
+    /// The position at which the query begins, unless that is an offset or the start of the log.
+    fn beginning(&self, began_ms: Option<i64>) -> Option<Position> {
+        let query = self.query;
+        let is_from_end = query.order == Order::Live && query.from_offset.is_none();
+        let given = query.from_ms.map(|it| Position::Timestamp(it.0));
+        given.or(is_from_end.then(|| began_ms.map_or(Position::End, Position::Timestamp)))
+    }
+
+    /// The offset of a position in each partition. Without a position it is `otherwise`.
     async fn offsets_at(
         &self,
         partitions: &[i32],
-        time_ms: Option<i64>,
+        position: Option<Position>,
         otherwise: i64,
     ) -> BTreeMap<i32, i64> {
-        let Some(time_ms) = time_ms.filter(|_| !partitions.is_empty()) else {
+        let Some(position) = position.filter(|_| !partitions.is_empty()) else {
             return partitions.iter().map(|at| (*at, otherwise)).collect();
         };
-        let position = Position::Timestamp(time_ms);
+        // A tail of committed records begins before an open transaction, which may still commit.
+        let is_stable = self.query.committed_only && position == Position::End;
         let looking = self
             .client
-            .known_offsets(&self.topic.name, partitions, position, false);
+            .known_offsets(&self.topic.name, partitions, position, is_stable);
         timeout(LEADER_TIMEOUT, looking)
             .await
             .map(|found| found.0)

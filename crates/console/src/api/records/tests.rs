@@ -218,3 +218,20 @@ fn a_batch_that_unpacks_to_too_much_is_a_gap_between_delivered_records() {
         [GapReason::TooLarge]
     );
 }
+
+#[test]
+fn an_open_transaction_is_named_and_only_a_live_tail_waits_for_it() {
+    for order in [Order::Newest, Order::Oldest, Order::Live] {
+        let mut scan = Scan::new(order, Matcher::default(), 10, &[Range::new(0, 5, 9)]);
+        scan.next_fetches();
+        let piece = Piece {
+            batches: Vec::new(),
+            next: 5,
+            end: 5,
+            high_watermark: 9,
+        };
+        scan.take(vec![Outcome::Piece(piece)]);
+        assert_eq!(scan.gaps, [Gap::of(0, GapReason::OpenTransaction, 5, 9)]);
+        assert_eq!((scan.rest()[0].from, scan.next_fetches()), (5, Vec::new()));
+    }
+}

@@ -85,9 +85,7 @@ function More({ onClose }: { onClose: () => void }): JSX.Element {
       <footer>
         <a href="#/access">Access</a>
         <a href="api/v1/openapi.json">API</a>
-        <a class="grow" href="help">
-          Metrics and health
-        </a>
+        <a href="help">Metrics and health</a>
         {command.value && <Copy text={command.value} label="Copy the command" />}
         <User />
       </footer>

@@ -63,7 +63,7 @@ export function parsePartitions(text: string, limit: number): number[] {
 }
 
 export function sentence(text: string): string {
-  return text && text.charAt(0).toUpperCase() + text.slice(1) + (/[.?!]$/.test(text) ? "" : ".");
+  return text && text.charAt(0).toUpperCase() + text.slice(1) + (/[.?!…]$/.test(text) ? "" : ".");
 }
 
 /** Reads `1048576`, `512 KiB` or `2.5MB/s`. All units are powers of 1024, as in the commands. */

@@ -30,10 +30,18 @@ const COLUMNS: Column<NodeRow>[] = [
   { title: "Safe to stop", class: "text", cell: safety },
 ];
 
-function safety({ state, reasons_to_keep: reasons }: NodeRow): string {
+function safety({ state, reasons_to_keep: reasons }: NodeRow): JSX.Element | string {
   if (state === "down") return "is down";
   if (!reasons) return "not checked";
-  return reasons.length === 0 ? "yes" : `No. ${reasons.map(sentence).join(" ")}`;
+  if (reasons.length === 0) return "yes";
+  return (
+    <details>
+      <summary>no, for {counted(reasons.length, "reason")}</summary>
+      {reasons.map((reason) => (
+        <p key={reason}>{sentence(reason)}</p>
+      ))}
+    </details>
+  );
 }
 
 export function NodeState({ node }: { node: NodeRow }): JSX.Element {

@@ -69,7 +69,7 @@ function Cluster({ totals }: { totals: Overview }): JSX.Element {
             />
           </Panel>
         </div>
-        <Panel title="Nodes" tools={<a href="#/nodes">All {totals.node_count}</a>}>
+        <Panel title="Nodes, with internal topics" tools={<a href="#/nodes">All {totals.node_count}</a>}>
           {totals.nodes.map((node) => (
             <div key={node.id} class="item">
               <div class="row">
@@ -91,7 +91,7 @@ function Cluster({ totals }: { totals: Overview }): JSX.Element {
 function Plots({ totals }: { totals: Overview }): JSX.Element {
   const { traffic, produce_p99_ms: latency, highest_lag: group } = totals;
   const milliseconds = (ms: number): string => `${rateText(ms)} ms`;
-  const bytes = traffic && `${sizeText(traffic.bytes_in)}/s in · ${sizeText(traffic.bytes_out)}/s out`;
+  const bytes = traffic && `${sizeText(traffic.bytes_out)}/s out`;
   const groupLink = group && (
     <a href={groupHref(group.id)}>
       <Name of={group.id} />
@@ -100,12 +100,12 @@ function Plots({ totals }: { totals: Overview }): JSX.Element {
   return (
     <div class="plots">
       <Plot title="Records" aside={bytes} points={history.value.records} text={rateText}>
-        <Rate of={traffic?.records_in} /> <small>a second in</small>
+        <Rate of={traffic?.records_in} /> <small>a second in{traffic && `, ${sizeText(traffic.bytes_in)}`}</small>
       </Plot>
       <Plot title="Produce latency" aside="p99" points={history.value.latency} text={milliseconds}>
         {latency == null ? <small>{traffic?.records_in === 0 ? "no requests" : "unknown"}</small> : `≤ ${milliseconds(latency)}`}
       </Plot>
-      <Plot title="Highest lag" aside={groupLink} points={history.value.lag} text={durationText}>
+      <Plot title="Highest lag in time" aside={groupLink} points={history.value.lag} text={durationText}>
         {group ? <Lag of={group.lag} /> : <small>{totals.has_all_groups ? "no groups" : "unknown"}</small>}
       </Plot>
     </div>

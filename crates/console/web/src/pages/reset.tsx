@@ -91,7 +91,10 @@ export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; und
   const moves = plan?.moves ?? [];
   const prepare = (): Change => {
     // The old offsets are kept first, because the page may be closed before an answer comes.
-    const [before, isKept] = [undoOf(id), keepUndo(id, { group: id, atMs: now(), moves })];
+    const [before, isKept] = [
+      undoOf(id),
+      keepUndo(id, { group: id, atMs: now(), moves, isUndone: Boolean(undo) && !undo?.isUndone }),
+    ];
     return {
       send: () => change("POST", "group/offsets", { query: { id }, body: { moves } }),
       isMade: async () => (await planOf(id, toSide(moves, "to"))).moves.every((move) => move.from === move.to),
@@ -104,7 +107,7 @@ export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; und
   const hasCommitted = undo && moves.some((move) => afterReset.get(`${move.topic} ${move.partition}`) !== move.from);
   return (
     <ChangeDialog
-      title={undo ? "Undo the reset" : "Reset offsets"}
+      title={undo ? `${undo.isUndone ? "Redo" : "Undo"} the reset` : "Reset offsets"}
       submit={undo ? "Restore offsets" : "Reset offsets"}
       prepare={prepare}
       isBlocked={members > 0 || moves.length === 0}
@@ -119,8 +122,8 @@ export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; und
       </div>
       {members > 0 && (
         <Warning>
-          The group has {counted(members, "member")}, which would overwrite the offsets. Stop them; the button then becomes
-          active.
+          The group has {counted(members, "member")}, which would overwrite the offsets. Stop its consumers; the button then
+          becomes active.
         </Warning>
       )}
     </ChangeDialog>
@@ -179,14 +182,13 @@ function Plan({ plan: { moves, skipped, repeated, adjusted } }: { plan: ResetPla
   const distance = (move: Move): number => Math.abs(Number(move.to ?? 0) - Number(move.from ?? 0));
   const shown = moves.toSorted((one, other) => distance(other) - distance(one)).slice(0, SHOWN_MOVES);
   const effects = [
-    repeated !== "0" && `reads ${counted(repeated, "record")} again`,
-    skipped !== "0" && `skips ${counted(skipped, "record")}`,
+    repeated !== "0" && `reads up to ${counted(repeated, "record")} again`,
+    skipped !== "0" && `skips up to ${counted(skipped, "record")}`,
   ];
   return (
     <>
       <p>
-        The group <b>{effects.filter(Boolean).join(" and ") || "skips and repeats no record"}</b> in{" "}
-        {counted(moves.length, "partition")}.
+        The group <b>{effects.filter(Boolean).join(" and ") || "keeps its place"}</b> in {counted(moves.length, "partition")}.
         {adjusted > 0 && ` In ${whole(adjusted)} of them the target is outside the log, so the plan takes its start or end.`}
       </p>
       <Table label="Plan" columns={MOVE_COLUMNS} rows={shown} rowKey={(move) => `${move.topic} ${move.partition}`} />
@@ -209,13 +211,14 @@ export function UndoNote({
   return (
     <p class="note row">
       <span class="grow">
-        This browser changed the offsets at {secondsText(undo.atMs, zone.value, now())}. It keeps the old ones for 24 hours.
+        This browser {undo.isUndone ? "undid a reset" : "reset the offsets"} at {secondsText(undo.atMs, zone.value, now())}. It
+        keeps the old ones for 24 hours.
       </span>
       <button type="button" onClick={() => saveFile("offsets.csv", [undoFile(undo)])}>
         Save as CSV
       </button>
       <Action blocked={blocked} onClick={() => onUndo(undo)}>
-        Undo…
+        {undo.isUndone ? "Redo…" : "Undo…"}
       </Action>
     </p>
   );

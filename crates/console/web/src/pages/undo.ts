@@ -11,6 +11,8 @@ export interface Undo {
   group: string;
   atMs: number;
   moves: Move[];
+  /** Whether these moves have undone a reset. */
+  isUndone: boolean;
 }
 
 /** Also holds them if the browser's storage is full or forbidden. */

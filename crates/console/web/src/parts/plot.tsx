@@ -10,7 +10,7 @@ import { secondsText } from "../lib/time";
 export type Point = [number, number | null];
 
 const MAX_SPAN_MS = 600_000;
-const MIN_SPAN_MS = 60_000;
+const MIN_SPAN_MS = 10_000;
 const MAX_POINTS = 600;
 /** A line is interrupted between points that are further apart, for example while the tab was hidden. */
 const MAX_STEP_MS = 12_000;

@@ -42,7 +42,8 @@ function withAnswer(last: Results, answer: RecordAnswer, isLive: boolean): Resul
     ? [...answer.records.toReversed(), ...last.records].slice(0, MAX_ROWS)
     : [...last.records, ...answer.records].slice(-MAX_ROWS);
   // Each answer repeats the partitions that are still unavailable, and may repeat other gaps.
-  const gaps = [...answer.gaps, ...last.gaps.filter((gap) => gap.reason !== "unavailable")];
+  const added = answer.gaps.filter((gap) => !isLive || gap.reason !== "open_transaction");
+  const gaps = [...added, ...last.gaps.filter((gap) => gap.reason !== "unavailable")];
   const distinct = new Map(gaps.map((gap) => [`${gap.partition} ${gap.reason} ${gap.from}`, gap]));
   const lasting = [...distinct.values()].filter((gap) => gap.reason !== "unavailable").slice(0, MAX_GAPS);
   const unavailable = answer.gaps.filter((gap) => gap.reason === "unavailable");

@@ -17,10 +17,12 @@ const GAP_TEXTS = {
   deleted: "were deleted before they were read",
   too_large: "are in a batch that is too large to show (above 32 MiB)",
   unreadable: "cannot be decoded",
-  open_transaction: "follow a transaction that is still open",
+  open_transaction: "are left out: they are in an open transaction, or behind one",
 };
 
 function progressText(answer: RecordAnswer, order: Order): string {
+  const isHeldBack = answer.gaps.some((gap) => gap.reason === "open_transaction");
+  if (order === "live" && isHeldBack && answer.remaining === "0") return "The tail waits for an open transaction.";
   if (order === "live")
     return Number(answer.remaining) > 0
       ? `The tail is ${counted(answer.remaining, "offset")} behind.`
