@@ -60,6 +60,8 @@ export async function open(
 }
 
 export async function go(page: Page, fragment: string): Promise<void> {
+  // A table under the pointer would keep its rows.
+  await page.mouse.move(0, 0);
   await page.evaluate((target) => location.assign(target), fragment);
 }
 
