@@ -564,7 +564,7 @@ impl Client {
 }
 
 /// `host:port`. An IPv6 address is put in brackets, because it contains colons itself.
-pub(crate) fn address(host: &str, port: i32) -> String {
+pub fn address(host: &str, port: i32) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")
     } else {

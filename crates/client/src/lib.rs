@@ -34,7 +34,9 @@ pub use dlog_protocol::client::EncodedRequest;
 
 pub use acls::ListedAcl;
 pub use admin::{ConfigResource, ReplicaSize, Setting};
-pub use cluster::{BrokerInfo, Client, ClientConfig, ClusterInfo, PartitionInfo, TopicInfo};
+pub use cluster::{
+    BrokerInfo, Client, ClientConfig, ClusterInfo, PartitionInfo, TopicInfo, address,
+};
 pub use connection::Connection;
 pub use consumer::{Consumer, ConsumerConfig, Fetched, Position};
 pub use coordinator::CoordinatorKind;

@@ -119,10 +119,7 @@ pub(super) async fn list(caller: Caller, Params(query): Params<PageQuery>) -> Js
 /// The address at which Kafka clients reach a node.
 pub(super) fn address(broker: &BrokerImage, here: &NodeInfo) -> Option<String> {
     let endpoint = broker.endpoint(&here.listener)?;
-    Some(match endpoint.host.contains(':') {
-        true => format!("[{}]:{}", endpoint.host, endpoint.port),
-        false => format!("{}:{}", endpoint.host, endpoint.port),
-    })
+    Some(dlog_client::address(&endpoint.host, endpoint.port.into()))
 }
 
 /// The rows of all nodes. `topics` are those that the caller sees.

@@ -18,9 +18,6 @@ use super::wire::{Body, Long, Page, Params, check_name, name_filter};
 /// Limit of rows in an answer.
 const MAX_ROWS: usize = 200;
 
-/// The code that matches every value in a filter of ACLs.
-const ANY: i8 = 1;
-
 pub(super) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/users", get(users).put(set_password).delete(remove_user))
@@ -193,21 +190,12 @@ pub(super) async fn acls(
     caller: Caller,
     Params(query): Params<ListQuery>,
 ) -> Result<Json<AclList>> {
-    let all = AclFields {
-        resource_type: ANY,
-        pattern_type: ANY,
-        name: None,
-        principal: None,
-        host: None,
-        operation: ANY,
-        permission: ANY,
-    };
     let mode = caller.node().image().security().mode;
     let listed = match mode {
         AccessMode::Off => Vec::new(),
         _ => {
             caller
-                .read(|client| async move { client.acls(&all).await })
+                .read(|client| async move { client.acls(&AclFields::ALL).await })
                 .await?
         }
     };

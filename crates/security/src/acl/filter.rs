@@ -62,6 +62,19 @@ impl<T: std::str::FromStr + PartialEq> Wanted<T> {
     }
 }
 
+impl AclFields<'_> {
+    /// The fields of a filter that selects all ACLs.
+    pub const ALL: Self = Self {
+        resource_type: ANY,
+        pattern_type: ANY,
+        name: None,
+        principal: None,
+        host: None,
+        operation: ANY,
+        permission: ANY,
+    };
+}
+
 impl AclFilter {
     /// A filter that selects all ACLs.
     pub const ALL: Self = Self {
@@ -155,16 +168,6 @@ impl Acl {
 mod tests {
     use super::*;
 
-    const ANYTHING: AclFields<'static> = AclFields {
-        resource_type: ANY,
-        pattern_type: ANY,
-        name: None,
-        principal: None,
-        host: None,
-        operation: ANY,
-        permission: ANY,
-    };
-
     /// Four ACLs for topics: literal `orders`, literal `*`, prefixed `ord`, prefixed `orders`.
     fn acls() -> Vec<Acl> {
         let patterns = [(3, "orders"), (3, "*"), (4, "ord"), (4, "orders")];
@@ -186,27 +189,27 @@ mod tests {
     #[rustfmt::skip]
     fn a_filter_selects_by_each_field() {
         let cases: &[(AclFields<'_>, &[usize])] = &[
-            (ANYTHING, &[0, 1, 2, 3]),
-            (AclFields { name: Some("orders"), ..ANYTHING }, &[0, 3]),
-            (AclFields { name: Some("orders"), pattern_type: 3, ..ANYTHING }, &[0]),
-            (AclFields { name: Some("orders"), pattern_type: 4, ..ANYTHING }, &[3]),
-            (AclFields { name: Some("orders"), pattern_type: MATCH, ..ANYTHING }, &[0, 1, 2, 3]),
-            (AclFields { name: Some("order"), pattern_type: MATCH, ..ANYTHING }, &[1, 2]),
-            (AclFields { name: Some("*"), ..ANYTHING }, &[1]),
-            (AclFields { name: Some("*"), pattern_type: MATCH, ..ANYTHING }, &[1]),
-            (AclFields { pattern_type: MATCH, ..ANYTHING }, &[0, 1, 2, 3]),
-            (AclFields { pattern_type: 4, ..ANYTHING }, &[2, 3]),
-            (AclFields { resource_type: 2, ..ANYTHING }, &[0, 1, 2, 3]),
-            (AclFields { resource_type: 6, ..ANYTHING }, &[]),
-            (AclFields { principal: Some("User:billing"), ..ANYTHING }, &[0, 1, 2, 3]),
-            (AclFields { principal: Some("User:*"), ..ANYTHING }, &[]),
-            (AclFields { principal: Some("Group:x"), ..ANYTHING }, &[]),
-            (AclFields { host: Some("::ffff:10.0.0.5"), ..ANYTHING }, &[0, 1, 2, 3]),
-            (AclFields { host: Some("*"), ..ANYTHING }, &[]),
-            (AclFields { host: Some("db"), ..ANYTHING }, &[]),
-            (AclFields { operation: 3, permission: 3, ..ANYTHING }, &[0, 1, 2, 3]),
-            (AclFields { operation: 2, ..ANYTHING }, &[]),
-            (AclFields { permission: 2, ..ANYTHING }, &[]),
+            (AclFields::ALL, &[0, 1, 2, 3]),
+            (AclFields { name: Some("orders"), ..AclFields::ALL }, &[0, 3]),
+            (AclFields { name: Some("orders"), pattern_type: 3, ..AclFields::ALL }, &[0]),
+            (AclFields { name: Some("orders"), pattern_type: 4, ..AclFields::ALL }, &[3]),
+            (AclFields { name: Some("orders"), pattern_type: MATCH, ..AclFields::ALL }, &[0, 1, 2, 3]),
+            (AclFields { name: Some("order"), pattern_type: MATCH, ..AclFields::ALL }, &[1, 2]),
+            (AclFields { name: Some("*"), ..AclFields::ALL }, &[1]),
+            (AclFields { name: Some("*"), pattern_type: MATCH, ..AclFields::ALL }, &[1]),
+            (AclFields { pattern_type: MATCH, ..AclFields::ALL }, &[0, 1, 2, 3]),
+            (AclFields { pattern_type: 4, ..AclFields::ALL }, &[2, 3]),
+            (AclFields { resource_type: 2, ..AclFields::ALL }, &[0, 1, 2, 3]),
+            (AclFields { resource_type: 6, ..AclFields::ALL }, &[]),
+            (AclFields { principal: Some("User:billing"), ..AclFields::ALL }, &[0, 1, 2, 3]),
+            (AclFields { principal: Some("User:*"), ..AclFields::ALL }, &[]),
+            (AclFields { principal: Some("Group:x"), ..AclFields::ALL }, &[]),
+            (AclFields { host: Some("::ffff:10.0.0.5"), ..AclFields::ALL }, &[0, 1, 2, 3]),
+            (AclFields { host: Some("*"), ..AclFields::ALL }, &[]),
+            (AclFields { host: Some("db"), ..AclFields::ALL }, &[]),
+            (AclFields { operation: 3, permission: 3, ..AclFields::ALL }, &[0, 1, 2, 3]),
+            (AclFields { operation: 2, ..AclFields::ALL }, &[]),
+            (AclFields { permission: 2, ..AclFields::ALL }, &[]),
         ];
         let acls = acls();
         for (fields, selected) in cases {
@@ -221,10 +224,10 @@ mod tests {
     fn unknown_codes_are_refused() {
         for code in [0, -1, 99] {
             for fields in [
-                AclFields { resource_type: code, ..ANYTHING },
-                AclFields { pattern_type: code, ..ANYTHING },
-                AclFields { operation: code, ..ANYTHING },
-                AclFields { permission: code, ..ANYTHING },
+                AclFields { resource_type: code, ..AclFields::ALL },
+                AclFields { pattern_type: code, ..AclFields::ALL },
+                AclFields { operation: code, ..AclFields::ALL },
+                AclFields { permission: code, ..AclFields::ALL },
             ] {
                 assert!(AclFilter::from_fields(&fields).is_err(), "{fields:?}");
             }

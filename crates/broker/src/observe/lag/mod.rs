@@ -4,9 +4,9 @@
 //! records. So each coordinator asks the leaders every few seconds, with one request for many partitions, and keeps the answers.
 //! Only the coordinator of a group shows its lag, so sums over all nodes are right.
 //!
-//! Invariants: a scrape reads memory only. Leaders are asked only while the metrics are scraped or a console is open. The age of a record is read (the
-//! header of one batch) only if the group has moved since the last time: a group that stands still costs no disk access, however
-//! old its records are.
+//! Invariants: a scrape reads memory only. Leaders are asked only while the metrics are scraped or a console is open. The age of a
+//! record is read (the header of one batch) only if the group has moved since the last time: a group that stands still costs no disk
+//! access, however old its records are.
 
 mod ahead;
 
