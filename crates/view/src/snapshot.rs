@@ -29,6 +29,8 @@ pub struct Facts<'a> {
     pub is_there: &'a dyn Fn(i32) -> bool,
     /// Whether the servers use a topic themselves.
     pub is_internal: &'a dyn Fn(&str) -> bool,
+    /// Whether clients need a topic. Other topics may lack a leader.
+    pub is_of_clients: &'a dyn Fn(&TopicImage) -> bool,
     /// The effective `min.insync.replicas` of a partition.
     pub min_insync: &'a dyn Fn(&TopicImage, &PartitionImage) -> usize,
     /// The reasons why a node must not be stopped now.

@@ -41,12 +41,22 @@ fn image(leaders: &[i32]) -> MetadataImage {
 }
 
 fn snapshot(leaders: &[i32], down: &[i32], readings: &Readings) -> Snapshot {
+    snapshot_of(true, leaders, down, readings)
+}
+
+fn snapshot_of(
+    is_of_clients: bool,
+    leaders: &[i32],
+    down: &[i32],
+    readings: &Readings,
+) -> Snapshot {
     let facts = Facts {
         image: &image(leaders),
         controller: Some(1),
         voters: &BTreeSet::new(),
         is_there: &|node| !down.contains(&node),
         is_internal: &|_| false,
+        is_of_clients: &|_| is_of_clients,
         min_insync: &|_, _| 1,
         reasons_to_keep: &|_| Vec::new(),
     };
@@ -167,4 +177,12 @@ fn the_lag_of_a_share_group_needs_all_nodes() {
     assert_eq!(lag(&readings), None);
     readings.answered(3, with_group("share", false, Some(4)), 0);
     assert_eq!(lag(&readings), Some(7));
+}
+
+#[test]
+fn only_a_topic_that_clients_need_lacks_a_leader() {
+    for (is_of_clients, without_leader) in [(true, 1), (false, 0)] {
+        let snapshot = snapshot_of(is_of_clients, &[1], &[1], &Readings::default());
+        assert_eq!(snapshot.topics[0].health.without_leader, without_leader);
+    }
 }

@@ -88,7 +88,8 @@ fn count(topic: &TopicImage, facts: &Facts<'_>) -> (Health, BTreeMap<i32, Share>
             share.leads += usize::from(now.leader == Some(*node));
         }
         let minimum = now.min_isr_size((facts.min_insync)(topic, now));
-        health.without_leader += usize::from(!now.leader.is_some_and(facts.is_there));
+        let is_led = now.leader.is_some_and(facts.is_there);
+        health.without_leader += usize::from(!is_led && (facts.is_of_clients)(topic));
         health.below_minimum += usize::from(now.isr.len() < minimum);
         health.under_replicated += usize::from(now.settled().any(|it| !now.isr.contains(&it)));
         health.moving += usize::from(now.is_moving());

@@ -195,6 +195,7 @@ fn make_snapshot(state: &BrokerState, answers: &Answers) -> Snapshot {
             voters: quorum.voters,
             is_there: quorum.is_there,
             is_internal: &is_internal,
+            is_of_clients: &status::is_of_clients,
             min_insync: &min_insync,
             reasons_to_keep: &|node| {
                 status::reasons_to_keep(planner.image, quorum, node, &min_insync)
