@@ -47,6 +47,31 @@ fn a_record_is_as_old_as_its_batch() {
     assert!(log.next_record(1).is_err());
 }
 
+#[test]
+fn an_estimate_spreads_the_records_of_a_batch_evenly() {
+    let log = open(&SimDisk::new(), 1 << 20);
+    assert_eq!(log.about_offset_at(5).unwrap(), 0);
+    append(&log, &[100, 110, 120, 130, 140]);
+    append(&log, &[0, i64::MAX]);
+    log.flush().unwrap();
+    let times = [i64::MIN, 100, 101, 120, 140, 141, i64::MAX];
+    assert_eq!(
+        times.map(|ms| log.about_offset_at(ms).unwrap()),
+        [0, 0, 1, 2, 4, 6, 6]
+    );
+    log.delete_records_before(3).unwrap();
+    assert_eq!(log.about_offset_at(0).unwrap(), 3);
+    // A deleted record from the future has no effect.
+    append(&log, &[200]);
+    append(&log, &[300]);
+    log.flush().unwrap();
+    log.delete_records_before(7).unwrap();
+    assert_eq!(
+        [200, 201, 301].map(|ms| log.about_offset_at(ms).unwrap()),
+        [7, 8, 9]
+    );
+}
+
 fn append(log: &Log, timestamps: &[i64]) {
     let records: Vec<_> = timestamps
         .iter()
@@ -71,6 +96,15 @@ fn check(log: &Log, known: &[i64], what: &str) {
     let found = |found: Option<dlog_storage::TimestampOffset>| {
         found.map(|found| (found.offset, found.timestamp_ms))
     };
+    let estimates = (0..1_100)
+        .step_by(97)
+        .map(|ms| log.about_offset_at(ms).unwrap());
+    let estimates: Vec<_> = estimates.collect();
+    let range = start as i64..=known.len() as i64;
+    assert!(
+        estimates.is_sorted() && estimates.iter().all(|it| range.contains(it)),
+        "{what}: {estimates:?}"
+    );
     for wanted in (0..1_100).step_by(97) {
         assert_eq!(
             found(log.offset_for_timestamp(wanted).unwrap()),

@@ -47,6 +47,7 @@ mod role;
 mod snapshots;
 mod spans;
 mod sync;
+mod timeline;
 mod transactions;
 mod trim;
 mod truncate;

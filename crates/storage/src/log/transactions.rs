@@ -257,6 +257,11 @@ impl LogCore {
         self.writer.lock().producers.open_transaction(producer_id)
     }
 
+    /// All open transactions: the producer id, the transaction, and its start as in [`Self::oldest_open_transaction_ms`].
+    pub fn open_transactions(&self) -> Vec<(i64, OpenTransaction, i64)> {
+        self.writer.lock().producers.open_transactions()
+    }
+
     /// Start of the oldest open transaction, Unix ms: the time of its first append, or, if recovery found
     /// it, the timestamp of its first batch.
     pub fn oldest_open_transaction_ms(&self) -> Option<i64> {

@@ -369,6 +369,13 @@ impl ProducerStates {
         })
     }
 
+    /// All open transactions, with their producer id and their start in Unix ms.
+    pub(crate) fn open_transactions(&self) -> Vec<(i64, OpenTransaction, i64)> {
+        let open = self.open.iter();
+        open.filter_map(|(id, open)| Some((id, self.open_transaction(id)?, open.started_ms)))
+            .collect()
+    }
+
     /// Start of the oldest open transaction, Unix ms.
     pub(crate) fn oldest_open_ms(&self) -> Option<i64> {
         self.open.oldest_start_ms()

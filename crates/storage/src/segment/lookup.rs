@@ -49,6 +49,23 @@ impl Segment {
         self.find_from(start, |frame| frame.max_timestamp_ms >= timestamp_ms)
     }
 
+    /// As [`Self::find_timestamp`], without the frames that end before `offset`.
+    pub(crate) fn find_timestamp_from(
+        &self,
+        offset: i64,
+        timestamp_ms: i64,
+    ) -> Result<Option<Frame>> {
+        match self.find_timestamp(timestamp_ms)? {
+            Some(frame) if frame.last_offset < offset => {
+                let entry = self.with_index(|index| index.entry_for_offset(offset))?;
+                self.find_from(self.trusted_start(entry)?, |it| {
+                    it.last_offset >= offset && it.max_timestamp_ms >= timestamp_ms
+                })
+            }
+            found => Ok(found),
+        }
+    }
+
     /// First frame from a frame boundary on for which `wanted` holds.
     fn find_from(&self, start: u64, wanted: impl Fn(&Frame) -> bool) -> Result<Option<Frame>> {
         let mut walker = self.walker(start)?;
