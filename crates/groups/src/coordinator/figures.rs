@@ -6,7 +6,7 @@ use dlog_coordination::Phase;
 
 use super::GroupCoordinator;
 use crate::api::GroupType;
-use crate::group::GroupState;
+use crate::group::{Group, GroupState};
 
 /// A group in numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,20 +23,25 @@ pub struct GroupFigures {
     pub epoch: i32,
 }
 
+impl GroupFigures {
+    pub(super) fn of(group: &Group) -> Self {
+        Self {
+            group_id: group.id.clone(),
+            group_type: group.group_type(),
+            state: group.state(),
+            members: group.member_count(),
+            epoch: group.epoch(),
+        }
+    }
+}
+
 impl GroupCoordinator {
     /// All groups, in the order of their ids; none while they are still being read.
     pub fn figures(&self) -> Vec<GroupFigures> {
         if self.phase != Phase::Active {
             return Vec::new();
         }
-        let figures = self.groups.values().map(|group| GroupFigures {
-            group_id: group.id.clone(),
-            group_type: group.group_type(),
-            state: group.state(),
-            members: group.member_count(),
-            epoch: group.epoch(),
-        });
-        figures.collect()
+        self.groups.values().map(GroupFigures::of).collect()
     }
 
     /// Rebalances since this coordinator began: new generations of classic groups, new epochs of the others.

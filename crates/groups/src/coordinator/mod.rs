@@ -9,6 +9,7 @@ mod figures;
 mod heartbeat;
 mod load;
 mod offsets;
+mod progress;
 mod share;
 mod transactions;
 mod writes;
@@ -31,6 +32,7 @@ use crate::step::{Step, Writes};
 
 pub use figures::GroupFigures;
 pub use load::Applied;
+pub use progress::{AssignedMember, GroupProgress};
 
 /// The groups of one partition of `__consumer_offsets`. See the crate's documentation for how it
 /// is driven.
@@ -295,7 +297,10 @@ impl GroupCoordinator {
         };
         let before = group.epoch();
         let result = take(group, &mut step);
-        self.rebalances += u64::from(group.epoch() > before);
+        if group.epoch() > before {
+            self.rebalances += 1;
+            group.note_rebalance(time);
+        }
         file(&mut self.deadlines, group);
         if group.is_blank() {
             self.remove_group(group_id);

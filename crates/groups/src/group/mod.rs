@@ -26,6 +26,9 @@ use crate::transactional::TransactionalOffsets;
 
 pub use state::GroupState;
 
+/// Number of rebalances that a group remembers.
+const KEPT_REBALANCES: usize = 16;
+
 /// The state of a group, by its type.
 #[derive(Debug)]
 pub(crate) enum Kind {
@@ -47,6 +50,8 @@ pub(crate) struct Group {
     pending: PendingRecords,
     /// The deadline under which the coordinator's [`dlog_coordination::Deadlines`] have the group.
     pub(crate) filed_deadline_ms: i64,
+    /// The monotonic time of the last rebalances, and the number of members after each.
+    pub(crate) rebalances: Vec<(i64, usize)>,
 }
 
 /// Borrows the parts of a group that a step of a consumer group needs at the same time.
@@ -76,7 +81,16 @@ impl Group {
             deleting: None,
             pending: PendingRecords::default(),
             filed_deadline_ms: i64::MAX,
+            rebalances: Vec::new(),
         }
+    }
+
+    pub(crate) fn note_rebalance(&mut self, time: Time) {
+        if self.rebalances.len() == KEPT_REBALANCES {
+            self.rebalances.remove(0);
+        }
+        self.rebalances
+            .push((time.monotonic_ms, self.member_count()));
     }
 
     pub(crate) fn classic(&self) -> Option<&Classic> {
