@@ -259,6 +259,11 @@ impl Controller {
         self.published.take_touched()
     }
 
+    /// Sets the observer of all later entries. Only the first call has an effect.
+    pub fn observe(&self, observer: crate::Observer) {
+        self.published.observe(observer);
+    }
+
     /// Number of entries that this process has applied, without those that only renew the run id of a broker.
     pub fn changes(&self) -> u64 {
         self.published.changes()

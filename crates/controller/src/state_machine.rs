@@ -9,8 +9,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use dlog_metadata::{MetadataError, MetadataImage, renewal, snapshot};
@@ -26,6 +26,7 @@ use crate::Touched;
 use crate::codec::SnapshotAbout;
 use crate::error::{Result, failed};
 use crate::log::offset;
+use crate::observer::{Content, Observer, Transition};
 use crate::types::{Change, Entry, LogId, Outcome, RaftTypes, SnapshotMeta, StoredMembership};
 
 /// The state after all applied entries. Cheap to clone.
@@ -99,6 +100,7 @@ pub struct Published {
     touched: Mutex<Touched>,
     /// Number of entries that were applied, without renewals of run ids.
     changes: AtomicU64,
+    observer: OnceLock<Observer>,
 }
 
 impl Published {
@@ -109,6 +111,7 @@ impl Published {
             states: watch::Sender::new(state),
             touched: Mutex::default(),
             changes: AtomicU64::new(0),
+            observer: OnceLock::new(),
         }
     }
 
@@ -122,6 +125,25 @@ impl Published {
         note(&mut touched);
         self.image.store(state.image.clone());
         self.states.send_replace(Arc::new(state));
+    }
+
+    /// Sets the observer of all later entries. Only the first call has an effect.
+    pub(crate) fn observe(&self, observer: Observer) {
+        drop(self.observer.set(observer));
+    }
+
+    /// Shows the observer the step from the published state to the next one.
+    fn announce(&self, next: &MetadataState, content: Content<'_>) {
+        let (Some(observer), Some(last)) = (self.observer.get(), next.last_applied) else {
+            return;
+        };
+        let before = self.state();
+        observer(Transition {
+            entries: (before.last_applied.map_or(0, |it| it.index + 1), last.index),
+            before: &before.image,
+            after: &next.image,
+            content,
+        });
     }
 
     pub(crate) fn env(&self) -> &LogEnv {
@@ -321,11 +343,18 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
             if let Outcome::Refused(reason) = &outcome {
                 tracing::warn!(event = "metadata_change_refused", entry = %entry.log_id, reason, "a metadata change contradicts the metadata and was not applied");
             }
+            let content = match (&entry.payload, &outcome) {
+                (EntryPayload::Normal(change), Outcome::Applied) => {
+                    Content::Records(&change.records)
+                }
+                (EntryPayload::Blank, _) => Content::Election,
+                _ => Content::Records(&[]),
+            };
+            self.published.announce(&state, content);
             let image = state.image.clone();
             self.published.publish(state, |touched| {
-                if let (EntryPayload::Normal(change), Outcome::Applied) = (&entry.payload, &outcome)
-                {
-                    for record in &change.records {
+                if let Content::Records(records) = content {
+                    for record in records {
                         touched.note(record, &image);
                     }
                 }
@@ -356,6 +385,7 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
         });
         keep(&self.snapshots, state.clone()).await?;
         self.published.changes.fetch_add(1, Ordering::Relaxed);
+        self.published.announce(&state, Content::Snapshot);
         self.published.publish((*state).clone(), |touched| {
             touched.everything = true;
         });
