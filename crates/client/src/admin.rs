@@ -306,25 +306,27 @@ impl Client {
         topic: &str,
         before: &BTreeMap<i32, i64>,
     ) -> Result<BTreeMap<i32, i64>> {
-        let mut first = BTreeMap::new();
-        // One request for each partition is simple and fast enough: partitions have different leaders, and deletions are rare.
+        let mut by_leader: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for (&partition, &offset) in before {
             let asked = DeleteRecordsPartition::default()
                 .with_partition_index(partition)
                 .with_offset(offset);
+            by_leader
+                .entry(self.leader_address(topic, partition).await?)
+                .or_default()
+                .push(asked);
+        }
+        let mut first = BTreeMap::new();
+        for (leader, asked) in by_leader {
             let asked = DeleteRecordsTopic::default()
                 .with_name(TopicName(text(topic)))
-                .with_partitions(vec![asked]);
+                .with_partitions(asked);
             let request = DeleteRecordsRequest::default()
                 .with_topics(vec![asked])
                 .with_timeout_ms(self.admin_timeout_ms());
-            let answer = self
-                .leader(topic, partition)
-                .await?
-                .call(&request, 2)
-                .await?;
+            let answer = self.open(&leader).await?.call(&request, 2).await?;
             for slot in answer.topics.iter().flat_map(|topic| &topic.partitions) {
-                let what = || format!("delete records of {topic}-{partition}");
+                let what = || format!("delete records of {topic}-{}", slot.partition_index);
                 let is_kept = slot.error_code == ResponseError::PolicyViolation.code();
                 let hint = "its cleanup.policy is compact alone, which deletes by key only";
                 ClientError::check(slot.error_code, what, is_kept.then_some(hint))?;
@@ -399,20 +401,48 @@ impl Client {
             );
             return Err(ClientError::Usage(message));
         }
-        let partitions = spread(&info, &brokers, count)
-            .into_iter()
-            .map(|(index, replicas)| {
-                ReassignablePartition::default()
-                    .with_partition_index(index)
-                    .with_replicas(Some(replicas.into_iter().map(BrokerId).collect()))
-            });
+        let wanted = spread(&info, &brokers, count).into_iter();
+        self.reassign(
+            topic,
+            wanted.map(|(index, to)| (index, Some(to))).collect(),
+            true,
+        )
+        .await
+    }
+
+    /// Moves partitions to other brokers, the first of which is the preferred leader. `None` cancels a move. New replicas are
+    /// copied after this returns.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] for the first refused partition, also if it would get another number of replicas. That check needs
+    /// Kafka 4.1 (KIP-860).
+    pub async fn move_replicas(
+        &self,
+        topic: &str,
+        wanted: Vec<(i32, Option<Vec<i32>>)>,
+    ) -> Result<()> {
+        self.reassign(topic, wanted, false).await
+    }
+
+    async fn reassign(
+        &self,
+        topic: &str,
+        wanted: Vec<(i32, Option<Vec<i32>>)>,
+        may_change_count: bool,
+    ) -> Result<()> {
+        let partitions = wanted.into_iter().map(|(index, replicas)| {
+            ReassignablePartition::default()
+                .with_partition_index(index)
+                .with_replicas(replicas.map(|it| it.into_iter().map(BrokerId).collect()))
+        });
         let asked = ReassignableTopic::default()
             .with_name(TopicName(text(topic)))
             .with_partitions(partitions.collect());
         let request = AlterPartitionReassignmentsRequest::default()
             .with_timeout_ms(self.admin_timeout_ms())
+            .with_allow_replication_factor_change(may_change_count)
             .with_topics(vec![asked]);
-        let answer = self.call_controller(&request, 0).await?;
+        let answer = self.call_controller(&request, 1).await?;
         let what = || format!("replicas of {topic}");
         ClientError::check(answer.error_code, what, answer.error_message.as_deref())?;
         for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {

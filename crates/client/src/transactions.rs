@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use kafka_protocol::messages::{
-    DescribeProducersRequest, DescribeTransactionsRequest, ListTransactionsRequest, ProducerId,
-    TopicName, TransactionalId, WriteTxnMarkersRequest,
+    DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest,
+    ListTransactionsRequest, ProducerId, TopicName, TransactionalId, WriteTxnMarkersRequest,
 };
+use tokio::time::Instant;
 
-use crate::cluster::Client;
+use crate::cluster::{Client, RETRY_DELAY};
 use crate::connection::{Connection, text};
 use crate::coordinator::CoordinatorKind;
 use crate::error::{ClientError, Result};
@@ -144,6 +146,39 @@ impl Client {
                 .map(|topic| (topic.topic.to_string(), topic.partitions))
                 .collect(),
         })
+    }
+
+    /// Aborts the open transaction of a transactional id in all its partitions, and fences its producer. A transaction whose commit
+    /// has begun is committed.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] when the id does not exist.
+    pub async fn terminate_transaction(&self, id: &str) -> Result<()> {
+        // The request would create an unknown id.
+        let known = self.transaction(id).await?;
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(TransactionalId(text(id))))
+            .with_transaction_timeout_ms(known.timeout_ms)
+            .with_producer_id(ProducerId(-1))
+            .with_producer_epoch(-1);
+        let coordinator = self.coordinator(CoordinatorKind::Transaction, id).await?;
+        let began = Instant::now();
+        loop {
+            let code = coordinator.call(&request, 4).await?.error_code;
+            // The coordinator gives this answer until all markers are written.
+            if code != ResponseError::ConcurrentTransactions.code() {
+                return ClientError::check(code, || format!("end the transaction of {id}"), None);
+            }
+            if began.elapsed() >= self.timeout() {
+                let reason = "it has begun to end, but a partition has no marker yet";
+                return ClientError::check(
+                    ResponseError::RequestTimedOut.code(),
+                    || format!("end the transaction of {id}"),
+                    Some(reason),
+                );
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
     }
 
     /// Lists the producers whose state the leader of a partition keeps, sorted by id.
