@@ -264,7 +264,7 @@ impl Planner<'_> {
                 .iter()
                 .any(|node| is_leaving(node) && !now.removing.contains(node))
         };
-        let moves = self.next_moves(&|now, load| {
+        let moves = self.next_moves(self.partitions(), &|now, load| {
             let leaving = now.replicas.iter().copied().find(|node| is_leaving(node))?;
             let next = load.least(|node| !now.replicas.contains(&node))?;
             concerned(now).then(|| replaced(now, leaving, next))
@@ -274,7 +274,12 @@ impl Planner<'_> {
 
     /// The next moves to an even distribution. `None` when it is even.
     pub(crate) fn rebalance(&self) -> Option<Vec<MetadataRecord>> {
-        let moves = self.next_moves(&|now, load| {
+        // Each topic gives the same part of its partitions. Otherwise a new node would get only the first topics.
+        let mut partitions = self.partitions();
+        let part =
+            |(topic, index, _): &Located<'_>| f64::from(*index) / topic.partitions.len() as f64;
+        partitions.sort_by(|one, other| part(one).total_cmp(&part(other)));
+        let moves = self.next_moves(partitions, &|now, load| {
             let most = now
                 .replicas
                 .iter()
@@ -288,7 +293,7 @@ impl Planner<'_> {
 
     /// The next moves of replicas from unregistered nodes to others. `None` when no such move can begin.
     pub(crate) fn replace_unregistered(&self) -> Option<Vec<MetadataRecord>> {
-        let moves = self.next_moves(&|_, _| None);
+        let moves = self.next_moves(self.partitions(), &|_, _| None);
         moves.are_more.then_some(moves.records)
     }
 
@@ -321,8 +326,23 @@ impl Planner<'_> {
         self.image.broker(node)?.rack.as_deref()
     }
 
-    /// Moves partitions as `target` says, a bounded number at a time. Replicas on unregistered nodes are replaced first.
-    fn next_moves(&self, target: &dyn Fn(&PartitionState, &Load) -> Option<Vec<i32>>) -> Moves {
+    fn partitions(&self) -> Vec<Located<'_>> {
+        let topics = self.image.topics();
+        topics
+            .flat_map(|topic| {
+                (0..)
+                    .zip(topic.partitions.iter())
+                    .map(move |(index, now)| (&**topic, index, now))
+            })
+            .collect()
+    }
+
+    /// Moves partitions in this order as `target` says, a bounded number at a time. Replicas on unregistered nodes are replaced first.
+    fn next_moves(
+        &self,
+        partitions: Vec<Located<'_>>,
+        target: &dyn Fn(&PartitionState, &Load) -> Option<Vec<i32>>,
+    ) -> Moves {
         let mut load = Load::new(self);
         let mut changes = Changes::default();
         // A move to an unregistered node does not end by itself.
@@ -330,31 +350,27 @@ impl Planner<'_> {
             let mut adding = now.adding.iter();
             !now.adding.is_empty() && adding.all(|node| self.image.broker(*node).is_some())
         };
-        let topics = self.image.topics();
-        let partitions = topics.flat_map(|topic| topic.partitions.iter());
-        let under_way = partitions.filter(|now| is_moving(now)).count();
+        let under_way = partitions.iter().filter(|it| is_moving(it.2)).count();
         let mut room = MAX_PARALLEL_MOVES.saturating_sub(under_way);
         let mut are_more = false;
-        'all: for topic in self.image.topics() {
-            for (now, index) in topic.partitions.iter().zip(0..) {
-                if is_moving(now) {
-                    continue;
-                }
-                let replacing = self.without_unregistered(now, &load);
-                let Some(target) = replacing.or_else(|| target(now, &load)) else {
-                    continue;
-                };
-                are_more = true;
-                if room == 0 {
-                    break 'all;
-                }
-                let can_lead = |node| self.image.is_active(node);
-                let min_insync = self.min_insync(topic, now);
-                if let Some(next) = now.reassign(&target, min_insync, can_lead) {
-                    load.moved(&now.replicas, &target);
-                    changes.add(topic, index, now, next);
-                    room -= 1;
-                }
+        for (topic, index, now) in partitions {
+            if is_moving(now) {
+                continue;
+            }
+            let replacing = self.without_unregistered(now, &load);
+            let Some(target) = replacing.or_else(|| target(now, &load)) else {
+                continue;
+            };
+            are_more = true;
+            if room == 0 {
+                break;
+            }
+            let can_lead = |node| self.image.is_active(node);
+            let min_insync = self.min_insync(topic, now);
+            if let Some(next) = now.reassign(&target, min_insync, can_lead) {
+                load.moved(&now.replicas, &target);
+                changes.add(topic, index, now, next);
+                room -= 1;
             }
         }
         Moves {
@@ -364,6 +380,9 @@ impl Planner<'_> {
         }
     }
 }
+
+/// A partition with its topic and its index.
+type Located<'a> = (&'a TopicImage, i32, &'a PartitionState);
 
 /// The next moves of partitions to other replicas.
 struct Moves {
