@@ -487,7 +487,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
     let cleaners = Cleaners::start(&state).map_err(io("start the compaction of", dir))?;
     replication::start(&state, receivers);
     state.runtime.spawn(lag::run(state.clone()));
-    state.runtime.spawn(view::run(state.clone()));
+    view::start(&state);
     Ok((state, (upkeep, cleaners)))
 }
 

@@ -78,7 +78,7 @@ fn a_single_server_is_recovered_after_the_loss_of_its_disk() {
 /// This seed finds the planted fault `StaleFetch`.
 #[test]
 fn a_leader_that_has_lost_power_commits_at_once_when_it_leads_again() {
-    survives_lost_disks("64", "3", "8");
+    survives_lost_disks("446", "3", "8");
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub struct Position {
 }
 
 /// The records ahead of a position.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ahead {
     /// First offset that can be read.
     #[serde(rename = "s")]
@@ -38,6 +38,22 @@ pub struct Ahead {
     /// Size of the log. Earlier releases do not send it.
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
+    /// The high watermark. `end` is lower if only markers and aborted records follow the position. Earlier releases do not send it.
+    #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
+    pub high_watermark: Option<i64>,
+    /// The last stable offset, if it is below the high watermark. Earlier releases do not send it.
+    #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
+    pub stable: Option<i64>,
+    /// The offset of the next record, if its time was wanted and there is one. Earlier releases do not send it.
+    #[serde(rename = "n", default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<i64>,
+}
+
+impl Ahead {
+    /// The offset of the next record, if it is the first one of the oldest open transaction.
+    pub fn waits_at(&self) -> Option<i64> {
+        self.stable.filter(|stable| self.next == Some(*stable))
+    }
 }
 
 /// A client, as operators see it.

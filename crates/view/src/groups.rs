@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::figures::{GroupFigures, Lag};
+use crate::figures::{GroupFigures, GroupLag, Lag};
 use crate::reading::{Contact, Reading, Readings};
 use crate::snapshot::Facts;
+
+/// The last lag of a silent coordinator is shown for at most this time after its groups have moved.
+const STAND_IN_MS: i64 = 60_000;
 
 /// A group in numbers.
 #[derive(Debug)]
@@ -56,6 +59,7 @@ pub(crate) fn merge(
             lags.entry(&lag.id).or_default().push((node, &lag.topics));
         }
     }
+    let last_lags = of_silent_nodes(facts, readings);
     let summaries = groups.into_values().map(|(coordinator, group)| {
         let mut parts = lags.remove(&*group.id).unwrap_or_default();
         let is_known = match group.kind.as_str() {
@@ -65,14 +69,50 @@ pub(crate) fn merge(
                 !parts.is_empty()
             }
         };
+        let mut lag = is_known.then(|| by_topic(facts, parts.iter().flat_map(|part| part.1)));
+        let mut old_since_ms = readings.old_since_ms(coordinator);
+        let is_whole = lag
+            .as_ref()
+            .is_some_and(|all| all.iter().all(|it| it.lag.unknown_partitions == 0));
+        if let Some((at_ms, last)) = last_lags
+            .get(&*group.id)
+            .filter(|_| !is_whole && group.kind != "share")
+        {
+            (lag, old_since_ms) = (Some(by_topic(facts, last.topics.iter())), Some(*at_ms));
+        }
         GroupSummary {
             group: group.clone(),
             coordinator,
-            lag: is_known.then(|| by_topic(facts, parts.iter().flat_map(|part| part.1))),
-            old_since_ms: readings.old_since_ms(coordinator),
+            lag,
+            old_since_ms,
         }
     });
     summaries.collect()
+}
+
+/// The last lag that silent nodes have reported, with its time. It stands in until the new coordinator of a group has its own.
+fn of_silent_nodes<'a>(
+    facts: &Facts<'_>,
+    readings: &'a Readings,
+) -> BTreeMap<&'a str, (i64, &'a GroupLag)> {
+    let all = || {
+        facts
+            .image
+            .brokers()
+            .filter_map(|it| Some((it.node_id, readings.reading(it.node_id)?)))
+    };
+    let newest_ms = all().map(|it| it.1.at_ms).max().unwrap_or(0);
+    let silent = all().filter(|(node, it)| {
+        readings.contact(*node) == Contact::Silent && newest_ms - it.at_ms <= STAND_IN_MS
+    });
+    silent
+        .flat_map(|(_, it)| {
+            it.figures
+                .lags
+                .iter()
+                .map(|lag| (&*lag.id, (it.at_ms, lag)))
+        })
+        .collect()
 }
 
 fn by_topic<'a>(

@@ -4,17 +4,26 @@
 //! * [`Reading`]: the last figures of a node, with the rates since the figures before.
 //! * [`Snapshot`]: the metadata and all readings, summed up by topic and group.
 //! * [`answers`]: further answers of nodes: offsets, clients and denied requests.
+//! * [`questions`]: the questions for single pages, with their answers.
+//! * [`transactions`]: the open transactions, from the reports of coordinators and leaders.
+//! * [`history`]: traffic and lag of the last 24 hours. [`events`]: the changes of the metadata, and failovers.
+//! * [`why`]: the causes of a group's lag.
 //!
 //! *An unknown value is `None`, never 0.*
 
 pub mod answers;
+pub mod events;
 pub mod figures;
 mod groups;
+pub mod history;
+pub mod questions;
 mod reading;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 mod topics;
+pub mod transactions;
+pub mod why;
 
 pub use groups::{GroupSummary, TopicLag};
 pub use reading::{Contact, Reading, Readings, Traffic};

@@ -99,6 +99,12 @@ impl Reading {
         self.topics.get(&id)
     }
 
+    /// The rates of all topics on this node; none without rates.
+    pub(crate) fn all_traffic(&self) -> impl Iterator<Item = (Uuid, Traffic)> {
+        let topics = self.rates.iter().flat_map(|it| &it.topics);
+        topics.map(|(id, traffic)| (*id, *traffic))
+    }
+
     /// Whether the reading has rates.
     pub fn has_rates(&self) -> bool {
         self.rates.is_some()
@@ -113,6 +119,19 @@ impl Reading {
     pub fn produce_latency(&self) -> &[(u64, u64)] {
         self.rates.as_ref().map_or(&[], |it| &it.produce_latency)
     }
+}
+
+/// The upper bound of the bucket that has the 99th percentile. `None` if all buckets are empty.
+pub(crate) fn p99<'a>(buckets: impl IntoIterator<Item = &'a (u64, u64)>) -> Option<u64> {
+    let mut buckets: Vec<_> = buckets.into_iter().collect();
+    buckets.sort();
+    let total: u64 = buckets.iter().map(|(_, count)| count).sum();
+    let mut below = 0;
+    let found = buckets.into_iter().find(|(_, count)| {
+        below += count;
+        *count > 0 && below >= total - total / 100
+    });
+    found.map(|(bound, _)| *bound)
 }
 
 /// The result of the last question to a node.

@@ -7,7 +7,7 @@ use dlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 
 use crate::figures::Lag;
 use crate::groups::{self, GroupSummary};
-use crate::reading::{Contact, Reading, Readings};
+use crate::reading::{Contact, Reading, Readings, p99};
 use crate::topics::TopicSummary;
 
 /// Checking whether a node may stop reads all partitions. Larger clusters leave it out.
@@ -113,15 +113,7 @@ impl Snapshot {
             .iter()
             .filter(|it| it.contact == Contact::Answers);
         let readings = answering.filter_map(|node| node.reading.as_deref());
-        let mut buckets: Vec<_> = readings.flat_map(Reading::produce_latency).collect();
-        buckets.sort();
-        let total: u64 = buckets.iter().map(|(_, count)| count).sum();
-        let mut below = 0;
-        let found = buckets.into_iter().find(|(_, count)| {
-            below += count;
-            *count > 0 && below >= total - total / 100
-        });
-        found.map(|(bound_us, _)| *bound_us)
+        p99(readings.flat_map(Reading::produce_latency))
     }
 }
 

@@ -160,6 +160,12 @@ fn a_group_that_has_moved_is_listed_once_with_its_new_lag() {
     readings.missed(3, Contact::Silent);
     assert_eq!(groups(&readings), [(3, Some(7), Some(5))]);
     readings.answered(2, with_group("consumer", true, None), 8);
+    assert_eq!(
+        groups(&readings),
+        [(2, Some(7), Some(5))],
+        "the old lag stands in"
+    );
+    readings.answered(2, with_group("consumer", true, None), 70_000);
     assert_eq!(groups(&readings), [(2, None, None)]);
     readings.answered(2, with_group("consumer", true, Some(6)), 9);
     assert_eq!(groups(&readings), [(2, None, Some(6))]);

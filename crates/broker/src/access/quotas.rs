@@ -119,6 +119,9 @@ impl Context {
     pub fn charge_fetched(&self, bytes: usize) -> i32 {
         let pause = self.charge(Traffic::Fetched, bytes);
         self.connection.mute(pause);
+        self.connection
+            .fetches
+            .answered(self.state.monotonic_ms(), !pause.is_zero());
         // It is at most 15 s.
         i32::try_from(pause.as_millis()).unwrap_or(i32::MAX)
     }

@@ -44,6 +44,10 @@ pub enum Purpose {
     View,
     /// Offsets for one page of the console.
     Offsets,
+    /// Other questions for one page of the console, which are answered from memory.
+    Pages,
+    /// Those that read logs.
+    Samples,
 }
 
 /// Time limit for opening a connection. A lost packet is sent again after a second.
@@ -132,6 +136,12 @@ impl Links {
     pub fn has_just_ended(&self, address: &str) -> bool {
         let is_new = |(_, since): &(End, Instant)| since.elapsed() < RECENT_END;
         self.has_ended() && self.ended.lock().get(address).is_some_and(is_new)
+    }
+
+    /// The time since the process at an address has ended, if that is certain.
+    pub fn ended_for(&self, address: &str) -> Option<Duration> {
+        let (end, since) = *self.ended.lock().get(address)?;
+        (end == End::Sure).then(|| since.elapsed())
     }
 
     /// Whether any process may have ended.

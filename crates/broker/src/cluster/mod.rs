@@ -11,6 +11,7 @@
 //!   topics, and that change users, ACLs and quotas.
 //! * `restore`: the records that begin, place and end restores from object storage.
 //! * `supervisor`: the controller's own tasks: it fences silent brokers, admits those that return, and adds replicas.
+//!   `fencings`: when it lost them.
 //! * `removal`: how a node learns that it was removed.
 //! * `read_index`: reads that include all earlier decisions.
 //! * `links`, `frames`, `message`: the messages between nodes; `peers`: connections that speak Kafka's protocol;
@@ -22,6 +23,7 @@ mod audit;
 pub(crate) mod bootstrap;
 pub(crate) mod command;
 mod ends;
+mod fencings;
 pub(crate) mod frames;
 mod isr;
 mod links;
@@ -115,6 +117,8 @@ pub struct Cluster {
     pub(crate) serves: AtomicBool,
     /// Whether a majority of the voters can be reached.
     pub(crate) majority: Majority,
+    /// The nodes that this node has fenced.
+    pub(crate) fencings: fencings::Fencings,
     /// The last read of `catch_up`.
     pub(crate) last_read: read_index::LastRead,
     /// Cancelled when this node begins to stop.
@@ -144,6 +148,7 @@ impl Cluster {
             relocations,
             serves: AtomicBool::new(false),
             majority: Majority::default(),
+            fencings: Default::default(),
             last_read: Default::default(),
             stopping: CancellationToken::new(),
         })
@@ -166,6 +171,16 @@ impl Cluster {
             settings: self.settings.now(),
             silent: BTreeSet::new(),
         }
+    }
+
+    /// The reason why the removal of a node would be refused now.
+    pub fn removal_refusal(&self, node: i32) -> Option<String> {
+        let leave = Command::Leave {
+            node,
+            is_leaving: true,
+        };
+        let refusal = leave.plan(&self.planner(&self.image())).err();
+        refusal.map(|error| error.message)
     }
 
     /// The registered brokers that have not answered this controller since its election.

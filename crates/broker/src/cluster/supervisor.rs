@@ -14,6 +14,7 @@ use std::time::Duration;
 use dlog_controller::VoterId;
 use dlog_metadata::record::BrokerLife;
 use dlog_metadata::{BrokerImage, MetadataImage};
+use dlog_view::events::Fencing;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -149,13 +150,31 @@ async fn check_brokers(cluster: &Cluster, leads_for: Duration) {
             "the state of a broker changes"
         );
         let change = Command::ChangeLife { node, epoch, life };
-        if let PeerAnswer::Refused { message, .. } = cluster.decide(&change).await {
-            tracing::warn!(
+        let ended_for = address_in(&image, node).and_then(|at| cluster.links.ended_for(&at));
+        let (lost_for, decided) = (
+            ended_for.unwrap_or_else(|| last_answers.silence_of(broker)),
+            Instant::now(),
+        );
+        match cluster.decide(&change).await {
+            PeerAnswer::Refused { message, .. } => tracing::warn!(
                 event = "broker_not_changed",
                 node,
                 reason = message,
                 "the state of a broker could not be changed"
-            );
+            ),
+            PeerAnswer::Done { index: entry, .. } if life == BrokerLife::Fenced => {
+                let (has_ended, since_ms) = (ended_for.is_some(), -(lost_for.as_millis() as i64));
+                cluster.fencings.note(
+                    Fencing {
+                        node,
+                        entry,
+                        has_ended,
+                        since_ms,
+                    },
+                    decided,
+                );
+            }
+            _ => {}
         }
     }
     change_quorum(cluster, &last_answers).await;
@@ -185,6 +204,13 @@ struct LastAnswers {
 }
 
 impl LastAnswers {
+    fn silence_of(&self, broker: &BrokerImage) -> Duration {
+        let (node, directory) = (broker.node_id, broker.directory_id);
+        directory.map_or(self.leads_for, |directory| {
+            self.silent_for(VoterId { node, directory })
+        })
+    }
+
     /// The time since a node last answered. A new leader has no answers yet, but knows the previous leader: if that one
     /// fell silent, it did so before the election, and its partitions need not wait as long again.
     fn silent_for(&self, voter: VoterId) -> Duration {
@@ -215,9 +241,7 @@ fn next_life(
     let voter = broker
         .directory_id
         .map(|directory| VoterId { node, directory });
-    let silent_for = voter.map_or(last_answers.leads_for, |voter| {
-        last_answers.silent_for(voter)
-    });
+    let silent_for = last_answers.silence_of(broker);
     let has_answered = voter.is_some_and(|voter| last_answers.answered.contains_key(&voter));
     let has_ended = address_in(image, node).is_some_and(|at| cluster.links.is_refused(&at));
     match broker.life {

@@ -55,6 +55,11 @@ impl Watched {
         self.until(Scrapes::are_recent).await;
     }
 
+    /// Waits until there was a scrape within this time.
+    pub async fn until_within(&self, time: Duration) {
+        self.until(|scrapes| scrapes.last.elapsed() < time).await;
+    }
+
     /// Waits until scrapes are regular.
     pub async fn until_regular(&self) {
         self.until(Scrapes::are_regular).await;

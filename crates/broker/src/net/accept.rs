@@ -202,6 +202,7 @@ impl Entry {
             client_id: OnceLock::new(),
             topics: UsedTopics::default(),
             meter: Meter::default(),
+            fetches: super::FetchNotes::default(),
             next: super::NextHook::default(),
         }
     }

@@ -22,8 +22,8 @@ use crate::state::BrokerState;
 /// How long the throughput of connections is measured.
 const MEASURE_TIME: Duration = Duration::from_secs(1);
 
-/// Timeout for the answers of other nodes.
-const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the answers of other nodes. The page of the console waits 5 s.
+const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Maximum number of connections that a node names: the busiest. The others are counted.
 const MAX_NAMED: usize = 1_000;
@@ -91,6 +91,12 @@ impl UsedTopics {
         if names.len() < MAX_TOPICS && !names.contains(&topic.name) {
             names.insert(topic.name.clone());
         }
+    }
+
+    /// Whether a request may have used one of these topics.
+    pub(crate) fn has_any(&self, topics: &[Arc<str>]) -> bool {
+        let names = self.names.lock();
+        names.len() == MAX_TOPICS || topics.iter().any(|it| names.contains(it))
     }
 
     /// Up to `most` names, and whether there may be more.
@@ -171,7 +177,7 @@ impl Clients {
     }
 
     /// The connections of clients, not those of other nodes.
-    fn open(&self) -> Vec<Arc<ConnectionInfo>> {
+    pub(crate) fn open(&self) -> Vec<Arc<ConnectionInfo>> {
         let known = self.0.lock();
         let of_clients = known
             .open

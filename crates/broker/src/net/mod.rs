@@ -2,7 +2,7 @@
 //!
 //! Each connection is one task, which reads requests, handles them and writes replies. `connection` has its loop, `frame` the
 //! receive buffer, `writer` sends, `reply` is what it sends. `login` answers clients until they have logged in. `clients` lists the
-//! open connections. `listener` binds ports, `accept` begins connections within the limits of `counts`, and `ending` logs their end.
+//! open connections, and `fetches` has their last fetches. `listener` binds ports, `accept` begins connections within the limits of `counts`, and `ending` logs their end.
 
 pub(crate) mod accept;
 mod backlog;
@@ -10,6 +10,7 @@ pub mod clients;
 pub mod connection;
 pub mod counts;
 mod ending;
+mod fetches;
 pub mod frame;
 pub mod listener;
 pub(crate) mod log_limit;
@@ -31,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Protocol;
 use clients::{Meter, UsedTopics};
+pub use fetches::FetchNotes;
 
 /// The address at which this machine reaches a port that listens at `address`: the loopback address if the port is open on all
 /// addresses.
@@ -77,6 +79,8 @@ pub struct ConnectionInfo {
     pub topics: UsedTopics,
     /// Counts its bytes.
     pub meter: Meter,
+    /// Its last fetches.
+    pub fetches: FetchNotes,
     /// Called before the client's next request: see [`ConnectionInfo::before_next`].
     pub next: NextHook,
 }

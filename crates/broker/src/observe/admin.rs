@@ -7,6 +7,7 @@ use std::time::Duration;
 use dlog_protocol::{FieldReader, RequestHead};
 use dlog_security::acl::{Acl, Operation, Resource, ResourceType};
 use dlog_security::{AccessMode, Caller, Principal};
+use dlog_view::why::Explanation;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +74,11 @@ pub enum Question {
         /// The task.
         task: StoreTask,
     },
+    /// Asks for the causes of a group's lag. Some need repeated questions to the same node.
+    Why {
+        /// The group.
+        group: String,
+    },
 }
 
 /// The question whether the ACLs allow an operation.
@@ -124,6 +130,8 @@ pub enum Reply {
     },
     /// To `Store`.
     Store(Box<StoreResult>),
+    /// To `Why`.
+    Why(Explanation),
     /// The command was executed.
     Done,
     /// The command has further steps: send it again.
@@ -178,6 +186,9 @@ fn check_permission(ctx: &Context, question: &Question) -> Result<(), TopicError
         Question::Remove { .. } | Question::Rebalance | Question::Verify { .. } => {
             ctx.rights().check(Operation::Alter, Resource::CLUSTER)
         }
+        Question::Why { group } => ctx
+            .rights()
+            .check(Operation::Describe, Resource::group(group)),
         Question::SetAclMode(_) => check_may_set_mode(ctx),
         Question::Store { task, .. } => ctx.rights().check(task.operation(), Resource::CLUSTER),
     }
@@ -282,6 +293,10 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
         }
         Question::AclDenied => return Reply::Denied(denied_requests(state).await),
         Question::AclMode => return access_mode(ctx),
+        Question::Why { group } => {
+            let explained = crate::view::explain(state, &ctx.rights(), &group).await;
+            return explained.map_or_else(refused, Reply::Why);
+        }
         Question::SetAclMode(mode) => {
             let changed = ctx.change_security(SecurityChange::SetMode(mode)).await;
             return changed.map_or_else(refused, |()| Reply::Done);

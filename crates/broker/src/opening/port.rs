@@ -284,6 +284,10 @@ impl PeerPort {
                 Some(state) => crate::view::figures_here(state).await.map(Box::new),
                 None => None,
             }),
+            (PeerRequest::View(request), Some(_)) => match self.state.get() {
+                Some(state) => PeerAnswer::View(crate::view::answer(state, request).await),
+                None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
+            },
             (PeerRequest::Remote(request), Some(_)) => match self.state.get() {
                 Some(state) => PeerAnswer::Remote(crate::backup::answer_node(state, request).await),
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),

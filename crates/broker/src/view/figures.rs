@@ -15,7 +15,7 @@ use crate::partitions::HostedTopic;
 use crate::state::BrokerState;
 
 /// Time limit for the first measurement of the lag. It is below the time that the asking node waits.
-const LAG_TIMEOUT: Duration = Duration::from_millis(400);
+pub(super) const LAG_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Size limit of the groups in an answer. Clients choose their names, which may have 32 KiB each.
 const MAX_GROUP_BYTES: usize = 4 << 20;
@@ -25,6 +25,7 @@ const GROUP_BYTES: usize = 64;
 
 /// The figures of this node; `None` while its runtime shuts down.
 pub(crate) async fn figures_here(state: &Arc<BrokerState>) -> Option<Figures> {
+    state.view.asked.note_scrape();
     let lag = state.lag.recent(LAG_TIMEOUT).await;
     let reading = state.clone();
     // Asking for the free space may wait for the disk.
@@ -32,10 +33,21 @@ pub(crate) async fn figures_here(state: &Arc<BrokerState>) -> Option<Figures> {
     collected.await.ok()
 }
 
-fn collect(state: &BrokerState, lag: Option<&LagSnapshot>) -> Figures {
-    let (groups, groups_left_out) = groups(state);
+/// The figures that rates are made of, and no others.
+pub(super) fn counters_here(state: &BrokerState) -> Figures {
     let (started, started_ms) = state.view.started(state.now_ms());
     let topics = state.partitions.topics();
+    Figures {
+        started_ms,
+        uptime_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
+        produce_latency: state.metrics.requests.latency(ApiKey::Produce).buckets(),
+        topics: topics.iter().map(|topic| counters(topic)).collect(),
+        ..Figures::default()
+    }
+}
+
+fn collect(state: &BrokerState, lag: Option<&LagSnapshot>) -> Figures {
+    let (groups, groups_left_out) = groups(state);
     let mut has_room = room();
     let measured = lag.map_or(&[][..], |lag| &lag.groups);
     let lags = measured.iter().take_while(|it| has_room(&it.group_id));
@@ -43,16 +55,13 @@ fn collect(state: &BrokerState, lag: Option<&LagSnapshot>) -> Figures {
     let lags: Vec<_> = lags.map(|group| by_topic(group, measured_ms)).collect();
     Figures {
         release: env!("CARGO_PKG_VERSION").to_owned(),
-        started_ms,
-        uptime_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         disk: disk(state),
         offline_replicas: offline::here(state).count,
-        produce_latency: state.metrics.requests.latency(ApiKey::Produce).buckets(),
-        topics: topics.iter().map(|topic| counters(topic)).collect(),
         groups,
         groups_left_out,
         has_all_lags: lag.is_some_and(|lag| lag.left_out == 0 && lags.len() == measured.len()),
         lags,
+        ..counters_here(state)
     }
 }
 
@@ -114,7 +123,7 @@ fn groups(state: &BrokerState) -> (Vec<GroupFigures>, usize) {
     (named.collect(), left_out.len())
 }
 
-fn by_topic(group: &lag::GroupLag, measured_ms: i64) -> GroupLag {
+pub(super) fn by_topic(group: &lag::GroupLag, measured_ms: i64) -> GroupLag {
     let mut topics = BTreeMap::new();
     for one in &group.partitions {
         let sum: &mut Lag = topics.entry(one.topic_id).or_default();

@@ -3,16 +3,31 @@
 //! While a console is open, this node asks all nodes for their `figures` in rounds. Each answer and each change of the metadata
 //! leads to a new snapshot.
 //!
-//! Invariants: a request reads the last snapshot, so it waits for no other node. Without requests, nothing runs.
+//! Single pages ask the nodes further `questions`: for `transactions`, `history`, `events`, the `timeline` of a topic, and `why` a
+//! group lags. `group` and `keys` answer the questions of `why`.
+//!
+//! Invariants: a list reads the last snapshot, so it waits for no other node. Without requests and scrapes, nothing runs after a day.
 
+mod events;
 mod figures;
+mod group;
+mod history;
+mod keys;
+mod questions;
+mod timeline;
+mod transactions;
+mod why;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dlog_view::events::EventLog;
 use dlog_view::figures::Figures;
+use dlog_view::history::History;
+use dlog_view::why::Watches;
 use dlog_view::{Contact, Facts, Readings, Snapshot};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -21,7 +36,13 @@ use crate::internal_topics::is_internal;
 use crate::metrics::Watched;
 use crate::observe::status;
 use crate::state::BrokerState;
+pub use events::events;
 pub(crate) use figures::figures_here;
+pub use history::history;
+pub(crate) use questions::answer;
+pub use timeline::offsets_at;
+pub use transactions::transactions;
+pub(crate) use why::explain;
 
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(5);
@@ -49,6 +70,12 @@ pub struct View {
     published: watch::Sender<Option<Published>>,
     /// The time of this node's first figures, by both clocks.
     started: OnceLock<(Instant, i64)>,
+    /// Notes the questions for this node's figures.
+    asked: Watched,
+    history: Mutex<History>,
+    events: Arc<Mutex<EventLog>>,
+    watches: Mutex<Watches>,
+    explanations: why::Places,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -90,13 +117,19 @@ impl View {
     }
 }
 
-/// Keeps the snapshot current while a console is open, until the server stops.
-pub(crate) async fn run(state: Arc<BrokerState>) {
+/// Begins to collect events, and starts the task of the snapshot and the history.
+pub(crate) fn start(state: &Arc<BrokerState>) {
+    events::observe(state);
+    state.runtime.spawn(run(state.clone()));
+}
+
+async fn run(state: Arc<BrokerState>) {
     tokio::select! {
         biased;
         () = state.stopping.cancelled() => {}
         () = ask_in_rounds(&state) => {}
         () = publish_changes(&state) => {}
+        () = history::record_steps(&state) => {}
     }
 }
 

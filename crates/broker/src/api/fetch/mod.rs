@@ -96,6 +96,12 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
         Ok(planned) => planned,
         Err(error) => return Ok(Outcome::Ready(encode::error(raw, error)?)),
     };
+    let positions = targets
+        .iter()
+        .filter_map(|it| Some((it.partition()?.topic_id, it.wanted.index, it.wanted.offset)));
+    ctx.connection
+        .fetches
+        .asked(ctx.state.monotonic_ms(), positions);
     let mut waits = Waits::default();
     let evaluation = evaluate(&request, ctx, targets, &mut waits).await;
     let sessions = &ctx.state.fetch_sessions;

@@ -10,6 +10,7 @@ use std::borrow::Cow;
 
 use dlog_controller::VoterId;
 use dlog_view::figures::Figures;
+use dlog_view::questions::{ViewAnswer, ViewRequest};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -86,6 +87,8 @@ pub enum PeerRequest {
     Denials,
     /// Return the counters and groups of the asked node, for the console.
     Figures,
+    /// A question for one page of the console.
+    View(ViewRequest),
     /// Copy the asked node's replica again, because it differs from that of the leader.
     #[serde(rename = "begin_anew")]
     ReplaceReplica {
@@ -187,6 +190,8 @@ pub enum PeerAnswer {
     Denials(Vec<(Denial, Times)>),
     /// The answer to `Figures`; `None` from a node that is still starting.
     Figures(Option<Box<Figures>>),
+    /// The answer to `View`.
+    View(ViewAnswer),
     /// The answer to `Ahead`, in the same order; `None` where the asked node does not lead.
     Ahead(Vec<Option<Ahead>>),
     /// The answer to `Remote`.

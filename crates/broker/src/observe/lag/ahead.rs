@@ -110,22 +110,27 @@ fn ahead_of(state: &BrokerState, position: &Position) -> Option<Ahead> {
         return None;
     }
     let log = partition.log().ok()?;
-    let (start, mut end) = (log.log_start_offset(), log.high_watermark());
+    let (start, end) = (log.log_start_offset(), log.high_watermark());
+    let mut ahead = Ahead {
+        start,
+        end,
+        bytes: Some(log.size_bytes()),
+        high_watermark: Some(end),
+        stable: Some(log.last_stable_offset()).filter(|stable| *stable < end),
+        ..Ahead::default()
+    };
     let first = position.offset.max(start);
-    let mut since_ms = None;
     if position.wants_time && first < end {
         match log.next_record(first) {
-            Ok(Some(next)) => since_ms = Some(next.timestamp_ms).filter(|ms| *ms > NO_TIMESTAMP),
+            Ok(Some(next)) => {
+                ahead.since_ms = Some(next.timestamp_ms).filter(|ms| *ms > NO_TIMESTAMP);
+                ahead.next = Some(next.offset);
+            }
             // Some clients commit the offset behind a record, and not the one behind the end of its transaction.
-            Ok(None) => end = first,
+            Ok(None) => ahead.end = first,
             // A fetch of the record reports the error.
             Err(_) => {}
         }
     }
-    Some(Ahead {
-        start,
-        end,
-        since_ms,
-        bytes: Some(log.size_bytes()),
-    })
+    Some(ahead)
 }

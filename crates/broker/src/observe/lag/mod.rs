@@ -4,7 +4,8 @@
 //! records. So each coordinator asks the leaders every few seconds, with one request for many partitions, and keeps the answers.
 //! Only the coordinator of a group shows its lag, so sums over all nodes are right.
 //!
-//! Invariants: a scrape reads memory only. Leaders are asked only while the metrics are scraped or a console is open. The age of a
+//! Invariants: a scrape reads memory only. Leaders are asked only while the metrics are scraped, a console is open, or the history is
+//! recorded. The age of a
 //! record is read (the header of one batch) only if the group has moved since the last time: a group that stands still costs no disk
 //! access, however old its records are.
 
@@ -82,6 +83,10 @@ pub struct PartitionLag {
     first: i64,
     /// Timestamp of the first unread record, Unix ms.
     pub since_ms: Option<i64>,
+    /// The last stable offset, if a transaction is open.
+    stable: Option<i64>,
+    /// The same, if it is the offset of the first unread record. A reader of committed records waits there.
+    pub waits_at: Option<i64>,
 }
 
 /// The lag of the groups that this node coordinates, from one measurement.
@@ -119,6 +124,17 @@ impl Lag {
         let recent = tokio::time::timeout(time_limit, recent).await.ok()?;
         recent.ok().map(|recent| recent.clone())
     }
+}
+
+/// A measurement for the history, which needs fewer than [`run`] makes. `None` if it takes longer than a pause between those.
+pub(crate) async fn current(state: &Arc<BrokerState>) -> Option<Arc<LagSnapshot>> {
+    let ended = state.lag.known().ended;
+    if ended.is_none_or(|at| at.elapsed() > MEASURE_PAUSE) {
+        tokio::time::timeout(MEASURE_PAUSE, measure(state))
+            .await
+            .ok()?;
+    }
+    Some(state.lag.known())
 }
 
 /// Measures the lag again and again while the metrics are scraped or a console is open, until the server stops.
@@ -289,12 +305,14 @@ impl PartitionLag {
             done: 0,
             first: offset,
             since_ms: None,
+            stable: None,
+            waits_at: None,
         }
     }
 
-    /// Whether the age of the record at this offset is known.
+    /// Whether the age of the record at this offset is known. An open transaction may still remove that record.
     fn is_at(&self, offset: i64) -> bool {
-        self.offset == offset && self.since_ms.is_some()
+        self.offset == offset && self.since_ms.is_some() && self.stable.is_none()
     }
 
     /// Applies the leader's answer. Without one, the lag that was known `before` stays.
@@ -308,6 +326,7 @@ impl PartitionLag {
             return;
         };
         self.is_known = true;
+        (self.stable, self.waits_at) = (ahead.stable, ahead.waits_at());
         self.first = self.offset.max(ahead.start);
         // Finished records that were deleted since must not be subtracted twice.
         let done = (self.done - (self.first - self.offset)).max(0);
@@ -334,7 +353,7 @@ mod tests {
             start,
             end,
             since_ms,
-            bytes: None,
+            ..Ahead::default()
         })
     }
 

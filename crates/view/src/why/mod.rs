@@ -1,0 +1,205 @@
+//! The causes of a group's lag: [`why`] is a pure function of [`Facts`].
+//!
+//! * `reports`: the answers of nodes. `facts`: the facts made of them. `watch`: earlier positions of a group, for rates.
+//! * `blocked`: causes that show at once. `stalled`: members that do not move. `capacity`: members that move too slowly.
+//! * `connections`: matches members with their fetches. `words`: numbers and names in sentences.
+//!
+//! *A wrong cause is worse than none.* Each cause explains some partitions, and later checks see only the rest. So a hanging member is
+//! never taken for a lack of members.
+
+mod blocked;
+mod capacity;
+mod connections;
+mod facts;
+mod reports;
+mod stalled;
+#[cfg(test)]
+mod tests;
+mod watch;
+mod words;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+pub use capacity::hot_partition;
+pub use facts::{Blocker, Facts, Log, Mark, Member, Partition};
+use facts::{MAX_COMMIT_PAUSE_MS, Reader};
+pub use reports::{
+    CoordinatedGroup, FetchPosition, Fetcher, GroupReport, KeySample, ReportedMember,
+    ReportedOffset, client_key,
+};
+pub use watch::Watches;
+use words::{count, duration, rate};
+
+/// A group is behind when its oldest unread record is this old.
+pub const BEHIND_AFTER_MS: i64 = 60_000;
+
+/// Rates need this much time. Clients commit every 5 s by default.
+pub const MIN_WINDOW_MS: i64 = 15_000;
+
+/// The result of [`why`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Explanation {
+    /// The result in one word.
+    pub verdict: Verdict,
+    /// The causes, in the order in which they should be removed.
+    pub causes: Vec<Cause>,
+    /// Sentences about the group that hold whatever the cause is.
+    pub facts: Vec<String>,
+    /// Whether further causes may follow when the group was watched for longer.
+    pub is_measuring: bool,
+}
+
+/// The result in one word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// The group is not behind.
+    Healthy,
+    /// There is at least one cause.
+    Explained,
+    /// No cause was found.
+    #[serde(other)]
+    Unknown,
+}
+
+/// One cause of a lag.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Cause {
+    /// Its name for programs, such as `no_members`.
+    pub kind: String,
+    /// The cause, in one sentence.
+    pub title: String,
+    /// The evidence.
+    pub detail: String,
+    /// The way to remove it.
+    pub remedy: String,
+    /// Numbers of one unit, with their labels.
+    pub bars: Vec<(String, i64)>,
+    /// The place to look at.
+    pub place: Option<Place>,
+}
+
+impl Cause {
+    fn new(kind: &str, title: String, detail: String, remedy: &str) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            title,
+            detail,
+            remedy: remedy.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    fn at(self, partition: &Partition) -> Self {
+        let place = Place {
+            topic: partition.topic.clone(),
+            partition: partition.index,
+            offset: partition.first_unread(),
+            key: None,
+        };
+        Self {
+            place: Some(place),
+            ..self
+        }
+    }
+}
+
+/// The records that a cause is about.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// The topic.
+    pub topic: Arc<str>,
+    /// Index in the topic.
+    pub partition: i32,
+    /// The first unread offset.
+    pub offset: Option<i64>,
+    /// The key, if the cause is about one that is text.
+    pub key: Option<String>,
+}
+
+/// Finds the causes of a group's lag.
+pub fn why(facts: &Facts) -> Explanation {
+    let checks = [
+        blocked::no_leader,
+        blocked::no_members,
+        blocked::open_transaction,
+        blocked::lost_records,
+    ];
+    let mut causes: Vec<Cause> = checks.iter().filter_map(|check| check(facts)).collect();
+    let is_behind = facts.partitions.iter().any(|it| facts.lags(it));
+    let is_undecided = facts.is_undecided();
+    let mut is_measuring = is_undecided && facts.window_ms < MAX_COMMIT_PAUSE_MS;
+    if !blocked::stops_all(facts) {
+        let readers = facts.readers();
+        let is_young =
+            |it: &Partition| facts.lags(it) && it.blocker.is_some() && it.long_blocker().is_none();
+        is_measuring |= facts.partitions.iter().any(is_young);
+        if facts.window_ms < MIN_WINDOW_MS {
+            is_measuring |= readers.iter().any(|it| !it.lagging.is_empty());
+        } else {
+            let stalls = stalled::find(facts, &readers);
+            is_measuring |= stalls.is_measuring;
+            causes.extend(stalls.causes);
+            causes.extend(capacity::find(facts, &stalls.others));
+        }
+    }
+    // While rebalances go on, no cause with rates comes before them.
+    causes.extend(blocked::rebalances(facts));
+    let is_known =
+        !facts.is_cut && !is_undecided && facts.partitions.iter().all(|it| it.log.is_some());
+    let verdict = match causes.is_empty() {
+        false => Verdict::Explained,
+        true if is_known && !is_behind => Verdict::Healthy,
+        true => Verdict::Unknown,
+    };
+    Explanation {
+        verdict,
+        causes,
+        facts: sentences(facts),
+        is_measuring,
+    }
+}
+
+fn sentences(facts: &Facts) -> Vec<String> {
+    let all = &facts.partitions;
+    let unread = all
+        .iter()
+        .map(Partition::unread)
+        .fold(0, i64::saturating_add);
+    let mut sentences = vec![format!(
+        "The group has {} and {} in {}.",
+        count(facts.members.len(), "member"),
+        count(unread, "unread record"),
+        count(all.len(), "partition"),
+    )];
+    if facts.window_ms >= MIN_WINDOW_MS {
+        let readers = facts.readers();
+        let sum = |of: fn(&Reader<'_>) -> f64| rate(readers.iter().map(of).sum());
+        sentences.push(format!(
+            "In the last {}, {} records a second were produced and {} were consumed.",
+            duration(facts.window_ms),
+            sum(|it| it.produced),
+            sum(|it| it.consumed),
+        ));
+    }
+    let unknown = all.iter().filter(|it| it.log.is_none()).count();
+    if unknown > 0 {
+        sentences.push(format!(
+            "The lag of {} is unknown.",
+            count(unknown, "partition")
+        ));
+    }
+    let uncommitted = all.iter().filter(|it| it.committed.is_none()).count();
+    if uncommitted > 0 {
+        sentences.push(format!(
+            "It has no committed offset in {}.",
+            count(uncommitted, "partition")
+        ));
+    }
+    if facts.is_cut {
+        sentences.push("The group has further partitions, which were not checked.".to_owned());
+    }
+    sentences
+}
