@@ -240,6 +240,7 @@ pub(super) async fn ask(client: &Client, question: &Question) -> Result<Reply> {
             if [
                 ResponseError::BrokerIdNotRegistered.code(),
                 ResponseError::ResourceNotFound.code(),
+                ResponseError::GroupIdNotFound.code(),
             ]
             .contains(&code) =>
         {

@@ -1,5 +1,7 @@
 //! `dlog group`: list, describe and delete groups of any Kafka cluster, and move their offsets.
 
+mod why;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -39,6 +41,11 @@ enum GroupCommand {
     },
     /// Show a group with its members, offsets and lag.
     Describe {
+        /// The group.
+        group: String,
+    },
+    /// Find the causes of a group's lag. This watches the group for up to 80 s, and works with dlog's brokers only.
+    Why {
         /// The group.
         group: String,
     },
@@ -118,6 +125,7 @@ pub fn run(arguments: GroupArgs) -> Result<ExitCode> {
                 .await?;
             }
             GroupCommand::Describe { group } => describe(&remote, &client, &group).await?,
+            GroupCommand::Why { group } => why::run(&remote, &client, group).await?,
             GroupCommand::Delete { groups } => {
                 let delete =
                     async |group: &str| client.delete_group(group).await.map(|()| "deleted");

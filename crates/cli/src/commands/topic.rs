@@ -83,6 +83,19 @@ enum TopicCommand {
         #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
         replicas: Option<i16>,
     },
+    /// Move partitions to other nodes. The command returns while the new replicas are being copied.
+    #[command(group = ArgGroup::new("target").args(["to", "cancel"]).required(true))]
+    Move {
+        /// Topic, or topic:partition,partition.
+        #[arg(value_name = "TOPIC[:PARTITIONS]", value_parser = topic_partitions)]
+        topic: (String, Vec<i32>),
+        /// The nodes of the replicas, such as 2,3,4. The first is the preferred leader. `alter --replicas` changes their number.
+        #[arg(long, value_name = "NODES", value_delimiter = ',')]
+        to: Option<Vec<i32>>,
+        /// Cancel a move in progress, and keep the old replicas.
+        #[arg(long)]
+        cancel: bool,
+    },
     /// Delete topics with all their records.
     #[command(alias = "rm")]
     Delete {
@@ -168,6 +181,7 @@ pub fn run(arguments: TopicArgs) -> Result<ExitCode> {
                 before,
                 execute,
             } => delete_records(&remote, &topic, before, execute).await?,
+            TopicCommand::Move { topic, to, .. } => move_replicas(&remote, &topic, to).await?,
             TopicCommand::Describe { names, all } => {
                 let client = remote.connect().await?;
                 for name in &names {
@@ -242,6 +256,25 @@ async fn alter(
         client
             .set_replicas(name, replicas.unsigned_abs().into())
             .await?;
+        remote::note("replicas are being moved; dlog cluster status shows when all are in sync");
+    }
+    done(remote, "altered", name)
+}
+
+/// Without `to`, this cancels the moves.
+async fn move_replicas(
+    remote: &RemoteArgs,
+    (name, named): &(String, Vec<i32>),
+    to: Option<Vec<i32>>,
+) -> Result<()> {
+    let client = remote.connect().await?;
+    let partitions = remote::partitions_of(&client, name, named)
+        .await?
+        .into_iter();
+    client
+        .move_replicas(name, partitions.map(|index| (index, to.clone())).collect())
+        .await?;
+    if to.is_some() {
         remote::note("replicas are being moved; dlog cluster status shows when all are in sync");
     }
     done(remote, "altered", name)

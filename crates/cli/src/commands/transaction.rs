@@ -63,6 +63,11 @@ enum TransactionCommand {
         #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = times::duration_ms)]
         longer_than: i64,
     },
+    /// Abort the open transaction of a transactional id in all its partitions. Its producer is fenced, and has to start again.
+    Terminate {
+        /// The transactional id.
+        id: String,
+    },
     /// Abort an open transaction in one partition. Readers of committed records then skip its
     /// records for good.
     Abort {
@@ -101,6 +106,18 @@ pub fn run(arguments: TransactionArgs) -> Result<ExitCode> {
             TransactionCommand::Producers { topic, partition } => {
                 for producer in client.active_producers(&topic, partition).await? {
                     show_producer(&remote, &topic, partition, &producer)?;
+                }
+            }
+            TransactionCommand::Terminate { id } => {
+                client.terminate_transaction(&id).await?;
+                match remote.json {
+                    true => remote::print_json(
+                        &json!({ "transactional_id": id, "result": "terminated" }),
+                    )?,
+                    false => writeln!(
+                        io::stdout(),
+                        "{id} has no open transaction, and its producer is fenced"
+                    )?,
                 }
             }
             TransactionCommand::Hanging { topic, longer_than } => {

@@ -1,0 +1,58 @@
+//! `dlog group why`: the causes of a group's lag.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use dlog_broker::observe::admin::{Question, Reply};
+use dlog_client::Client;
+use dlog_view::why::{Explanation, Verdict};
+use tokio::time::{Instant, sleep};
+
+use crate::commands::cluster::ask;
+use crate::commands::remote::{self, RemoteArgs};
+
+/// The command watches a group for at most this time.
+const MAX_WATCH: Duration = Duration::from_secs(80);
+
+/// Pause between two questions.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// Asks until the node has watched the group for long enough, and prints the result.
+pub(super) async fn run(remote: &RemoteArgs, client: &Client, group: String) -> Result<()> {
+    let (question, deadline) = (Question::Why { group }, Instant::now() + MAX_WATCH);
+    let mut is_first = true;
+    let found = loop {
+        let Reply::Why(found) = ask(client, &question).await? else {
+            bail!("unexpected answer");
+        };
+        if !found.is_measuring || Instant::now() >= deadline {
+            break found;
+        }
+        if std::mem::take(&mut is_first) {
+            remote::note("watching the group, for 15 to 80 s");
+        }
+        sleep(PAUSE).await;
+    };
+    match remote.json {
+        true => remote::print_json(&found),
+        false => Ok(print(&found)?),
+    }
+}
+
+fn print(found: &Explanation) -> io::Result<()> {
+    let mut lines = match found.verdict {
+        Verdict::Healthy => vec!["The group is not behind.".to_owned()],
+        Verdict::Unknown => vec!["The cause is unknown.".to_owned()],
+        Verdict::Explained => Vec::new(),
+    };
+    for (cause, number) in found.causes.iter().zip(1..) {
+        lines.push(format!("{number}. {}.", cause.title));
+        lines.push(format!("   {}", cause.detail));
+        lines.push(format!("   Remedy: {}", cause.remedy));
+    }
+    let mut out = io::stdout().lock();
+    // Clients choose their names and keys, so control characters must not reach the terminal.
+    let mut all = lines.iter().chain(&found.facts);
+    all.try_for_each(|line| writeln!(out, "{}", line.replace(char::is_control, "\u{fffd}")))
+}
