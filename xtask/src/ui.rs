@@ -12,7 +12,7 @@ use dlog_test_clients::steps::{Outcome, Steps};
 use crate::web;
 
 /// The pictures of `docs/CONSOLE.md`.
-const PICTURES: [&str; 7] = [
+const PICTURES: [&str; 13] = [
     "overview-light",
     "topics-light",
     "records-light",
@@ -20,12 +20,18 @@ const PICTURES: [&str; 7] = [
     "reset-light",
     "node-down-dark",
     "acls-light",
+    "follow-light",
+    "timeline-light",
+    "why-light",
+    "failover-light",
+    "transactions-light",
+    "events-dark",
 ];
 
 /// Options of `cargo xtask ui`.
 #[derive(Clone, Debug, Args)]
 pub struct UiOptions {
-    /// Leave out the large cluster and the dark colours, and shorten the load of the live tail.
+    /// Leave out the large cluster, the dark colours, Java's clients and the tests that wait for minutes.
     #[arg(long)]
     pub quick: bool,
     /// Fail when Node.js or Chromium is missing.
@@ -91,6 +97,9 @@ fn test(root: &Path, options: &UiOptions) -> Result<()> {
         .dlog
         .clone()
         .map_or_else(|| server::build(root), Ok)?;
+    if !options.quick && !is_installed("faketime", "--version") && !install_package("faketime") {
+        println!("  no node gets a wrong clock, since faketime is not installed");
+    }
     let pictures = root.join("target/ui");
     let mut environment = vec![("DLOG_BIN", dlog.canonicalize()?)];
     environment.extend((!options.quick).then(|| ("UI_FULL", "1".into())));

@@ -30,5 +30,5 @@ mod server;
 
 pub use access::{Access, Reach};
 pub use health::{CheckLogin, ConsoleState, HasLostMajority, Health, ReasonsToKeep, StartProgress};
-pub use node::{Admitted, Answer, Node, NodeInfo, Rights};
+pub use node::{Admitted, Answer, Node, NodeChange, NodeInfo, Rights};
 pub use server::{Console, ConsoleError, ConsolePort, Limits};

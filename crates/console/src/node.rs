@@ -1,17 +1,22 @@
 //! The interface to the broker of this process.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_client::ClientConfig;
-use dlog_metadata::MetadataImage;
+use dlog_client::{Client, ClientConfig, ClientError};
+use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::Secret;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, Refusal};
 use dlog_security::session::Session;
 use dlog_view::Snapshot;
 use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
+use dlog_view::events::Event;
+use dlog_view::history::{Merged, Span, Subject};
+use dlog_view::transactions::Transactions;
+use dlog_view::why::Explanation;
 
 /// An answer that takes time.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -53,11 +58,55 @@ pub trait Node: Send + Sync + 'static {
     /// The requests that the ACLs denied on all nodes.
     fn denials(&self) -> Answer<'_, DeniedRequests>;
 
+    /// The open transactions of the cluster.
+    fn transactions(&self) -> Answer<'_, Transactions>;
+
+    /// A history of the cluster.
+    fn history<'a>(&'a self, subject: &'a Subject, span: Span) -> Answer<'a, Merged>;
+
+    /// The last events of the cluster, the oldest first.
+    fn events(&self) -> Answer<'_, Vec<Event>>;
+
+    /// Estimates of the offsets at ascending times. Partitions whose leader does not answer in time are left out.
+    fn offsets_at<'a>(
+        &'a self,
+        topic: &'a TopicImage,
+        partitions: &'a [i32],
+        times_ms: &'a [i64],
+    ) -> Answer<'a, BTreeMap<i32, Vec<i64>>>;
+
+    /// Whether the effective `cleanup.policy` of a topic has this word.
+    fn has_policy(&self, topic: &TopicImage, policy: &str) -> bool;
+
+    /// The reason why the removal of a node would be refused now.
+    fn removal_refusal(&self, node: i32) -> Option<String>;
+
+    /// The causes of a group's lag. The broker checks the rights of `client`.
+    fn why(&self, client: Client, group: String) -> Answer<'_, Result<Explanation, ClientError>>;
+
+    /// Makes a change, and returns whether it has no further steps. The broker checks the rights of `client`.
+    fn change_nodes(
+        &self,
+        client: Client,
+        change: NodeChange,
+    ) -> Answer<'_, Result<bool, ClientError>>;
+
     /// Converts the value of a setting with a unit, such as `7d`, to the number that brokers take.
     ///
     /// # Errors
     /// The reason why the value does not fit the setting.
     fn plain_setting(&self, name: &str, value: &str) -> Result<String, String>;
+}
+
+/// A change that Kafka's protocol has no request for.
+#[derive(Clone, Copy, Debug)]
+pub enum NodeChange {
+    /// Begins the removal of a node.
+    Remove(i32),
+    /// Cancels it.
+    Keep(i32),
+    /// Begins the next moves towards an even distribution of replicas.
+    Rebalance,
 }
 
 /// The facts about a node that never change.

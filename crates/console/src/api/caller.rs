@@ -10,7 +10,7 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use dlog_client::{Client, ClientError, Lease};
-use dlog_metadata::TopicImage;
+use dlog_metadata::{BrokerImage, TopicImage};
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, Refusal};
 use dlog_view::answers::{Ahead, Position};
@@ -149,6 +149,33 @@ impl Caller {
             )
         };
         self.node().image().topic(name).cloned().ok_or_else(missing)
+    }
+
+    /// The metadata of a node.
+    pub(super) fn broker(&self, node: i32) -> Result<BrokerImage> {
+        let missing = || {
+            ApiError::not_found(
+                format!("there is no node {node}"),
+                "It may have been removed.",
+            )
+        };
+        self.node()
+            .image()
+            .broker(node)
+            .cloned()
+            .ok_or_else(missing)
+    }
+
+    /// The topics that the caller sees, by name.
+    pub(super) fn topics(&self) -> Vec<Arc<TopicImage>> {
+        let image = self.node().image();
+        let mut topics: Vec<_> = image
+            .topics()
+            .filter(|it| self.sees_topic(&it.name))
+            .cloned()
+            .collect();
+        topics.sort_by(|one, other| one.name.cmp(&other.name));
+        topics
     }
 
     /// Asks the leaders for the offsets around positions. The caller must see their topics.

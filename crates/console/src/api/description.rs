@@ -5,7 +5,8 @@ use utoipa::OpenApi;
 
 use super::error::ApiError;
 use super::{
-    group, groups, nodes, overview, records, reset, security, session, topic, topic_changes, topics,
+    clients, density, events, group, groups, history, moves, nodes, overview, records, reset,
+    security, session, settings, topic, topic_changes, topics, transactions, trim, why,
 };
 
 #[derive(OpenApi)]
@@ -17,16 +18,39 @@ use super::{
     ),
     servers((url = "/api/v1")),
     paths(
-        session::read, session::begin, session::end, overview::read, nodes::list,
-        topics::list, topic::read, topic::settings, topic::clients,
+        session::read, session::begin, session::end, overview::read,         nodes::list,
+        moves::plan_removal,
+        moves::remove,
+        moves::keep,
+        moves::list,
+        moves::move_partition,
+        moves::rebalance,
+        clients::list,
+        transactions::list,
+        transactions::abort,
+        settings::list,
+        settings::change,
+        history::traffic,
+        history::latency,
+        events::list,
+        events::failover,
+
+        topics::list, topic::read, topic::settings, clients::of_topic,
+        density::read,
+        trim::plan,
+        trim::execute,
         topic_changes::create, topic_changes::alter, topic_changes::delete,
         records::query::query, records::download::download, records::produce::produce,
-        groups::list, group::read, reset::plan, reset::execute,
+        groups::list,         group::read,
+        group::delete,
+        history::lag,
+        why::read,
+ reset::plan, reset::execute,
         security::users, security::set_password, security::remove_user,
         security::acls, security::add_acl, security::remove_acl,
         security::quotas, security::set_quota, security::denials,
     ),
-    components(schemas(ApiError, topics::TopicOrder, groups::GroupOrder, records::download::Part))
+    components(schemas(ApiError, topics::TopicOrder, groups::GroupOrder, history::HistorySpan, records::download::Part))
 )]
 struct Description;
 

@@ -76,6 +76,16 @@ impl ApiError {
         Self::new(StatusCode::CONFLICT, "changed", message, help)
     }
 
+    pub(super) fn has_members(count: usize) -> Self {
+        let help = "Nothing was changed. Stop the consumers of the group first.";
+        Self::new(
+            StatusCode::CONFLICT,
+            "has_members",
+            format!("the group has members, {count} in all"),
+            help,
+        )
+    }
+
     pub(super) fn busy(message: impl Display) -> Self {
         let status = StatusCode::TOO_MANY_REQUESTS;
         Self::new(status, "busy", message, "Try again in a second.")
@@ -134,7 +144,11 @@ impl ApiError {
                 | Code::TransactionalIdAuthorizationFailed,
             ) => Self::forbidden(error),
             Some(
-                Code::UnknownTopicOrPartition | Code::GroupIdNotFound | Code::ResourceNotFound,
+                Code::UnknownTopicOrPartition
+                | Code::GroupIdNotFound
+                | Code::ResourceNotFound
+                | Code::TransactionalIdNotFound
+                | Code::BrokerIdNotRegistered,
             ) => Self::not_found(error, "Check the name. It may have been deleted."),
             Some(Code::TopicAlreadyExists) => conflict("exists", "Choose another name."),
             Some(Code::NonEmptyGroup | Code::UnknownMemberId | Code::GroupSubscribedToTopic) => {

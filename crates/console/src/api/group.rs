@@ -1,17 +1,19 @@
-//! The details of a group: its members, and its offsets with their lag.
+//! Shows a group with its members, offsets and lag, and deletes it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use axum::Json;
+use axum::http::StatusCode;
 use dlog_client::{Client, GroupInfo, GroupMember};
-use dlog_security::acl::Resource;
+use dlog_security::acl::{Operation, Resource};
 use dlog_view::answers::{Ahead, Position};
 use dlog_view::figures::Lag;
 use serde::{Deserialize, Serialize};
 
-use super::caller::Caller;
-use super::error::Result;
+use super::caller::{Caller, Changer};
+use super::error::{ApiError, Result};
 use super::groups::GroupLag;
 use super::now_ms;
 use super::wire::{Long, Page, Params};
@@ -43,6 +45,16 @@ pub(super) struct DetailsQuery {
     limit: Option<usize>,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(super) struct GroupDeletion {
+    /// The group.
+    id: String,
+    /// Its current `version`.
+    version: String,
+}
+
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct GroupDetails {
@@ -60,6 +72,8 @@ pub(super) struct GroupDetails {
     /// The partition with the most unread records is first.
     partitions: Vec<OffsetRow>,
     page: Page,
+    /// Changes with each committed offset. A deletion names it.
+    version: String,
     /// The operations that the user may not do on the group.
     missing_rights: Vec<&'static str>,
 }
@@ -153,7 +167,7 @@ pub(super) async fn read(
     for ((key, owner), ahead) in owners.iter().zip(answers) {
         let committed = offsets.get(key).copied();
         let lag = committed.map(|committed| lag(committed, ahead, now_ms()));
-        rows.push((lag, offset_row(key, *owner, committed, lag)));
+        rows.push((lag, offset_row(key, *owner, committed, ahead, lag)));
     }
     rows.sort_by_key(|(lag, _)| Reverse(lag.map(|lag| lag.records)));
     let total = rows
@@ -161,12 +175,13 @@ pub(super) async fn read(
         .filter_map(|(lag, _)| *lag)
         .fold(Lag::default(), Lag::plus);
     let (rows, page) = Page::cut(rows, query.after, query.limit, MAX_ROWS);
-    let partitions = with_ends(&caller, rows.into_iter().map(|(_, row)| row).collect()).await;
+    let partitions = rows.into_iter().map(|(_, row)| row).collect();
     let mut topics: Vec<_> = owners.keys().map(|key| &key.0).collect();
     topics.dedup();
     Ok(Json(GroupDetails {
         missing_rights: caller.missing_rights(Resource::group(&query.id)),
         id: query.id,
+        version: version(&offsets),
         kind: info.kind,
         state: info.state.clone(),
         members: info
@@ -183,20 +198,34 @@ pub(super) async fn read(
     }))
 }
 
-/// Adds the ends of the logs. The answers for the lag do not have them: they end before the markers of transactions.
-async fn with_ends(caller: &Caller, mut rows: Vec<OffsetRow>) -> Vec<OffsetRow> {
-    let keys: Vec<PartitionKey> = rows
-        .iter()
-        .map(|row| (row.topic.clone(), row.partition))
-        .collect();
-    let asked: Vec<_> = keys.iter().map(|key| (key, None)).collect();
-    for (row, ends) in rows
-        .iter_mut()
-        .zip(ahead_of(caller, asked.into_iter()).await)
-    {
-        (row.start, row.end) = ends.map(|it| (Long(it.start), Long(it.end))).unzip();
+/// Deletes a group with its offsets. It is refused with 409 if the group has members, or if its offsets have changed.
+#[cfg_attr(test, utoipa::path(delete, path = "/group", params(GroupDeletion), responses((status = 204))))]
+pub(super) async fn delete(
+    caller: Changer,
+    Params(deletion): Params<GroupDeletion>,
+) -> Result<StatusCode> {
+    let id = deletion.id.as_str();
+    caller.require(Operation::Delete, Resource::group(id))?;
+    let _turn = caller.turn().await?;
+    let (info, offsets) = describe(&caller, id).await?;
+    if !info.members.is_empty() {
+        return Err(ApiError::has_members(info.members.len()));
     }
-    rows
+    if version(&offsets) != deletion.version {
+        return Err(ApiError::changed("the offsets of the group have changed"));
+    }
+    caller
+        .change(|client: Client| async move { client.delete_group(id).await })
+        .await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// A checksum of the offsets. It is the same on all nodes of one release.
+fn version(offsets: &BTreeMap<PartitionKey, i64>) -> String {
+    format!(
+        "{:x}",
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(offsets)
+    )
 }
 
 /// All partitions with an offset or a member.
@@ -238,14 +267,15 @@ fn offset_row(
     (topic, partition): &PartitionKey,
     owner: Option<&GroupMember>,
     committed: Option<i64>,
+    ahead: Option<Ahead>,
     lag: Option<Lag>,
 ) -> OffsetRow {
     OffsetRow {
         topic: topic.clone(),
         partition: *partition,
         committed: committed.map(Long),
-        start: None,
-        end: None,
+        start: ahead.map(|it| Long(it.start)),
+        end: ahead.map(|it| Long(it.high_watermark.unwrap_or(it.end))),
         lag: lag.and_then(GroupLag::known),
         client_id: owner.map(|member| member.client_id.clone()),
     }

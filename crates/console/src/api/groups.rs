@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use dlog_view::figures::Lag;
+use dlog_view::why::BEHIND_AFTER_MS;
 use dlog_view::{Contact, GroupSummary, Snapshot, TopicLag};
 use serde::{Deserialize, Serialize};
 
@@ -16,9 +17,6 @@ const MAX_ROWS: usize = 200;
 
 /// Limit of topics in a row.
 const MAX_LISTED_TOPICS: usize = 3;
-
-/// A group is behind when its oldest unread record is this old.
-const BEHIND_AFTER_MS: i64 = 60_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -2,7 +2,9 @@
 //!
 //! * `caller`: the login and the rights of a request. `session`: logins of browsers.
 //! * `overview`, `topics`, `groups`, `nodes`: lists, which come from the shared snapshot. `problems`: the findings of the overview.
-//! * `topic`, `group`: details, which are read for each request. `topic_changes`, `reset`: their changes.
+//! * `topic`, `group`: details, which are read for each request. `topic_changes`, `trim`, `reset`: their changes.
+//! * `clients`, `transactions`, `settings`, `moves`: the pages for operations.
+//! * `history`, `events`, `why`, `density`: answers that all nodes contribute to.
 //! * `records`: reads and writes records.
 //! * `security`: users, ACLs, quotas and denied requests.
 //! * `wire`, `error`: the forms of requests and answers.
@@ -10,11 +12,16 @@
 //! `openapi.json` is generated from the types and attributes in these modules; the test in `description` compares them.
 
 mod caller;
+mod clients;
+mod density;
 #[cfg(test)]
 mod description;
 mod error;
+mod events;
 mod group;
 mod groups;
+mod history;
+mod moves;
 mod nodes;
 mod overview;
 mod problems;
@@ -22,9 +29,13 @@ mod records;
 mod reset;
 mod security;
 mod session;
+mod settings;
 mod topic;
 mod topic_changes;
 mod topics;
+mod transactions;
+mod trim;
+mod why;
 mod wire;
 
 use std::sync::Arc;
@@ -59,6 +70,7 @@ pub(crate) struct Api {
     clients: Pool,
     reading: records::ReadLimits,
     logins: Semaphore,
+    densities: Semaphore,
     /// Held by a change from the check of its expected values to its end.
     changing: Mutex<()>,
 }
@@ -72,6 +84,7 @@ impl Api {
             reading: records::ReadLimits::default(),
             changing: Mutex::new(()),
             logins: Semaphore::new(session::MAX_LOGINS),
+            densities: Semaphore::new(density::MAX_REQUESTS),
         }
     }
 }
@@ -84,27 +97,9 @@ pub(crate) fn router(state: &Arc<ConsoleState>) -> Router<Arc<ConsoleState>> {
             "/session",
             get(session::read).post(session::begin).delete(session::end),
         )
-        .route("/overview", get(overview::read))
-        .route("/nodes", get(nodes::list))
-        .route("/topics", get(topics::list).post(topic_changes::create))
-        .route(
-            "/topics/{topic}",
-            get(topic::read)
-                .patch(topic_changes::alter)
-                .delete(topic_changes::delete),
-        )
-        .route("/topics/{topic}/settings", get(topic::settings))
-        .route("/topics/{topic}/clients", get(topic::clients))
-        .route("/topics/{topic}/records", post(records::produce::produce))
-        .route("/topics/{topic}/records/query", post(records::query::query))
-        .route(
-            "/topics/{topic}/records/{partition}/{offset}",
-            get(records::download::download),
-        )
-        .route("/groups", get(groups::list))
-        .route("/group", get(group::read))
-        .route("/group/offsets/plan", post(reset::plan))
-        .route("/group/offsets", post(reset::execute))
+        .merge(of_topics())
+        .merge(of_groups())
+        .merge(of_cluster())
         .merge(security::router())
         .fallback(async || {
             ApiError::not_found("there is no such path", "See /api/v1/openapi.json.")
@@ -120,6 +115,56 @@ pub(crate) fn router(state: &Arc<ConsoleState>) -> Router<Arc<ConsoleState>> {
         })
         .layer(from_fn_with_state(state.clone(), answer));
     Router::new().nest("/api/v1", api)
+}
+
+fn of_topics() -> Router<Arc<ConsoleState>> {
+    let one = get(topic::read)
+        .patch(topic_changes::alter)
+        .delete(topic_changes::delete);
+    Router::new()
+        .route("/topics", get(topics::list).post(topic_changes::create))
+        .route("/topics/{topic}", one)
+        .route("/topics/{topic}/settings", get(topic::settings))
+        .route("/topics/{topic}/clients", get(clients::of_topic))
+        .route("/topics/{topic}/density", get(density::read))
+        .route("/topics/{topic}/trim/plan", post(trim::plan))
+        .route("/topics/{topic}/trim", post(trim::execute))
+        .route("/topics/{topic}/records", post(records::produce::produce))
+        .route("/topics/{topic}/records/query", post(records::query::query))
+        .route(
+            "/topics/{topic}/records/{partition}/{offset}",
+            get(records::download::download),
+        )
+}
+
+fn of_groups() -> Router<Arc<ConsoleState>> {
+    Router::new()
+        .route("/groups", get(groups::list))
+        .route("/group", get(group::read).delete(group::delete))
+        .route("/group/history", get(history::lag))
+        .route("/group/why", get(why::read))
+        .route("/group/offsets/plan", post(reset::plan))
+        .route("/group/offsets", post(reset::execute))
+}
+
+fn of_cluster() -> Router<Arc<ConsoleState>> {
+    let removal = get(moves::plan_removal)
+        .post(moves::remove)
+        .delete(moves::keep);
+    Router::new()
+        .route("/overview", get(overview::read))
+        .route("/nodes", get(nodes::list))
+        .route("/nodes/{node}/removal", removal)
+        .route("/moves", get(moves::list).post(moves::move_partition))
+        .route("/moves/rebalance", post(moves::rebalance))
+        .route("/clients", get(clients::list))
+        .route("/transactions", get(transactions::list))
+        .route("/transaction/abort", post(transactions::abort))
+        .route("/settings", get(settings::list).patch(settings::change))
+        .route("/history/traffic", get(history::traffic))
+        .route("/history/latency", get(history::latency))
+        .route("/events", get(events::list))
+        .route("/failover", get(events::failover))
 }
 
 /// Passes a request to its handler if the console may and can answer it. Adds the headers that all answers have.

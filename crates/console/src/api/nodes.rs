@@ -187,7 +187,11 @@ fn row(node: &NodeSummary, hosted: &[(&TopicSummary, &Share)], here: &NodeInfo) 
             0
         },
         replicas: count(|it| it.replicas),
-        in_sync: count(|it| it.in_sync),
+        in_sync: if node.is_there {
+            count(|it| it.in_sync)
+        } else {
+            0
+        },
         bytes: reading.map(|it| {
             let sizes = ids().filter_map(|id| Some(it.topic(id)?.replica_bytes));
             sizes.sum::<u64>().into()

@@ -25,7 +25,7 @@ type Wanted = BTreeMap<PartitionKey, Option<i64>>;
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct GroupId {
     /// The group.
-    id: String,
+    pub(super) id: String,
 }
 
 #[derive(Deserialize)]
@@ -263,18 +263,14 @@ pub(super) async fn execute(
             None => {}
         }
     }
-    if !info.members.is_empty() {
-        let message = format!(
-            "the group has {} member(s), which would overwrite the offsets",
-            info.members.len()
-        );
-        let help = "Nothing was changed. Stop the consumers of the group first.";
-        return Err(ApiError::new(
-            StatusCode::CONFLICT,
-            "has_members",
-            message,
-            help,
-        ));
+    // Members would overwrite the offsets. Those of topics that they do not read can be deleted.
+    let is_read = |key: &PartitionKey| {
+        info.members
+            .iter()
+            .any(|it| it.assigned.contains_key(&key.0))
+    };
+    if !info.members.is_empty() && (!set.is_empty() || deleted.iter().any(is_read)) {
+        return Err(ApiError::has_members(info.members.len()));
     }
     let change = |client: Client| async move {
         match info.kind {

@@ -1,4 +1,4 @@
-//! The details of a topic: its partitions, settings and clients.
+//! The details of a topic: its partitions and settings.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use axum::Json;
 use dlog_client::{ConfigResource, Setting};
 use dlog_metadata::PartitionImage;
 use dlog_metadata::configs::{Served, topic as table};
-use dlog_security::acl::{Operation, Resource};
+use dlog_security::acl::Resource;
 use dlog_view::answers::Ahead;
 use serde::Serialize;
 
@@ -18,9 +18,6 @@ use super::wire::{InPath, Long, Page, Params};
 
 /// Limit of partitions in an answer.
 const MAX_PARTITIONS: usize = 500;
-
-/// Limit of clients in an answer.
-const MAX_CLIENTS: usize = 200;
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -69,27 +66,6 @@ struct SettingRow {
     /// Whether the setting has an effect in this server.
     has_effect: bool,
     help: Option<String>,
-}
-
-#[derive(Serialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-pub(super) struct TopicClients {
-    /// The busiest first.
-    clients: Vec<ClientRow>,
-    page: Page,
-    /// Whether connections may be missing: a node is silent, or has more than 1,000.
-    is_incomplete: bool,
-}
-
-/// A connection that has produced to the topic or fetched from it.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-struct ClientRow {
-    node: i32,
-    address: String,
-    client_id: Option<String>,
-    software: Option<String>,
-    user: Option<String>,
 }
 
 /// Shows a topic with at most 500 partitions.
@@ -166,35 +142,4 @@ pub(super) async fn current_settings(caller: &Caller, name: &str) -> Result<Vec<
     caller
         .read(|client| async move { client.settings(of).await })
         .await
-}
-
-/// Lists the connections that have used a topic, at most 200. This takes a second, and needs DESCRIBE on the cluster.
-#[cfg_attr(test, utoipa::path(get, path = "/topics/{topic}/clients", params(("topic" = String, Path), PageQuery),
-    responses((status = 200, body = TopicClients))))]
-pub(super) async fn clients(
-    caller: Caller,
-    InPath(name): InPath<String>,
-    Params(query): Params<PageQuery>,
-) -> Result<Json<TopicClients>> {
-    caller.topic(&name)?;
-    caller.require(Operation::Describe, Resource::CLUSTER)?;
-    let connected = caller.node().clients().await;
-    let is_incomplete = connected.others > 0 || !connected.silent.is_empty();
-    let using = connected.clients.into_iter();
-    let using = using.filter(|it| it.has_more_topics || it.topics.contains(&name));
-    let rows = using.map(|client| ClientRow {
-        node: client.node,
-        address: client.address,
-        client_id: client.client_id,
-        software: client
-            .software
-            .map(|(name, version)| format!("{name} {version}")),
-        user: client.user,
-    });
-    let (clients, page) = Page::cut(rows.collect(), query.after, query.limit, MAX_CLIENTS);
-    Ok(Json(TopicClients {
-        clients,
-        page,
-        is_incomplete,
-    }))
 }

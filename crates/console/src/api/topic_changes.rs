@@ -174,7 +174,7 @@ pub(super) async fn delete(
     Ok(applied(&caller, |image| image.topic_by_id(id).is_none()).await)
 }
 
-fn plain(caller: &Caller, name: &str, value: &str) -> Result<String> {
+pub(super) fn plain(caller: &Caller, name: &str, value: &str) -> Result<String> {
     check_name("a setting", name)?;
     check_name("a value", value)?;
     let plain = caller.node().plain_setting(name, value.trim());
@@ -182,7 +182,10 @@ fn plain(caller: &Caller, name: &str, value: &str) -> Result<String> {
 }
 
 /// Waits a limited time until the metadata of this node have a change.
-async fn applied(caller: &Caller, has_change: impl Fn(&MetadataImage) -> bool) -> StatusCode {
+pub(super) async fn applied(
+    caller: &Caller,
+    has_change: impl Fn(&MetadataImage) -> bool,
+) -> StatusCode {
     let deadline = Instant::now() + APPLY_TIMEOUT;
     while !has_change(&caller.node().image()) && Instant::now() < deadline {
         sleep(APPLY_PAUSE).await;

@@ -20,6 +20,8 @@ export class Node {
   process?: ChildProcess;
   /** The addresses of the ready line. A restart takes the same ones. */
   ports: Record<string, string> = {};
+  /** Further variables of its environment. */
+  environment: Record<string, string> = {};
 
   constructor(
     readonly folder: string,
@@ -50,7 +52,10 @@ export class Node {
       ...this.flags,
       ...flags,
     ];
-    const child = spawn(this.program, all, { stdio: ["ignore", "pipe", openSync(`${this.folder}.log`, "a")] });
+    const child = spawn(this.program, all, {
+      env: { ...process.env, ...this.environment },
+      stdio: ["ignore", "pipe", openSync(`${this.folder}.log`, "a")],
+    });
     this.process = child;
     for await (const line of createInterface({ input: child.stdout as NodeJS.ReadableStream })) {
       this.ports = Object.fromEntries(line.split(" ").map((field) => field.split("=")));
@@ -96,10 +101,17 @@ export class Cluster {
     await vi.waitFor(async () => expect(await voters()).toHaveLength(3), WAIT);
   }
 
+  /** The addresses of the nodes that run. */
+  bootstrap(): string {
+    return this.nodes
+      .filter((node) => node.process?.signalCode === null)
+      .map((node) => node.kafka)
+      .join();
+  }
+
   private command(words: string[]): string[] {
-    const running = this.nodes.filter((node) => node.process?.signalCode === null);
     const at = words.includes("--") ? words.indexOf("--") : words.length;
-    return words.toSpliced(at, 0, "-b", running.map((node) => node.kafka).join(), ...this.clientFlags);
+    return words.toSpliced(at, 0, "-b", this.bootstrap(), ...this.clientFlags);
   }
 
   /** Runs a `dlog` command, and returns its output. */
@@ -118,6 +130,13 @@ export class Cluster {
   /** Begins a `dlog` command that runs until it is ended. */
   begin(words: string[]): ChildProcess {
     const child = spawn(DLOG, this.command(words), { stdio: ["pipe", "ignore", "ignore"] });
+    this.clients.push(child);
+    return child;
+  }
+
+  /** Begins another program, which ends with the cluster. */
+  spawn([program = "", ...words]: string[]): ChildProcess {
+    const child = spawn(program, words, { stdio: ["pipe", "pipe", openSync(join(this.folder, "clients.log"), "a")] });
     this.clients.push(child);
     return child;
   }

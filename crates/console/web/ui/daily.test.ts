@@ -245,7 +245,7 @@ test("a topic is created, changed and deleted, also when answers are lost", asyn
   await shows(rows(page, "Partitions").nth(3), /partition 3\s+node \d.*0\s+0\s+0 B/s);
   await check(page, "partitions");
 
-  await page.getByRole("link", { name: "Settings" }).click();
+  await page.locator(".tabs").getByRole("link", { name: "Settings" }).click();
   await shows(rows(page, "Settings").first(), /retention\.ms\s+172800000 \(2 d\)\s+this topic/);
   await check(page, "settings");
   await rows(page, "Settings").first().getByRole("button").click();
@@ -343,6 +343,9 @@ test("the page works on a phone, below the path of a proxy", async () => {
     ["groups", "#/groups", "קבוצה"],
     ["nodes", "#/nodes", "3 of 3 nodes"],
     ["group", groupHref("billing"), "orders · 0"],
+    ["events", "#/events", "created"],
+    ["settings", "#/settings?filter=log.retention", "log.retention.ms"],
+    ["failover", "#/nodes/failover", "In sync in"],
     ["records", "#/topics/orders", "100 records"],
   ] as const) {
     await go(page, fragment);

@@ -82,6 +82,8 @@ test("without a majority the lists work, and changes are disabled with the reaso
   await Promise.all([cluster.node(2).kill(), cluster.node(3).kill()]);
   await shows(page.locator("h1"), "No controller has a majority.");
   await check(page, "no-controller");
+  await go(page, "#/nodes/failover");
+  await shows(page, /no failure gets an event.*In sync in 0 of/s);
   await go(page, "#/topics");
   await shows(rows(page, "Topics"), "orders");
   expect(await button(page, "Create topic…").isDisabled()).toBe(true);

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import description from "../../openapi.json";
-import type { NodeList, Overview, TopicDetails } from "../src/api/types";
+import type { History, NodeList, Overview, TopicDetails } from "../src/api/types";
 import { button, check, go, open, proxy, rows, shows } from "./browser";
 import { api, Cluster, request } from "./cluster";
 import { openShop } from "./shop";
@@ -88,12 +88,19 @@ test("a user sees only its topics and groups, and the missing rights of its acti
     "groups",
     "groups?topic=payments",
     "group?id=billing",
+    "group/why?id=billing",
     "nodes",
+    "events",
+    "failover",
+    "moves",
+    "transactions",
   ]) {
     expect(JSON.stringify(await api(cluster.node(1), path, undefined, as("ann"))), path).not.toMatch(
       /payments|auditors|__consumer/,
     );
   }
+  const lags = async () => (await api<History>(cluster.node(1), "group/history?id=billing", undefined, as("ann"))).points;
+  await expect.poll(async () => (await lags()).map((it) => Math.round(it.amount ?? 0))).toContain(1200);
   const { nodes } = await api<NodeList>(cluster.node(1), "nodes", undefined, as("ann"));
   expect(nodes.map((node) => [node.replicas, node.disk])).toEqual(Array(3).fill([6, null]));
   expect((await api<Overview>(cluster.node(1), "overview", undefined, as("admin"))).topic_count).toBe(3);
@@ -199,7 +206,14 @@ const MATRIX: [string, unknown, ...string[][]][] = [
   ["get /topics/t/records/0/0", undefined, ["read", ...TOPIC]],
   ["patch /topics/t", { partitions: { expected: 1, total: 2 } }, ["alter", ...TOPIC]],
   ["patch /topics/t", { settings: [{ name: "retention.ms", value: "1d" }] }, ["describe", ...TOPIC], ["alter_configs", ...TOPIC]],
+  ["get /topics/t/density", undefined, ["describe", ...TOPIC]],
+  ["post /topics/t/trim/plan", { before: "end" }, ["describe", ...TOPIC]],
+  ["post /moves", { topic: "t", partition: 9, expected: [] }, ["alter", ...CLUSTER], ["describe", ...TOPIC]],
+  ["get /history/traffic?topic=t", undefined, ["describe", ...TOPIC]],
   ["get /group?id=g", undefined, ["describe", ...GROUP]],
+  ["get /group/history?id=g", undefined, ["describe", ...GROUP]],
+  ["get /group/why?id=g", undefined, ["describe", ...GROUP]],
+  ["delete /group?id=g&version=0", undefined, ["delete", ...GROUP]],
   ["post /group/offsets/plan?id=g", { to: "latest", topic: "t" }, ["describe", ...GROUP], ["describe", ...TOPIC]],
   [
     "post /group/offsets?id=g",
@@ -207,6 +221,22 @@ const MATRIX: [string, unknown, ...string[][]][] = [
     ["read", ...GROUP],
     ["read", ...TOPIC],
   ],
+  ["post /topics/t/trim", { id: "0", cuts: [] }, ["delete", ...TOPIC]],
+  ["post /transaction/abort", { coordinated: { id: "x", start_ms: 0 } }, ["write", "--transactional-id", "x"]],
+  [
+    "post /transaction/abort",
+    { hanging: { topic: "t", partition: 0, first_offset: 0 } },
+    ["alter", ...CLUSTER],
+    ["read", ...TOPIC],
+  ],
+  ["get /clients", undefined, ["describe", ...CLUSTER]],
+  ["get /history/latency", undefined, ["describe", ...CLUSTER]],
+  ["get /settings", undefined, ["describe_configs", ...CLUSTER]],
+  ["patch /settings", { name: "log.retention.ms", value: "9d" }, ["alter_configs", ...CLUSTER]],
+  ["post /moves/rebalance", {}, ["alter", ...CLUSTER]],
+  ["get /nodes/0/removal", undefined, ["describe", ...CLUSTER]],
+  ["post /nodes/0/removal", { replicas: 0 }, ["alter", ...CLUSTER]],
+  ["delete /nodes/0/removal", undefined, ["alter", ...CLUSTER]],
   ["delete /topics/t?id=ID", undefined, ["delete", ...TOPIC]],
   ["get /users", undefined, ["describe", ...CLUSTER]],
   ["put /users", { user: "x", password: PASSWORD }, ["alter", ...CLUSTER]],
@@ -219,7 +249,19 @@ const MATRIX: [string, unknown, ...string[][]][] = [
   ["get /denials", undefined, ["describe", ...CLUSTER]],
 ];
 /** These need only a login, and show what the user may see. */
-const LISTS = ["get /session", "get /overview", "get /topics", "get /groups", "get /nodes"];
+const LISTS = [
+  "get /session",
+  "get /overview",
+  "get /topics",
+  "get /groups",
+  "get /nodes",
+  "get /moves",
+  "get /transactions",
+  "get /events",
+  "get /failover",
+];
+/** With their rights, these get as far as the check of their values. Other tests make their changes. */
+const REFUSED = /^(post \/(moves|topics\/t\/trim|transaction\/abort)|delete \/group\?.*|\w+ \/nodes\/0\/removal)$/;
 
 test("the matrix has each request of the API", () => {
   const tested = [...MATRIX.map(([line]) => line.split("?")[0]), ...LISTS, "post /session", "delete /session"];
@@ -246,7 +288,7 @@ test("each request needs exactly its rights", async () => {
       for (const right of others) await change("remove", right);
     }
     for (const right of rights) await change("add", right);
-    expect([200, 204], line).toContain(await status(as("probe")));
+    expect(REFUSED.test(line) ? [400, 404, 409] : [200, 204], line).toContain(await status(as("probe")));
     for (const right of rights) await change("remove", right);
   }
 });

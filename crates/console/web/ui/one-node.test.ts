@@ -83,6 +83,7 @@ test("a read-only console has no buttons for changes, and its API refuses them",
     ["#/topics/greetings/settings", "retention.ms"],
     ["#/group?id=readers", "greetings · 0"],
     ["#/access/quotas", "no such quota"],
+    ["#/settings", "log.retention.ms"],
   ] as const) {
     await go(page, fragment);
     await shows(page, text);
@@ -91,7 +92,12 @@ test("a read-only console has no buttons for changes, and its API refuses them",
   for (const [path, methods] of Object.entries(description.paths)) {
     const changes = Object.keys(methods).filter((method) => method !== "get" && !/(query|plan|session)$/.test(path));
     for (const method of changes) {
-      const answer = await request(node, method.toUpperCase(), path.slice(1).replace("{topic}", "greetings"), {});
+      const answer = await request(
+        node,
+        method.toUpperCase(),
+        path.slice(1).replace("{topic}", "greetings").replace("{node}", "1"),
+        {},
+      );
       expect([answer.status, (await answer.json()).error], `${method} ${path}`).toEqual([403, "read_only"]);
     }
   }

@@ -1,20 +1,28 @@
 //! The broker of this process, as the console sees it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_broker::access::{PortClients, PortLogins, PortRights, denied_requests};
 use dlog_broker::net::clients::connected;
+use dlog_broker::observe::admin::{KEY, Question, Reply};
 use dlog_broker::observe::lag::ask_leaders;
-use dlog_broker::{Broker, BrokerState};
-use dlog_console::{Admitted, Answer, ConsoleState, Node, NodeInfo, Rights};
-use dlog_metadata::MetadataImage;
+use dlog_broker::{Broker, BrokerState, view};
+use dlog_client::{Client, ClientError};
+use dlog_console::{Admitted, Answer, ConsoleState, Node, NodeChange, NodeInfo, Rights};
+use dlog_metadata::configs::topic::TopicValues;
+use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::Secret;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, Refusal};
 use dlog_security::session::Session;
 use dlog_view::Snapshot;
 use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
+use dlog_view::events::Event;
+use dlog_view::history::{Merged, Span, Subject};
+use dlog_view::transactions::Transactions;
+use dlog_view::why::Explanation;
 
 use crate::units;
 
@@ -98,8 +106,92 @@ impl Node for ThisNode {
         Box::pin(denied_requests(&self.broker))
     }
 
+    fn transactions(&self) -> Answer<'_, Transactions> {
+        Box::pin(view::transactions(&self.broker))
+    }
+
+    fn history<'a>(&'a self, subject: &'a Subject, span: Span) -> Answer<'a, Merged> {
+        Box::pin(view::history(&self.broker, subject, span))
+    }
+
+    fn events(&self) -> Answer<'_, Vec<Event>> {
+        Box::pin(view::events(&self.broker))
+    }
+
+    fn offsets_at<'a>(
+        &'a self,
+        topic: &'a TopicImage,
+        partitions: &'a [i32],
+        times_ms: &'a [i64],
+    ) -> Answer<'a, BTreeMap<i32, Vec<i64>>> {
+        Box::pin(view::offsets_at(&self.broker, topic, partitions, times_ms))
+    }
+
+    fn has_policy(&self, topic: &TopicImage, policy: &str) -> bool {
+        let (image, settings) = (self.broker.image(), self.broker.settings());
+        let values =
+            TopicValues::resolve(Some(&topic.configs), &image, self.info.id, &settings.given);
+        values.cleanup_policy.iter().any(|it| it == policy)
+    }
+
+    fn removal_refusal(&self, node: i32) -> Option<String> {
+        self.broker.cluster.removal_refusal(node)
+    }
+
+    fn why(&self, client: Client, group: String) -> Answer<'_, Result<Explanation, ClientError>> {
+        Box::pin(async move {
+            match ask(&client, "find the causes", &Question::Why { group }).await? {
+                Reply::Why(found) => Ok(found),
+                _ => Err(ClientError::Incomplete {
+                    what: "the causes".to_owned(),
+                }),
+            }
+        })
+    }
+
+    fn change_nodes(
+        &self,
+        client: Client,
+        change: NodeChange,
+    ) -> Answer<'_, Result<bool, ClientError>> {
+        let (what, question) = match change {
+            NodeChange::Remove(node) => (
+                "remove the node",
+                Question::Remove {
+                    node,
+                    cancel: false,
+                },
+            ),
+            NodeChange::Keep(node) => ("keep the node", Question::Remove { node, cancel: true }),
+            NodeChange::Rebalance => ("rebalance", Question::Rebalance),
+        };
+        Box::pin(async move {
+            Ok(!matches!(
+                ask(&client, what, &question).await?,
+                Reply::GoesOn
+            ))
+        })
+    }
+
     fn plain_setting(&self, name: &str, value: &str) -> Result<String, String> {
         units::setting(name, value).map(String::from)
+    }
+}
+
+/// Sends the request of a `dlog` command, so that the broker checks and logs it in the same way.
+async fn ask(client: &Client, what: &str, question: &Question) -> Result<Reply, ClientError> {
+    let unreadable = |error| ClientError::Incomplete {
+        what: format!("{what} ({error})"),
+    };
+    let question = serde_json::to_vec(question).map_err(unreadable)?;
+    let answer = client.call_own(KEY, question.into()).await?;
+    match serde_json::from_slice(&answer).map_err(unreadable)? {
+        Reply::Refused { code, message } => Err(ClientError::Refused {
+            what: what.to_owned(),
+            code,
+            message: Some(message),
+        }),
+        reply => Ok(reply),
     }
 }
 

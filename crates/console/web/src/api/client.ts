@@ -100,6 +100,16 @@ export async function read<T>(path: string, options: Options = {}): Promise<T> {
   return parsed(await send(options.body === undefined ? "GET" : "POST", path, options));
 }
 
+/** As `read`, but `undefined` for a resource that does not exist. */
+export async function readIfExists<T>(path: string, query?: Query): Promise<T | undefined> {
+  try {
+    return await read<T>(path, { query });
+  } catch (error) {
+    if (Failure.of(error).code === "not_found") return undefined;
+    throw error;
+  }
+}
+
 export function readFile(path: string, query: Query): Promise<ArrayBuffer> {
   return send("GET", path, { query, timeoutMs: LONG_TIMEOUT_MS });
 }

@@ -1,12 +1,37 @@
 // Generated from openapi.json by `cargo xtask docs`.
 
+export type Abort =
+  | {
+      coordinated: {
+        id: string;
+        start_ms: Long;
+      };
+    }
+  | {
+      hanging: {
+        first_offset: Long;
+        partition: number;
+        topic: string;
+      };
+    };
 export type Long = string;
+export type Before =
+  | "end"
+  | {
+      time_ms: Long;
+    }
+  | {
+      offset: Long;
+    };
 export type Field = "key" | "value" | "header" | "json";
 export type Test = "is" | "has" | "null";
 export type GapReason = "deleted" | "too_large" | "unreadable" | "open_transaction" | "unavailable";
 export type GroupOrder = "lag" | "records" | "name" | "state" | "members";
+export type HistoryGapReason = "started" | "not_recorded" | "silent";
+export type HistorySpan = "hour" | "day";
 export type NodeContact = "asking" | "answers" | "silent" | "older_release";
 export type NodeState = "serving" | "starting" | "stopping" | "down";
+export type Origin = "node" | "cluster" | "start" | "default";
 export type Order = "newest" | "oldest" | "live";
 export type Problem =
   | {
@@ -112,12 +137,53 @@ export interface Progress {
   opened: Long;
   remaining: Long;
 }
+export interface Bar {
+  label: string;
+  value: Long;
+}
+export interface CausePlace {
+  key?: string | null;
+  offset?: Long | null;
+  partition: number;
+  topic: string;
+}
+export interface Causes {
+  causes: LagCause[];
+  facts: string[];
+  is_measuring: boolean;
+  verdict: string;
+}
+export interface LagCause {
+  bars: Bar[];
+  detail: string;
+  kind: string;
+  place?: CausePlace | null;
+  remedy: string;
+  title: string;
+}
+export interface ClientList {
+  clients: ClientRow[];
+  is_incomplete: boolean;
+  page: Page;
+}
 export interface ClientRow {
   address: string;
+  bytes_in: number;
+  bytes_out: number;
   client_id?: string | null;
+  connected_ms: Long;
+  connection: Long;
   node: number;
+  protocol?: string | null;
   software?: string | null;
+  topic_count: number;
+  topics: string[];
   user?: string | null;
+}
+export interface Cut {
+  from: Long;
+  partition: number;
+  to: Long;
 }
 export interface Denial {
   count: Long;
@@ -133,11 +199,56 @@ export interface DenialList {
   page: Page;
   silent_nodes: number[];
 }
+export interface Density {
+  from_ms: Long;
+  is_compacted: boolean;
+  partition_count: number;
+  partitions: PartitionDensity[];
+  step_ms: Long;
+  until_ms: Long;
+}
+export interface PartitionDensity {
+  after?: Long | null;
+  before?: Long | null;
+  counts?: number[] | null;
+  leader?: number | null;
+  partition: number;
+}
 export interface Disk {
   free_bytes: Long;
   is_filling_up: boolean;
   is_full: boolean;
   used_bytes: Long;
+}
+export interface EventList {
+  events: EventRow[];
+  page: Page;
+}
+export interface EventRow {
+  controller?: number | null;
+  count: number;
+  entry: Long;
+  first_ms: Long;
+  kind: string;
+  last_ms: Long;
+  node?: number | null;
+  setting?: string | null;
+  topic_count: number;
+  topics: string[];
+}
+export interface FailoverSteps {
+  began_ms: Long;
+  cause: string;
+  controller?: number | null;
+  fenced_ms?: Long | null;
+  in_sync_ms?: Long | null;
+  leads_ms?: Long | null;
+  moved: number;
+  new_leaders_ms?: Long | null;
+  node: number;
+  removed_ms?: Long | null;
+  serves_ms?: Long | null;
+  started_ms?: Long | null;
 }
 export interface Filter {
   field: Field;
@@ -163,6 +274,7 @@ export interface GroupDetails {
   partitions: OffsetRow[];
   state: string;
   topics: string[];
+  version: string;
 }
 export interface GroupLag {
   age_ms?: Long | null;
@@ -205,6 +317,40 @@ export interface GroupRow {
   topic_count: number;
   topics: string[];
 }
+export interface History {
+  gaps: HistoryGap[];
+  is_full: boolean;
+  points: HistoryPoint[];
+  step_ms: Long;
+}
+export interface HistoryGap {
+  from_ms: Long;
+  node: number;
+  reason: HistoryGapReason;
+  until_ms: Long;
+}
+export interface HistoryPoint {
+  amount?: number | null;
+  at_ms: Long;
+  value?: number | null;
+}
+export interface LastFailover {
+  failover?: FailoverSteps | null;
+  nodes: NodePartitions[];
+  without_leader: number;
+}
+export interface NodePartitions {
+  in_sync: number;
+  leads: number;
+  new_leads: number;
+  node: number;
+  replicas: number;
+}
+export interface Leaving {
+  node: number;
+  replicas: number;
+  total?: number | null;
+}
 export interface Login {
   password?: string | null;
   token?: string | null;
@@ -214,6 +360,19 @@ export interface Move {
   from?: Long | null;
   partition: number;
   to?: Long | null;
+  topic: string;
+}
+export interface MoveList {
+  leaving: Leaving[];
+  moves: MoveRow[];
+  page: Page;
+}
+export interface MoveRow {
+  adding: number[];
+  in_sync: number[];
+  partition: number;
+  removing: number[];
+  replicas: number[];
   topic: string;
 }
 export interface NewHeader {
@@ -273,6 +432,28 @@ export interface NodeRow {
   state: NodeState;
   votes: boolean;
 }
+export interface NodeSetting {
+  cluster_value?: string | null;
+  default?: string | null;
+  has_effect: boolean;
+  help: string;
+  is_dynamic: boolean;
+  is_secret: boolean;
+  name: string;
+  node_value?: string | null;
+  origin: Origin;
+  value?: string | null;
+}
+export interface NodeSettingChange {
+  expected?: string | null;
+  name: string;
+  node?: number | null;
+  value?: string | null;
+}
+export interface NodeSettings {
+  node: number;
+  settings: NodeSetting[];
+}
 export interface Overview {
   busiest: TopicRow[];
   controller?: number | null;
@@ -319,6 +500,12 @@ export interface Traffic {
   bytes_out: number;
   records_in: number;
 }
+export interface PartitionMove {
+  expected: number[];
+  partition: number;
+  replicas?: number[] | null;
+  topic: string;
+}
 export interface PartitionRow {
   bytes?: Long | null;
   end?: Long | null;
@@ -358,6 +545,14 @@ export interface ReadRange {
   partition: number;
   to: Long;
 }
+export interface Rebalance {
+  expected?: {
+    [k: string]: number;
+  } | null;
+}
+export interface RebalanceStep {
+  is_done: boolean;
+}
 export interface ShownRecord {
   header_count: number;
   headers: RecordHeader[];
@@ -394,6 +589,17 @@ export interface RecordQuery {
   partitions?: number[] | null;
   until_ms?: Long | null;
   until_offset?: Long | null;
+}
+export interface Removal {
+  replicas: number;
+}
+export interface RemovalPlan {
+  is_leaving: boolean;
+  is_serving: boolean;
+  only_copies: string[];
+  only_copy_count: number;
+  refusal?: string | null;
+  replicas: number;
 }
 export interface ResetExecution {
   moves: Move[];
@@ -432,11 +638,6 @@ export interface SettingRow {
   name: string;
   value?: string | null;
 }
-export interface TopicClients {
-  clients: ClientRow[];
-  is_incomplete: boolean;
-  page: Page;
-}
 export interface TopicDetails {
   id: string;
   missing_rights: string[];
@@ -452,6 +653,40 @@ export interface TopicList {
 }
 export interface TopicSettings {
   settings: SettingRow[];
+}
+export interface TransactionList {
+  hanging: number;
+  is_incomplete: boolean;
+  page: Page;
+  transactions: TransactionRow[];
+}
+export interface TransactionRow {
+  age_ms: Long;
+  id?: string | null;
+  is_hanging: boolean;
+  missing_right?: string | null;
+  partition_count: number;
+  partitions: TransactionPart[];
+  producer_id: Long;
+  start_ms?: Long | null;
+  state?: string | null;
+  timeout_ms?: number | null;
+  waiting_count: number;
+  waiting_groups: string[];
+}
+export interface TransactionPart {
+  first_offset: Long;
+  partition: number;
+  topic: string;
+}
+export interface TrimPlan {
+  cuts: Cut[];
+  emptied?: number;
+  id: string;
+}
+export interface TrimRequest {
+  before: Before;
+  partitions?: number[] | null;
 }
 export interface UserList {
   page: Page;

@@ -5,14 +5,25 @@ import { useEffect } from "preact/hooks";
 import { Dialog } from "../parts/dialog";
 import { Copy, copy, Pick } from "../parts/layout";
 import { moveFocus } from "../parts/table";
-import { User, ZonePick } from "./navigation";
+import { MINOR_PAGES, User, ZonePick } from "./navigation";
 import { Search } from "./search";
 import { command, letterKeys, notice, openDialog, theme } from "./state";
 
-const PAGES: Record<string, string> = { o: "", t: "topics", g: "groups", n: "nodes", a: "access" };
+const PAGES: Record<string, string> = {
+  o: "",
+  t: "topics",
+  g: "groups",
+  n: "nodes",
+  c: "clients",
+  x: "transactions",
+  e: "events",
+  a: "access",
+  s: "settings",
+};
 const KEYS = [
   ["/", "Search"],
-  ["g, then o t g n a", "Go to the overview, topics, groups, nodes or access"],
+  ["g, then o t g n", "Go to the overview, topics, groups or nodes"],
+  ["g, then c x e a s", "Go to clients, transactions, events, access or settings"],
   ["j k", "Next and previous row"],
   ["Enter", "Open the row"],
   ["Esc", "Close"],
@@ -60,6 +71,13 @@ export function Keys(): JSX.Element | null {
 function More({ onClose }: { onClose: () => void }): JSX.Element {
   return (
     <Dialog title="Choices and keys" onClose={onClose}>
+      <nav class="row wrap" aria-label="Further pages">
+        {MINOR_PAGES.map(([page, title]) => (
+          <a key={page} class="button" href={`#/${page}`} onClick={onClose}>
+            {title}
+          </a>
+        ))}
+      </nav>
       <dl class="facts">
         <dt>Time zone</dt>
         <dd>
@@ -83,7 +101,6 @@ function More({ onClose }: { onClose: () => void }): JSX.Element {
         ])}
       </dl>
       <footer>
-        <a href="#/access">Access</a>
         <a href="api/v1/openapi.json">API</a>
         <a href="help">Metrics and health</a>
         {command.value && <Copy text={command.value} label="Copy the command" />}

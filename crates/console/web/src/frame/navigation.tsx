@@ -14,6 +14,15 @@ const ZONES = [
   ["local", LOCAL_ZONE === "UTC" ? "Local" : (LOCAL_ZONE.split("/").at(-1) ?? "").replaceAll("_", " ")],
 ] as const;
 
+/** A phone has these pages in the dialog "More". */
+export const MINOR_PAGES = [
+  ["clients", "Clients"],
+  ["transactions", "Transactions"],
+  ["events", "Events"],
+  ["access", "Access"],
+  ["settings", "Settings"],
+] as const;
+
 export function ZonePick(): JSX.Element {
   return <Pick label="Time zone" options={ZONES} value={zoneChoice.value} onPick={(value) => (zoneChoice.value = value)} />;
 }
@@ -103,7 +112,9 @@ export function Navigation(): JSX.Element {
       <Link icon="nodes" title="Nodes" page="nodes">
         {totals?.node_count}
       </Link>
-      <Link icon="access" title="Access" page="access" class="minor" />
+      {MINOR_PAGES.map(([page, title]) => (
+        <Link key={page} icon={page} title={title} page={page} class="minor" />
+      ))}
       <button type="button" class="plain" onClick={() => (openDialog.value = "more")}>
         <Icon name="more" /> More
       </button>

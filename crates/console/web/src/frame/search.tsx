@@ -4,7 +4,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { usePoll } from "../api/poll";
 import type { GroupList, TopicList } from "../api/types";
-import { groupHref, topicHref } from "../lib/address";
+import { groupHref, href, topicHref } from "../lib/address";
 import { Dialog } from "../parts/dialog";
 import { moveFocus } from "../parts/table";
 import { Name } from "../parts/values";
@@ -29,7 +29,7 @@ export function Search({ onClose }: { onClose: () => void }): JSX.Element {
   ];
   const onKeyDown = (event: KeyboardEvent): void => {
     const within = event.currentTarget as HTMLElement;
-    if (event.key === "Enter" && event.target instanceof HTMLInputElement) within.querySelector("a")?.click();
+    if (event.key === "Enter" && event.target instanceof HTMLInputElement) within.querySelector<HTMLElement>("a.found")?.click();
     else if (event.key === "ArrowDown" || event.key === "ArrowUp") moveFocus(within, event.key === "ArrowDown" ? 1 : -1);
     else return;
     event.preventDefault();
@@ -43,7 +43,7 @@ export function Search({ onClose }: { onClose: () => void }): JSX.Element {
           onInput={(event) => setText(event.currentTarget.value)}
         />
         {results.map(({ kind, name, target }) => (
-          <a key={kind + name} class="open row" href={target} onClick={onClose}>
+          <a key={kind + name} class="open row found" href={target} onClick={onClose}>
             <span class="grow cut">
               <Name of={name} />
             </span>
@@ -51,6 +51,14 @@ export function Search({ onClose }: { onClose: () => void }): JSX.Element {
           </a>
         ))}
         {results.length === 0 && <p class="dim">No topic, group or node has this in its name.</p>}
+        {text.trim() && (
+          <a class="open row" href={href(["follow"], { key: text.trim() })} onClick={onClose}>
+            <span class="grow cut">
+              Follow <Name of={text.trim()} /> through the topics
+            </span>
+            <small>key</small>
+          </a>
+        )}
         {(topics?.page.next != null || groups?.page.next != null) && <small>There are more. Type more of the name.</small>}
       </form>
     </Dialog>

@@ -50,6 +50,7 @@ function choice<T extends string>(key: string, values: [T, ...T[]]): Signal<T> {
 
 export const theme = choice("theme", ["system", "light", "dark"]);
 export const letterKeys = choice("keys", ["on", "off"]);
+export const historySpan = choice("span", ["hour", "day"]);
 export const zoneChoice = choice("zone", ["utc", "local"]);
 export const LOCAL_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 export const zone = computed(() => (zoneChoice.value === "utc" ? "UTC" : LOCAL_ZONE));

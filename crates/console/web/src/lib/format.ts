@@ -86,3 +86,8 @@ export function parsePairs(text: string, what: string): [string, string][] {
     return [name, value];
   });
 }
+
+/** `a, b + 3`: the first names of a longer list. */
+export function listed(names: string[], total: number): string {
+  return names.join(", ") + (total > names.length ? ` + ${whole(total - names.length)}` : "");
+}

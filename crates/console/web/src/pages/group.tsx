@@ -1,9 +1,9 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { usePoll } from "../api/poll";
-import type { GroupDetails, MemberRow, OffsetRow } from "../api/types";
+import type { Causes, GroupDetails, MemberRow, OffsetRow } from "../api/types";
 import { lagMs } from "../frame/history";
-import { address, dlog, useView } from "../frame/state";
+import { address, dlog, session, useView } from "../frame/state";
 import { topicHref } from "../lib/address";
 import { counted, durationText, whole } from "../lib/format";
 import { lacks } from "../parts/dialog";
@@ -11,10 +11,13 @@ import { Action, Failed, Head, Panel } from "../parts/layout";
 import { Plot, type Point, withPoint } from "../parts/plot";
 import { type Column, Pager, Table } from "../parts/table";
 import { Flag, Lag, LagRecords, lagText, Name, Num } from "../parts/values";
+import { DeleteGroupDialog, DeleteOffsetDialog } from "./group-changes";
 import { ResetDialog, UndoNote } from "./reset";
 import type { Undo } from "./undo";
+import { Why } from "./why";
 
 const PAGE_ROWS = 100;
+const WHY_INTERVAL_MS = 2500;
 
 const OFFSET_COLUMNS: Column<OffsetRow>[] = [
   {
@@ -62,51 +65,98 @@ function stateText({ lag, member_count, topics, kind }: GroupDetails): string {
 }
 
 export function GroupPage({ id }: { id: string }): JSX.Element {
-  useView(id, dlog("group describe", [id]));
   const { data, source, failure } = usePoll<GroupDetails>("group", { id, after: address.value.query.after, limit: PAGE_ROWS });
-  const [points, setPoints] = useState<Point[]>([]);
+  const causes = usePoll<Causes>(failure && !failure.isTemporary ? undefined : "group/why", { id }, WHY_INTERVAL_MS);
+  useView(id, dlog(causes.data && causes.data.verdict !== "healthy" ? "group why" : "group describe", [id]));
   const [reset, setReset] = useState<{ undo?: Undo }>();
-  useEffect(() => data && setPoints((last) => withPoint(last, lagMs(data.lag))), [data]);
+  const [isDeleting, setIsDeleting] = useState(false);
   const blocked = lacks(data?.missing_rights, "READ", "group");
   const title = (
     <>
       <Name of={id} /> {data && stateText(data)}
     </>
   );
+  if (!data)
+    return (
+      <>
+        <Head title={title} />
+        <Failed action="Cannot show the group" failure={failure} />
+        {failure?.isTemporary && causes.data && <Why found={causes} />}
+      </>
+    );
   return (
     <>
-      <Head title={title} facts={data && `${data.state} · ${data.kind} group · ${counted(data.topics.length, "topic")}`}>
-        {data && (
-          <Action blocked={blocked} onClick={() => setReset({})}>
-            Reset offsets…
-          </Action>
-        )}
+      <Head title={title} facts={`${data.state} · ${data.kind} group · ${counted(data.topics.length, "topic")}`}>
+        <Action blocked={blocked} onClick={() => setReset({})}>
+          Reset offsets…
+        </Action>
+        <Action blocked={lacks(data.missing_rights, "DELETE", "group")} onClick={() => setIsDeleting(true)}>
+          Delete…
+        </Action>
       </Head>
       <Failed action="Cannot show the group" failure={failure} />
-      {data && <UndoNote group={id} blocked={blocked} onUndo={(undo) => setReset({ undo })} />}
-      {data && (
-        <div class="columns">
-          <Panel title="Offsets, the highest lag first">
-            <Table
-              label="Offsets"
-              columns={OFFSET_COLUMNS}
-              rows={data.partitions}
-              rowKey={(row) => `${row.topic} ${row.partition}`}
-              source={source}
-              empty="The group has committed no offset."
-            />
-            <Pager page={data.page} size={PAGE_ROWS} />
-          </Panel>
-          <div class="stack">
-            <Plot title="Lag" aside={data.lag && counted(data.lag.records, "record")} points={points} text={durationText}>
-              <Lag of={data.lag} />
-            </Plot>
-            <Members group={data} />
-          </div>
+      <UndoNote group={id} blocked={blocked} onUndo={(undo) => setReset({ undo })} />
+      <div class="columns">
+        <div class="stack">
+          <Why found={causes} />
+          <Offsets group={data} source={source} />
         </div>
-      )}
-      {data && reset && <ResetDialog group={data} undo={reset.undo} onClose={() => setReset(undefined)} />}
+        <div class="stack">
+          <LagPlot group={data} />
+          <Members group={data} />
+        </div>
+      </div>
+      {reset && <ResetDialog group={data} undo={reset.undo} onClose={() => setReset(undefined)} />}
+      {isDeleting && <DeleteGroupDialog group={data} onClose={() => setIsDeleting(false)} />}
     </>
+  );
+}
+
+function LagPlot({ group }: { group: GroupDetails }): JSX.Element {
+  const [points, setPoints] = useState<Point[]>([]);
+  useEffect(() => setPoints((last) => withPoint(last, lagMs(group.lag))), [group]);
+  return (
+    <Plot
+      title="Lag"
+      aside={group.lag && counted(group.lag.records, "record")}
+      history={["group/history", { id: group.id }]}
+      points={points}
+      text={durationText}
+    >
+      <Lag of={group.lag} />
+    </Plot>
+  );
+}
+
+function Offsets({ group, source }: { group: GroupDetails; source?: string }): JSX.Element {
+  const [deleted, setDeleted] = useState<OffsetRow>();
+  const read = new Set(group.members.flatMap((member) => Object.keys(member.assigned)));
+  // Brokers keep the offsets of topics that members read.
+  const isFree = (row: OffsetRow): boolean => row.committed != null && group.kind !== "share" && !read.has(row.topic);
+  const remove: Column<OffsetRow> = {
+    title: "Change",
+    class: "minor",
+    cell: (row) =>
+      isFree(row) && (
+        <Action blocked={lacks(group.missing_rights, "DELETE", "group")} onClick={() => setDeleted(row)}>
+          Delete offset…
+        </Action>
+      ),
+  };
+  const columns = group.partitions.some(isFree) && !session.value?.is_read_only ? [...OFFSET_COLUMNS, remove] : OFFSET_COLUMNS;
+  return (
+    <Panel title="Offsets, the highest lag first">
+      <Table
+        label="Offsets"
+        columns={columns}
+        rows={group.partitions}
+        rowKey={(row) => `${row.topic} ${row.partition}`}
+        source={source}
+        empty="The group has committed no offset."
+      />
+      <Pager page={group.page} size={PAGE_ROWS} />
+      {deleted && <DeleteOffsetDialog id={group.id} row={deleted} onClose={() => setDeleted(undefined)} />}
+    </Panel>
   );
 }
 

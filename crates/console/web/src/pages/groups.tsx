@@ -3,7 +3,7 @@ import { usePoll } from "../api/poll";
 import type { GroupList, GroupRow } from "../api/types";
 import { address, dlog, overview, useView } from "../frame/state";
 import { groupHref } from "../lib/address";
-import { counted, whole } from "../lib/format";
+import { counted, listed, whole } from "../lib/format";
 import { Failed, Head, Panel, Warning } from "../parts/layout";
 import { type Column, FilterInput, listQuery, Pager, Table } from "../parts/table";
 import { Lag, LagRecords, Name, Old } from "../parts/values";
@@ -34,8 +34,7 @@ const COLUMNS: Column<GroupRow>[] = [
   {
     title: "Topics",
     class: "wide minor dim",
-    cell: ({ topics, topic_count }) =>
-      topics.join(", ") + (topic_count > topics.length ? ` + ${topic_count - topics.length}` : ""),
+    cell: ({ topics, topic_count }) => listed(topics, topic_count),
   },
 ];
 

@@ -10,7 +10,8 @@ import { Plot, Sparkline } from "../parts/plot";
 import { type Column, Table } from "../parts/table";
 import { Lag, Name, Rate } from "../parts/values";
 import { FirstMinute } from "./first-minute";
-import { DiskUse, NodeState, safetyText } from "./nodes";
+import { LatencyPlot } from "./latency";
+import { DiskUse, NodeState, safetyText } from "./nodes/list";
 import { Problems } from "./problems";
 import { TOPIC_COLUMNS } from "./topics";
 
@@ -49,7 +50,7 @@ function Cluster({ totals }: { totals: Overview }): JSX.Element {
   const counts = [
     counted(totals.node_count, "node"),
     counted(totals.topic_count, "topic"),
-    counted(totals.partition_count, "partition"),
+    `${counted(totals.partition_count, "partition")} besides internal ones`,
   ];
   const safety = totals.node_count === totals.nodes.length ? [safetyText(totals.nodes)] : [];
   return (
@@ -89,8 +90,7 @@ function Cluster({ totals }: { totals: Overview }): JSX.Element {
 }
 
 function Plots({ totals }: { totals: Overview }): JSX.Element {
-  const { traffic, produce_p99_ms: latency, highest_lag: group } = totals;
-  const milliseconds = (ms: number): string => `${rateText(ms)} ms`;
+  const { traffic, highest_lag: group } = totals;
   const bytes = traffic && `${sizeText(traffic.bytes_out)}/s out`;
   const groupLink = group && (
     <a href={groupHref(group.id)}>
@@ -99,13 +99,17 @@ function Plots({ totals }: { totals: Overview }): JSX.Element {
   );
   return (
     <div class="plots">
-      <Plot title="Records" aside={bytes} points={history.value.records} text={rateText}>
-        <Rate of={traffic?.records_in} /> <small>a second in{traffic && `, ${sizeText(traffic.bytes_in)}`}</small>
+      <Plot title="Records" aside={bytes} history={["history/traffic"]} points={history.value.records} text={rateText}>
+        <Rate of={traffic?.records_in} /> <small>{traffic && `a second, ${sizeText(traffic.bytes_in)}/s in`}</small>
       </Plot>
-      <Plot title="Produce latency" aside="p99" points={history.value.latency} text={milliseconds}>
-        {latency == null ? <small>{traffic?.records_in === 0 ? "no requests" : "unknown"}</small> : `≤ ${milliseconds(latency)}`}
-      </Plot>
-      <Plot title="Highest lag in time" aside={groupLink} points={history.value.lag} text={durationText}>
+      <LatencyPlot />
+      <Plot
+        title="Highest lag in time"
+        aside={groupLink}
+        history={[group ? "group/history" : undefined, { id: group?.id }]}
+        points={history.value.lag}
+        text={durationText}
+      >
         {group ? <Lag of={group.lag} /> : <small>{totals.has_all_groups ? "no groups" : "unknown"}</small>}
       </Plot>
     </div>

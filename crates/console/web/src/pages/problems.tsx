@@ -38,7 +38,12 @@ function finding(problem: Problem): Finding {
     case "under_replicated":
       return ofPartitions(problem, "a replica that is not in sync", "Clients are served with fewer copies.");
     case "node_down":
-      return { title: `Node ${problem.node} is down.`, text: "Start it again, or see its log.", isBad: true };
+      return {
+        title: `Node ${problem.node} is down.`,
+        text: "Start it again, or see its log.",
+        target: href(["nodes", "failover"], { node: problem.node }),
+        isBad: true,
+      };
     case "node_silent":
       return { title: `Node ${problem.node} does not report its figures.`, text: "Its values are old or unknown." };
     case "older_release":
@@ -80,7 +85,7 @@ export function Problems({ totals }: { totals: Overview }): JSX.Element | null {
               <Flag isBad={isBad}>{title}</Flag> <span class="dim">{text}</span>
             </p>
             <a class="button small open" href={target}>
-              Show
+              {problem.kind === "group_behind" ? "Why?" : "Show"}
             </a>
           </div>
         );

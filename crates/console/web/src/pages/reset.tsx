@@ -1,11 +1,13 @@
 // Resets the offsets of a group: the user chooses a target, sees the plan, and then executes it.
 
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
-import { change, Failure, now, read } from "../api/client";
+import { useState } from "preact/hooks";
+import { change, now, read } from "../api/client";
+import { usePlan } from "../api/plan";
 import type { GroupDetails, Move, ResetPlan, ResetRequest, Target } from "../api/types";
-import { zone } from "../frame/state";
+import { dlog, zone } from "../frame/state";
 import { counted, parsePartitions, parseWhole, whole } from "../lib/format";
+import { partitionsOf } from "../lib/shell";
 import { parseTime, secondsText } from "../lib/time";
 import { type Change, ChangeDialog, Field } from "../parts/dialog";
 import { Action, Failed, Pick, saveFile, Warning } from "../parts/layout";
@@ -24,8 +26,6 @@ type Kind = (typeof KINDS)[number][0];
 
 const MAX_PARTITIONS = 10_000;
 const SHOWN_MOVES = 8;
-/** The pause after the last key before a plan is requested. */
-const TYPING_MS = 250;
 
 interface Choice {
   kind: Kind;
@@ -51,34 +51,29 @@ function requestOf(choice: Choice): ResetRequest {
   return { to: target(choice), topic: choice.topic || null, partitions };
 }
 
+function commandOf(id: string, { to, topic, partitions }: ResetRequest, topics: string[]): string | undefined {
+  const only = topic ?? (partitions && topics.length === 1 ? topics[0] : undefined);
+  if (partitions && !only) return undefined;
+  const given: Record<string, unknown> = typeof to === "string" ? {} : to;
+  return dlog("group reset-offsets", [id], {
+    "--topic": only && partitionsOf(only, partitions),
+    "--all-topics": !only,
+    "--to-earliest": to === "earliest",
+    "--to-latest": to === "latest",
+    "--to-timestamp": given.time_ms ? new Date(Number(given.time_ms)).toISOString() : undefined,
+    "--to-offset": given.offset as string | undefined,
+    "--shift-by": given.shift as string | undefined,
+    "--execute": true,
+  });
+}
+
 /** A request for the offsets on one side of some moves. */
-function toSide(moves: Move[], side: "from" | "to"): ResetRequest {
+export function toSide(moves: Move[], side: "from" | "to"): ResetRequest {
   return { to: { offsets: moves.map((move) => ({ topic: move.topic, partition: move.partition, offset: move[side] })) } };
 }
 
-function planOf(id: string, body: ResetRequest, signal?: AbortSignal): Promise<ResetPlan> {
+export function planOf(id: string, body: ResetRequest, signal?: AbortSignal): Promise<ResetPlan> {
   return read<ResetPlan>("group/offsets/plan", { query: { id }, body, signal });
-}
-
-/** The plan for a request. It is gone as soon as one of `inputs` changes, so that no old plan is executed. */
-function usePlan(id: string, request: () => ResetRequest, inputs: unknown[]): { plan?: ResetPlan; failure?: Failure } {
-  const key = JSON.stringify(inputs);
-  const [state, setState] = useState<{ key?: string; plan?: ResetPlan; failure?: Failure }>({});
-  useEffect(() => {
-    const stop = new AbortController();
-    const timer = setTimeout(async () => {
-      try {
-        setState({ key, plan: await planOf(id, request(), stop.signal) });
-      } catch (error) {
-        if (!stop.signal.aborted) setState({ key, failure: Failure.of(error) });
-      }
-    }, TYPING_MS);
-    return () => {
-      clearTimeout(timer);
-      stop.abort();
-    };
-  }, [key]);
-  return state.key === key ? state : {};
 }
 
 export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; undo?: Undo; onClose: () => void }): JSX.Element {
@@ -87,7 +82,7 @@ export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; und
   const [conflicts, setConflicts] = useState(0);
   const request = (): ResetRequest => (undo ? toSide(undo.moves, "from") : requestOf(choice));
   // Members commit offsets when they stop, so the plan is made again then.
-  const { plan, failure } = usePlan(id, request, [choice, members > 0, conflicts, zone.value]);
+  const { plan, failure } = usePlan((stop) => planOf(id, request(), stop), [choice, members > 0, conflicts, zone.value]);
   const moves = plan?.moves ?? [];
   const prepare = (): Change => {
     // The old offsets are kept first, because the page may be closed before an answer comes.
@@ -110,6 +105,7 @@ export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; und
       title={undo ? `${undo.isUndone ? "Redo" : "Undo"} the reset` : "Reset offsets"}
       submit={undo ? "Restore offsets" : "Reset offsets"}
       prepare={prepare}
+      command={() => (undo ? undefined : commandOf(id, requestOf(choice), group.topics))}
       isBlocked={members > 0 || moves.length === 0}
       onConflict={() => setConflicts(conflicts + 1)}
       onClose={onClose}

@@ -1,30 +1,24 @@
 // The dialogs that create, grow and delete a topic.
 
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
-import { change, Failure, read, topicPath } from "../api/client";
+import { useLayoutEffect, useState } from "preact/hooks";
+import { change, readIfExists, topicPath } from "../api/client";
 import { usePoll } from "../api/poll";
-import type { GroupList, NewTopic, TopicChange, TopicClients, TopicDetails } from "../api/types";
-import { goTo } from "../frame/state";
+import type { ClientList, GroupList, NewTopic, TopicChange, TopicDetails } from "../api/types";
+import { dlog, goTo } from "../frame/state";
 import { topicHref } from "../lib/address";
 import { counted, parsePairs, parseWhole, sizeText, whole } from "../lib/format";
 import { type Change, ChangeDialog, Field } from "../parts/dialog";
 import { Warning } from "../parts/layout";
 import { Name } from "../parts/values";
+import { CLIENTS_INTERVAL_MS } from "./clients";
 
 /** The clients and groups that the dialog of a deletion names. */
 const NAMED = 10;
-/** Each node measures its clients for a second. */
-export const CLIENTS_INTERVAL_MS = 10_000;
 
 /** The topic as the node has it now, if it exists. */
-async function currentTopic(name: string): Promise<TopicDetails | undefined> {
-  try {
-    return await read<TopicDetails>(topicPath(name), { query: { limit: 0 } });
-  } catch (error) {
-    if (Failure.of(error).code === "not_found") return undefined;
-    throw error;
-  }
+function currentTopic(name: string): Promise<TopicDetails | undefined> {
+  return readIfExists(topicPath(name), { limit: 0 });
 }
 
 export function CreateDialog({ onClose }: { onClose: () => void }): JSX.Element {
@@ -46,8 +40,14 @@ export function CreateDialog({ onClose }: { onClose: () => void }): JSX.Element 
       },
     };
   };
+  const command = (field: (name: string) => string): string | undefined =>
+    dlog("topic create", [field("topic").trim() || "NAME"], {
+      "--partitions": field("partitions").trim() || undefined,
+      "--replicas": field("replicas").trim() || undefined,
+      "--config": parsePairs(field("settings"), "setting").map((pair) => pair.join("=")),
+    });
   return (
-    <ChangeDialog title="Create a topic" submit="Create" prepare={prepare} onClose={onClose}>
+    <ChangeDialog title="Create a topic" submit="Create" prepare={prepare} command={command} onClose={onClose}>
       <Field label="Name" hint="Letters, digits, dots, hyphens and underscores.">
         <input name="topic" required autocomplete="off" autocapitalize="none" />
       </Field>
@@ -78,7 +78,13 @@ export function GrowDialog({ topic, onClose }: { topic: TopicDetails; onClose: (
     };
   };
   return (
-    <ChangeDialog title="Add partitions" submit="Add partitions" prepare={prepare} onClose={onClose}>
+    <ChangeDialog
+      title="Add partitions"
+      submit="Add partitions"
+      prepare={prepare}
+      command={(field) => dlog("topic alter", [name], { "--partitions": parseWhole(field("total"), "") })}
+      onClose={onClose}
+    >
       <Field label="New number of partitions" hint={`${name} has ${whole(expected)} now.`}>
         <input name="total" required inputmode="numeric" />
       </Field>
@@ -105,34 +111,21 @@ function Names({ title, names, total }: { title: string; names?: string[]; total
   );
 }
 
-interface DeleteProps {
+interface ConfirmProps {
   name: string;
-  shown: TopicDetails | undefined;
-  onClose: () => void;
+  /** Says whether the user has seen the lists and typed the name. */
+  onConfirm: (isConfirmed: boolean) => void;
 }
 
-export function DeleteDialog({ name, shown, onClose }: DeleteProps): JSX.Element {
-  // The deletion is about the topic that the page showed when the dialog opened.
-  const [topic] = useState(shown);
+/** Lists the groups and connections of a topic, and asks for its name. */
+export function ConfirmTopic({ name, onConfirm }: ConfirmProps): JSX.Element {
   const [typed, setTyped] = useState("");
   const groups = usePoll<GroupList>("groups", { topic: name, limit: NAMED }).data;
-  const { data: clients, failure } = usePoll<TopicClients>(topicPath(name, "/clients"), { limit: NAMED }, CLIENTS_INTERVAL_MS);
-  const prepare = (): Change => ({
-    send: () => change("DELETE", topicPath(name), { query: { id: topic?.id } }),
-    isMade: async () => (await currentTopic(name))?.id !== topic?.id,
-    done: () => {
-      goTo("#/topics");
-      return `The topic ${name} is deleted.`;
-    },
-  });
-  const bytes = topic?.summary?.bytes;
-  const isBlocked = typed.trim() !== name || !(clients || failure);
+  const { data: clients, failure } = usePoll<ClientList>(topicPath(name, "/clients"), { limit: NAMED }, CLIENTS_INTERVAL_MS);
+  const isConfirmed = typed.trim() === name && Boolean(clients || failure);
+  useLayoutEffect(() => onConfirm(isConfirmed), [isConfirmed]);
   return (
-    <ChangeDialog title="Delete the topic" submit="Delete" isDangerous isBlocked={isBlocked} prepare={prepare} onClose={onClose}>
-      <p>
-        This deletes <b class="name">{name}</b> with all its records{bytes != null && ` (${sizeText(bytes)})`}, and the offsets of
-        its groups.
-      </p>
+    <>
       <dl class="facts">
         <Names title="Groups" names={groups?.groups.map((it) => it.id)} total={groups?.page.total} />
         <Names
@@ -147,6 +140,44 @@ export function DeleteDialog({ name, shown, onClose }: DeleteProps): JSX.Element
       <Field label="Type the name of the topic">
         <input autocomplete="off" autocapitalize="none" onInput={(event) => setTyped(event.currentTarget.value)} />
       </Field>
+    </>
+  );
+}
+
+interface DeleteProps {
+  name: string;
+  shown: TopicDetails | undefined;
+  onClose: () => void;
+}
+
+export function DeleteDialog({ name, shown, onClose }: DeleteProps): JSX.Element {
+  // The deletion is about the topic that the page showed when the dialog opened.
+  const [topic] = useState(shown);
+  const [isConfirmed, setIsConfirmed] = useState(false);
+  const prepare = (): Change => ({
+    send: () => change("DELETE", topicPath(name), { query: { id: topic?.id } }),
+    isMade: async () => (await currentTopic(name))?.id !== topic?.id,
+    done: () => {
+      goTo("#/topics");
+      return `The topic ${name} is deleted.`;
+    },
+  });
+  const bytes = topic?.summary?.bytes;
+  return (
+    <ChangeDialog
+      title="Delete the topic"
+      submit="Delete"
+      isDangerous
+      isBlocked={!isConfirmed}
+      prepare={prepare}
+      command={() => dlog("topic delete", [name])}
+      onClose={onClose}
+    >
+      <p>
+        This deletes <b class="name">{name}</b> with all its records{bytes != null && ` (${sizeText(bytes)})`}, and the offsets of
+        its groups.
+      </p>
+      <ConfirmTopic name={name} onConfirm={setIsConfirmed} />
     </ChangeDialog>
   );
 }

@@ -4,24 +4,16 @@ import { change, read, topicPath } from "../api/client";
 import { usePoll } from "../api/poll";
 import type { SettingRow, TopicChange, TopicDetails, TopicSettings } from "../api/types";
 import { address, dlog, useView } from "../frame/state";
-import { durationText, sizeText } from "../lib/format";
 import { type Change, ChangeDialog, Field, lacks, noController } from "../parts/dialog";
 import { Action, Failed, Panel, Warning } from "../parts/layout";
 import { type Column, FilterInput, Table } from "../parts/table";
+import { SettingValue } from "../parts/values";
 
 const INTERVAL_MS = 5000;
 
 /** The value that the topic has of its own. */
 function own(setting: SettingRow | undefined): string | null {
   return setting?.is_set ? (setting.value ?? null) : null;
-}
-
-/** A size or a duration with its unit. */
-function meaning({ name, value }: SettingRow): string | undefined {
-  if (value === "9223372036854775807" || (value === "-1" && name.startsWith("retention."))) return "no limit";
-  if (!(Number(value) >= 1000)) return undefined;
-  if (name.endsWith(".ms")) return durationText(Number(value));
-  return name.endsWith(".bytes") ? sizeText(Number(value)) : undefined;
 }
 
 export function SettingsTab({ topic: { name, missing_rights } }: { topic: TopicDetails }): JSX.Element {
@@ -37,11 +29,7 @@ export function SettingsTab({ topic: { name, missing_rights } }: { topic: TopicD
     {
       title: "Value",
       class: "text",
-      cell: (setting) => (
-        <>
-          <code>{setting.value}</code> <span class="dim">{meaning(setting) && `(${meaning(setting)})`}</span>
-        </>
-      ),
+      cell: (setting) => <SettingValue name={setting.name} value={setting.value} />,
     },
     { title: "Origin", cell: (setting) => (setting.is_set ? <b>this topic</b> : "default") },
     { title: "Meaning", class: "text minor dim", cell: (setting) => setting.help },
@@ -92,8 +80,19 @@ function SettingDialog({ topic, shown, onClose }: { topic: string; shown: Settin
     };
   };
   const readAgain = (): void => void current().then((now) => now && setSetting(now), onClose);
+  const command = (field: (name: string) => string): string | undefined => {
+    const value = field("value").trim();
+    return dlog("topic alter", [topic], value ? { "--config": `${name}=${value}` } : { "--reset": name });
+  };
   return (
-    <ChangeDialog title={`Change ${name}`} submit="Save" prepare={prepare} onConflict={readAgain} onClose={onClose}>
+    <ChangeDialog
+      title={`Change ${name}`}
+      submit="Save"
+      prepare={prepare}
+      command={command}
+      onConflict={readAgain}
+      onClose={onClose}
+    >
       <p class="dim">{setting.help}</p>
       <p>
         It is <code>{setting.value}</code> now{setting.is_set ? "" : ", the default"}.

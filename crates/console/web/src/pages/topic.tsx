@@ -4,23 +4,26 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { topicPath } from "../api/client";
 import { usePoll } from "../api/poll";
-import type { ClientRow, PartitionRow, TopicClients, TopicDetails } from "../api/types";
-import { address, dlog, useView } from "../frame/state";
+import type { PartitionRow, TopicDetails } from "../api/types";
+import { address, dlog, overview, useView } from "../frame/state";
 import { topicHref } from "../lib/address";
 import { counted, rateText } from "../lib/format";
-import { lacks, noController } from "../parts/dialog";
-import { Action, Failed, Head, Panel, Tabs, Warning } from "../parts/layout";
+import { blockedBy, lacks, noController } from "../parts/dialog";
+import { Action, Failed, Head, Panel, Tabs } from "../parts/layout";
 import { type Column, Pager, Table } from "../parts/table";
 import { Flag, Name, Num, Size } from "../parts/values";
+import { ClientsTab } from "./clients";
 import { GroupTable } from "./groups";
+import { MoveDialog } from "./nodes/moves";
 import { RecordsTab } from "./records/tab";
-import { CLIENTS_INTERVAL_MS, DeleteDialog, GrowDialog } from "./topic-changes";
+import { TimelineTab } from "./timeline/tab";
+import { DeleteDialog, GrowDialog } from "./topic-changes";
 import { SettingsTab } from "./topic-settings";
 import { Health, TopicSize } from "./topics";
+import { TrimDialog } from "./trim";
 
-const TABS = ["Records", "Partitions", "Groups", "Clients", "Settings"];
+const TABS = ["Records", "Timeline", "Partitions", "Groups", "Clients", "Settings"];
 const PAGE_PARTITIONS = 100;
-const PAGE_CLIENTS = 200;
 
 export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Element {
   const { data, failure } = usePoll<TopicDetails>(topicPath(name), { limit: 0 });
@@ -55,6 +58,7 @@ function Facts({ topic: { summary, partition_count } }: { topic: TopicDetails })
 
 function Tab({ topic, tab }: { topic: TopicDetails; tab: string }): JSX.Element {
   if (tab === "partitions") return <PartitionsTab topic={topic} />;
+  if (tab === "timeline") return <TimelineTab topic={topic} />;
   if (tab === "groups") return <GroupsTab name={topic.name} />;
   if (tab === "clients") return <ClientsTab name={topic.name} />;
   if (tab === "settings") return <SettingsTab topic={topic} />;
@@ -71,7 +75,8 @@ function PartitionsTab({ topic }: { topic: TopicDetails }): JSX.Element {
   const { name, missing_rights } = topic;
   useView(name, dlog("topic describe", [name]));
   const { data, source } = usePoll<TopicDetails>(topicPath(name), { after: address.value.query.after, limit: PAGE_PARTITIONS });
-  const [isGrowing, setIsGrowing] = useState(false);
+  const [dialog, setDialog] = useState<"grow" | "trim" | number>();
+  const close = (): void => setDialog(undefined);
   const link = ({ partition }: PartitionRow): JSX.Element => (
     <a class="open" href={topicHref(name, "records", { partitions: partition })}>
       partition {partition}
@@ -86,16 +91,33 @@ function PartitionsTab({ topic }: { topic: TopicDetails }): JSX.Element {
     { title: "End offset", class: "number", cell: (row) => <Num of={row.end} /> },
     { title: "Size", class: "number", cell: (row) => <Size of={row.bytes} /> },
   ];
-  const grow = (
-    <Action blocked={lacks(missing_rights, "ALTER", "topic") ?? noController()} onClick={() => setIsGrowing(true)}>
-      Add partitions…
-    </Action>
+  const move: Column<PartitionRow> = {
+    title: "Change",
+    class: "minor",
+    cell: ({ partition }) => (
+      <Action blocked={blockedBy("ALTER")} onClick={() => setDialog(partition)}>
+        <span class="unseen">partition {partition}: </span>Move…
+      </Action>
+    ),
+  };
+  if (Number(overview.value?.node_count) > 1) columns.push(move);
+  const tools = (
+    <>
+      <Action blocked={lacks(missing_rights, "DELETE", "topic")} onClick={() => setDialog("trim")}>
+        Delete records…
+      </Action>
+      <Action blocked={lacks(missing_rights, "ALTER", "topic") ?? noController()} onClick={() => setDialog("grow")}>
+        Add partitions…
+      </Action>
+    </>
   );
   return (
-    <Panel title="Partitions" tools={grow}>
+    <Panel title="Partitions" tools={tools}>
       <Table label="Partitions" columns={columns} rows={data?.partitions ?? []} rowKey={(row) => row.partition} source={source} />
       {data && <Pager page={data.page} size={PAGE_PARTITIONS} />}
-      {isGrowing && <GrowDialog topic={topic} onClose={() => setIsGrowing(false)} />}
+      {dialog === "grow" && <GrowDialog topic={topic} onClose={close} />}
+      {dialog === "trim" && <TrimDialog name={name} onClose={close} />}
+      {typeof dialog === "number" && <MoveDialog topic={name} partition={dialog} onClose={close} />}
     </Panel>
   );
 }
@@ -103,36 +125,4 @@ function PartitionsTab({ topic }: { topic: TopicDetails }): JSX.Element {
 function GroupsTab({ name }: { name: string }): JSX.Element {
   useView(name, dlog("group list"));
   return <GroupTable topic={name} />;
-}
-
-const CLIENT_COLUMNS: Column<ClientRow>[] = [
-  { title: "Client id", class: "title", cell: (client) => <Name of={client.client_id ?? ""} /> },
-  { title: "Address", cell: (client) => <code>{client.address}</code> },
-  { title: "Node", cell: (client) => client.node },
-  { title: "User", cell: (client) => <Name of={client.user ?? "none"} /> },
-  { title: "Software", class: "wide minor", cell: (client) => <Name of={client.software ?? "not named"} /> },
-];
-
-function ClientsTab({ name }: { name: string }): JSX.Element {
-  useView(name, dlog("client list", [], { "--topic": name }));
-  const { data, source, failure } = usePoll<TopicClients>(
-    topicPath(name, "/clients"),
-    { after: address.value.query.after },
-    CLIENTS_INTERVAL_MS,
-  );
-  if (failure && !data) return <Failed action="Cannot list the clients" failure={failure} />;
-  return (
-    <Panel title="Connections that have produced to this topic or fetched from it">
-      {data?.is_incomplete && <Warning>Connections may be missing: a node is silent, or has more than 1,000.</Warning>}
-      <Table
-        label="Clients"
-        columns={CLIENT_COLUMNS}
-        rows={data?.clients ?? []}
-        rowKey={(it) => `${it.node} ${it.address}`}
-        source={source}
-        empty={data && "No client uses this topic now."}
-      />
-      {data && <Pager page={data.page} size={PAGE_CLIENTS} />}
-    </Panel>
-  );
 }

@@ -4,9 +4,9 @@ import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { Failure } from "../api/client";
 import { pause, reloadAll } from "../api/poll";
-import { notice, overview } from "../frame/state";
+import { notice, overview, session } from "../frame/state";
 import { Icon } from "./icon";
-import { Failed, Warning } from "./layout";
+import { Copy, Failed, Warning } from "./layout";
 
 const CHECK_PAUSE_MS = 1000;
 
@@ -55,6 +55,8 @@ interface ChangeProps extends DialogProps {
   submit: string;
   /** Makes the change from the fields of the form. It throws an error for a wrong field. */
   prepare: (field: (name: string) => string) => Change;
+  /** The command that makes the same change. It may throw an error while a field is wrong. */
+  command?: (field: (name: string) => string) => string | undefined;
   isBlocked?: boolean;
   isDangerous?: boolean;
   /** Runs when the node refuses the change because its expected values are no longer current. */
@@ -76,10 +78,31 @@ async function check(change: Change, closed: AbortSignal): Promise<Step> {
   return "unknown";
 }
 
+/** `FormData` would turn the line breaks of a text into CRLF. */
+function fieldsOf(form: HTMLFormElement | null): (name: string) => string {
+  return (name) => (form?.elements.namedItem(name) as HTMLInputElement | null)?.value ?? "";
+}
+
+function Command({ line }: { line: () => string | undefined }): JSX.Element | null {
+  try {
+    const text = line();
+    return text ? (
+      <div class="row well">
+        <code class="grow name">{text}</code>
+        <Copy text={text} />
+      </div>
+    ) : null;
+  } catch {
+    return null;
+  }
+}
+
 /** A form that makes one change. After a lost answer it reads the current state before it offers a retry. */
 export function ChangeDialog(props: ChangeProps): JSX.Element {
   const [step, setStep] = useState<Step>("editing");
   const [failure, setFailure] = useState<Failure>();
+  const [form, setForm] = useState<HTMLFormElement | null>(null);
+  const [, setInputs] = useState(0);
   const closed = useMemo(() => new AbortController(), []);
   useEffect(() => () => closed.abort(), []);
 
@@ -100,8 +123,7 @@ export function ChangeDialog(props: ChangeProps): JSX.Element {
     setFailure(undefined);
     setStep("sending");
     try {
-      // `FormData` would turn the line breaks of a text into CRLF.
-      const change = props.prepare((name) => (form.elements.namedItem(name) as HTMLInputElement | null)?.value ?? "");
+      const change = props.prepare(fieldsOf(form));
       const result = await make(change);
       if (result !== "made") return setStep(result);
       notice.value = change.done();
@@ -121,8 +143,9 @@ export function ChangeDialog(props: ChangeProps): JSX.Element {
   };
   return (
     <Dialog title={props.title} onClose={props.onClose}>
-      <form onSubmit={onSubmit}>
+      <form ref={setForm} onSubmit={onSubmit} onInput={() => setInputs((count) => count + 1)}>
         {props.children}
+        <Command line={() => props.command?.(fieldsOf(form))} />
         <Failed action={`${props.submit} failed`} failure={failure} />
         <div role="status">
           {step === "checking" && <Warning>The answer was lost. Reading the current state…</Warning>}
@@ -165,4 +188,9 @@ export function lacks(missing: string[] | undefined, operation: string, on: stri
 /** The reason why the metadata cannot be changed now. */
 export function noController(): string | undefined {
   return overview.value && overview.value.controller == null ? "No controller has a majority" : undefined;
+}
+
+/** The reason why a change that needs this right on the cluster cannot be made now. */
+export function blockedBy(operation: string): string | undefined {
+  return lacks(session.value?.missing_rights, operation, "cluster") ?? noController();
 }

@@ -3,7 +3,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useId, useState } from "preact/hooks";
 import type { Failure } from "../api/client";
-import { session } from "../frame/state";
+import { overview, session } from "../frame/state";
 import { sentence } from "../lib/format";
 import { Icon } from "./icon";
 import { Flag } from "./values";
@@ -153,4 +153,14 @@ export function saveFile(name: string, parts: BlobPart[]): void {
   const url = URL.createObjectURL(new Blob(parts, { type: "application/octet-stream" }));
   Object.assign(document.createElement("a"), { href: url, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(url), 60_000);
+}
+
+/** For the pages that show changes of the metadata. */
+export function Frozen(): JSX.Element | null {
+  if (!overview.value || overview.value.controller != null) return null;
+  return (
+    <Warning>
+      No controller has a majority, so no failure gets an event or new leaders. The list of nodes shows which are down.
+    </Warning>
+  );
 }

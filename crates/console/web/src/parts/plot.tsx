@@ -1,10 +1,14 @@
-// Plots of the values that the page has seen since it was opened.
+// Plots of a history that the nodes have recorded. The values that the page has seen since its last step follow it.
 
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
-import { now } from "../api/client";
-import { zone } from "../frame/state";
+import { apiAddress, now } from "../api/client";
+import { usePoll } from "../api/poll";
+import type { History, HistoryGap } from "../api/types";
+import { historySpan, zone } from "../frame/state";
+import type { Query } from "../lib/address";
 import { secondsText } from "../lib/time";
+import { Pick } from "./layout";
 
 /** A time and its value; `null` where the value is unknown. */
 export type Point = [number, number | null];
@@ -15,6 +19,11 @@ const MAX_POINTS = 600;
 /** A line is interrupted between points that are further apart, for example while the tab was hidden. */
 const MAX_STEP_MS = 12_000;
 const TABLE_ROWS = 20;
+const HISTORY_INTERVAL_MS = 15_000;
+const SPANS = [
+  ["hour", "1 h"],
+  ["day", "24 h"],
+] as const;
 
 /** Adds the value of this moment, and drops those that no plot shows. */
 export function withPoint(points: Point[], value: number | null | undefined): Point[] {
@@ -30,13 +39,13 @@ function axes(points: Point[]): { fromMs: number; spanMs: number; top: number } 
 }
 
 /** The lines between known points, in a square of 100 units. */
-function lines(points: Point[]): string {
+function lines(points: Point[], maxStepMs = MAX_STEP_MS): string {
   const { fromMs, spanMs, top } = axes(points);
   const steps = points.map(([time, value], at) => {
     if (value === null) return "";
     const [beforeMs = 0, before = null] = points[at - 1] ?? [];
     const place = `${(((time - fromMs) / spanMs) * 100).toFixed(2)} ${(96 - (top && (value / top) * 88)).toFixed(1)}`;
-    return before !== null && time - beforeMs <= MAX_STEP_MS ? `L${place}` : `M${place}h0`;
+    return before !== null && time - beforeMs <= maxStepMs ? `L${place}` : `M${place}h0`;
   });
   return steps.join("");
 }
@@ -49,55 +58,118 @@ export function Sparkline({ points }: { points: Point[] }): JSX.Element {
   );
 }
 
+function clock(ms: number | string): string {
+  return secondsText(Number(ms), zone.value, now());
+}
+
+function gapText({ node, reason, from_ms, until_ms }: HistoryGap): string {
+  if (reason === "silent") return `Node ${node} does not answer, so its part is missing.`;
+  if (reason === "started") return `Node ${node} started at ${clock(until_ms)}, so its earlier part is missing.`;
+  return `Node ${node} recorded nothing from ${clock(from_ms)} to ${clock(until_ms)}.`;
+}
+
+/** The history at an address, without the answers for earlier addresses. */
+function useHistory([path, query]: Source): History | undefined {
+  const all = { ...query, span: historySpan.value };
+  const { data, source } = usePoll<History>(path, all, HISTORY_INTERVAL_MS);
+  return path && source === apiAddress(path, all) ? data : undefined;
+}
+
+/** The path and the parameters of a history. Without a path, a plot has only the values that the page has seen. */
+type Source = [string | undefined, Query?];
+
 interface Props {
   title: string;
   aside?: ComponentChildren;
   /** The current value, in large type. */
-  children: ComponentChildren;
+  children?: ComponentChildren;
+  history: Source;
+  /** The values that the page has seen. */
   points: Point[];
+  /** Times with a label. */
+  marks?: [number, string][];
   text: (value: number) => string;
 }
 
-export function Plot({ title, aside, children, points, text }: Props): JSX.Element {
+export function Plot({ title, aside, children, history: source, points: seen, marks = [], text }: Props): JSX.Element {
   const [hasTable, setHasTable] = useState(false);
-  const { fromMs, top } = axes(points);
-  const time = (ms: number): string => secondsText(ms, zone.value, now());
-  const summary = `${title} since ${time(points[0]?.[0] ?? now())}: at most ${text(top)}`;
+  const history = useHistory(source);
+  const recorded = (history?.points ?? []).map(({ at_ms, value }): Point => [Number(at_ms), value ?? null]);
+  const lastMs = recorded.findLast(([, value]) => value !== null)?.[0] ?? 0;
+  const newer = seen.filter(([ms]) => ms > lastMs);
+  const points = [...recorded.filter(([ms]) => ms < (newer[0]?.[0] ?? Infinity)), ...newer];
+  const { fromMs, spanMs, top } = axes(points);
+  const place = (ms: number | string): number => Math.max(0, Math.min(100, ((Number(ms) - fromMs) / spanMs) * 100));
+  const summary = `${title} since ${clock(points[0]?.[0] ?? now())}: at most ${text(top)}`;
+  const shownMarks = marks.filter(([ms]) => ms >= fromMs);
   return (
     <section class="panel plot">
       <div class="row">
         <h2>{title}</h2>
         <span class="dim grow number cut">{aside}</span>
       </div>
-      <p class="figure">{children}</p>
-      <div class="axis">{top > 0 && `highest ${text(top)}`}</div>
+      {children && <p class="figure">{children}</p>}
+      <div class="row axis">
+        <span class="grow">{top > 0 && `highest ${text(top)}`}</span>
+        {source[0] && (
+          <Pick
+            label={`Time of the plot ${title}`}
+            options={SPANS}
+            value={historySpan.value}
+            onPick={(span) => (historySpan.value = span)}
+          />
+        )}
+      </div>
       <svg viewBox="0 0 100 100" preserveAspectRatio="none" role="img" aria-label={summary}>
+        <path
+          class="gap"
+          d={history?.gaps.map((gap) => `M${place(gap.from_ms)} 0H${place(gap.until_ms)}V96H${place(gap.from_ms)}z`).join("")}
+        />
         <path class="grid" d="M0 8H100M0 52H100M0 96H100" />
-        <path class="line" d={lines(points)} />
+        <path class="mark" d={shownMarks.map(([ms]) => `M${place(ms)} 0V100`).join("")} />
+        <path class="line" d={lines(points, history && 2 * Number(history.step_ms))} />
         <path class="present" d="M100 0V100" />
       </svg>
       <div class="row axis">
-        <span>{time(fromMs)}</span>
+        <span>{clock(fromMs)}</span>
         <button type="button" class="link grow" aria-expanded={hasTable} onClick={() => setHasTable(!hasTable)}>
-          since the page opened
+          values
         </button>
         <span>now</span>
       </div>
-      {hasTable && (
-        <table aria-label={summary}>
-          <tbody>
-            {points
-              .slice(-TABLE_ROWS)
-              .toReversed()
-              .map(([ms, value]) => (
-                <tr key={ms}>
-                  <th scope="row">{time(ms)}</th>
-                  <td class="number">{value === null ? "unknown" : text(value)}</td>
-                </tr>
-              ))}
-          </tbody>
-        </table>
-      )}
+      <Notes history={history} marks={shownMarks} />
+      {hasTable && <Values points={points} label={summary} text={text} />}
     </section>
+  );
+}
+
+function Notes({ history, marks }: { history?: History; marks: [number, string][] }): JSX.Element | null {
+  const [gap, ...others] = history?.gaps ?? [];
+  const notes = [
+    marks.length > 0 && `Dotted: ${marks.map(([ms, label]) => `${label} at ${clock(ms)}`).join(", ")}.`,
+    gap && `Shaded: ${gapText(gap)}`,
+    others.length > 0 && `There ${others.length === 1 ? "is 1 older gap" : `are ${others.length} older gaps`}.`,
+    history?.is_full && "The nodes record only the busiest topics and the groups with the highest lag.",
+  ].filter(Boolean);
+  return notes.length > 0 ? <p class="axis">{notes.join(" ")}</p> : null;
+}
+
+/** Some values of the whole plot, the newest first. */
+function Values({ points, label, text }: { points: Point[]; label: string; text: Props["text"] }): JSX.Element {
+  const every = Math.ceil(points.length / TABLE_ROWS);
+  return (
+    <table aria-label={label}>
+      <tbody>
+        {points
+          .toReversed()
+          .filter((_, at) => at % every === 0)
+          .map(([ms, value]) => (
+            <tr key={ms}>
+              <th scope="row">{clock(ms)}</th>
+              <td class="number">{value === null ? "unknown" : text(value)}</td>
+            </tr>
+          ))}
+      </tbody>
+    </table>
   );
 }

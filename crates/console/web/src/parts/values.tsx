@@ -66,3 +66,20 @@ export function LagRecords({ of }: { of: GroupLag | null | undefined }): JSX.Ele
     </>
   );
 }
+
+/** A size or a duration with its unit. */
+function meaning(name: string, value: string | null | undefined): string | undefined {
+  if (value === "9223372036854775807" || (value === "-1" && /^(log\.)?retention\./.test(name))) return "no limit";
+  if (!(Number(value) >= 1000)) return undefined;
+  if (name.endsWith(".ms")) return durationText(Number(value));
+  return name.endsWith(".bytes") ? sizeText(Number(value)) : undefined;
+}
+
+export function SettingValue({ name, value }: { name: string; value: string | null | undefined }): JSX.Element {
+  const text = meaning(name, value);
+  return (
+    <>
+      <code>{value}</code> <span class="dim">{text && `(${text})`}</span>
+    </>
+  );
+}

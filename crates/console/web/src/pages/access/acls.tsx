@@ -6,11 +6,11 @@ import { change, now, read } from "../../api/client";
 import type { Acl, AclList, Denial, DenialList } from "../../api/types";
 import { dlog, useView } from "../../frame/state";
 import { durationText, whole } from "../../lib/format";
-import { type Change, ChangeDialog, Field } from "../../parts/dialog";
+import { blockedBy, type Change, ChangeDialog, Field } from "../../parts/dialog";
 import { Action, Warning } from "../../parts/layout";
+import { List, useList } from "../../parts/list";
 import { type Column, Table } from "../../parts/table";
 import { Name } from "../../parts/values";
-import { blockedBy, List, useList } from "./list";
 
 const CHOICES = {
   permission: ["ALLOW", "DENY"],

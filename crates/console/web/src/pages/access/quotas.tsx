@@ -4,11 +4,11 @@ import { change, read } from "../../api/client";
 import type { Quota, QuotaList } from "../../api/types";
 import { dlog, useView } from "../../frame/state";
 import { parseSize, sizeText } from "../../lib/format";
-import { type Change, ChangeDialog, Field } from "../../parts/dialog";
+import { blockedBy, type Change, ChangeDialog, Field } from "../../parts/dialog";
 import { Action } from "../../parts/layout";
+import { List, useList } from "../../parts/list";
 import { type Column, Table } from "../../parts/table";
 import { Name } from "../../parts/values";
-import { blockedBy, List, useList } from "./list";
 
 function target(name: string | null | undefined): JSX.Element | string {
   if (name == null) return "any";

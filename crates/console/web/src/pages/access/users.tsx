@@ -3,11 +3,11 @@ import { useState } from "preact/hooks";
 import { change, read } from "../../api/client";
 import type { UserList } from "../../api/types";
 import { dlog, session, useView } from "../../frame/state";
-import { type Change, ChangeDialog, Field } from "../../parts/dialog";
+import { blockedBy, type Change, ChangeDialog, Field } from "../../parts/dialog";
 import { Action, Warning } from "../../parts/layout";
+import { List, useList } from "../../parts/list";
 import { type Column, Table } from "../../parts/table";
 import { Name } from "../../parts/values";
-import { blockedBy, List, useList } from "./list";
 
 async function exists(user: string): Promise<boolean> {
   return (await read<UserList>("users", { query: { filter: user } })).users.includes(user);

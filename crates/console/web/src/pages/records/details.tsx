@@ -2,17 +2,18 @@
 
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { apiAddress, Failure, read, readFile, topicPath } from "../../api/client";
+import { apiAddress, Failure, now, read, readFile, topicPath } from "../../api/client";
 import type { Preview, RecordAnswer, ShownRecord } from "../../api/types";
 import { setQuery, zone } from "../../frame/state";
-import { topicHref } from "../../lib/address";
+import { href, topicHref } from "../../lib/address";
 import { hexOf, sizeText, whole } from "../../lib/format";
 import { indented, isJson } from "../../lib/json";
 import { timeText } from "../../lib/time";
 import { Icon } from "../../parts/icon";
-import { Action, Copy, Failed, Panel, Pick } from "../../parts/layout";
+import { Action, Copy, Failed, Panel, Pick, Warning } from "../../parts/layout";
 import { Num } from "../../parts/values";
 import { isWhole, recordPath } from "./save";
+import { decoded, schemaOf } from "./schemas";
 import { Line, recordId } from "./table";
 
 /** Larger keys and values can only be downloaded. */
@@ -42,19 +43,28 @@ function Content({ of, format }: { of: Preview; format: Format }): JSX.Element {
   );
 }
 
-function Part({ title, path, preview }: { title: "Key" | "Value"; path: string; preview?: Preview | null }): JSX.Element {
+interface PartProps {
+  title: "Key" | "Value";
+  topic: string;
+  path: string;
+  preview?: Preview | null;
+}
+
+function Part({ title, topic, path, preview }: PartProps): JSX.Element {
   const [shown, setShown] = useState(preview);
   const [chosen, setChosen] = useState<Format>();
   const [failure, setFailure] = useState<Failure>();
-  const part = title.toLowerCase();
+  const part = title === "Key" ? "key" : "value";
   if (!shown)
     return (
       <p class="item">
         <b>{title}</b> <i class="faint">null{title === "Value" && ", a tombstone"}</i>
       </p>
     );
-  const fits = { json: isJson(shown.text ?? "", shown.is_cut), text: shown.text != null, hex: true };
-  const wanted = chosen ?? FORMATS.map(([format]) => format).find((format) => fits[format]) ?? "hex";
+  const result = decoded(topic, part, shown);
+  const [bySchema, misfit] = result instanceof Failure ? [undefined, result] : [result];
+  const fits = { json: Boolean(bySchema) || isJson(shown.text ?? "", shown.is_cut), text: shown.text != null, hex: true };
+  const wanted = chosen ?? (misfit ? "hex" : FORMATS.map(([format]) => format).find((format) => fits[format])) ?? "hex";
   const showAll = async (): Promise<void> => {
     const bytes = new Uint8Array(await readFile(path, { part }));
     const content =
@@ -71,12 +81,21 @@ function Part({ title, path, preview }: { title: "Key" | "Value"; path: string; 
         <Pick label={`Format of the ${part}`} options={FORMATS} value={wanted} onPick={setChosen} />
       </div>
       {!fits[wanted] && <p class="dim">This is not {wanted === "json" ? "JSON" : "UTF-8 text"}, so it is shown as hex.</p>}
+      {misfit && (
+        <Warning>
+          The {part} does not fit the schema: {misfit.message}.
+        </Warning>
+      )}
+      {bySchema && wanted === "json" && <p class="dim">Decoded as {bySchema.format}.</p>}
       <pre data-part={part}>
-        <Content of={shown} format={fits[wanted] ? wanted : "hex"} />
+        <Content
+          of={bySchema && wanted === "json" ? { ...shown, text: bySchema.json } : shown}
+          format={fits[wanted] ? wanted : "hex"}
+        />
       </pre>
       {shown.is_cut && (
         <p class="dim">
-          These are the first 2 KiB.{" "}
+          These are the first 2 KiB.{schemaOf(topic, part) && " The schema needs all bytes."}{" "}
           {shown.bytes <= MAX_SHOWN_BYTES && (
             <button type="button" class="link" onClick={() => showAll().catch((error) => setFailure(Failure.of(error)))}>
               Show all
@@ -159,6 +178,12 @@ export function Details({ topic, id, listed, blocked, onProduce }: Props): JSX.E
   );
 }
 
+/** A key is followed from a day before its record on. */
+function dayBefore({ timestamp_ms }: ShownRecord): string | null {
+  const ms = Math.min(Number(timestamp_ms), now()) - 86_400_000;
+  return ms > 0 ? new Date(ms).toISOString() : null;
+}
+
 function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.Element {
   const path = recordPath(topic, record);
   return (
@@ -171,8 +196,15 @@ function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.E
           Download as JSON
         </a>
       </p>
-      <Part title="Key" path={path} preview={record.key} />
-      <Part title="Value" path={path} preview={record.value} />
+      <Part title="Key" topic={topic} path={path} preview={record.key} />
+      {record.key?.text != null && !record.key.is_cut && (
+        <p class="item">
+          <a href={href(["follow"], { key: record.key.text, origin: topic, from: dayBefore(record) })}>
+            Follow this key through other topics
+          </a>
+        </p>
+      )}
+      <Part title="Value" topic={topic} path={path} preview={record.value} />
       {record.header_count > 0 && (
         <div class="item">
           <h3>

@@ -35,7 +35,7 @@ export interface Reader extends Results {
   restart: () => void;
 }
 
-const NOTHING: Results = { records: [], count: 0, gaps: [] };
+export const NOTHING: Results = { records: [], count: 0, gaps: [] };
 
 function withAnswer(last: Results, answer: RecordAnswer, isLive: boolean): Results {
   const records = isLive
@@ -57,7 +57,7 @@ function pauseAfter(answer: RecordAnswer, isLive: boolean): number {
 }
 
 /** Continues at the cursor of `results`. A failed request is repeated with the same cursor, so no record is lost or doubled. */
-async function readOn(
+export async function readOn(
   topic: string,
   query: RecordQuery,
   results: Results,

@@ -1,6 +1,6 @@
 // Says what a query has read, what it has left out, and how to continue.
 
-import type { JSX } from "preact";
+import type { ComponentChildren, JSX } from "preact";
 import { now } from "../../api/client";
 import type { Gap, Order, RecordAnswer } from "../../api/types";
 import { setQuery, zone } from "../../frame/state";
@@ -51,7 +51,7 @@ function LeftOut({ answer, params }: { answer: RecordAnswer; params: Params }): 
   );
 }
 
-function Gaps({ gaps }: { gaps: Gap[] }): JSX.Element {
+export function Gaps({ gaps }: { gaps: Gap[] }): JSX.Element {
   const unavailable = gaps.filter((gap) => gap.reason === "unavailable");
   const [first] = unavailable;
   const others = unavailable.length > 1 ? ` and ${counted(unavailable.length - 1, "other")}` : "";
@@ -75,7 +75,15 @@ function Gaps({ gaps }: { gaps: Gap[] }): JSX.Element {
   );
 }
 
-export function Status({ reader, order, params }: { reader: Reader; order: Order; params: Params }): JSX.Element {
+interface Props {
+  reader: Reader;
+  order: Order;
+  params: Params;
+  /** The progress of a search. */
+  children: ComponentChildren;
+}
+
+export function Status({ reader, order, params, children }: Props): JSX.Element {
   const { answer, count, isReading } = reader;
   const isLive = order === "live";
   return (
@@ -101,13 +109,7 @@ export function Status({ reader, order, params }: { reader: Reader; order: Order
           </button>
         )}
       </div>
-      {!isLive && (
-        <progress
-          class="scan"
-          aria-label="Offsets that are read"
-          value={answer ? 1 - Number(answer.remaining) / Math.max(1, Number(answer.total)) : 0}
-        />
-      )}
+      {!isLive && children}
       <Failed action="Cannot read the records" failure={reader.failure} />
       <Gaps gaps={reader.gaps} />
     </>

@@ -9,10 +9,12 @@ import { lacks } from "../../parts/dialog";
 import { Action, Failed, Panel, Pick, Warning } from "../../parts/layout";
 import { Details } from "./details";
 import { Filters } from "./filters";
+import { Histogram } from "./histogram";
 import { ProduceDialog } from "./produce";
 import { orderOf, type Params, recordCommand, recordQuery } from "./query";
 import { type Reader, useReader } from "./reader";
 import { saveRecords } from "./save";
+import { SchemaButton } from "./schema-dialog";
 import { Status } from "./status";
 import { RecordTable } from "./table";
 
@@ -84,6 +86,7 @@ function Records({
       <div class="row tools">
         <Pick label="Order" options={ORDERS} value={order} onPick={(order) => setQuery({ order, record: null })} />
         <span class="grow" />
+        <SchemaButton topic={name} sample={reader.records} />
         <button type="button" onClick={reader.restart}>
           Reload
         </button>
@@ -98,7 +101,9 @@ function Records({
       {unreadable ? (
         <Warning>The records are not shown. {unreadable}.</Warning>
       ) : (
-        <Status reader={reader} order={order} params={params} />
+        <Status reader={reader} order={order} params={params}>
+          <Histogram key={reader.source} topic={name} query={query} reader={reader} />
+        </Status>
       )}
       {!unreadable && (
         <div class={params.record ? "columns with-record" : undefined}>

@@ -9,6 +9,7 @@ import { timeText } from "../../lib/time";
 import { type Column, Table } from "../../parts/table";
 import { Num } from "../../parts/values";
 import type { Params } from "./query";
+import { decodedPreview } from "./schemas";
 
 /** The characters of a preview that a row has room for. */
 const ROW_CHARS = 200;
@@ -61,8 +62,16 @@ export function RecordTable({ topic, records, query, source, empty }: Props): JS
         class: "minor dim",
         cell: (record) => [`${record.partition} · `, <Num key="offset" of={record.offset} />],
       },
-      { title: "Key", class: "key", cell: (record) => <Line of={record.key} marked={query["key.has"]} /> },
-      { title: "Value", class: "wide", cell: (record) => <Line of={record.value} marked={query["value.has"]} /> },
+      {
+        title: "Key",
+        class: "key",
+        cell: (record) => <Line of={decodedPreview(topic, "key", record.key)} marked={query["key.has"]} />,
+      },
+      {
+        title: "Value",
+        class: "wide",
+        cell: (record) => <Line of={decodedPreview(topic, "value", record.value)} marked={query["value.has"]} />,
+      },
     ];
   }, [topic, query, zone.value]);
   const rowClass = (record: ShownRecord): string | undefined => (recordId(record) === query.record ? "chosen" : undefined);

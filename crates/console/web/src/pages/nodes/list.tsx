@@ -1,11 +1,16 @@
 import type { JSX } from "preact";
-import { usePoll } from "../api/poll";
-import type { NodeList, NodeRow } from "../api/types";
-import { address, dlog, useView } from "../frame/state";
-import { counted, sentence, sizeText, whole } from "../lib/format";
-import { Failed, Head, Panel } from "../parts/layout";
-import { type Column, FilterInput, Pager, Table } from "../parts/table";
-import { Flag, Num, Old, Rate, Size, Unknown } from "../parts/values";
+import { useState } from "preact/hooks";
+import { usePoll } from "../../api/poll";
+import type { NodeList, NodeRow } from "../../api/types";
+import { address, dlog, useView } from "../../frame/state";
+import { counted, sentence, sizeText, whole } from "../../lib/format";
+import { blockedBy } from "../../parts/dialog";
+import { Action, Failed, Head, Panel } from "../../parts/layout";
+import { type Column, FilterInput, Pager, Table } from "../../parts/table";
+import { Flag, Num, Old, Rate, Size, Unknown } from "../../parts/values";
+import { Progress } from "./moves";
+import { RebalanceDialog } from "./rebalance";
+import { RemoveDialog } from "./removal";
 
 const PAGE_ROWS = 1000;
 
@@ -81,7 +86,8 @@ export function safetyText(nodes: NodeRow[]): string {
     : `safe to stop: node ${safe.map((it) => it.id).join(" or ")}`;
 }
 
-export function NodesPage(): JSX.Element {
+export function NodeTable({ tabs }: { tabs: JSX.Element }): JSX.Element {
+  const [dialog, setDialog] = useState<number | "rebalance">();
   useView("Nodes", dlog("cluster status"));
   const { filter = "", sort = "name", reverse, after } = address.value.query;
   const { data, failure } = usePoll<NodeList>("nodes", { after });
@@ -95,17 +101,35 @@ export function NodesPage(): JSX.Element {
   const serving = nodes.filter((node) => node.state === "serving").length;
   const releases = [...new Set(nodes.flatMap((node) => node.release ?? []))].join(", ");
   const rowClass = (node: NodeRow): string | undefined => (node.contact === "answers" ? undefined : "old");
+  const remove: Column<NodeRow> = {
+    title: "Change",
+    cell: (node) =>
+      !node.is_leaving && (
+        <Action blocked={blockedBy("ALTER")} onClick={() => setDialog(node.id)}>
+          <span class="unseen">node {node.id}: </span>Remove…
+        </Action>
+      ),
+  };
+  const close = (): void => setDialog(undefined);
   return (
     <>
       <Head
         title={data ? `${serving} of ${counted(nodes.length, "node")} serving.` : "Nodes"}
         facts={data && `${safetyText(nodes)} · release ${releases || "unknown"}`}
-      />
+      >
+        {nodes.length > 1 && (
+          <Action blocked={blockedBy("ALTER")} onClick={() => setDialog("rebalance")}>
+            Rebalance…
+          </Action>
+        )}
+      </Head>
+      {tabs}
       <Failed action="Cannot list the nodes" failure={failure} />
+      <Progress />
       <Panel tools={<FilterInput label="Filter nodes" />}>
         <Table
           label="Nodes"
-          columns={COLUMNS}
+          columns={nodes.length > 1 ? [...COLUMNS, remove] : COLUMNS}
           rows={rows}
           rowKey={(node) => node.id}
           rowClass={rowClass}
@@ -115,6 +139,8 @@ export function NodesPage(): JSX.Element {
         />
         {data && <Pager page={data.page} size={PAGE_ROWS} />}
       </Panel>
+      {dialog === "rebalance" && <RebalanceDialog onClose={close} />}
+      {typeof dialog === "number" && <RemoveDialog node={dialog} onClose={close} />}
     </>
   );
 }

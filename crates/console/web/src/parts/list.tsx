@@ -1,24 +1,18 @@
-// The frame that the lists of the access page share.
+// The frame that lists with a filter share.
 
 import type { ComponentChildren, JSX } from "preact";
-import { type Polled, usePoll } from "../../api/poll";
-import type { Page } from "../../api/types";
-import { address, session } from "../../frame/state";
-import { lacks, noController } from "../../parts/dialog";
-import { Failed, Panel } from "../../parts/layout";
-import { FilterInput, Pager } from "../../parts/table";
+import { type Polled, usePoll } from "../api/poll";
+import type { Page } from "../api/types";
+import { address } from "../frame/state";
+import { Failed, Panel } from "./layout";
+import { FilterInput, Pager } from "./table";
 
 const PAGE_ROWS = 200;
 const INTERVAL_MS = 5000;
 
-export function useList<T>(path: string): Polled<T> {
+export function useList<T>(path: string, intervalMs = INTERVAL_MS): Polled<T> {
   const { filter, after } = address.value.query;
-  return usePoll<T>(path, { filter, after }, INTERVAL_MS);
-}
-
-/** The reason why a change that needs this right on the cluster cannot be made now. */
-export function blockedBy(operation: string): string | undefined {
-  return lacks(session.value?.missing_rights, operation, "cluster") ?? noController();
+  return usePoll<T>(path, { filter, after, limit: PAGE_ROWS }, intervalMs);
 }
 
 interface Props {

@@ -1,0 +1,110 @@
+// The last changes of the cluster.
+
+import type { JSX } from "preact";
+import { now } from "../api/client";
+import { usePoll } from "../api/poll";
+import type { EventList, EventRow } from "../api/types";
+import { address, curl, useView, zone } from "../frame/state";
+import { href } from "../lib/address";
+import { counted, durationText, listed } from "../lib/format";
+import { timeText } from "../lib/time";
+import { Failed, Frozen, Head, Panel } from "../parts/layout";
+import { type Column, Pager, Table } from "../parts/table";
+import { Flag } from "../parts/values";
+
+const PAGE_ROWS = 100;
+const PROBLEMS = ["node_ended", "node_silent", "node_fenced", "leaders_lost", "isr_shrank"];
+const FAILOVERS = ["node_ended", "node_silent", "node_fenced", "node_stopping"];
+
+function textOf({ kind, node, controller, setting, count, topic_count }: EventRow): string {
+  const [partitions, replicas, topics] = [counted(count, "partition"), counted(count, "replica"), counted(topic_count, "topic")];
+  const texts: Record<string, string> = {
+    node_ended: `The process of node ${node} ended`,
+    node_silent: `Node ${node} gave its last answer`,
+    node_started: `Node ${node} started`,
+    node_serves: `Node ${node} began to serve`,
+    node_stopping: `Node ${node} began to stop`,
+    node_fenced: `The controller${controller == null ? "" : `, node ${controller},`} fenced node ${node}`,
+    node_leaving: `The removal of node ${node} began, with ${replicas}`,
+    node_stays: `The removal of node ${node} was cancelled`,
+    node_removed: `Node ${node} left the cluster`,
+    controller_elected: "A new controller was elected",
+    leaders_left: `${partitions} of node ${node} got a new leader`,
+    leaders_lost: `${partitions} of node ${node} lost the leader`,
+    leaders_came: `Node ${node} became the leader of ${partitions}`,
+    isr_shrank: `${replicas} of node ${node} fell out of sync`,
+    isr_grew: `${replicas} of node ${node} got in sync`,
+    move_began: `${partitions} began to move`,
+    move_ended: `${counted(count, "move")} ended`,
+    topic_created: `${topics} created, with ${partitions}`,
+    partitions_added: `${partitions} added`,
+    topic_configured: `${setting} changed in ${topics}`,
+    topic_deleted: `${topics} deleted`,
+    node_configured: `${setting} changed for ${node == null ? "all nodes" : `node ${node}`}`,
+    users_changed: "Users or passwords changed",
+    acls_changed: "ACLs changed",
+    access_mode_changed: "The access mode changed",
+    quotas_changed: "Quotas changed",
+    gap_start: `Earlier events are missing: node ${node} started`,
+    gap_snapshot: `Events are missing: node ${node} loaded a snapshot of the metadata`,
+    gap_fenced: `Events are missing: node ${node} was fenced`,
+    gap_dropped: "Earlier events are dropped",
+  };
+  return texts[kind] ?? kind;
+}
+
+function Text({ event }: { event: EventRow }): JSX.Element {
+  const { kind, node } = event;
+  const text = `${textOf(event)}.`;
+  if (kind.startsWith("gap_")) return <i class="dim">{text}</i>;
+  return (
+    <>
+      {PROBLEMS.includes(kind) ? <Flag>{text}</Flag> : text}{" "}
+      {FAILOVERS.includes(kind) && (
+        <a class="underlined" href={href(["nodes", "failover"], { node })}>
+          Its last failover
+        </a>
+      )}
+    </>
+  );
+}
+
+function spanText({ first_ms, last_ms }: EventRow): string {
+  return Number(last_ms) - Number(first_ms) >= 100 ? durationText(Number(last_ms) - Number(first_ms)) : "";
+}
+
+export function EventsPage(): JSX.Element {
+  useView("Events", curl("events"));
+  const { after } = address.value.query;
+  const { data, source, failure } = usePoll<EventList>("events", { after, limit: PAGE_ROWS });
+  const columns: Column<EventRow>[] = [
+    {
+      title: `Time, ${zone.value}`,
+      cell: (it) => <code>{timeText(Number(it.first_ms), zone.value, now()).replace(/(\.\d)\d\d/, "$1")}</code>,
+    },
+    { title: "Event", class: "prose", cell: (it) => <Text event={it} /> },
+    { title: "Took", class: "number minor", cell: spanText },
+    { title: "Topics", class: "key minor dim", cell: (it) => listed(it.topics, it.topic_count) },
+  ];
+  const last = after ? undefined : data?.events.find((it) => !it.kind.startsWith("gap_"));
+  return (
+    <>
+      <Head
+        title={last ? `The last change was ${durationText(now() - Number(last.last_ms))} ago.` : "Events"}
+        facts="Similar changes within 5 s are one event. The log of the nodes names the users behind them."
+      />
+      <Frozen />
+      <Failed action="Cannot list the events" failure={failure} />
+      <Panel>
+        <Table
+          label="Events"
+          columns={columns}
+          rows={data?.events ?? []}
+          rowKey={(it) => `${it.entry} ${it.kind} ${it.node} ${it.setting}`}
+          source={source}
+        />
+        {data && <Pager page={data.page} size={PAGE_ROWS} />}
+      </Panel>
+    </>
+  );
+}
