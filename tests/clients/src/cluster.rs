@@ -101,7 +101,16 @@ impl Cluster {
     pub fn start_apart(program: &Path, folder: &Path, count: usize, secure: bool) -> Result<Self> {
         let network = Network::new(count + 1)?;
         network.enter(count)?;
-        Self::start_on(network, program, folder, count, &[], secure)
+        // The clients are on another host.
+        let settings = [("console.access", "open")];
+        Self::start_on(
+            network,
+            program,
+            folder,
+            count,
+            if secure { &[] } else { &settings },
+            secure,
+        )
     }
 
     /// As [`Self::start`], on loopback addresses that any process of this machine reaches, and with settings by Kafka's names

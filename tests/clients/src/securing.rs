@@ -123,7 +123,7 @@ impl Securing {
     /// When a node does not answer.
     pub fn plaintext_connections(&self) -> Result<f64> {
         let count = |node| {
-            let text = server::metrics_at(self.address(node, HTTP_PORT), "/metrics")?;
+            let text = server::http_answer(self.address(node, HTTP_PORT), "/metrics")?;
             server::value_in(&text, "dlog_peer_plaintext_connections")
         };
         (0..NODES).map(count).sum()

@@ -420,7 +420,7 @@ impl Server {
     /// # Errors
     /// When the server does not answer.
     pub fn metrics(&self, path: &str) -> Result<String> {
-        metrics_at(self.http.context("the server has an HTTP port")?, path)
+        http_answer(self.http.context("the server has an HTTP port")?, path)
     }
 
     /// The process.
@@ -541,13 +541,13 @@ impl Drop for Server {
     }
 }
 
-/// The metrics at a path of an HTTP port.
-pub(crate) fn metrics_at(http: SocketAddr, path: &str) -> Result<String> {
+/// The answer at a path of an HTTP port, with its headers.
+pub(crate) fn http_answer(http: SocketAddr, path: &str) -> Result<String> {
     let mut stream = TcpStream::connect(http)?;
     stream.set_read_timeout(Some(CONDITION_TIMEOUT))?;
     write!(
         stream,
-        "GET {path} HTTP/1.1\r\nHost: dlog\r\nConnection: close\r\n\r\n"
+        "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
     )?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;

@@ -3,8 +3,9 @@
 //! A producer of Java and one of librdkafka, with their default settings, send to every partition of a topic all the time. In
 //! each round a node is killed or cut off, and the time is measured until a record that was sent afterwards is acknowledged
 //! (`measure`). Clients notice a dead process at once, but wait for a silent machine until a timeout. For those rounds the
-//! timeouts are one second.
+//! timeouts are one second. The times of the `console` must agree with those of the clients.
 
+mod console;
 mod idle;
 mod measure;
 
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
@@ -150,7 +151,7 @@ fn rounds(
     }
     for round in 0..options.rounds {
         for victim in [Victim::Leader, Victim::Controller] {
-            let found = bench.round(blow, victim)?;
+            let (found, shown) = bench.round(blow, victim)?;
             let mut line = format!("  round {}: {}", round + 1, name(blow, victim));
             for (library, (its, others)) in LIBRARIES.into_iter().zip(found) {
                 let _ = write!(
@@ -164,7 +165,10 @@ fn rounds(
                 all.0.push(its);
                 all.1.push(others);
             }
-            println!("{line}");
+            println!(
+                "{line}; console: failure at {} ms, new leaders at {} ms",
+                shown.began_ms, shown.new_leaders_ms
+            );
         }
     }
     bench.clients.stop()?;
@@ -179,8 +183,12 @@ struct Bench<'a> {
 
 impl Bench<'_> {
     /// Lets one node fail and recover. Returns for each client how long its writes waited: for partitions that the node led, and
-    /// for the others.
-    fn round(&mut self, blow: Failure, victim: Victim) -> Result<Vec<(Duration, Duration)>> {
+    /// for the others. Also returns the times of the console.
+    fn round(
+        &mut self,
+        blow: Failure,
+        victim: Victim,
+    ) -> Result<(Vec<(Duration, Duration)>, console::Shown)> {
         let (node, its, others) = self.until_ready_for(victim)?;
         let places = self.clients.places(|_| true);
         let tails = places
@@ -192,7 +200,7 @@ impl Bench<'_> {
             Failure::Killed => self.cluster.kill(node)?,
             Failure::Silent => self.cluster.network().lose(&losses)?,
         }
-        let struck = now();
+        let (struck, struck_at) = (now(), SystemTime::now());
         let found = self.until("writes to go on", |bench| {
             bench.attend()?;
             let mut all = Vec::new();
@@ -202,11 +210,14 @@ impl Bench<'_> {
             }
             Ok(all.into_iter().collect::<Option<Vec<_>>>())
         })?;
+        let witness = (self.cluster.network().address((node + 1) % NODES), 9644).into();
+        let first_write = found.iter().map(|it| it.0).min().unwrap_or_default();
+        let shown = console::compare(witness, struck_at, first_write)?;
         match blow {
             Failure::Killed => self.cluster.launch(node)?,
             Failure::Silent => self.cluster.network().heal(&losses)?,
         }
-        Ok(found)
+        Ok((found, shown))
     }
 
     /// Waits until the cluster is whole, every node leads a partition and both clients are at work. Returns a node, the
