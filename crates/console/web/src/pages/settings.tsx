@@ -7,8 +7,9 @@ import { usePoll } from "../api/poll";
 import type { NodeList, NodeSetting, NodeSettingChange, NodeSettings } from "../api/types";
 import { address, dlog, setQuery, useView } from "../frame/state";
 import { counted } from "../lib/format";
-import { blockedBy, type Change, ChangeDialog, Field } from "../parts/dialog";
+import { blockedBy, Field } from "../parts/dialog";
 import { Action, Failed, Head, Panel, Pick, Warning } from "../parts/layout";
+import { SettingDialog } from "../parts/setting-dialog";
 import { type Column, FilterInput, Table } from "../parts/table";
 import { SettingValue } from "../parts/values";
 
@@ -84,78 +85,63 @@ export function SettingsPage(): JSX.Element {
           empty={data && "No setting matches the filter."}
         />
       </Panel>
-      {edited && data && <SettingDialog node={data.node} shown={edited} onClose={() => setEdited(undefined)} />}
+      {edited && data && <NodeDialog node={data.node} shown={edited} onClose={() => setEdited(undefined)} />}
     </>
   );
 }
 
-function SettingDialog({ node, shown, onClose }: { node: number; shown: NodeSetting; onClose: () => void }): JSX.Element {
-  // The values that the user has seen. They are read again only after a conflict.
-  const [setting, setSetting] = useState(shown);
+function NodeDialog({ node, shown, onClose }: { node: number; shown: NodeSetting; onClose: () => void }): JSX.Element {
   const [scope, setScope] = useState<"cluster" | "node">(shown.origin === "node" ? "node" : "cluster");
-  const { name } = setting;
+  const { name } = shown;
   const [only, target] = scope === "node" ? [node, `node ${node}`] : [undefined, "all nodes"];
   const own = (it: NodeSetting | undefined): string | null => it?.[`${scope}_value`] ?? null;
-  const current = async (): Promise<NodeSetting | undefined> =>
-    (await read<NodeSettings>("settings", { query: { node } })).settings.find((it) => it.name === name);
-  const prepare = (field: (name: string) => string): Change => {
-    let value = field("value").trim() || null;
-    const body: NodeSettingChange = { node: only, name, expected: own(setting), value };
-    return {
-      send: () => change("PATCH", "settings", { body }),
-      isMade: async () => {
-        // The node stores a value without its unit, so each new value counts.
-        value = own(await current());
-        return value === body.value || value !== own(setting);
-      },
-      done: () => (value == null ? `${name} is no longer set for ${target}.` : `${name} is ${value} for ${target} now.`),
-    };
-  };
-  const command = (field: (name: string) => string): string | undefined => {
-    const value = field("value").trim();
+  const command = (value: string, setting: NodeSetting): string | undefined => {
     if (!value && own(setting) == null) return undefined;
     return dlog(value ? "config set" : "config reset", [value ? `${name}=${value}` : name], { "--broker": only });
   };
-  const readAgain = (): void => void current().then((now) => now && setSetting(now), onClose);
   return (
-    <ChangeDialog
-      title={`Change ${name}`}
-      submit="Save"
-      prepare={prepare}
+    <SettingDialog
+      shown={shown}
+      readAll={() => read<NodeSettings>("settings", { query: { node } })}
+      own={own}
+      send={(wanted) => change("PATCH", "settings", { body: { node: only, ...wanted } satisfies NodeSettingChange })}
+      done={(value) => (value == null ? `${name} is no longer set for ${target}.` : `${name} is ${value} for ${target} now.`)}
       command={command}
-      onConflict={readAgain}
       onClose={onClose}
     >
-      <p class="dim">{setting.help}</p>
-      <p>
-        It is <code>{setting.value ?? "not set"}</code> on node {node} now ({ORIGINS[setting.origin]}).
-      </p>
-      <Pick
-        label="Nodes"
-        options={[
-          ["cluster", "All nodes"],
-          ["node", `Node ${node}`],
-        ]}
-        value={scope}
-        onPick={setScope}
-      />
-      <Field label="New value" hint="Empty removes the value. Sizes and durations may have units, such as 10GB or 7d.">
-        <input
-          name="value"
-          required={own(setting) == null}
-          autocomplete="off"
-          autocapitalize="none"
-          defaultValue={shown.node_value ?? shown.cluster_value ?? ""}
-        />
-      </Field>
-      {scope === "cluster" && setting.origin === "node" && (
-        <Warning>Node {node} has a value of its own, which stays in effect.</Warning>
+      {(setting) => (
+        <>
+          <p>
+            It is <code>{setting.value ?? "not set"}</code> on node {node} now ({ORIGINS[setting.origin]}).
+          </p>
+          <Pick
+            label="Nodes"
+            options={[
+              ["cluster", "All nodes"],
+              ["node", `Node ${node}`],
+            ]}
+            value={scope}
+            onPick={setScope}
+          />
+          <Field label="New value" hint="Empty removes the value. Sizes and durations may have units, such as 10GB or 7d.">
+            <input
+              name="value"
+              required={own(setting) == null}
+              autocomplete="off"
+              autocapitalize="none"
+              defaultValue={shown.node_value ?? shown.cluster_value ?? ""}
+            />
+          </Field>
+          {scope === "cluster" && setting.origin === "node" && (
+            <Warning>Node {node} has a value of its own, which stays in effect.</Warning>
+          )}
+          {/^log\.(retention\.|cleanup\.policy)/.test(name) && (
+            <Warning>
+              In all topics without a value of their own, records that the new value does not keep are deleted within minutes.
+            </Warning>
+          )}
+        </>
       )}
-      {/^log\.(retention\.|cleanup\.policy)/.test(name) && (
-        <Warning>
-          In all topics without a value of their own, records that the new value does not keep are deleted within minutes.
-        </Warning>
-      )}
-    </ChangeDialog>
+    </SettingDialog>
   );
 }

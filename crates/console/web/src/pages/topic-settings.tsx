@@ -4,8 +4,9 @@ import { change, read, topicPath } from "../api/client";
 import { usePoll } from "../api/poll";
 import type { SettingRow, TopicChange, TopicDetails, TopicSettings } from "../api/types";
 import { address, dlog, useView } from "../frame/state";
-import { type Change, ChangeDialog, Field, lacks, noController } from "../parts/dialog";
+import { Field, lacks, noController } from "../parts/dialog";
 import { Action, Failed, Panel, Warning } from "../parts/layout";
+import { SettingDialog } from "../parts/setting-dialog";
 import { type Column, FilterInput, Table } from "../parts/table";
 import { SettingValue } from "../parts/values";
 
@@ -53,56 +54,36 @@ export function SettingsTab({ topic: { name, missing_rights } }: { topic: TopicD
         source={`${Boolean(data)} ${filter}`}
         empty={data && "No setting matches the filter."}
       />
-      {edited && <SettingDialog topic={name} shown={edited} onClose={() => setEdited(undefined)} />}
+      {edited && <TopicDialog topic={name} shown={edited} onClose={() => setEdited(undefined)} />}
     </Panel>
   );
 }
 
-function SettingDialog({ topic, shown, onClose }: { topic: string; shown: SettingRow; onClose: () => void }): JSX.Element {
-  // The value that the user has seen. It is read again only after a conflict.
-  const [setting, setSetting] = useState(shown);
-  const { name } = setting;
-  const current = async (): Promise<SettingRow | undefined> =>
-    (await read<TopicSettings>(topicPath(topic, "/settings"))).settings.find((it) => it.name === name);
-  const prepare = (field: (name: string) => string): Change => {
-    let value = field("value").trim() || null;
-    const body: TopicChange = { settings: [{ name, expected: own(setting), value }] };
-    return {
-      send: () => change("PATCH", topicPath(topic), { body }),
-      isMade: async () => {
-        // The node stores a value without its unit, so each new value counts.
-        const found = own(await current());
-        const isMade = found === value || found !== own(setting);
-        value = found;
-        return isMade;
-      },
-      done: () => `${name} of ${topic} is ${value ?? "the default"} now.`,
-    };
-  };
-  const readAgain = (): void => void current().then((now) => now && setSetting(now), onClose);
-  const command = (field: (name: string) => string): string | undefined => {
-    const value = field("value").trim();
-    return dlog("topic alter", [topic], value ? { "--config": `${name}=${value}` } : { "--reset": name });
-  };
+function TopicDialog({ topic, shown, onClose }: { topic: string; shown: SettingRow; onClose: () => void }): JSX.Element {
+  const { name } = shown;
   return (
-    <ChangeDialog
-      title={`Change ${name}`}
-      submit="Save"
-      prepare={prepare}
-      command={command}
-      onConflict={readAgain}
+    <SettingDialog
+      shown={shown}
+      readAll={() => read<TopicSettings>(topicPath(topic, "/settings"))}
+      own={own}
+      send={(wanted) => change("PATCH", topicPath(topic), { body: { settings: [wanted] } satisfies TopicChange })}
+      done={(value) => `${name} of ${topic} is ${value ?? "the default"} now.`}
+      command={(value) => dlog("topic alter", [topic], value ? { "--config": `${name}=${value}` } : { "--reset": name })}
       onClose={onClose}
     >
-      <p class="dim">{setting.help}</p>
-      <p>
-        It is <code>{setting.value}</code> now{setting.is_set ? "" : ", the default"}.
-      </p>
-      <Field label="New value" hint="Empty for the default. Sizes and durations may have units, such as 10GB or 7d.">
-        <input name="value" autocomplete="off" autocapitalize="none" defaultValue={own(shown) ?? ""} />
-      </Field>
-      {/^(retention\.|cleanup\.policy)/.test(name) && (
-        <Warning>Records that the new value does not keep are deleted within minutes.</Warning>
+      {(setting) => (
+        <>
+          <p>
+            It is <code>{setting.value}</code> now{setting.is_set ? "" : ", the default"}.
+          </p>
+          <Field label="New value" hint="Empty for the default. Sizes and durations may have units, such as 10GB or 7d.">
+            <input name="value" autocomplete="off" autocapitalize="none" defaultValue={own(shown) ?? ""} />
+          </Field>
+          {/^(retention\.|cleanup\.policy)/.test(name) && (
+            <Warning>Records that the new value does not keep are deleted within minutes.</Warning>
+          )}
+        </>
       )}
-    </ChangeDialog>
+    </SettingDialog>
   );
 }
