@@ -22,9 +22,6 @@ use crate::state::BrokerState;
 /// How long the throughput of connections is measured.
 const MEASURE_TIME: Duration = Duration::from_secs(1);
 
-/// Timeout for the answers of other nodes. The page of the console waits 5 s.
-const PEER_TIMEOUT: Duration = Duration::from_secs(4);
-
 /// Maximum number of connections that a node names: the busiest. The others are counted.
 const MAX_NAMED: usize = 1_000;
 
@@ -230,11 +227,9 @@ pub(crate) async fn connected_here(state: &BrokerState) -> Connected {
     connected
 }
 
-/// The clients that are connected to any node of the cluster.
-pub async fn connected(state: &Arc<BrokerState>) -> Connected {
-    let others = state
-        .cluster
-        .ask_others(&PeerRequest::Clients, PEER_TIMEOUT);
+/// The clients that are connected to any node of the cluster. Other nodes have `time_limit` for their answers.
+pub async fn connected(state: &Arc<BrokerState>, time_limit: Duration) -> Connected {
+    let others = state.cluster.ask_others(&PeerRequest::Clients, time_limit);
     let (mut all, others) = tokio::join!(connected_here(state), others);
     for (node, answer) in others {
         match answer {

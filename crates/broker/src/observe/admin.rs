@@ -28,6 +28,9 @@ pub const KEY: i16 = 10_000;
 /// How long an answer waits for the newest metadata, for example during an election.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Time limit of other nodes for their clients.
+const CLIENTS_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A request of an operator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -254,7 +257,9 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
     let state = &ctx.state;
     let cluster = &state.cluster;
     let command = match question {
-        Question::Clients => return Reply::Clients(clients::connected(state).await),
+        Question::Clients => {
+            return Reply::Clients(clients::connected(state, CLIENTS_TIMEOUT).await);
+        }
         Question::Status => {
             let (status, offline) = tokio::join!(cluster.status(), offline::everywhere(state));
             return Reply::Status(Box::new(Status { offline, ..status }));

@@ -26,6 +26,9 @@ use dlog_view::why::Explanation;
 
 use crate::units;
 
+/// Time limit of other nodes for their clients. The page waits 5 s.
+const CLIENTS_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// Lets the API of the console answer. Call it when the broker serves clients.
 pub fn connect(console: &ConsoleState, broker: &Broker) {
     let Some(((listener, _), clients)) = broker
@@ -99,7 +102,7 @@ impl Node for ThisNode {
     }
 
     fn clients(&self) -> Answer<'_, Connected> {
-        Box::pin(connected(&self.broker))
+        Box::pin(connected(&self.broker, CLIENTS_TIMEOUT))
     }
 
     fn denials(&self) -> Answer<'_, DeniedRequests> {
