@@ -322,6 +322,24 @@ impl Planner<'_> {
         (target != before).then_some(target)
     }
 
+    /// The target of a move, with another node in the place of a leaving one that is still copying. That node may never return.
+    fn without_leaving_target(&self, now: &PartitionState, load: &Load) -> Option<Vec<i32>> {
+        let is_leaving = |node: i32| self.image.broker(node).is_some_and(|it| it.is_leaving);
+        let mut copying = now.adding.iter().filter(|node| !now.isr.contains(node));
+        let leaving = *copying.find(|node| is_leaving(**node))?;
+        let next =
+            load.least(|node| !now.replicas.contains(&node) || now.removing.contains(&node))?;
+        let staying = now
+            .replicas
+            .iter()
+            .filter(|node| !now.removing.contains(node));
+        Some(
+            staying
+                .map(|node| if *node == leaving { next } else { *node })
+                .collect(),
+        )
+    }
+
     fn rack(&self, node: i32) -> Option<&str> {
         self.image.broker(node)?.rack.as_deref()
     }
@@ -354,23 +372,25 @@ impl Planner<'_> {
         let mut room = MAX_PARALLEL_MOVES.saturating_sub(under_way);
         let mut are_more = false;
         for (topic, index, now) in partitions {
-            if is_moving(now) {
-                continue;
-            }
-            let replacing = self.without_unregistered(now, &load);
-            let Some(target) = replacing.or_else(|| target(now, &load)) else {
-                continue;
+            let begins = !is_moving(now);
+            let target = match begins {
+                true if room == 0 && are_more => None,
+                true => self
+                    .without_unregistered(now, &load)
+                    .or_else(|| target(now, &load)),
+                false => self.without_leaving_target(now, &load),
             };
+            let Some(target) = target else { continue };
             are_more = true;
-            if room == 0 {
-                break;
+            if begins && room == 0 {
+                continue;
             }
             let can_lead = |node| self.image.is_active(node);
             let min_insync = self.min_insync(topic, now);
             if let Some(next) = now.reassign(&target, min_insync, can_lead) {
                 load.moved(&now.replicas, &target);
                 changes.add(topic, index, now, next);
-                room -= 1;
+                room -= usize::from(begins);
             }
         }
         Moves {
@@ -612,6 +632,26 @@ mod tests {
         let records = rebalance(&grows).unwrap();
         apply(&mut grows, records);
         assert_eq!(partition(&grows, 0).adding, [4]);
+    }
+
+    #[test]
+    fn a_move_to_a_leaving_node_is_redirected_also_when_all_places_are_taken() {
+        let moving = PartitionState::new(vec![1, 2]).reassign(&[3, 2], 2, |_| true);
+        let nodes = [(1, None), (2, None), (3, None), (4, None)];
+        let mut image = image(&nodes, vec![moving.unwrap(); MAX_PARALLEL_MOVES]);
+        let leaving = |node_id| MetadataRecord::BrokerLeaving {
+            node_id,
+            is_leaving: true,
+        };
+        apply(&mut image, [leaving(1), leaving(3)]);
+        let records = plan(&image, |planner| planner.empty_leaving()).unwrap();
+        apply(&mut image, records);
+        for now in image.topic("t").unwrap().partitions.iter() {
+            assert_eq!(
+                (&now.replicas[..], &now.removing[..]),
+                (&[4, 2, 1][..], &[1][..])
+            );
+        }
     }
 
     #[test]
