@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use uuid::Uuid;
 
-use super::facts::{Partition, Reader};
+use super::facts::{Facts, Partition, Reader};
 use super::reports::{FetchPosition, Fetcher};
 
 /// A connection is idle after this time without a fetch.
@@ -22,8 +22,8 @@ pub(super) struct Clients<'a>(HashMap<&'a (String, String), Client<'a>>);
 #[derive(Default)]
 struct Client<'a> {
     fetches: HashMap<(Uuid, i32), Vec<(&'a Fetcher, &'a FetchPosition)>>,
-    /// A fetch that `fetches` lacks is at least this old.
-    unnoted_ms: Option<i64>,
+    /// A fetch that `fetches` lacks is at least this old, by the member of the connection. `None` stands for any member.
+    unnoted_ms: HashMap<Option<usize>, i64>,
     /// Whether a connection without positions is throttled. A quota may have paused it during the whole watch.
     has_throttled: bool,
 }
@@ -45,8 +45,26 @@ fn is_throttled(fetcher: &Fetcher) -> bool {
         .is_some_and(|ms| ms <= THROTTLED_WITHIN_MS)
 }
 
+/// The only member from whose partitions a connection has fetched recently. The connection belongs to no other member.
+fn member_of(fetcher: &Fetcher, owners: &HashMap<(Uuid, i32), usize>) -> Option<usize> {
+    let recent = fetcher
+        .positions
+        .iter()
+        .filter(|it| it.age_ms < IDLE_AFTER_MS);
+    let mut members = recent.filter_map(|it| owners.get(&(it.topic, it.partition)));
+    let first = members.next()?;
+    members.all(|it| it == first).then_some(*first)
+}
+
 impl<'a> Clients<'a> {
-    pub(super) fn new(fetchers: &'a [Fetcher]) -> Self {
+    /// `None` if a node has not reported its connections.
+    pub(super) fn new(facts: &'a Facts) -> Option<Self> {
+        let fetchers = facts.fetchers.as_ref()?;
+        let owners = facts
+            .partitions
+            .iter()
+            .filter_map(|it| Some(((it.topic_id, it.index), it.owner?)));
+        let owners = owners.collect();
         let mut clients: HashMap<_, Client<'_>> = HashMap::new();
         for fetcher in fetchers {
             let client = clients.entry(&fetcher.client).or_default();
@@ -62,14 +80,14 @@ impl<'a> Clients<'a> {
             let unnoted_ms = fetcher
                 .idle_ms
                 .max(if is_noted { fetcher.watched_ms } else { 0 });
-            client.unnoted_ms = Some(
-                client
-                    .unnoted_ms
-                    .map_or(unnoted_ms, |ms| ms.min(unnoted_ms)),
-            );
+            let least_ms = client
+                .unnoted_ms
+                .entry(member_of(fetcher, &owners))
+                .or_insert(i64::MAX);
+            *least_ms = unnoted_ms.min(*least_ms);
             client.has_throttled |= !is_noted && is_throttled(fetcher);
         }
-        Self(clients)
+        Some(Self(clients))
     }
 
     pub(super) fn of(&self, reader: &Reader<'_>) -> Connections {
@@ -79,9 +97,13 @@ impl<'a> Clients<'a> {
             is_ambiguous: false,
             fetched: HashMap::new(),
         };
+        let member = reader.partitions.first().and_then(|it| it.owner);
         let names: BTreeSet<_> = reader.members.iter().map(|it| &it.client).collect();
         for client in names.into_iter().filter_map(|name| self.0.get(name)) {
-            found.idle_ms = found.idle_ms.min(client.unnoted_ms.unwrap_or(i64::MAX));
+            let unnoted_ms = [None, member]
+                .into_iter()
+                .filter_map(|it| client.unnoted_ms.get(&it).copied());
+            found.idle_ms = unnoted_ms.fold(found.idle_ms, i64::min);
             found.has_throttled |= client.has_throttled;
             let partitions = reader
                 .partitions

@@ -1,6 +1,6 @@
 //! The facts about a group, and the terms that all causes share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -177,8 +177,15 @@ impl Partition {
         let consumed = now
             .consumed
             .zip(before.consumed)
-            .map_or(0, |(now, before)| now.saturating_sub(before));
+            .map_or(0, |(consumed, before)| {
+                consumed.min(now.end).saturating_sub(before)
+            });
         (now.end.saturating_sub(before.end).max(0), consumed.max(0))
+    }
+
+    /// Whether the committed offset is above the end of the log, for example after a reset for an earlier topic of that name.
+    pub(super) fn is_beyond_end(&self) -> bool {
+        self.log.is_some_and(|log| self.committed > Some(log.end))
     }
 
     /// Whether it has unread records, or got some in the window.
@@ -286,7 +293,8 @@ impl Facts {
         }
     }
 
-    /// Whether the lag may show only in a long window: the group has never committed, or its unread records have no timestamp.
+    /// Whether the lag may show only in a long window: the group has never committed, it has neither committed nor fetched the
+    /// records of a partition, or its unread records have no timestamp.
     pub(super) fn is_undecided(&self) -> bool {
         let all = || self.partitions.iter();
         let has_records =
@@ -294,6 +302,26 @@ impl Facts {
         let has_no_age = |it: &Partition| {
             it.unread() > 0 && it.log.is_some_and(|log| log.age_ms.is_none()) && !it.has_caught_up()
         };
-        (all().all(|it| it.committed.is_none()) && all().any(has_records)) || all().any(has_no_age)
+        let fetched = self.fetched_offsets();
+        let is_unread = |it: &Partition| {
+            let end = it.before.map(|it| it.end).or(it.log.map(|it| it.end));
+            it.committed.is_none()
+                && has_records(it)
+                && fetched.get(&(it.topic_id, it.index)).copied() < end
+        };
+        (all().all(|it| it.committed.is_none()) && all().any(has_records))
+            || all().any(|it| is_unread(it) || has_no_age(it))
+    }
+
+    /// The highest offset that a connection has asked for, by topic and partition.
+    fn fetched_offsets(&self) -> HashMap<(Uuid, i32), i64> {
+        let mut highest = HashMap::new();
+        for position in self.fetchers.iter().flatten().flat_map(|it| &it.positions) {
+            let offset = highest
+                .entry((position.topic, position.partition))
+                .or_default();
+            *offset = position.offset.max(*offset);
+        }
+        highest
     }
 }

@@ -147,8 +147,8 @@ pub fn why(facts: &Facts) -> Explanation {
     }
     // While rebalances go on, no cause with rates comes before them.
     causes.extend(blocked::rebalances(facts));
-    let is_known =
-        !facts.is_cut && !is_undecided && facts.partitions.iter().all(|it| it.log.is_some());
+    let has_known_lag = |it: &Partition| it.log.is_some() && !it.is_beyond_end();
+    let is_known = !facts.is_cut && !is_undecided && facts.partitions.iter().all(has_known_lag);
     let verdict = match causes.is_empty() {
         false => Verdict::Explained,
         true if is_known && !is_behind => Verdict::Healthy,
@@ -196,6 +196,13 @@ fn sentences(facts: &Facts) -> Vec<String> {
         sentences.push(format!(
             "It has no committed offset in {}.",
             count(uncommitted, "partition")
+        ));
+    }
+    let beyond = all.iter().filter(|it| it.is_beyond_end()).count();
+    if beyond > 0 {
+        sentences.push(format!(
+            "Its offset is beyond the end of the log in {}. Consumers continue there as their auto.offset.reset says.",
+            count(beyond, "partition")
         ));
     }
     if facts.is_cut {

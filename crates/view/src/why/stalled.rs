@@ -32,7 +32,7 @@ enum State {
 }
 
 pub(super) fn find<'a>(facts: &'a Facts, readers: &'a [Reader<'a>]) -> Stalls<'a> {
-    let clients = facts.fetchers.as_deref().map(Clients::new);
+    let clients = Clients::new(facts);
     let mut stalls = Stalls {
         causes: Vec::new(),
         is_measuring: false,
@@ -132,11 +132,11 @@ fn still(readers: &[&Reader<'_>]) -> String {
 
 fn hanging_member(readers: &[&Reader<'_>]) -> Option<Cause> {
     let detail = format!(
-        "Heartbeats arrive, but there was no fetch for {} or more, and the offsets have not moved for {}.",
+        "Its session has not expired, but there was no fetch for {} or more, and the offsets have not moved for {}.",
         duration(IDLE_AFTER_MS),
         still(readers),
     );
-    let remedy = "Look at the next records, and at a thread dump of the consumer. It waits, or takes this long for one poll.";
+    let remedy = "A consumer that has ended stays a member for its session.timeout.ms. If it runs, it waits or takes this long for one poll: look at the next records, and at a thread dump.";
     of_members(
         "hanging_member",
         readers,

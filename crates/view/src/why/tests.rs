@@ -261,12 +261,13 @@ fn members_behind_one_address_are_told_apart_by_their_partitions() {
         fetcher(&facts, 0, 0, 0),
         fetcher(&facts, 1, 80_000, 0),
     ]);
-    assert_eq!(
-        has_no_cause(&facts),
-        (Verdict::Unknown, true),
-        "the busy connection may have been the member's 20 s ago"
-    );
-    facts.fetchers.as_mut().unwrap()[0].watched_ms = 31_000;
+    assert_eq!(kinds(&facts), ["hanging_member"]);
+    // A third connection reads another topic. It may have fetched for the member before the watch began.
+    let mut third = fetcher(&facts, 0, 0, 0);
+    third.positions[0].topic = Uuid::max();
+    facts.fetchers.as_mut().unwrap().push(third);
+    assert_eq!(has_no_cause(&facts), (Verdict::Unknown, true));
+    facts.fetchers.as_mut().unwrap()[2].watched_ms = 31_000;
     assert_eq!(kinds(&facts), ["hanging_member"]);
     // A consumer of another group has the same client id, and reads the same partition.
     facts.fetchers = Some(vec![
@@ -406,5 +407,28 @@ fn a_falling_lag_beside_a_growing_one_names_its_partitions() {
     assert_eq!(
         why(&facts).causes[1].title,
         "Only the lag in orders-1 and orders-2 falls"
+    );
+}
+
+#[test]
+fn a_partition_without_a_commit_is_healthy_only_when_it_is_fetched_at_its_end() {
+    let mut facts = with_fetcher(healthy(2, 2), 1, 0, 300);
+    flow(&mut facts.partitions[1], 0, 0, 0);
+    (facts.partitions[1].committed, facts.partitions[1].before) = (None, None);
+    assert_eq!(has_no_cause(&facts), (Verdict::Healthy, false));
+    facts.fetchers.as_mut().unwrap()[1].positions.clear();
+    assert_eq!(has_no_cause(&facts), (Verdict::Unknown, true));
+}
+
+#[test]
+fn an_offset_beyond_the_end_of_the_log_is_not_healthy() {
+    let mut facts = healthy(1, 1);
+    facts.partitions[0].committed = Some(i64::MAX);
+    assert_eq!(has_no_cause(&facts).0, Verdict::Unknown);
+    let sentences = why(&facts).facts.join(" ");
+    assert!(sentences.contains("and 115 were consumed"), "{sentences}");
+    assert!(
+        sentences.contains("beyond the end of the log in 1 partition"),
+        "{sentences}"
     );
 }
