@@ -65,7 +65,10 @@ impl<'a> Found<'a> {
                     .broker(node_id)
                     .is_none_or(|it| it.epoch != epoch) =>
             {
-                (Kind::NodeStarted, node_id)
+                match self.before.is_active(node_id) {
+                    true => (Kind::NodeRestarted, node_id),
+                    false => (Kind::NodeStarted, node_id),
+                }
             }
             MetadataRecord::BrokerLifeChanged { node_id, life, .. }
                 if self

@@ -7,7 +7,7 @@ use super::{Event, Kind};
 pub struct Failover<'a> {
     /// The node.
     pub node: i32,
-    /// The first sign: it began to stop, its process ended, it fell silent, or it was fenced.
+    /// The first sign: it began to stop, its process ended, it fell silent, it was fenced, or it started again before that.
     pub began: &'a Event,
     /// The controller has fenced it.
     pub fenced: Option<&'a Event>,
@@ -34,7 +34,11 @@ impl<'a> Failover<'a> {
         let is_loss = |it: &Event| {
             matches!(
                 it.kind,
-                Kind::NodeStopping | Kind::NodeEnded | Kind::NodeSilent | Kind::NodeFenced
+                Kind::NodeStopping
+                    | Kind::NodeEnded
+                    | Kind::NodeSilent
+                    | Kind::NodeFenced
+                    | Kind::NodeRestarted
             )
         };
         let mut losses = events.iter().rev().filter(|it| is_loss(it));

@@ -52,7 +52,8 @@ impl EventLog {
         }
     }
 
-    /// The place of the event that a change joins. No event spans a gap, or a step in the life of a node.
+    /// The place of the event that a change joins. No event spans a gap, a step in the life of a node, or the creation or
+    /// deletion of one of its topics.
     fn similar(&self, new: &Event) -> Option<usize> {
         let is_same =
             |it: &Event| (it.kind, it.node, &it.setting) == (new.kind, new.node, &new.setting);
@@ -64,7 +65,14 @@ impl EventLog {
                 .then(|| self.events.len() - 1);
         }
         let recent = self.events.iter().enumerate().rev().take(JOIN_DISTANCE);
-        let mut recent = recent.take_while(|(_, it)| !it.kind.is_gap() && !it.kind.is_of_node());
+        let begins_or_ends_topic = |it: &Event| {
+            matches!(it.kind, Kind::TopicCreated | Kind::TopicDeleted)
+                && !is_same(it)
+                && new.topics.keys().any(|topic| it.topics.contains_key(topic))
+        };
+        let mut recent = recent.take_while(|(_, it)| {
+            !it.kind.is_gap() && !it.kind.is_of_node() && !begins_or_ends_topic(it)
+        });
         let (at, old) = recent.find(|(_, it)| is_same(it))?;
         let now_ms = new.times_ms.0;
         (now_ms - old.times_ms.1 <= JOIN_PAUSE_MS && now_ms - old.times_ms.0 <= MAX_EVENT_SPAN_MS)

@@ -36,6 +36,8 @@ pub enum Kind {
     NodeSilent,
     /// The node has registered after its start.
     NodeStarted,
+    /// The same, for a node that still counted as serving.
+    NodeRestarted,
     /// The node serves clients.
     NodeServes,
     /// The node hands over its partitions before it stops.

@@ -207,3 +207,26 @@ fn a_failover_has_only_the_steps_of_the_last_absence() {
         [Some(7), Some(8), None, None, None]
     );
 }
+
+#[test]
+fn a_topic_that_is_created_again_gets_a_new_event() {
+    let steps = [
+        (Kind::TopicCreated, "a"),
+        (Kind::TopicDeleted, "a"),
+        (Kind::TopicCreated, "b"),
+        (Kind::TopicCreated, "a"),
+    ];
+    let mut log = EventLog::default();
+    for ((kind, topic), entry) in steps.into_iter().zip(0..) {
+        log.push(1, of_topic(kind, 1, topic), (entry, entry), 0);
+    }
+    let events = log.list(&ALL, 0);
+    assert_eq!(
+        Vec::from_iter(events.iter().map(|it| (it.kind, it.count()))),
+        [
+            (Kind::TopicCreated, 2),
+            (Kind::TopicDeleted, 1),
+            (Kind::TopicCreated, 1)
+        ]
+    );
+}
