@@ -2,6 +2,7 @@
 //! the records.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -13,10 +14,14 @@ use super::images;
 use super::load::{Pair, Reader, Writer};
 use crate::cluster;
 use crate::process::must;
+use crate::server::http_answer;
 
 /// Bootstrap addresses of clients on the host and in containers, as in compose.yaml.
 const ON_THE_HOST: &str = "127.0.0.1:9091,127.0.0.1:9092,127.0.0.1:9093";
 const IN_CONTAINERS: &str = "node-1:9092,node-2:9092,node-3:9092";
+
+/// The published HTTP ports of the nodes.
+const CONSOLE_PORTS: [u16; 3] = [9644, 9645, 9646];
 
 /// Timeout for an alert. Alerts wait for a minute, and Prometheus scrapes every 15 s.
 const ALERT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -64,6 +69,7 @@ pub fn run(engine: &Engine, folder: &Path, archive: &Path, dlog: &Path) -> Resul
     run.make_prometheus()?;
     run.begun = Instant::now();
     run.up()?;
+    run.console("127.0.0.1")?;
     let pairs = run.clients()?;
     run.troubles(&pairs)?;
     for pair in pairs {
@@ -111,6 +117,23 @@ impl Run<'_> {
         self.compose(&words)?;
         self.tell("docker compose up: all are healthy");
         self.until_whole()
+    }
+
+    /// Checks that each node serves the page and its API at an address of the host.
+    fn console(&self, host: &str) -> Result<()> {
+        for (node, port) in (1..).zip(CONSOLE_PORTS) {
+            let address = SocketAddr::new(host.parse()?, port);
+            let own_id = format!("\"node\":{node},");
+            for (path, expected) in [("/", "<script"), ("/api/v1/session", &own_id)] {
+                let answer = http_answer(address, path)?;
+                ensure!(
+                    answer.contains(expected),
+                    "{address}{path} answers {answer}"
+                );
+            }
+        }
+        self.tell(&format!("each node has its console at {host}"));
+        Ok(())
     }
 
     fn until_whole(&self) -> Result<()> {
@@ -279,6 +302,7 @@ impl Run<'_> {
         ensure!(self.docker(&of_node)? == image, "BROKER_IMAGE is ignored");
         // Uses one broker as bootstrap, and then the addresses that it advertises.
         self.there_and_back(&format!("{OTHER_HOST_ADDRESS}:9091"))?;
+        self.console(OTHER_HOST_ADDRESS)?;
         compose(&["down", "--volumes"])?;
         self.tell("BROKER_IMAGE and BROKER_HOST do what they should");
         Ok(())
