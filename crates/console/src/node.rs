@@ -42,6 +42,9 @@ pub trait Node: Send + Sync + 'static {
     /// The current metadata.
     fn image(&self) -> Arc<MetadataImage>;
 
+    /// Waits a limited time until the metadata have all committed changes. `false` if no controller answers.
+    fn catch_up(&self) -> Answer<'_, bool>;
+
     /// The last snapshot of the cluster.
     fn snapshot(&self) -> Answer<'_, Arc<Snapshot>>;
 

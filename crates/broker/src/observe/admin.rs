@@ -321,7 +321,7 @@ impl Cluster {
     }
 
     /// Whether a majority of the controllers answers. If so, this node has the newest metadata afterwards.
-    pub(crate) async fn has_majority(&self) -> bool {
+    pub async fn has_majority(&self) -> bool {
         let caught_up = tokio::time::timeout(METADATA_TIMEOUT, self.catch_up()).await;
         caught_up.unwrap_or(false)
     }

@@ -233,12 +233,17 @@ impl<S: Sync> FromRequestParts<S> for Changer {
 }
 
 impl Changer {
-    /// Waits for other changes with expected values on this node, so that only one of them finds these values.
+    /// Waits for other changes with expected values on this node, so that only one of them finds these values. Afterwards
+    /// the metadata of this node have all changes that other nodes have completed.
     pub(super) async fn turn(&self) -> Result<MutexGuard<'_, ()>> {
         let waiting = timeout(READ_TIMEOUT, self.api.changing.lock());
-        waiting
+        let turn = waiting
             .await
-            .map_err(|_| ApiError::busy("another change is in progress"))
+            .map_err(|_| ApiError::busy("another change is in progress"))?;
+        match self.node().catch_up().await {
+            true => Ok(turn),
+            false => Err(ApiError::unavailable("no controller has a majority")),
+        }
     }
 
     /// Changes the cluster as a Kafka client, for a limited time. `change` gets a clone of the client.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::Json;
+use dlog_metadata::PartitionImage;
 use dlog_view::events::{Event, Failover, Kind};
 use serde::{Deserialize, Serialize};
 
@@ -195,7 +196,7 @@ pub(super) async fn failover(
         let leader = now.leader.filter(|node| serving.contains(node));
         let is_new = failover
             .as_ref()
-            .is_some_and(|it| now.replicas.first() == Some(&it.node) && leader != Some(it.node));
+            .is_some_and(|it| has_taken_over(it, now, leader));
         without_leader += usize::from(leader.is_none());
         for node in &now.replicas {
             let Some(counts) = nodes.get_mut(node) else {
@@ -214,6 +215,13 @@ pub(super) async fn failover(
         nodes: nodes.into_values().collect(),
         without_leader,
     })
+}
+
+/// Whether another node leads a partition that the node of the failover would lead.
+fn has_taken_over(failover: &Failover<'_>, now: &PartitionImage, leader: Option<i32>) -> bool {
+    let node = failover.node;
+    let is_preferred = now.replicas.first() == Some(&node) && !now.adding.contains(&node);
+    is_preferred && leader != Some(node) && !failover.new_leaders.is_empty()
 }
 
 fn steps(failover: &Failover<'_>, is_in_sync: bool) -> FailoverSteps {

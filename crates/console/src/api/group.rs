@@ -69,6 +69,8 @@ pub(super) struct GroupDetails {
     topics: Vec<String>,
     /// Null while it is unknown. For a share group it includes later records that members have finished.
     lag: Option<GroupLag>,
+    /// Number of partitions with a member and records, and without a committed offset. `lag` leaves them out.
+    uncommitted_partitions: usize,
     /// The partition with the most unread records is first.
     partitions: Vec<OffsetRow>,
     page: Page,
@@ -174,6 +176,8 @@ pub(super) async fn read(
         .iter()
         .filter_map(|(lag, _)| *lag)
         .fold(Lag::default(), Lag::plus);
+    let is_uncommitted = |row: &OffsetRow| row.committed.is_none() && row.start != row.end;
+    let uncommitted = rows.iter().filter(|it| is_uncommitted(&it.1)).count();
     let (rows, page) = Page::cut(rows, query.after, query.limit, MAX_ROWS);
     let partitions = rows.into_iter().map(|(_, row)| row).collect();
     let mut topics: Vec<_> = owners.keys().map(|key| &key.0).collect();
@@ -192,7 +196,8 @@ pub(super) async fn read(
             .collect(),
         member_count: info.members.len(),
         topics: topics.into_iter().cloned().collect(),
-        lag: GroupLag::known(total),
+        lag: GroupLag::known(total).filter(|_| uncommitted == 0 || !offsets.is_empty()),
+        uncommitted_partitions: uncommitted,
         partitions,
         page,
     }))

@@ -181,10 +181,12 @@ pub(super) fn seen<'a>(
         let sum = topics
             .iter()
             .fold(Lag::default(), |sum, it| sum.plus(it.lag));
+        // Members without a commit may have any lag.
+        let is_known = summary.lag.is_some() && (summary.group.members == 0 || !topics.is_empty());
         SeenGroup {
             summary,
             topics,
-            lag: summary.lag.is_some().then_some(sum),
+            lag: is_known.then_some(sum),
         }
     });
     groups.collect()

@@ -208,7 +208,7 @@ fn serving_api(state: &ConsoleState, peer: &Peer, request: &Request) -> Result<A
             Err(ApiError::new(
                 status,
                 "stopping",
-                "this node is stopping",
+                "this node is stopping, or has left its cluster",
                 "Open the console of another node.",
             ))
         }

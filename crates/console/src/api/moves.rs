@@ -2,7 +2,7 @@
 //!
 //! Counts cover only the topics that the caller sees.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::Json;
@@ -33,6 +33,8 @@ pub(super) struct MoveList {
     page: Page,
     /// The nodes that are being removed.
     leaving: Vec<Leaving>,
+    /// The nodes that moves copy to, and that do not serve.
+    awaited_nodes: Vec<i32>,
 }
 
 /// A partition that is moving.
@@ -139,7 +141,10 @@ pub(super) async fn list(caller: Caller, Params(query): Params<PageQuery>) -> Js
             removing: now.removing.clone(),
             in_sync: now.isr.iter().copied().collect(),
         });
-    let (moves, page) = Page::cut(moves.collect(), query.after, query.limit, MAX_ROWS);
+    let moves: Vec<_> = moves.collect();
+    let targets = moves.iter().flat_map(|it| it.adding.iter().copied());
+    let awaited: BTreeSet<_> = targets.filter(|node| !image.is_active(*node)).collect();
+    let (moves, page) = Page::cut(moves, query.after, query.limit, MAX_ROWS);
     let nodes: Vec<_> = image
         .brokers()
         .filter(|it| it.is_leaving)
@@ -162,6 +167,7 @@ pub(super) async fn list(caller: Caller, Params(query): Params<PageQuery>) -> Js
         moves,
         page,
         leaving: leaving.collect(),
+        awaited_nodes: Vec::from_iter(awaited),
     })
 }
 

@@ -86,6 +86,8 @@ pub(super) struct ResetPlan {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Move {
     topic: String,
+    /// The id of the topic. Without it, any topic of that name fits.
+    topic_id: Option<String>,
     partition: i32,
     /// The committed offset; null without one.
     from: Option<Long>,
@@ -128,7 +130,15 @@ pub(super) async fn plan(
         let silent =
             || ApiError::unavailable(format!("the leader of {}-{} does not answer", key.0, key.1));
         let (from, ends) = (committed.get(&key).copied(), ends.ok_or_else(silent)?);
-        plan.add(key, from, offset, ends);
+        let topic_id = caller.topic(&key.0)?.id.to_string();
+        let planned = Move {
+            topic: key.0,
+            topic_id: Some(topic_id),
+            partition: key.1,
+            from: from.map(Long),
+            to: offset.map(Long),
+        };
+        plan.add(planned, ends);
     }
     if matches!(request.to, Target::Earliest | Target::Latest) {
         plan.adjusted = 0;
@@ -137,7 +147,9 @@ pub(super) async fn plan(
 }
 
 impl ResetPlan {
-    fn add(&mut self, key: PartitionKey, from: Option<i64>, wanted: Option<i64>, ends: Ahead) {
+    /// Adds a move, with its new offset limited to the log.
+    fn add(&mut self, planned: Move, ends: Ahead) {
+        let (from, wanted) = (planned.from.map(|it| it.0), planned.to.map(|it| it.0));
         let inside = |offset: i64| offset.min(ends.end).max(ends.start);
         let to = wanted.map(inside);
         self.adjusted += usize::from(to != wanted);
@@ -146,10 +158,8 @@ impl ResetPlan {
             self.repeated.0 = self.repeated.0.saturating_add((from - to).max(0));
         }
         self.moves.push(Move {
-            topic: key.0,
-            partition: key.1,
-            from: from.map(Long),
             to: to.map(Long),
+            ..planned
         });
     }
 }
@@ -242,7 +252,8 @@ fn by_topic(keys: impl IntoIterator<Item = PartitionKey>) -> Partitions {
     topics
 }
 
-/// Executes a plan. It is refused with 409 if the group has members, or if an offset is no longer the `from` of its move.
+/// Executes a plan. It is refused with 409 if the group has members, if a topic has another id, or if an offset is no longer the
+/// `from` of its move.
 #[cfg_attr(test, utoipa::path(post, path = "/group/offsets", params(GroupId), request_body = ResetExecution,
     responses((status = 204))))]
 pub(super) async fn execute(
@@ -307,7 +318,17 @@ fn check_move(
     if one.to.is_none() && one.from.is_some() {
         caller.require(Operation::Delete, Resource::group(group))?;
     }
-    if caller.topic(topic)?.partition(partition).is_none() || one.to.is_some_and(|to| to.0 < 0) {
+    let now = caller.topic(topic)?;
+    if one
+        .topic_id
+        .as_ref()
+        .is_some_and(|id| *id != now.id.to_string())
+    {
+        return Err(ApiError::changed(format!(
+            "the topic {topic} was deleted and created again"
+        )));
+    }
+    if now.partition(partition).is_none() || one.to.is_some_and(|to| to.0 < 0) {
         return Err(ApiError::invalid(format!(
             "{topic} has no partition {partition}, or the offset is negative"
         )));

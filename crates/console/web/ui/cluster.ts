@@ -84,10 +84,11 @@ export class Cluster {
     return this.nodes[id - 1] as Node;
   }
 
-  async add(flags: string[] = [], { program = DLOG, listener = "" } = {}): Promise<Node> {
+  async add(flags: string[] = [], { program = DLOG, listener = "", ports = {} } = {}): Promise<Node> {
     const id = this.nodes.length + 1;
     const joins = id > 1 ? ["--join", this.node(1).ports.peer ?? ""] : [];
     const node = new Node(join(this.folder, `node${id}`), ["--node-id", String(id), ...joins, ...flags], program);
+    node.ports = ports;
     this.nodes.push(node);
     await node.start([], listener);
     return node;

@@ -84,6 +84,32 @@ test("a paused node learns the times of its failover from the others", async () 
   expect(events.filter((it) => it.setting === "retention.ms")).toMatchObject([{ kind: "topic_configured", topics: ["orders"] }]);
 });
 
+test("a controller that starts again before it is fenced has a failover", async () => {
+  await cluster.untilHealthy();
+  const victim = (await api<Overview>(cluster.node(1), "overview")).controller ?? 1;
+  const others = cluster.nodes.filter((node) => node !== cluster.node(victim));
+  const killedMs = Date.now();
+  // Without a majority, no controller can fence it.
+  for (const node of others) node.process?.kill("SIGSTOP");
+  await cluster.node(victim).kill();
+  const starting = cluster.node(victim).start();
+  await expect
+    .poll(() =>
+      fetch(`${cluster.node(victim).url}health/live`).then(
+        (it) => it.status,
+        () => 0,
+      ),
+    )
+    .toBe(200);
+  for (const node of others) node.process?.kill("SIGCONT");
+  await starting;
+  await expect
+    .poll(async () => Number((await failover(1 + (victim % 3), victim))?.began_ms))
+    .toBeGreaterThan(killedMs - SLACK_MS);
+  const page = await open(`${cluster.node(1 + (victim % 3)).url}#/nodes/failover?node=${victim}`);
+  await shows(page, /is in sync again.*has started again.*It serves again/s);
+});
+
 test("a new page has the lag from before it opened", async () => {
   const page = await open(`${cluster.node(2).url}#/group?id=billing`);
   const lags = async () =>

@@ -84,3 +84,22 @@ test.runIf(process.env.UI_OLD_DLOG)("the page names what a node of an older rele
   await go(page, "#/topics/old");
   await shows(page, /size unknown.*from the old node/s);
 });
+
+test.runIf(process.env.UI_OLD_DLOG)("the pages that ask all nodes name the older one", async () => {
+  const node = mixed.node(2);
+  await mixed.run(["topic", "create", "both", "--partitions", "4"]);
+  await mixed.produce(
+    "both",
+    [0, 1, 2, 3].map((partition) => ({ value: "paid", partition })),
+  );
+  const page = await open(node.url);
+  for (const [fragment, text] of [
+    ["#/transactions", /Node 1 has a release without the console.*lacks the transactions there/],
+    ["#/topics/both/timeline", /have no counts.*about 2 offsets.*It lacks 2 partitions/s],
+    ["#/group?id=old-group", /Node 1 has a release without the console.*has an older release/s],
+    ["#/", "Shaded: Node 1 has a release without the console"],
+  ] as const) {
+    await go(page, fragment);
+    await shows(page, text);
+  }
+});

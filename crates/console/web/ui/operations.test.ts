@@ -2,7 +2,7 @@
 
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { NodeList, Overview, TopicDetails, TransactionList } from "../src/api/types";
+import type { GroupList, NodeList, Overview, ResetPlan, TopicDetails, TransactionList } from "../src/api/types";
 import { button, check, go, open, rows, shows } from "./browser";
 import { api, Cluster, end, request } from "./cluster";
 import { writeHanging } from "./hanging";
@@ -50,6 +50,23 @@ test("a setting is changed for all nodes and for one, and the second of two user
   await go(page, "#/settings");
   await shows(rows(page, "Settings"), /broker\.session\.timeout\.ms\s+30000 \(30 s\)\s+given at the start\s+2000/);
   await check(page, "settings");
+});
+
+test("a node whose metadata are behind notices the change of another user", async () => {
+  const { controller } = await api<Overview>(cluster.node(1), "overview");
+  const [first, second] = [cluster.node(controller ?? 1), cluster.node(controller === 3 ? 2 : 3)];
+  let expected: string | null = null;
+  for (const value of ["86400001", "86400002", "86400003"]) {
+    const change = { name: "log.roll.ms", expected, value };
+    second.process?.kill("SIGSTOP");
+    const made = await request(first, "PATCH", "settings", change);
+    const late = request(second, "PATCH", "settings", { ...change, value: "2d" });
+    // During this round trip, the late request reaches the socket of the stopped node.
+    await api(first, "session").finally(() => second.process?.kill("SIGCONT"));
+    expect([made.status, (await late).status]).toEqual([204, 409]);
+    expected = value;
+  }
+  expect((await request(first, "PATCH", "settings", { name: "log.roll.ms", expected, value: null })).status).toBe(204);
 });
 
 test("records are deleted after a plan, which is made again when another user was quicker", async () => {
@@ -224,4 +241,41 @@ test("a new node gets its share, and is removed under load without an error of a
   await expect.poll(() => load.lines.length).toBeGreaterThan(written + 240);
   expect(new Set(load.lines)).toEqual(new Set(["written"]));
   expect(await cluster.run(["consume", "single", "--from", "beginning"])).toBe("only copy\n");
+});
+
+test("a move names the node that it waits for, and the removal of that node gives it another target", async () => {
+  await cluster.run(["topic", "create", "waiting", "--replicas", "2"]);
+  await (await cluster.add(FLAGS)).kill();
+  const [id, expected = []] = [cluster.nodes.length, (await partitionsOf("waiting"))[0]?.replicas];
+  await api(cluster.node(1), "moves", { topic: "waiting", partition: 0, expected, replicas: [expected[0], id] });
+  const page = await open(url("#/nodes/moves"));
+  await shows(page, `Moves wait for node ${id}`);
+  await api(cluster.node(1), `nodes/${id}/removal`, { replicas: 1 });
+  await shows(page.locator("h1"), "No partition is moving.");
+  await expect.poll(async () => (await api<NodeList>(cluster.node(1), "nodes")).nodes.map((it) => it.id)).toEqual([1, 2, 3]);
+  expect((await partitionsOf("waiting"))[0]?.replicas).toHaveLength(2);
+});
+
+test("a plan for a topic that was deleted and created again is refused", async () => {
+  await cluster.run(["produce", "again"], "line\n");
+  await cluster.addGroup("planner", "orders");
+  const { moves } = await api<ResetPlan>(cluster.node(1), "group/offsets/plan?id=planner", { to: "latest", topic: "again" });
+  await cluster.run(["topic", "delete", "again"]);
+  await cluster.run(["topic", "create", "again"]);
+  expect((await request(cluster.node(1), "POST", "group/offsets?id=planner", { moves })).status).toBe(409);
+});
+
+test("records that a member has never committed are no lag of 0", async () => {
+  await cluster.run(["topic", "create", "untouched", "--partitions", "2"]);
+  await cluster.produce(
+    "untouched",
+    [0, 1].map((partition) => ({ value: "unread", partition })),
+  );
+  await librdkafka(cluster, [{ kind: "consume", topic: "untouched", group: "idle", commits: false }]);
+  const page = await open(url("#/group?id=idle"));
+  await shows(page.locator("h1"), "has 1 member. Its lag is unknown.");
+  await shows(page, "It has no committed offset in 2 partitions with records");
+  await expect
+    .poll(async () => (await api<GroupList>(cluster.node(1), "groups?filter=idle")).groups)
+    .toMatchObject([{ members: 1, lag: null }]);
 });

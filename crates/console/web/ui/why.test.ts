@@ -120,8 +120,7 @@ test("each cause is named first within 30 s, and a healthy group gets none", { t
     .toHaveLength(LIBRARIES.length);
   // Hanging and missing commits are defined by the time without a commit.
   if (IS_FULL) await sleep(60_000);
-  // Members with one client id and address are told apart by 30 s of their fetches.
-  const limit = (group: string) => (group === "same-address" ? 40 : group.endsWith("healthy") && !IS_FULL ? 18 : 30);
+  const limit = (group: string) => (group.endsWith("healthy") && !IS_FULL ? 18 : 30);
   const found = await Promise.all(
     [...expected.keys()].map(async (group) => [group, ...(await firstCause(group, limit(group)))] as const),
   );

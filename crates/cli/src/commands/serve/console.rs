@@ -89,6 +89,10 @@ impl Node for ThisNode {
         self.broker.image()
     }
 
+    fn catch_up(&self) -> Answer<'_, bool> {
+        Box::pin(self.broker.cluster.has_majority())
+    }
+
     fn snapshot(&self) -> Answer<'_, Arc<Snapshot>> {
         Box::pin(self.broker.view.snapshot())
     }

@@ -274,6 +274,7 @@ export interface GroupDetails {
   partitions: OffsetRow[];
   state: string;
   topics: string[];
+  uncommitted_partitions: number;
   version: string;
 }
 export interface GroupLag {
@@ -361,8 +362,10 @@ export interface Move {
   partition: number;
   to?: Long | null;
   topic: string;
+  topic_id?: string | null;
 }
 export interface MoveList {
+  awaited_nodes: number[];
   leaving: Leaving[];
   moves: MoveRow[];
   page: Page;

@@ -92,7 +92,7 @@ function Banners({ failure }: { failure?: Failure }): JSX.Element {
         <Warning>
           {failure.code === "starting"
             ? `Node ${here} is starting. ${startText(failure)}`
-            : `Node ${here} ${failure.code === "stopping" ? "is stopping" : "does not answer"}.`}{" "}
+            : `Node ${here} ${failure.code === "stopping" ? "is stopping, or has left its cluster" : "does not answer"}.`}{" "}
           The values below are old, and the page keeps trying. {names.length > 0 && `Also with a console: ${names.join(", ")}.`}
         </Warning>
       )}

@@ -23,6 +23,11 @@ export function setQuery(changes: Query, replace = false): void {
 export const session = signal<Session | undefined>(undefined);
 export const overview = signal<Overview | undefined>(undefined);
 
+/** The nodes whose release has no console. */
+export const olderNodes = computed(() =>
+  (overview.value?.nodes ?? []).filter((node) => node.contact === "older_release").map((node) => node.id),
+);
+
 /** Reads the browser's storage, which its settings may forbid. */
 export function stored(key: string): string | null {
   try {

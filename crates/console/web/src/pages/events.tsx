@@ -13,8 +13,8 @@ import { type Column, Pager, Table } from "../parts/table";
 import { Flag } from "../parts/values";
 
 const PAGE_ROWS = 100;
-const PROBLEMS = ["node_ended", "node_silent", "node_fenced", "leaders_lost", "isr_shrank"];
-const FAILOVERS = ["node_ended", "node_silent", "node_fenced", "node_stopping"];
+const PROBLEMS = ["node_ended", "node_silent", "node_fenced", "node_restarted", "leaders_lost", "isr_shrank"];
+const FAILOVERS = ["node_ended", "node_silent", "node_fenced", "node_stopping", "node_restarted"];
 
 function textOf({ kind, node, controller, setting, count, topic_count }: EventRow): string {
   const [partitions, replicas, topics] = [counted(count, "partition"), counted(count, "replica"), counted(topic_count, "topic")];
@@ -22,6 +22,7 @@ function textOf({ kind, node, controller, setting, count, topic_count }: EventRo
     node_ended: `The process of node ${node} ended`,
     node_silent: `Node ${node} gave its last answer`,
     node_started: `Node ${node} started`,
+    node_restarted: `Node ${node} started again before it was fenced`,
     node_serves: `Node ${node} began to serve`,
     node_stopping: `Node ${node} began to stop`,
     node_fenced: `The controller${controller == null ? "" : `, node ${controller},`} fenced node ${node}`,

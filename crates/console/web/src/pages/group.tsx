@@ -7,7 +7,7 @@ import { address, dlog, session, useView } from "../frame/state";
 import { topicHref } from "../lib/address";
 import { counted, durationText, whole } from "../lib/format";
 import { lacks } from "../parts/dialog";
-import { Action, Failed, Head, Panel } from "../parts/layout";
+import { Action, Failed, Head, OlderNodes, Panel } from "../parts/layout";
 import { Plot, type Point, withPoint } from "../parts/plot";
 import { type Column, Pager, Table } from "../parts/table";
 import { Flag, Lag, LagRecords, lagText, Name, Num } from "../parts/values";
@@ -55,12 +55,12 @@ function Committed({ row: { committed, start } }: { row: OffsetRow }): JSX.Eleme
   );
 }
 
-function stateText({ lag, member_count, topics, kind }: GroupDetails): string {
+function stateText({ lag, member_count, topics, kind, uncommitted_partitions }: GroupDetails): string {
   const members = member_count === 0 ? "no members" : counted(member_count, "member");
   if (topics.length === 0) return `has ${members} and no offsets.`;
   if (!lag || (lag.records === "0" && lag.unknown_partitions > 0)) return `has ${members}. Its lag is unknown.`;
-  if (lag.records === "0") return `has ${members} and no lag.`;
-  const bound = (lag.unknown_partitions > 0 && "at least ") || (kind === "share" && "at most ") || "";
+  if (lag.records === "0") return `has ${members} and no lag${uncommitted_partitions > 0 ? " where it has committed" : ""}.`;
+  const bound = (lag.unknown_partitions + uncommitted_partitions > 0 && "at least ") || (kind === "share" && "at most ") || "";
   return `has ${members} and a lag of ${bound}${lagText(lag)}.`;
 }
 
@@ -95,6 +95,13 @@ export function GroupPage({ id }: { id: string }): JSX.Element {
         </Action>
       </Head>
       <Failed action="Cannot show the group" failure={failure} />
+      <OlderNodes effect="causes of a lag may be missing" />
+      {data.uncommitted_partitions > 0 && (
+        <p class="note">
+          It has no committed offset in {counted(data.uncommitted_partitions, "partition")} with records, so its lag there is
+          unknown.
+        </p>
+      )}
       <UndoNote group={id} blocked={blocked} onUndo={(undo) => setReset({ undo })} />
       <div class="columns">
         <div class="stack">

@@ -4,11 +4,11 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { change, read } from "../api/client";
 import type { Abort, TransactionList, TransactionRow } from "../api/types";
-import { address, dlog, useView } from "../frame/state";
+import { address, dlog, olderNodes, useView } from "../frame/state";
 import { groupHref, topicHref } from "../lib/address";
 import { counted, durationText, whole } from "../lib/format";
 import { type Change, ChangeDialog } from "../parts/dialog";
-import { Action, Head, Warning } from "../parts/layout";
+import { Action, Head, OlderNodes, Warning } from "../parts/layout";
 import { List, useList } from "../parts/list";
 import { type Column, Table } from "../parts/table";
 import { Flag, Name } from "../parts/values";
@@ -91,7 +91,8 @@ export function TransactionsPage(): JSX.Element {
         title={list.data ? headline(list.data) : "Transactions"}
         facts="Readers of committed records wait at the oldest open transaction of a partition. No coordinator will end a hanging one."
       />
-      {list.data?.is_incomplete && (
+      <OlderNodes effect="this list lacks the transactions there" />
+      {list.data?.is_incomplete && olderNodes.value.length === 0 && (
         <Warning>Transactions may be missing: a node is silent, is loading them, or has more than 20,000.</Warning>
       )}
       <List what="transactions" list={list}>

@@ -3,7 +3,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useId, useState } from "preact/hooks";
 import type { Failure } from "../api/client";
-import { overview, session } from "../frame/state";
+import { olderNodes, overview, session } from "../frame/state";
 import { sentence } from "../lib/format";
 import { Icon } from "./icon";
 import { Flag } from "./values";
@@ -161,6 +161,18 @@ export function Frozen(): JSX.Element | null {
   return (
     <Warning>
       No controller has a majority, so no failure gets an event or new leaders. The list of nodes shows which are down.
+    </Warning>
+  );
+}
+
+/** Names the nodes whose release has no console, and the effect on this page. */
+export function OlderNodes({ effect }: { effect: string }): JSX.Element | null {
+  const nodes = olderNodes.value;
+  if (nodes.length === 0) return null;
+  return (
+    <Warning>
+      {nodes.length === 1 ? `Node ${nodes[0]} has` : `Nodes ${nodes.join(", ")} have`} a release without the console. Until the
+      upgrade, {effect}.
     </Warning>
   );
 }

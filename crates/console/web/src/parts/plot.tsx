@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { apiAddress, now } from "../api/client";
 import { usePoll } from "../api/poll";
 import type { History, HistoryGap } from "../api/types";
-import { historySpan, zone } from "../frame/state";
+import { historySpan, olderNodes, zone } from "../frame/state";
 import type { Query } from "../lib/address";
 import { secondsText } from "../lib/time";
 import { Pick } from "./layout";
@@ -63,7 +63,8 @@ function clock(ms: number | string): string {
 }
 
 function gapText({ node, reason, from_ms, until_ms }: HistoryGap): string {
-  if (reason === "silent") return `Node ${node} does not answer, so its part is missing.`;
+  const silence = olderNodes.value.includes(node) ? "has a release without the console" : "does not answer";
+  if (reason === "silent") return `Node ${node} ${silence}, so its part is missing.`;
   if (reason === "started") return `Node ${node} started at ${clock(until_ms)}, so its earlier part is missing.`;
   return `Node ${node} recorded nothing from ${clock(from_ms)} to ${clock(until_ms)}.`;
 }

@@ -25,6 +25,7 @@ const BEGINNINGS: Record<string, [string, string]> = {
   node_ended: ["is gone", "Its port refuses connections."],
   node_silent: ["stops responding", "This is its last answer."],
   node_stopping: ["begins to stop", "It hands over its partitions."],
+  node_restarted: ["has started again", "It was not fenced, so no node knows when its process ended."],
   node_fenced: ["is lost", "No node remembers since when."],
 };
 
@@ -63,10 +64,11 @@ function stepsOf(it: FailoverSteps, own: NodePartitions | undefined): Step[] {
 function headline(it: FailoverSteps, own: NodePartitions | undefined): string {
   if (!own) return `Node ${it.node} has left the cluster.`;
   const since = (endMs: number): string => durationText(endMs - Number(it.began_ms));
+  const isRestart = it.cause === "node_restarted";
   if (it.serves_ms == null)
-    return `Node ${it.node} ${it.started_ms == null ? `has been away for ${since(now())}` : "is starting"}.`;
+    return `Node ${it.node} ${it.started_ms == null && !isRestart ? `has been away for ${since(now())}` : "is starting"}.`;
   if (it.in_sync_ms == null) return `Node ${it.node} is catching up. ${Math.floor((own.in_sync / own.replicas) * 100)}% in sync.`;
-  return `Node ${it.node} was away for ${since(Number(it.serves_ms))}, and is in sync again.`;
+  return `Node ${it.node} ${isRestart ? "has restarted" : `was away for ${since(Number(it.serves_ms))}`}, and is in sync again.`;
 }
 
 function Steps({ steps }: { steps: Step[] }): JSX.Element {

@@ -11,7 +11,7 @@ import { topicHref } from "../../lib/address";
 import { counted, sizeText, whole } from "../../lib/format";
 import { partitionsOf } from "../../lib/shell";
 import { blockedBy, type Change, ChangeDialog, Field } from "../../parts/dialog";
-import { Action, Failed, Head, Panel } from "../../parts/layout";
+import { Action, Failed, Head, Panel, Warning } from "../../parts/layout";
 import { type Column, Pager, Table } from "../../parts/table";
 import { rebalancing } from "./rebalance";
 import { KeepDialog } from "./removal";
@@ -50,6 +50,11 @@ export function Progress(): JSX.Element {
       {data?.leaving.map((it) => (
         <Removal key={it.node} leaving={it} onKeep={() => setKept(it.node)} />
       ))}
+      {data && data.awaited_nodes.length > 0 && (
+        <Warning>
+          Moves wait for {nodesText(data.awaited_nodes)}. Start it, or remove it so that other nodes take its place.
+        </Warning>
+      )}
       {rebalancing.value && (
         <p class="note row">
           <span class="grow">

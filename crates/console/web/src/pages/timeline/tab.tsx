@@ -9,7 +9,7 @@ import { address, curl, dlog, setQuery, useView, zone } from "../../frame/state"
 import { groupHref, type Query } from "../../lib/address";
 import { counted, rateText, whole } from "../../lib/format";
 import { secondsText } from "../../lib/time";
-import { Failed, Panel, Pick, Warning } from "../../parts/layout";
+import { Failed, OlderNodes, Panel, Pick, Warning } from "../../parts/layout";
 import { Plot } from "../../parts/plot";
 import { Pager } from "../../parts/table";
 import { Lag, Name } from "../../parts/values";
@@ -68,6 +68,7 @@ function usePosition(topic: string, id: string | undefined): Map<number, number>
 
 function Notes({ all, isPresent }: { all: Density; isPresent: boolean }): JSX.Element {
   const sum = (side: "before" | "after"): number => all.partitions.reduce((sum, row) => sum + Number(row[side] ?? 0), 0);
+  const uncounted = all.partitions.filter((row) => !row.counts).length;
   const notes = [
     all.partitions.length < all.partition_count &&
       `The histogram is a sample of ${all.partitions.length} of ${whole(all.partition_count)} partitions.`,
@@ -75,6 +76,7 @@ function Notes({ all, isPresent }: { all: Density; isPresent: boolean }): JSX.El
       totals(all).reduce((sum, count) => sum + count, 0),
       "offset",
     )}, by the timestamps of producers. Each record has one, and so has the end of each transaction.`,
+    uncounted > 0 && `It lacks ${counted(uncounted, "partition")}.`,
     sum("before") > 0 && `About ${whole(sum("before"))} are older.`,
     all.is_compacted && "Compaction removes records, and their offsets still count.",
   ];
@@ -150,6 +152,7 @@ export function TimelineTab({ topic: { name, partition_count: count } }: { topic
   return (
     <div class="stack">
       <Failed action="Cannot count the records" failure={failure ?? paged.failure} />
+      <OlderNodes effect="partitions with their leader there have no counts" />
       <Panel
         tools={
           <>
