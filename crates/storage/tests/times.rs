@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use dlog_storage::disk::SimDisk;
-use dlog_storage::{FlushPolicy, Flusher, Log, LogConfig, LogEnv, NewRecord};
+use dlog_storage::{FlushPolicy, Flusher, Log, LogConfig, LogEnv, NewRecord, UnpackedTimes};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -105,7 +105,16 @@ fn check(log: &Log, known: &[i64], what: &str) {
         estimates.is_sorted() && estimates.iter().all(|it| range.contains(it)),
         "{what}: {estimates:?}"
     );
+    let mut last = UnpackedTimes::default();
     for wanted in (0..1_100).step_by(97) {
+        // The records of a batch before the start of the log count for its times.
+        if start == 0 {
+            assert_eq!(
+                log.offset_at_with(wanted, &mut last, |_, _| true).unwrap(),
+                first(wanted).map_or(known.len() as i64, |it| it.0),
+                "{what}: {wanted}"
+            );
+        }
         assert_eq!(
             found(log.offset_for_timestamp(wanted).unwrap()),
             first(wanted),

@@ -3,6 +3,7 @@
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Density } from "../src/api/types";
+import { totals } from "../src/pages/timeline/density";
 import { button, check, open, PHONE, rows, shows } from "./browser";
 import { api, Cluster, IS_FULL } from "./cluster";
 import { java } from "./programs";
@@ -109,11 +110,13 @@ test("a peak is selected, and exactly its records are read", async () => {
   const times = [...quiet, ...Array.from({ length: 6000 }, (_, at) => beganMs + 600_000 + at * 10)].sort(
     (one, other) => one - other,
   );
+  // The producer writes a few large batches, and the peak lies inside them.
   await cluster.produce(
     "clicks",
     times.map((timestamp_ms, at) => ({ value: `click ${at}`, partition: at % 4, timestamp_ms })),
-    ["--batch-bytes", "500"],
   );
+  const whole = await api<Density>(cluster.node(2), `topics/clicks/density?from_ms=${beganMs}&until_ms=${beganMs + 1_200_000}`);
+  expect(totals(whole)).toEqual(Array.from({ length: 120 }, (_, at) => (at >= 60 && at < 66 ? 1020 : 20)));
   await cluster.run(["group", "reset-offsets", "counter", "--topic", "clicks", "--to-offset", "1900", "--execute"]);
   const page = await open(url("#/topics/clicks/timeline?span=30m"));
   await shows(page, /counter.*The plot has about 8,400 offsets/s);
@@ -132,8 +135,8 @@ test("a peak is selected, and exactly its records are read", async () => {
   await shows(page.locator(".panel [role=status]"), `${selected().count.toLocaleString("en")} offsets`);
   await check(page, "timeline");
   await button(page, "Select the peak").click();
+  await expect.poll(() => selected().until - selected().from).toBeLessThanOrEqual(75_000);
   const { from, until, count } = selected();
-  expect(until - from).toBeLessThanOrEqual(75_000);
   await shows(page.locator(".panel [role=status]"), `${count.toLocaleString("en")} offsets`);
   const { partitions } = await api<Density>(cluster.node(2), `topics/clicks/density?from_ms=${from}&until_ms=${until}`);
   const estimate = partitions.flatMap((it) => it.counts ?? []).reduce((sum, count) => sum + count);

@@ -72,6 +72,7 @@ pub use read::{LogSlice, ReadLimit, Records, SliceBytes, TimestampOffset};
 pub use report::{Cut, RecoveryReport, Truncation};
 pub use role::Role;
 pub use spans::BatchSpan;
+pub use timeline::UnpackedTimes;
 pub use transactions::Committed;
 pub use trim::RetentionReport;
 

@@ -199,7 +199,7 @@ impl LogCore {
     /// since: a trim, truncation or compaction may have removed the files during the read.
     pub(super) fn retry_if_replaced<T>(
         &self,
-        read: impl Fn(&SegmentList) -> Result<T>,
+        mut read: impl FnMut(&SegmentList) -> Result<T>,
     ) -> Result<T> {
         loop {
             let segments = self.segments.load();
@@ -520,7 +520,7 @@ fn frame_records(segment: &Segment, frame: &Frame) -> Result<Vec<Record>> {
 }
 
 /// The records of a frame, checksum verified.
-fn all_records(segment: &Segment, frame: &Frame) -> Result<Vec<Record>> {
+pub(super) fn all_records(segment: &Segment, frame: &Frame) -> Result<Vec<Record>> {
     if segment.format() == Format::V1 {
         return Ok(vec![read_v1(segment, frame)?]);
     }
