@@ -158,13 +158,17 @@ test("timestamps from 1970 and from next year, and compacted topics, are labelle
     "--config",
     "message.timestamp.after.max.ms=400d",
   ]);
+  // Each record has its own key, so that a compaction during the test removes none.
   for (const [timestamp_ms, count] of [
     [5, 3],
     [Date.now() - 60_000, 10],
     [Date.now() + 31_536_000_000, 1],
     [Date.now(), 4],
   ])
-    await cluster.produce("odd", Array(count).fill({ key: "k", value: "v", timestamp_ms }));
+    await cluster.produce(
+      "odd",
+      Array.from({ length: count ?? 0 }, (_, at) => ({ key: `${timestamp_ms} ${at}`, value: "v", timestamp_ms })),
+    );
   const page = await open(url("#/topics/odd/timeline?span=5m"), PHONE);
   await shows(page, /About 5 offsets are not shown.*about 10 offsets.*About 3 are older\. Compaction removes records/s);
   await check(page, "phone-timeline");
