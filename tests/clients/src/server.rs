@@ -568,8 +568,9 @@ fn must_run(child: &mut Child, log: &Path) -> Result<()> {
     match child.try_wait()? {
         None => Ok(()),
         Some(status) => bail!(
-            "the server ended by itself ({status}), see {}",
-            log.display()
+            "the server ended by itself ({status}), see {}:\n{}",
+            log.display(),
+            tail(log)
         ),
     }
 }

@@ -40,9 +40,19 @@ fn nodes_outlive_their_certificates_and_an_emptied_one_joins_again() {
     // Open connections go on, and refused ones move no leader.
     write().unwrap();
     let emptied = addresses.iter().position(|one| *one != before).unwrap();
+    let warnings = |cluster: &Cluster| {
+        cluster
+            .log(emptied)
+            .unwrap()
+            .matches("certificate_expired")
+            .count()
+    };
+    let earlier = warnings(&cluster);
     cluster.kill(emptied).unwrap();
     fs::remove_dir_all(cluster.data_dir(emptied)).unwrap();
     cluster.launch(emptied).unwrap();
+    // A start during the renewal could read the new key with the old certificate, and would fail.
+    wait_for("the start", || (warnings(&cluster) > earlier).then_some(())).unwrap();
 
     secured.renew(&binary().unwrap()).unwrap();
     cluster.until_whole().unwrap();
