@@ -258,14 +258,17 @@ impl Planner<'_> {
 
     /// The next moves away from brokers that are being removed. `None` when they have no replicas any more.
     pub(crate) fn empty_leaving(&self) -> Option<Vec<MetadataRecord>> {
-        let is_leaving = |node: &i32| self.image.broker(*node).is_some_and(|one| one.is_leaving);
         let concerned = |now: &PartitionState| {
             now.replicas
                 .iter()
-                .any(|node| is_leaving(node) && !now.removing.contains(node))
+                .any(|node| self.is_leaving(*node) && !now.removing.contains(node))
         };
         let moves = self.next_moves(self.partitions(), &|now, load| {
-            let leaving = now.replicas.iter().copied().find(|node| is_leaving(node))?;
+            let leaving = now
+                .replicas
+                .iter()
+                .copied()
+                .find(|node| self.is_leaving(*node))?;
             let next = load.least(|node| !now.replicas.contains(&node))?;
             concerned(now).then(|| replaced(now, leaving, next))
         });
@@ -324,9 +327,8 @@ impl Planner<'_> {
 
     /// The target of a move, with another node in the place of a leaving one that is still copying. That node may never return.
     fn without_leaving_target(&self, now: &PartitionState, load: &Load) -> Option<Vec<i32>> {
-        let is_leaving = |node: i32| self.image.broker(node).is_some_and(|it| it.is_leaving);
         let mut copying = now.adding.iter().filter(|node| !now.isr.contains(node));
-        let leaving = *copying.find(|node| is_leaving(**node))?;
+        let leaving = *copying.find(|node| self.is_leaving(**node))?;
         let next =
             load.least(|node| !now.replicas.contains(&node) || now.removing.contains(&node))?;
         let staying = now
@@ -338,6 +340,10 @@ impl Planner<'_> {
                 .map(|node| if *node == leaving { next } else { *node })
                 .collect(),
         )
+    }
+
+    fn is_leaving(&self, node: i32) -> bool {
+        self.image.broker(node).is_some_and(|it| it.is_leaving)
     }
 
     fn rack(&self, node: i32) -> Option<&str> {

@@ -1,6 +1,6 @@
 //! The last fetches of a connection, for the search for the cause of a lag.
 //!
-//! *A fetch costs two atomic operations.* Positions are noted only for a minute after a question about this client.
+//! *A fetch costs two atomic operations and one reading of the clock.* Positions are noted only for a minute after a question about this client.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -41,11 +41,15 @@ impl FetchNotes {
     }
 
     /// Notes the topic, partition and offset of each position of a fetch, if the connection is watched.
-    pub(crate) fn asked(&self, now_ms: i64, positions: impl Iterator<Item = (Uuid, i32, i64)>) {
-        let until_ms = self.watched_until_ms.load(Relaxed);
-        if until_ms == 0 {
+    pub(crate) fn asked(
+        &self,
+        clock: impl FnOnce() -> i64,
+        positions: impl Iterator<Item = (Uuid, i32, i64)>,
+    ) {
+        if self.watched_until_ms.load(Relaxed) == 0 {
             return;
         }
+        let now_ms = clock();
         let mut watch = self.watch.lock();
         if now_ms > self.watched_until_ms.load(Relaxed) {
             self.watched_until_ms.store(0, Relaxed);

@@ -1,5 +1,6 @@
 //! The facts about a group, and the terms that all causes share.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -302,7 +303,7 @@ impl Facts {
         let has_no_age = |it: &Partition| {
             it.unread() > 0 && it.log.is_some_and(|log| log.age_ms.is_none()) && !it.has_caught_up()
         };
-        let fetched = self.fetched_offsets();
+        let fetched = LazyCell::new(|| self.fetched_offsets());
         let is_unread = |it: &Partition| {
             let end = it.before.map(|it| it.end).or(it.log.map(|it| it.end));
             it.committed.is_none()

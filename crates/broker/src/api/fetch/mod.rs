@@ -101,7 +101,7 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
         .filter_map(|it| Some((it.partition()?.topic_id, it.wanted.index, it.wanted.offset)));
     ctx.connection
         .fetches
-        .asked(ctx.state.monotonic_ms(), positions);
+        .asked(|| ctx.state.monotonic_ms(), positions);
     let mut waits = Waits::default();
     let evaluation = evaluate(&request, ctx, targets, &mut waits).await;
     let sessions = &ctx.state.fetch_sessions;

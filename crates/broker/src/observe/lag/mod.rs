@@ -5,9 +5,8 @@
 //! Only the coordinator of a group shows its lag, so sums over all nodes are right.
 //!
 //! Invariants: a scrape reads memory only. Leaders are asked only while the metrics are scraped, a console is open, or the history is
-//! recorded. The age of a
-//! record is read (the header of one batch) only if the group has moved since the last time: a group that stands still costs no disk
-//! access, however old its records are.
+//! recorded. The age of a record is read (the header of one batch) only if the group has moved since the last time, or a transaction
+//! is open in the partition. Otherwise a group that stands still costs no disk access, however old its records are.
 
 mod ahead;
 
