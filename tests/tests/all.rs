@@ -22,6 +22,7 @@ mod history_generated;
 mod history_planted;
 mod hostile;
 mod log_command;
+mod lost_copies;
 mod node_changes;
 mod open_files;
 mod permissions;

@@ -7,7 +7,9 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use dlog_system_tests::command::Cli;
-use dlog_system_tests::server::{Server, ServerOptions};
+use dlog_system_tests::server::ServerOptions;
+
+use crate::lost_copies::until_restored;
 
 /// Runs a command that must fail with this code and name this cause.
 fn refused(cli: Cli, args: &[&str], code: i32, cause: &str) {
@@ -35,17 +37,6 @@ fn recover(cli: Cli, args: &[&str]) {
         "{}",
         String::from_utf8_lossy(&log)
     );
-}
-
-fn until_restored(server: &Server) -> Cli {
-    let cli = Cli::new(server.kafka);
-    let is_restored = || {
-        server
-            .metric("dlog_remote_restoring_partitions")
-            .is_ok_and(|count| count == 0.0)
-    };
-    dlog_system_tests::wait_for("the restore", || is_restored().then_some(())).unwrap();
-    cli
 }
 
 #[test]

@@ -270,7 +270,11 @@ impl Archive {
     /// # Errors
     /// When the mark cannot be read.
     pub async fn recovered_as(&self) -> Result<Option<String>> {
+        Ok(self.recovered_mark().await?.map(|mark| mark.cluster))
+    }
+
+    pub(crate) async fn recovered_mark(&self) -> Result<Option<RecoveredMark>> {
         let mark = self.read::<RecoveredMark>(&self.names.recovered()).await?;
-        Ok(mark.map(|(mark, _)| mark.cluster))
+        Ok(mark.map(|(mark, _)| mark))
     }
 }

@@ -28,6 +28,8 @@ pub struct Activity {
     pub last_write_ms: Option<i64>,
     /// Until this time a living cluster may be silent.
     pub alive_until_ms: i64,
+    /// The last write of the metadata.
+    pub(crate) metadata_ms: Option<i64>,
     /// By the id of the node.
     last_tails: BTreeMap<i32, LastTail>,
 }
@@ -43,6 +45,17 @@ struct LastTail {
 }
 
 impl Activity {
+    /// The longest time for which a living node may be silent, in ms.
+    pub(crate) fn silence_ms(&self) -> i64 {
+        self.last_write_ms
+            .map_or(ALIVE_MS, |ms| self.alive_until_ms - ms)
+    }
+
+    /// The time of a node's last tail.
+    pub(crate) fn last_tail_ms(&self, node: i32) -> Option<i64> {
+        Some(self.last_tails.get(&node)?.written_ms)
+    }
+
     /// The time before which the store has all records of a cluster with these leaders, if that is known.
     ///
     /// Other nodes count too, if they may have led since the last tail of a leader. That leader may have been out of sync then, and
@@ -152,6 +165,7 @@ pub async fn activity(archive: &Archive) -> Result<Activity> {
         .max();
     let mut activity = Activity {
         last_write_ms,
+        metadata_ms: metadata.last().map(|one| one.written_ms),
         ..Activity::default()
     };
     let mut last_of_node: BTreeMap<&str, &Listed> = BTreeMap::new();
@@ -222,7 +236,7 @@ pub async fn check_owner(archive: &Archive, own: &MetadataImage) -> Result<()> {
 ///
 /// # Errors
 /// When the cluster is alive, or the store fails. With `needs_successor`, also when the cluster that was recovered from it has no
-/// backup here: it may still be restoring.
+/// backup here: it may still be restoring. The same holds if it was recovered with a loss, whose records may be here.
 pub async fn deletable(
     archive: &Archive,
     now_ms: i64,
@@ -234,7 +248,13 @@ pub async fn deletable(
             "the cluster {id} has just written to the store: stop its nodes, or remove their dlog.remote.url, and wait for two minutes"
         )));
     }
-    if let Some(new) = archive.recovered_as().await?.filter(|_| needs_successor) {
+    if let Some(mark) = archive.recovered_mark().await?.filter(|_| needs_successor) {
+        let (new, lacking) = (mark.cluster, mark.lacking_partitions);
+        if lacking > 0 {
+            return Err(Error::Refused(format!(
+                "the cluster {new} was recovered from {id} with a loss in {lacking} partitions, whose records may still be here: `dlog recover --read-only --cluster {id}` serves a backup. If they are not needed, add --without-successor"
+            )));
+        }
         let successor = Archive::new(archive.store.clone(), &new)?;
         let backups = successor.list_backups().await?.backups;
         if backups.iter().all(|backup| backup.lacking_partitions > 0) {

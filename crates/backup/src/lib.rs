@@ -9,6 +9,7 @@
 //! | `manifests` | changes the manifest of a partition ([`OpenManifest`]) |
 //! | `backups` | writes, reads, lists, copies and deletes backups |
 //! | `newest` | the newest state of partitions, from manifests and tails |
+//! | [`losses`] | the partitions whose newest state lacks records |
 //! | [`clusters`] | finds the clusters in a store, and deletes one |
 //! | [`recovery`], [`refound`] | the plan of a recovery, and the metadata of the new cluster |
 //! | [`topic`] | the plan for the restore of one topic |
@@ -25,6 +26,7 @@ mod backups;
 pub mod clean;
 pub mod clusters;
 mod error;
+pub mod losses;
 mod manifests;
 mod newest;
 pub mod recovery;

@@ -1,10 +1,12 @@
 //! The newest state of partitions: their segments, continued by tails.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dlog_objects::{Listed, Store};
-use dlog_remote::{Manifest, PartitionCopy, PartitionId, Piece, Tail, TailEntry, join, names};
+use dlog_remote::{
+    Manifest, PartitionCopy, PartitionId, Piece, Tail, TailEnd, TailEntry, join, names,
+};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::archive::{Archive, all};
@@ -17,8 +19,30 @@ pub(crate) type Manifests = BTreeMap<PartitionId, Manifest>;
 #[derive(Default)]
 pub(crate) struct Newest {
     pub(crate) partitions: Vec<PartitionCopy>,
-    /// The partitions that end at a missing tail although later tails exist, each with its end offset.
-    pub(crate) gaps: Vec<(PartitionId, i64)>,
+    pub(crate) stated: BTreeMap<PartitionId, Stated>,
+}
+
+/// The ends that leaders have stated for the copies of one partition.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Stated {
+    /// The offset that the manifest and its tails must reach.
+    pub(crate) end: i64,
+    /// The offset that was reached with a later manifest than the stored one.
+    pub(crate) later_end: Option<i64>,
+}
+
+impl Newest {
+    /// Takes the statement of a leader, from a tail or from the running cluster.
+    pub(crate) fn note(&mut self, end: &TailEnd, manifests: &Manifests) {
+        let Some(manifest) = manifests.get(&end.id) else {
+            return;
+        };
+        let stated = self.stated.entry(end.id).or_default();
+        if end.is_later_than(manifest) {
+            stated.later_end = stated.later_end.max(Some(end.offset));
+        }
+        stated.end = stated.end.max(end.required_of(manifest).unwrap_or(0));
+    }
 }
 
 /// The piece that an entry of a tail adds to a manifest.
@@ -59,21 +83,6 @@ impl Archive {
             .collect()
     }
 
-    /// The partitions that have segments among these objects, and no manifest. Their first copy is under way, or the manifest was
-    /// deleted.
-    pub(crate) fn without_manifests(objects: &[Listed]) -> BTreeSet<PartitionId> {
-        let segments = objects
-            .iter()
-            .filter(|one| names::parse_segment(names::last_part(&one.name)).is_some());
-        let mut ids: BTreeSet<_> = segments
-            .filter_map(|one| names::parse_partition(&one.name))
-            .collect();
-        for id in Self::with_manifests(objects) {
-            ids.remove(&id);
-        }
-        ids
-    }
-
     /// The records in the segments of these manifests, and in the tails that continue them. List the tails before the manifests
     /// are read: a later tail may continue a later segment, which would look like a gap.
     pub(crate) async fn with_tails(
@@ -91,9 +100,12 @@ impl Archive {
             .collect();
         let mut tails = stream::iter(reads).buffered(Store::MAX_PARALLEL);
         let mut pieces: BTreeMap<PartitionId, Vec<Piece>> = BTreeMap::new();
+        let mut newest = Newest::default();
         while let Some((tail, footer)) = tails.try_next().await? {
+            let Some(footer) = footer else { continue };
             let name = Arc::from(&*tail.name);
-            for entry in footer.iter().flat_map(|footer| &footer.entries) {
+            for entry in &footer.entries {
+                newest.note(&entry.end(), manifests);
                 if let Some(piece) = manifests
                     .get(&entry.id)
                     .and_then(|manifest| piece_of(tail, &name, entry, manifest))
@@ -101,13 +113,19 @@ impl Archive {
                     pieces.entry(entry.id).or_default().push(piece);
                 }
             }
+            footer
+                .ends
+                .iter()
+                .for_each(|end| newest.note(end, manifests));
         }
-        let mut newest = Newest::default();
         for (id, manifest) in manifests {
             let mut copy = PartitionCopy::of_manifest(&self.names, *id, manifest);
-            if join(&mut copy, pieces.remove(id).unwrap_or_default()) {
-                newest.gaps.push((*id, copy.offsets.end));
-            }
+            join(&mut copy, pieces.remove(id).unwrap_or_default());
+            let stated = newest.stated.get(id).copied().unwrap_or_default();
+            copy.used_end = copy
+                .used_end
+                .max(stated.end)
+                .max(stated.later_end.unwrap_or(0));
             newest.partitions.push(copy);
         }
         Ok(newest)

@@ -2,7 +2,7 @@
 //!
 //! [`Recovery::prepare`] only reads. [`Recovery::begin`] marks the old cluster as recovered, and then writes the plan.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dlog_metadata::MetadataImage;
 use dlog_metadata::restore::Restore;
@@ -13,7 +13,8 @@ use crate::archive::{Archive, all};
 use crate::backups::NewBackup;
 use crate::clusters::{self, Activity};
 use crate::error::{Error, Result};
-use crate::newest::Manifests;
+use crate::losses::{Cause, Evidence, Loss, topic_name};
+use crate::newest::Newest;
 use crate::refound::{self, Refounding, TRANSACTION_TOPIC};
 use crate::transactions::{self, DoubtfulTransaction};
 use crate::verify;
@@ -31,6 +32,8 @@ pub struct Request {
     pub keeps_records: bool,
     /// The operator knows that the old cluster has stopped, although it has just written.
     pub old_cluster_is_gone: bool,
+    /// The operator accepts that partitions lack records.
+    pub accepts_loss: bool,
     /// The id of the new cluster, if an earlier attempt has chosen it.
     pub earlier_attempt: Option<String>,
 }
@@ -56,10 +59,12 @@ pub struct Recovery {
     pub skipped_topics: usize,
     /// The partitions whose restore will stop at an object that is missing or has another size.
     pub damaged: Vec<(PartitionId, Error)>,
-    /// The partitions whose newest state is empty or old, because their manifest is missing or their first copy had not ended.
-    pub uncopied: Vec<PartitionId>,
-    /// The partitions that end at a missing tail although later tails exist, each with its end offset.
-    pub gaps: Vec<(PartitionId, i64)>,
+    /// The partitions that lack more than their last seconds.
+    pub losses: Vec<Loss>,
+    /// The name of a backup that has records which these partitions lack.
+    pub backup_with_more: Option<String>,
+    /// Whether the newest state was asked for, and a backup takes its place because the store has lost the metadata.
+    pub lacks_metadata: bool,
     next_producer_id: i64,
 }
 
@@ -67,9 +72,9 @@ const OR_OLDER_METADATA: &str = "recover a backup with --backup NAME, or delete 
 
 const OR_A_BACKUP: &str = "recover a backup with --backup NAME, or delete this object to recover without its records: a manifest has all records of its partition";
 
-fn partitions_of(image: &MetadataImage, is_wanted: impl Fn(&str) -> bool) -> Vec<PartitionId> {
-    let topics = image.topics().filter(|topic| is_wanted(&topic.name));
-    topics
+pub(crate) fn partitions_of(image: &MetadataImage) -> Vec<PartitionId> {
+    image
+        .topics()
         .flat_map(|topic| {
             (0..)
                 .zip(topic.partitions.iter())
@@ -128,8 +133,9 @@ impl Recovery {
             doubtful: Vec::new(),
             skipped_topics: 0,
             damaged: Vec::new(),
-            uncopied: Vec::new(),
-            gaps: Vec::new(),
+            losses: Vec::new(),
+            backup_with_more: None,
+            lacks_metadata: false,
         };
         match (recovery.request.backup.clone(), newest) {
             (_, Err(error @ Error::Store(_))) => return Err(error),
@@ -141,7 +147,11 @@ impl Recovery {
                     .await
                     .map_err(|error| error.or_else(OR_A_BACKUP))?;
             }
-            (None, Ok(_)) => recovery.read_newest_backup().await?,
+            (None, Ok(image)) => {
+                recovery.lacks_metadata =
+                    image.is_none() && recovery.activity.last_write_ms.is_some();
+                recovery.read_newest_backup().await?;
+            }
         }
         let Self {
             archive,
@@ -184,20 +194,35 @@ impl Recovery {
         let (partitions, backup, image) = read
             .await
             .map_err(|error| error.or_else("choose another backup"))?;
+        let lacking = partitions.iter().filter(|copy| copy.lacks_records);
+        self.losses = lacking
+            .map(|copy| loss_of(&image, copy, Cause::InBackup))
+            .collect();
         (self.partitions, self.backup, self.image) = (partitions, Some(backup), image);
         note_later_use(&self.archive, &mut self.partitions).await
     }
 
     async fn read_newest(&mut self, image: MetadataImage) -> Result<()> {
-        let tails = self.archive.store.list(&self.archive.names.tails()).await?;
-        let manifests = self
-            .archive
-            .read_manifests(partitions_of(&image, |_| true))
-            .await?;
-        let newest = self.archive.with_tails(&manifests, &tails).await?;
-        (self.partitions, self.gaps) = (newest.partitions, newest.gaps);
-        self.take_over_restores(&image).await?;
-        self.find_uncopied(&manifests).await?;
+        let archive = &self.archive;
+        let backup = archive.backup_ends().await?;
+        let tails = archive.store.list(&archive.names.tails()).await?;
+        let manifests = archive.read_manifests(partitions_of(&image)).await?;
+        let mut newest = archive.with_tails(&manifests, &tails).await?;
+        let taken_over = take_over_restores(archive, &image, &mut newest).await?;
+        let objects = archive.store.list(&archive.names.topics()).await?;
+        let evidence = Evidence::new(backup, self.activity.clone(), &objects);
+        self.losses = evidence.losses(&image, &manifests, &newest);
+        // The first copy of a restored partition may be unfinished: the plan of its restore has all those records.
+        self.losses
+            .retain(|loss| !taken_over.contains(&loss.id) || loss.known_end.is_some());
+        self.losses.extend(unrestored(&image, &newest, &taken_over));
+        self.losses.extend(
+            evidence
+                .unknown_partitions(archive, &image, &objects)
+                .await?,
+        );
+        self.backup_with_more = evidence.backup_with_more(&self.losses);
+        self.partitions = newest.partitions;
 
         let leaders: BTreeSet<_> = image
             .topics()
@@ -218,77 +243,34 @@ impl Recovery {
         Ok(())
     }
 
-    /// A manifest gets its lineage when the segments have caught up with the log for the first time.
-    async fn find_uncopied(&mut self, manifests: &Manifests) -> Result<()> {
-        let unlisted = Archive::without_manifests(
-            &self
-                .archive
-                .store
-                .list(&self.archive.names.topics())
-                .await?,
-        );
-        let is_uncopied = |copy: &&PartitionCopy| {
-            let has_backlog = manifests
-                .get(&copy.id)
-                .is_some_and(|it| it.origin.lineage == 0 && copy.offsets.end < it.origin.log_end);
-            has_backlog || (unlisted.contains(&copy.id) && copy.pieces.is_empty())
-        };
-        self.uncopied = self
-            .partitions
-            .iter()
-            .filter(is_uncopied)
-            .map(|copy| copy.id)
-            .collect();
-        Ok(())
+    /// Number of partitions that are known to lack records. All do if a backup replaces the newest state.
+    pub fn lacking_partitions(&self) -> usize {
+        if self.lacks_metadata {
+            return self.partitions.len().max(1);
+        }
+        let lost = self.losses.iter().map(|loss| loss.id);
+        let named: BTreeSet<_> = lost.chain(self.damaged.iter().map(|(id, _)| *id)).collect();
+        // Backups of 84e6af41 have only the number.
+        let counted = self
+            .backup
+            .as_ref()
+            .map_or(0, |backup| backup.lacking_partitions);
+        named.len().max(counted)
     }
 
-    /// Partitions that the old cluster was still restoring get the records of that restore.
-    async fn take_over_restores(&mut self, image: &MetadataImage) -> Result<()> {
-        let is_here = |restore: &Restore| {
-            restore.url == self.archive.store.url() && restore.until_ms.is_none()
-        };
-        let here: Vec<_> = image
-            .restores()
-            .filter(|(_, restore)| is_here(restore))
-            .collect();
-        let plans: BTreeSet<_> = here
-            .iter()
-            .map(|(_, restore)| (&restore.cluster, &restore.backup))
-            .collect();
-        for (cluster, name) in plans {
-            let source = Archive::new(self.archive.store.clone(), cluster)?;
-            let Some(plan) = source.find_backup(name).await? else {
-                continue;
-            };
-            for copy in source.read_partitions(&plan).await? {
-                let is_source =
-                    |restore: &Restore| restore.backup == *name && restore.topic == copy.id.topic;
-                let Some((topic, _)) = here.iter().find(|(_, restore)| is_source(restore)) else {
-                    continue;
-                };
-                let id = PartitionId {
-                    topic: topic.id,
-                    ..copy.id
-                };
-                if let Ok(at) = self.partitions.binary_search_by_key(&id, |own| own.id)
-                    && self.partitions[at].offsets.end < copy.offsets.end
-                    && self.partitions[at].offsets.start <= copy.offsets.start
-                {
-                    let own = &self.partitions[at];
-                    let (used_end, leader_epoch) = (
-                        own.used_end.max(copy.used_end),
-                        own.leader_epoch.max(copy.leader_epoch),
-                    );
-                    self.partitions[at] = PartitionCopy {
-                        id,
-                        used_end,
-                        leader_epoch,
-                        ..copy
-                    };
-                }
-            }
+    /// Checks that no partition lacks records, or that the operator accepts it. A drill loses nothing.
+    ///
+    /// # Errors
+    /// [`Error::Refused`].
+    pub fn check_loss(&self) -> Result<()> {
+        let count = self.lacking_partitions();
+        if count == 0 || self.request.accepts_loss || self.request.is_read_only {
+            return Ok(());
         }
-        Ok(())
+        let backup = self.backup_with_more.as_deref().unwrap_or("NAME");
+        Err(Error::Refused(format!(
+            "{count} partitions lack records, so nothing was changed. Put the missing objects back, or try --backup {backup}. To recover without these records, add --accept-data-loss"
+        )))
     }
 
     /// The objects of the old cluster.
@@ -300,8 +282,10 @@ impl Recovery {
     /// random.
     ///
     /// # Errors
-    /// When another recovery came first, or the store fails. The same new cluster can try again.
+    /// When a loss is not accepted, another recovery came first, or the store fails. The same new cluster can try again.
     pub async fn begin(self, new_cluster: &str, id: Uuid, now_ms: i64) -> Result<MetadataImage> {
+        self.check_loss()?;
+        let lacking_partitions = self.lacking_partitions();
         let Self {
             archive,
             request,
@@ -320,6 +304,7 @@ impl Recovery {
             None => {
                 let mark = RecoveredMark {
                     cluster: new_cluster.to_owned(),
+                    lacking_partitions,
                 };
                 let mark = archive
                     .put_first(&archive.names.recovered(), Vec::new(), mark)
@@ -353,6 +338,81 @@ impl Recovery {
         };
         refound::cluster(&image, &source).map_err(|error| Error::Refused(error.to_string()))
     }
+}
+
+fn loss_of(image: &MetadataImage, copy: &PartitionCopy, cause: Cause) -> Loss {
+    Loss {
+        id: copy.id,
+        topic: topic_name(image, copy.id),
+        end: copy.offsets.end,
+        known_end: None,
+        cause,
+    }
+}
+
+/// Gives the partitions that the old cluster was still restoring the records of that restore. Returns the partitions whose restore
+/// has its plan in this store.
+async fn take_over_restores(
+    archive: &Archive,
+    image: &MetadataImage,
+    newest: &mut Newest,
+) -> Result<BTreeSet<PartitionId>> {
+    let is_here =
+        |restore: &Restore| restore.url == archive.store.url() && restore.until_ms.is_none();
+    let mut plans: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for (topic, restore) in image.restores().filter(|(_, restore)| is_here(restore)) {
+        let topics = plans
+            .entry((&restore.cluster, &restore.backup))
+            .or_default();
+        topics.insert(restore.topic, topic.id);
+    }
+    let mut taken_over = BTreeSet::new();
+    for ((cluster, name), topics) in plans {
+        let source = Archive::new(archive.store.clone(), cluster)?;
+        let Some(plan) = source.find_backup(name).await? else {
+            continue;
+        };
+        for copy in source.read_partitions(&plan).await? {
+            let id = topics
+                .get(&copy.id.topic)
+                .map(|topic| (*topic, copy.id.partition).into());
+            let at = id.and_then(|id| {
+                newest
+                    .partitions
+                    .binary_search_by_key(&id, |own| own.id)
+                    .ok()
+            });
+            let Some(own) = at.map(|at| &mut newest.partitions[at]) else {
+                continue;
+            };
+            taken_over.insert(own.id);
+            if own.offsets.end < copy.offsets.end && own.offsets.start <= copy.offsets.start {
+                *own = PartitionCopy {
+                    id: own.id,
+                    used_end: own.used_end.max(copy.used_end),
+                    leader_epoch: own.leader_epoch.max(copy.leader_epoch),
+                    ..copy
+                };
+            }
+        }
+    }
+    Ok(taken_over)
+}
+
+/// The partitions that were waiting for records which the recovery cannot get.
+fn unrestored(
+    image: &MetadataImage,
+    newest: &Newest,
+    taken_over: &BTreeSet<PartitionId>,
+) -> Vec<Loss> {
+    let waiting = newest.partitions.iter().filter(|copy| {
+        let topic = image.topic_by_id(copy.id.topic);
+        let partition = topic.and_then(|topic| topic.partition(copy.id.partition));
+        partition.is_some_and(|it| it.is_restoring) && !taken_over.contains(&copy.id)
+    });
+    waiting
+        .map(|copy| loss_of(image, copy, Cause::Unrestored))
+        .collect()
 }
 
 fn recovered_already(archive: &Archive, new: &str) -> Error {

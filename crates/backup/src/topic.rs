@@ -8,7 +8,9 @@ use uuid::Uuid;
 
 use crate::archive::{Archive, all};
 use crate::backups::NewBackup;
+use crate::clusters;
 use crate::error::{Error, Result};
+use crate::losses::{Cause, Evidence, Loss};
 use crate::newest::Manifests;
 use crate::recovery::note_later_use;
 use crate::refound::{facts_of, is_left_out};
@@ -43,7 +45,7 @@ pub struct Found {
     pub partitions: Vec<PartitionCopy>,
     /// The partitions that stay empty, because their manifest is missing.
     pub without_manifests: Vec<i32>,
-    /// The partitions that end at a missing tail although later tails exist.
+    /// The other partitions that lack records.
     pub with_gaps: Vec<i32>,
 }
 
@@ -57,28 +59,10 @@ pub async fn find(
     name: &str,
     source: &Source,
 ) -> Result<Found> {
-    let mut with_gaps = Vec::new();
+    let mut losses = Vec::new();
     let (id, facts, partitions) = match source {
         Source::Backup(backup) => in_backup(archive, name, backup).await?,
-        Source::Newest | Source::Deleted | Source::Existing | Source::Lost => {
-            let tails = archive.store.list(&archive.names.tails()).await?;
-            let manifests = match source {
-                Source::Lost => lost(archive, image, name).await?,
-                _ => newest(archive, image, name, source).await?,
-            };
-            // The topic may have grown since some manifests were written.
-            let widest = manifests
-                .iter()
-                .max_by_key(|(_, manifest)| manifest.origin.topic.partitions);
-            let (id, widest) = widest.ok_or_else(|| nothing_of(name, source))?;
-            let newest = archive.with_tails(&manifests, &tails).await?;
-            with_gaps.extend(newest.gaps.iter().map(|(id, _)| id.partition));
-            (
-                id.topic,
-                TopicFacts::clone(&widest.origin.topic),
-                newest.partitions,
-            )
-        }
+        _ => in_copies(archive, image, name, source, &mut losses).await?,
     };
     if is_left_out(&facts.configs) {
         return Err(Error::NotFound(format!(
@@ -88,19 +72,20 @@ pub async fn find(
     if let Some((_, error)) = verify::incomplete(archive, &partitions).await?.pop() {
         return Err(error.or_else("choose another backup"));
     }
-    let objects = match source {
-        Source::Newest | Source::Deleted | Source::Existing => {
-            archive.store.list(&archive.names.topic(id)).await?
-        }
-        Source::Backup(_) | Source::Lost => Vec::new(),
-    };
-    let without_manifests = Archive::without_manifests(&objects)
+    let (without_manifests, with_gaps): (Vec<_>, Vec<_>) = losses
         .iter()
-        .map(|id| id.partition)
-        .collect();
+        .partition(|loss| loss.cause == Cause::NoManifest);
+    let lacking = partitions.iter().filter(|copy| copy.lacks_records);
+    let with_gaps = with_gaps
+        .iter()
+        .map(|loss| loss.id)
+        .chain(lacking.map(|copy| copy.id));
     Ok(Found {
-        without_manifests,
-        with_gaps,
+        without_manifests: without_manifests
+            .iter()
+            .map(|loss| loss.id.partition)
+            .collect(),
+        with_gaps: with_gaps.map(|id| id.partition).collect(),
         id,
         facts,
         is_deleted: image.topic_by_id(id).is_none(),
@@ -155,6 +140,42 @@ async fn in_backup(
     partitions.retain(|copy| copy.id.topic == topic.id);
     note_later_use(archive, &mut partitions).await?;
     Ok((topic.id, facts_of(topic), partitions))
+}
+
+/// The records in manifests and tails. `losses` gets the partitions that lack some.
+async fn in_copies(
+    archive: &Archive,
+    image: &MetadataImage,
+    name: &str,
+    source: &Source,
+    losses: &mut Vec<Loss>,
+) -> Result<(Uuid, TopicFacts, Vec<PartitionCopy>)> {
+    let (backup, activity) = (
+        archive.backup_ends().await?,
+        clusters::activity(archive).await?,
+    );
+    let tails = archive.store.list(&archive.names.tails()).await?;
+    let mut manifests = match source {
+        Source::Lost => lost(archive, image, name).await?,
+        _ => newest(archive, image, name, source).await?,
+    };
+    // The topic may have grown since some manifests were written.
+    let widest = manifests
+        .iter()
+        .max_by_key(|(_, manifest)| manifest.origin.topic.partitions);
+    let (id, widest) = widest.ok_or_else(|| nothing_of(name, source))?;
+    let (id, facts) = (id.topic, TopicFacts::clone(&widest.origin.topic));
+    if *source == Source::Lost {
+        let newest = archive.with_tails(&manifests, &tails).await?;
+        return Ok((id, facts, newest.partitions));
+    }
+    for partition in 0..facts.partitions {
+        manifests.entry((id, partition).into()).or_default();
+    }
+    let newest = archive.with_tails(&manifests, &tails).await?;
+    let objects = archive.store.list(&archive.names.topic(id)).await?;
+    *losses = Evidence::new(backup, activity, &objects).losses(image, &manifests, &newest);
+    Ok((id, facts, newest.partitions))
 }
 
 /// The manifests of the last deleted topic with this name, or of the existing one.

@@ -6,20 +6,19 @@ use bytes::Bytes;
 use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
 use dlog_remote::object::{self, FormatError};
-use dlog_remote::{BackupKind, PartitionCopy, PartitionId, Piece, SegmentFooter, Tail, names};
+use dlog_remote::{
+    BackupKind, PartitionCopy, PartitionId, Piece, SegmentFooter, Tail, TailEnd, names,
+};
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
 use crate::archive::{Archive, all};
 use crate::backups::{PARALLEL_OBJECTS, objects_of};
+use crate::clusters::{self, Activity};
 use crate::error::{Error, Result};
+use crate::losses::{BackupEnds, Evidence};
 use crate::newest::Manifests;
-
-/// The end of the problem of a partition that has segments and no manifest.
-pub const NO_MANIFEST: &str = "it was deleted, or the first copy of the partition is under way";
-
-/// The end of the problem of a partition whose tails have a gap.
-pub const NO_TAIL: &str = "it was deleted, or its upload was interrupted";
+use crate::recovery::partitions_of;
 
 /// How much is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +36,7 @@ pub struct Verified {
     pub objects: usize,
     /// Their size.
     pub size_bytes: u64,
-    /// One sentence for each object that is missing or cannot be used.
+    /// One sentence for each object that is missing or cannot be used, and for each partition that lacks records.
     pub problems: Vec<String>,
 }
 
@@ -85,13 +84,30 @@ pub async fn cluster(
     depth: Depth,
     report: impl Fn(u64, u64),
 ) -> Result<Verified> {
+    running_cluster(archive, &[], depth, report).await
+}
+
+/// As [`cluster`], and compares the store with the tail ends that the leaders of the running cluster have just stated.
+///
+/// # Errors
+/// When the store fails.
+pub async fn running_cluster(
+    archive: &Archive,
+    ends: &[TailEnd],
+    depth: Depth,
+    report: impl Fn(u64, u64),
+) -> Result<Verified> {
     let mut verified = Verified::default();
+    let activity = verified.note(clusters::activity(archive).await)?;
+    let earlier = (archive.backup_ends().await?, activity.unwrap_or_default());
     let image = verified.note(archive.newest_metadata().await)?;
     let mut needs_metadata = image.as_ref().is_some_and(Option::is_none);
     let image = image.flatten().unwrap_or_default();
     let tails = archive.store.list(&archive.names.tails()).await?;
     let last_write_ms = tails.iter().map(|tail| tail.written_ms).max();
-    let mut partitions = archive.verify_newest(&image, &tails, &mut verified).await?;
+    let mut partitions = archive
+        .verify_newest(&image, &tails, ends, earlier, &mut verified)
+        .await?;
     for folder in archive.backup_folders().await? {
         if let Some(backup) = verified.note(folder.backup)?.flatten() {
             needs_metadata &= backup.kind != BackupKind::Copy;
@@ -126,30 +142,54 @@ pub async fn incomplete(
     archive: &Archive,
     partitions: &[PartitionCopy],
 ) -> Result<Vec<(PartitionId, Error)>> {
-    let clusters: BTreeSet<_> = objects_of(partitions)
-        .into_keys()
-        .filter_map(|name| name.split('/').next())
-        .collect();
-    let mut sizes = BTreeMap::new();
-    for cluster in clusters {
-        sizes.extend(
-            archive
-                .store
-                .list(cluster)
-                .await?
-                .into_iter()
-                .map(|one| (one.name, one.size_bytes)),
-        );
+    Ok(Sizes::list(archive, partitions)
+        .await?
+        .incomplete(archive, partitions))
+}
+
+/// The sizes of objects, by their names.
+#[derive(Debug)]
+pub struct Sizes(BTreeMap<String, u64>);
+
+impl Sizes {
+    /// Lists the objects of the clusters that have pieces of these partitions.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn list(archive: &Archive, partitions: &[PartitionCopy]) -> Result<Self> {
+        let clusters: BTreeSet<_> = objects_of(partitions)
+            .into_keys()
+            .filter_map(|name| name.split('/').next())
+            .collect();
+        let mut sizes = BTreeMap::new();
+        for cluster in clusters {
+            let objects = archive.store.list(cluster).await?;
+            sizes.extend(objects.into_iter().map(|one| (one.name, one.size_bytes)));
+        }
+        Ok(Self(sizes))
     }
-    let problem = |piece: &Piece| {
-        archive
-            .check_size(piece, sizes.get(&*piece.object).copied())
-            .err()
-    };
-    let first_problems = partitions
-        .iter()
-        .filter_map(|copy| Some((copy.id, copy.pieces.iter().find_map(problem)?)));
-    Ok(first_problems.collect())
+
+    /// The partitions among these whose objects are missing or have another size.
+    pub fn incomplete(
+        &self,
+        archive: &Archive,
+        partitions: &[PartitionCopy],
+    ) -> Vec<(PartitionId, Error)> {
+        let problem = |piece: &Piece| {
+            archive
+                .check_size(piece, self.0.get(&*piece.object).copied())
+                .err()
+        };
+        let first_problems = partitions
+            .iter()
+            .filter_map(|copy| Some((copy.id, copy.pieces.iter().find_map(problem)?)));
+        first_problems.collect()
+    }
+
+    /// Whether a partition has pieces and no manifest.
+    pub fn lacks_manifest(&self, archive: &Archive, copy: &PartitionCopy) -> bool {
+        !copy.pieces.is_empty() && !self.0.contains_key(&archive.names.manifest(copy.id))
+    }
 }
 
 fn check_tail(bytes: &[u8]) -> Result<(), FormatError> {
@@ -170,28 +210,54 @@ fn check_range(
 }
 
 impl Archive {
-    /// Finds manifests and tails that are missing. Returns the records in the segments of all manifests.
+    /// Finds the partitions that a recovery would get in part. Returns the records in the segments of all manifests.
     async fn verify_newest(
         &self,
         image: &MetadataImage,
         tails: &[Listed],
+        ends: &[TailEnd],
+        (backup, activity): (BackupEnds, Activity),
         verified: &mut Verified,
     ) -> Result<Vec<PartitionCopy>> {
-        let objects = self.store.list(&self.names.topics()).await?;
-        let name_of = |id: PartitionId| {
-            Some(format!(
-                "{}-{}",
-                image.topic_by_id(id.topic)?.name,
-                id.partition
-            ))
+        let mut manifests = self
+            .verify_manifests(partitions_of(image), verified)
+            .await?;
+        let mut newest = match self.with_tails(&manifests, tails).await {
+            Err(error @ Error::Store(_)) => return Err(error),
+            // A tail that cannot be read is named later.
+            newest => newest.unwrap_or_default(),
         };
-        for id in Self::without_manifests(&objects) {
-            let url = self.store.url_of(&self.names.manifest(id));
-            let problem =
-                |name| format!("{url} is missing, so a recovery would lack {name}: {NO_MANIFEST}");
-            verified.problems.extend(name_of(id).map(problem));
+        ends.iter().for_each(|end| newest.note(end, &manifests));
+        let objects = self.store.list(&self.names.topics()).await?;
+        let evidence = Evidence::new(backup, activity, &objects);
+        let mut losses = evidence.losses(image, &manifests, &newest);
+        if image.topic_count() > 0 {
+            losses.extend(evidence.unknown_partitions(self, image, &objects).await?);
         }
-        let ids = Self::with_manifests(&objects);
+        let problems = losses
+            .iter()
+            .map(|loss| format!("a recovery would end {loss}"));
+        verified.problems.extend(problems);
+
+        let mut others = Self::with_manifests(&objects);
+        others.retain(|id| {
+            image
+                .topic_by_id(id.topic)
+                .is_none_or(|it| it.partition(id.partition).is_none())
+        });
+        manifests.extend(self.verify_manifests(others, verified).await?);
+        let copies = manifests
+            .iter()
+            .map(|(id, manifest)| PartitionCopy::of_manifest(&self.names, *id, manifest));
+        Ok(copies.collect())
+    }
+
+    /// The manifests that can be read; the default one for a partition that has none.
+    async fn verify_manifests(
+        &self,
+        ids: Vec<PartitionId>,
+        verified: &mut Verified,
+    ) -> Result<Manifests> {
         let reads = ids
             .iter()
             .map(async |id| Ok((*id, self.read_manifest(*id).await)));
@@ -199,23 +265,7 @@ impl Archive {
         for (id, manifest) in all(reads.collect()).await? {
             manifests.extend(verified.note(manifest)?.map(|manifest| (id, manifest)));
         }
-        let gaps = match self.with_tails(&manifests, tails).await {
-            Err(error @ Error::Store(_)) => return Err(error),
-            // A tail that cannot be read is named later.
-            newest => newest.map(|newest| newest.gaps).unwrap_or_default(),
-        };
-        for (id, end) in gaps {
-            let problem = |name| {
-                format!(
-                    "a tail is missing, so a recovery would end {name} at offset {end}: {NO_TAIL}"
-                )
-            };
-            verified.problems.extend(name_of(id).map(problem));
-        }
-        let copies = manifests
-            .iter()
-            .map(|(id, manifest)| PartitionCopy::of_manifest(&self.names, *id, manifest));
-        Ok(copies.collect())
+        Ok(manifests)
     }
 
     fn check_size(&self, piece: &Piece, size_bytes: Option<u64>) -> Result<()> {

@@ -390,13 +390,13 @@ async fn a_missing_manifest_is_named_by_a_verification_and_by_the_plan() {
     let (server, _) = with_records(&bucket).await;
     let archive = bucket.archive(&server);
     server.broker.shutdown().await.unwrap();
-    assert_eq!(prepare(archive.clone(), None).await.unwrap().uncopied, []);
+    assert_eq!(prepare(archive.clone(), None).await.unwrap().losses, []);
     bucket.objects.tamper(&bucket.names("manifest")[0], None);
     let verified = verify::cluster(&archive, Depth::Quick, |_, _| ())
         .await
         .unwrap();
-    assert!(verified.problems[0].contains("would lack t-0"));
-    assert_eq!(prepare(archive, None).await.unwrap().uncopied.len(), 1);
+    assert!(verified.problems[0].contains("would end t-0 at offset 0"));
+    assert_eq!(prepare(archive, None).await.unwrap().losses.len(), 1);
 }
 
 fn copy_folder(from: &Path, to: &Path) {
@@ -604,7 +604,7 @@ async fn a_missing_tail_is_named_by_a_verification_and_by_the_plans() {
     let archive = bucket.archive(&server);
     let verified = verify::cluster(&archive, Depth::Quick, |_, _| ()).await;
     assert!(verified.unwrap().problems[0].contains("would end t-0 at offset 30"));
-    assert_eq!(prepare(archive, None).await.unwrap().gaps[0].1, 30);
+    assert_eq!(prepare(archive, None).await.unwrap().losses[0].end, 30);
     let restore = StoreTask::RestoreTopic(request(Source::Existing, "again"));
     let begun = task(&server, restore).await.unwrap();
     assert!(matches!(begun, StoreResult::Restoring(begun) if begun.with_gaps == [0]));

@@ -68,6 +68,9 @@ pub struct PartitionCopy {
     pub deleted_before: i64,
     /// The batches, by offset.
     pub pieces: Vec<Piece>,
+    /// Whether the backup knows that this copy lacks records.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_records: bool,
 }
 
 impl PartitionCopy {
@@ -89,6 +92,7 @@ impl PartitionCopy {
             holes_before: origin.holes_before,
             deleted_before: origin.deleted_before,
             pieces: manifest.segments().iter().map(piece).collect(),
+            lacks_records: false,
         }
     }
 
@@ -200,6 +204,9 @@ pub struct DeletedMark {
 pub struct RecoveredMark {
     /// The id of the new cluster.
     pub cluster: String,
+    /// Number of partitions whose loss of records the operator has accepted.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub lacking_partitions: usize,
 }
 
 impl Footer for Backup {

@@ -51,5 +51,5 @@ pub use manifest::{
 };
 pub use periods::Periods;
 pub use progress::{Limits, Marks, Observed, Progress, Wanted};
-pub use tail::{Tail, TailEntry, join};
+pub use tail::{Tail, TailEnd, TailEntry, join};
 pub use writer::{Fenced, ManifestWriter, Outcome};

@@ -24,6 +24,38 @@ pub struct Tail {
     pub next_within_ms: i64,
     /// The batches in the body.
     pub entries: Vec<TailEntry>,
+    /// The tail ends that earlier tails have reached beyond the segments. They show the loss of those tails.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ends: Vec<TailEnd>,
+}
+
+/// A leader's statement that the store has confirmed all records of a partition before an offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TailEnd {
+    /// The partition.
+    #[serde(flatten)]
+    pub id: PartitionId,
+    /// The lineage in the manifest at that time.
+    pub lineage: u32,
+    /// The leader epoch of the last record.
+    pub epoch: i32,
+    /// The offset after that record.
+    pub offset: i64,
+}
+
+impl TailEnd {
+    /// The offset that the segments and tails of a manifest must reach. A later leader may have dropped records, so the statement
+    /// counts only as far as the manifest has its epoch.
+    pub fn required_of(&self, manifest: &Manifest) -> Option<i64> {
+        let of_epoch = manifest.offsets_of_epoch(self.epoch);
+        let end = self.offset.min(of_epoch.end);
+        (self.lineage == manifest.origin.lineage && end > of_epoch.start).then_some(end)
+    }
+
+    /// Whether the leader had written a later manifest than this one, which may be the default.
+    pub fn is_later_than(&self, manifest: &Manifest) -> bool {
+        !manifest.exists() || self.epoch > manifest.leader_epoch()
+    }
 }
 
 impl Footer for Tail {
@@ -49,6 +81,16 @@ pub struct TailEntry {
 }
 
 impl TailEntry {
+    /// The tail end after this entry.
+    pub fn end(&self) -> TailEnd {
+        TailEnd {
+            id: self.id,
+            lineage: self.lineage,
+            epoch: self.epoch,
+            offset: self.offsets.end,
+        }
+    }
+
     /// The offsets that this entry adds to the segments of a manifest. If there are none, the entry is never needed again.
     pub fn adds_to(&self, manifest: &Manifest) -> Option<Range<i64>> {
         let of_epoch = manifest.offsets_of_epoch(self.epoch);
@@ -62,9 +104,8 @@ impl TailEntry {
     }
 }
 
-/// Continues a copy with pieces of tails, up to the first gap. Returns whether pieces lie behind a gap.
-pub fn join(copy: &mut PartitionCopy, mut pieces: Vec<Piece>) -> bool {
-    let end = pieces.iter().map(|piece| piece.offsets.end).max();
+/// Continues a copy with pieces of tails, up to the first gap.
+pub fn join(copy: &mut PartitionCopy, mut pieces: Vec<Piece>) {
     pieces.sort_by_key(|piece| (piece.offsets.start, -piece.offsets.end));
     for mut piece in pieces {
         copy.used_end = copy.used_end.max(piece.offsets.end);
@@ -74,7 +115,6 @@ pub fn join(copy: &mut PartitionCopy, mut pieces: Vec<Piece>) -> bool {
             copy.pieces.push(piece);
         }
     }
-    end > Some(copy.offsets.end)
 }
 
 #[cfg(test)]
@@ -125,6 +165,25 @@ mod tests {
     }
 
     #[test]
+    fn a_tail_end_binds_a_manifest_only_as_far_as_it_has_the_epoch() {
+        for (lineage, epoch, offset, required) in [
+            (7, 1, 15, Some(15)),
+            (7, 1, 25, Some(20)),
+            (7, 2, 25, None),
+            (7, 3, 25, Some(25)),
+            (8, 3, 25, None),
+        ] {
+            let end = TailEnd {
+                id: ID,
+                lineage,
+                epoch,
+                offset,
+            };
+            assert_eq!(end.required_of(&manifest()), required, "{end:?}");
+        }
+    }
+
+    #[test]
     fn pieces_may_overlap_and_end_at_a_gap() {
         let mut copy =
             PartitionCopy::of_manifest(&Names::of_cluster("c").unwrap(), ID, &manifest());
@@ -135,10 +194,10 @@ mod tests {
             crc32c: 0,
             offsets,
         };
-        assert!(join(
+        join(
             &mut copy,
             [30..40, 12..25, 10..12, 10..15, 14..20].map(piece).into(),
-        ));
+        );
         let offsets: Vec<_> = copy
             .pieces
             .iter()

@@ -56,3 +56,18 @@ fn each_kind_of_object_keeps_its_form() {
     check::<DeletedMark>(7, r#"{"noticed_ms":1}"#);
     check::<RecoveredMark>(8, r#"{"cluster":"c"}"#);
 }
+
+#[test]
+fn the_fields_about_losses_keep_their_form() {
+    check::<Tail>(
+        3,
+        r#"{"node":1,"complete_until_ms":2,"next_within_ms":3,"entries":[],
+        "ends":[{"topic":ID,"partition":1,"lineage":7,"epoch":1,"offset":3}]}"#,
+    );
+    check::<BackupPart>(
+        6,
+        r#"{"partitions":[{"topic":ID,"partition":1,"offsets":{"start":2,"end":3},"used_end":4,"leader_epoch":5,"holes_before":0,
+        "deleted_before":0,"pieces":[],"lacks_records":true}]}"#,
+    );
+    check::<RecoveredMark>(8, r#"{"cluster":"c","lacking_partitions":1}"#);
+}

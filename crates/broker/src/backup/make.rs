@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_backup::refound::is_recovered;
-use dlog_backup::{Error, NewBackup, verify};
+use dlog_backup::verify::Sizes;
+use dlog_backup::{Archive, Error, NewBackup};
 use dlog_metadata::MetadataImage;
 use dlog_remote::{Backup, BackupKind, PartitionCopy, PartitionId};
 use futures_util::future::join_all;
@@ -68,14 +69,15 @@ pub(super) async fn make(
     }
     for _ in 0..ATTEMPTS {
         let mut noted = note_ends(state, session).await?;
-        let Some(partitions) = copy(state, session, &mut noted).await? else {
+        let Some(mut partitions) = copy(state, session, &mut noted).await? else {
             continue;
         };
-        let damaged = verify::incomplete(archive, &partitions).await?;
-        if let Some((_, error)) = damaged.first() {
-            tracing::warn!(event = "remote_copy_damaged", %error, "a backup lacks records");
+        noted
+            .lacking
+            .extend(find_and_repair_damage(state, archive, &partitions).await?);
+        for copy in &mut partitions {
+            copy.lacks_records = noted.lacking.contains(&copy.id);
         }
-        noted.lacking.extend(damaged.iter().map(|(id, _)| *id));
         let expires_ms = Some(noted.at_ms + periods(state).backup_life_ms());
         let new = NewBackup {
             id,
@@ -97,6 +99,38 @@ pub(super) async fn make(
         return Ok(backup);
     }
     Err(Error::Refused("compaction or an unclean election has changed the records of the backup three times: try again".to_owned()))
+}
+
+/// Returns the partitions whose segments the store has lost. Their leaders copy them again, and also those without a manifest.
+async fn find_and_repair_damage(
+    state: &Arc<CoordinatorState>,
+    archive: &Archive,
+    partitions: &[PartitionCopy],
+) -> Result<Vec<PartitionId>, Error> {
+    let sizes = Sizes::list(archive, partitions).await?;
+    let damaged = sizes.incomplete(archive, partitions);
+    if let Some((_, error)) = damaged.first() {
+        tracing::warn!(event = "remote_copy_damaged", %error, "a backup lacks records: their partitions are copied again");
+    }
+    let damaged: Vec<_> = damaged.into_iter().map(|(id, _)| id).collect();
+    let unlisted = partitions
+        .iter()
+        .filter(|copy| sizes.lacks_manifest(archive, copy));
+    let repaired: Vec<_> = unlisted
+        .map(|copy| copy.id)
+        .chain(damaged.iter().copied())
+        .collect();
+    if !repaired.is_empty() {
+        // A leader that misses the request gets another one from the next backup.
+        ask_all(
+            state,
+            Purpose::Copies,
+            &RemoteRequest::Repair(repaired),
+            COPIES_TIMEOUT,
+        )
+        .await;
+    }
+    Ok(damaged)
 }
 
 /// Whether partitions are being restored from another cluster. A backup would lack them.

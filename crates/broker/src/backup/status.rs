@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_remote::TailEnd;
 use serde::{Deserialize, Serialize};
 
 use super::ask_all;
@@ -75,4 +76,20 @@ pub(super) async fn status(state: &Arc<CoordinatorState>) -> CopiesStatus {
         nodes: nodes.collect(),
         restoring: restoring.collect(),
     }
+}
+
+/// The tail ends of each node; `None` if it did not answer.
+pub(super) async fn tail_ends(state: &Arc<CoordinatorState>) -> Vec<(i32, Option<Vec<TailEnd>>)> {
+    let answers = ask_all(
+        state,
+        Purpose::Checks,
+        &RemoteRequest::TailEnds,
+        ANSWER_TIMEOUT,
+    )
+    .await;
+    let nodes = answers.into_iter().map(|(node, answer)| match answer {
+        Some(RemoteAnswer::TailEnds(ends)) => (node, Some(ends)),
+        _ => (node, None),
+    });
+    nodes.collect()
 }

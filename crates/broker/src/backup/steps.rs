@@ -59,6 +59,14 @@ pub(crate) async fn answer_node(
             )
         }
         RemoteRequest::Copies { url, ends } => RemoteAnswer::Copies(copies(state, &url, &ends)),
+        RemoteRequest::TailEnds => {
+            let ends = state.remote.session().map(|session| session.tail_ends());
+            RemoteAnswer::TailEnds(ends.unwrap_or_default())
+        }
+        RemoteRequest::Repair(ids) => {
+            let session = state.remote.session();
+            RemoteAnswer::Noted(session.inspect(|session| session.repair(&ids)).is_some())
+        }
         RemoteRequest::Status => RemoteAnswer::Status(state.remote.status(state)),
         RemoteRequest::Check => RemoteAnswer::Checked(match session(state) {
             Ok(session) => session.check(state).await,

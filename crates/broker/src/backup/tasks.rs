@@ -12,7 +12,7 @@ use dlog_backup::topic::{self, Source};
 use dlog_backup::{BackupList, Error};
 use dlog_metadata::restore::Restore;
 use dlog_objects::Checked;
-use dlog_remote::{Backup, BackupKind, PartitionCopy};
+use dlog_remote::{Backup, BackupKind, PartitionCopy, TailEnd};
 use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 use uuid::Uuid;
 
-use super::status::{CopiesStatus, status};
+use super::status::{CopiesStatus, status, tail_ends};
 use super::{ask_all, make, session};
 use crate::cluster::message::remote::{RemoteAnswer, RemoteRequest};
 use crate::cluster::plan::TopicError;
@@ -55,6 +55,8 @@ pub enum StoreTask {
     DeleteBackup(String),
     /// Create a topic, and begin to restore it.
     RestoreTopic(RestoreRequest),
+    /// Return the offsets up to which the store has confirmed the records of each partition.
+    TailEnds,
 }
 
 /// The choices for the restore of a topic.
@@ -88,6 +90,8 @@ pub enum StoreResult {
     Deleted,
     /// Of `RestoreTopic`.
     Restoring(Restoring),
+    /// Of `TailEnds`, for each node; `None` if it did not answer.
+    TailEnds(Vec<(i32, Option<Vec<TailEnd>>)>),
 }
 
 /// A restore that has begun.
@@ -100,7 +104,7 @@ pub struct Restoring {
     /// The partitions that stay empty, because their manifest is missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without_manifests: Vec<i32>,
-    /// The partitions that end at a missing tail although later tails exist.
+    /// The other partitions that lack records.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub with_gaps: Vec<i32>,
 }
@@ -110,7 +114,7 @@ impl StoreTask {
     /// right that also changes ACLs.
     pub fn operation(&self) -> Operation {
         match self {
-            Self::Status | Self::ListBackups => Operation::Describe,
+            Self::Status | Self::ListBackups | Self::TailEnds => Operation::Describe,
             Self::Check | Self::CreateBackup(_) | Self::DeleteBackup(_) | Self::RestoreTopic(_) => {
                 Operation::Alter
             }
@@ -214,6 +218,7 @@ async fn run(state: &Arc<BrokerState>, id: Uuid, task: StoreTask) -> Outcome {
             });
             StoreResult::Checked(checked.collect())
         }
+        StoreTask::TailEnds => StoreResult::TailEnds(tail_ends(state).await),
         StoreTask::ListBackups => {
             StoreResult::Backups(session(state)?.background.list_backups().await?)
         }

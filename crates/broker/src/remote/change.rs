@@ -55,9 +55,14 @@ pub(super) async fn run(
         limits: session.limits(state),
     };
     let began_ms = state.monotonic_ms();
-    let (known, is_round) = {
+    let (known, inspects, is_round) = {
         let mut known = led.state.lock();
-        (known.open.take(), began_ms >= known.round_ms)
+        let inspects = known.needs_inspection;
+        (
+            known.open.take(),
+            inspects,
+            inspects || began_ms >= known.round_ms,
+        )
     };
     let mut open = match known.filter(|_| !is_round) {
         Some(open) => open,
@@ -73,12 +78,13 @@ pub(super) async fn run(
     let deleted = change.delete_garbage(&open).await;
     let lists = is_round
         && open.stored().exists()
-        && state.random.bytes::<1>()[0].is_multiple_of(ROUNDS_PER_LIST);
+        && (inspects || state.random.bytes::<1>()[0].is_multiple_of(ROUNDS_PER_LIST));
     let objects = if lists {
         Some(change.list_objects(open.stored()).await?)
     } else {
         None
     };
+    led.state.lock().needs_inspection &= !inspects;
 
     let (now_ms, day_ms) = (change.store_ms(), change.limits.periods.day_ms());
     let garbage_bytes = open.stored().garbage_bytes();

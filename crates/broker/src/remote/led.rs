@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use dlog_backup::OpenManifest;
-use dlog_remote::{Limits, Manifest, Observed, PartitionCopy, PartitionId, Progress, TopicFacts};
+use dlog_remote::{
+    Limits, Manifest, Observed, PartitionCopy, PartitionId, Progress, TailEnd, TopicFacts,
+};
 use dlog_storage::{Log, Role};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
@@ -42,6 +44,8 @@ pub(super) struct LedState {
     pub(super) flushed_ms: i64,
     /// The segments cannot be continued, or some are missing.
     pub(super) needs_whole_copy: bool,
+    /// A backup has found objects missing. The next change compares the store with the manifest.
+    pub(super) needs_inspection: bool,
     /// The number of changes that have failed in a row, and the last reason.
     pub(super) failure: Option<(u32, String)>,
 }
@@ -89,6 +93,7 @@ impl Led {
             deletion_ms: now_ms,
             flushed_ms: now_ms,
             needs_whole_copy: false,
+            needs_inspection: false,
             failure: None,
         };
         Some(Self {
@@ -144,9 +149,24 @@ impl Led {
             .filter(|_| now_ms >= led.deletion_ms);
         let has_other_topic = listed.manifest.exists() && listed.manifest.origin.topic != led.topic;
         now_ms >= led.round_ms
+            || led.needs_inspection
             || garbage.is_some_and(|(since_ms, store_ms)| store_ms - since_ms >= delay_ms)
             || (self.is_copied
                 && (led.needs_whole_copy || has_other_topic || led.progress.is_due(limits, now_ms)))
+    }
+
+    /// The tail end, if tails may continue the segments. The second value says whether it lies beyond the segments.
+    fn tail_end(&self) -> Option<(TailEnd, bool)> {
+        let marks = self.state.lock().progress.marks()?;
+        let end = TailEnd {
+            id: self.id(),
+            lineage: Some(marks.lineage).filter(|lineage| *lineage != 0)?,
+            epoch: self.log.epoch_at(marks.tail_end - 1)?,
+            offset: marks.tail_end,
+        };
+        // A follower may have truncated the log since the marks were noted.
+        self.check_leads().ok()?;
+        Some((end, marks.tail_end > marks.remote_end))
     }
 
     pub(super) fn add_to(&self, status: &mut NodeCopies, now_ms: i64) {
@@ -161,6 +181,34 @@ impl Led {
 }
 
 impl Session {
+    /// The tail ends of the led partitions.
+    pub(crate) fn tail_ends(&self) -> Vec<TailEnd> {
+        let all_led = self.all_led();
+        all_led
+            .iter()
+            .filter_map(|led| Some(led.tail_end()?.0))
+            .collect()
+    }
+
+    /// The tail ends that no manifest states.
+    pub(super) fn tail_ends_beyond_segments(&self) -> Vec<TailEnd> {
+        let all_led = self.all_led();
+        let ends = all_led.iter().filter_map(|led| led.tail_end());
+        ends.filter_map(|(end, is_beyond)| is_beyond.then_some(end))
+            .collect()
+    }
+
+    /// Compares the store with the manifests of those of these partitions that this node leads, and copies again what is missing.
+    pub(crate) fn repair(&self, ids: &[PartitionId]) {
+        let all_led = self.led.lock();
+        for led in ids
+            .iter()
+            .filter_map(|id| all_led.get(&(id.topic, id.partition)))
+        {
+            led.state.lock().needs_inspection = true;
+        }
+    }
+
     /// The copy of a partition up to the end that a backup has noted. The missing segments are requested.
     pub(crate) fn copy_until(&self, noted: &NotedEnd) -> CopyState {
         let led = self
@@ -190,7 +238,10 @@ impl Session {
         state.progress.need(noted.end);
         let manifest = state.listed.as_ref().map(|listed| listed.manifest.clone());
         let manifest = manifest.filter(|it| {
-            it.remote_end() >= noted.end && it.log_start() <= start && !state.needs_whole_copy
+            it.remote_end() >= noted.end
+                && it.log_start() <= start
+                && !state.needs_whole_copy
+                && !state.needs_inspection
         });
         let failure = state.failure.clone();
         drop(state);

@@ -128,22 +128,29 @@ async fn write(
             .ok()?;
         Some((filled.0, Some(filled.1).filter(|rest| !rest.is_empty())))
     });
-    let uploads = filled.boxed().map(|Filled { body, entries }| async move {
-        let footer = Tail {
-            node: state.node_id(),
-            complete_until_ms,
-            next_within_ms: periods.sign_of_life_ms(),
-            entries: entries.iter().map(|(_, entry)| entry.clone()).collect(),
-        };
-        let object = blocking(state, move || Ok(object::seal(body, &footer))).await?;
-        let number = session.next_tail.fetch_add(1, Ordering::Relaxed);
-        let name = session
-            .prompt
-            .names
-            .tail(state.node_id(), session.run, number);
-        session.prompt.put_once(&name, object.into()).await?;
-        Ok::<_, Failed>(entries)
-    });
+    // Only the first object of a round has the ends.
+    let ends =
+        stream::iter([session.tail_ends_beyond_segments()]).chain(stream::repeat(Vec::new()));
+    let uploads = filled
+        .zip(ends)
+        .boxed()
+        .map(|(Filled { body, entries }, ends)| async move {
+            let footer = Tail {
+                node: state.node_id(),
+                complete_until_ms,
+                next_within_ms: periods.sign_of_life_ms(),
+                entries: entries.iter().map(|(_, entry)| entry.clone()).collect(),
+                ends,
+            };
+            let object = blocking(state, move || Ok(object::seal(body, &footer))).await?;
+            let number = session.next_tail.fetch_add(1, Ordering::Relaxed);
+            let name = session
+                .prompt
+                .names
+                .tail(state.node_id(), session.run, number);
+            session.prompt.put_once(&name, object.into()).await?;
+            Ok::<_, Failed>(entries)
+        });
     let mut uploads = uploads.buffered(PARALLEL_OBJECTS).boxed();
     while let Some(entries) = uploads.next().await {
         for (led, entry) in entries? {

@@ -164,6 +164,7 @@ pub async fn prepare(archive: Archive, backup: Option<&str>) -> Result<Recovery,
         backup: backup.map(str::to_owned),
         nodes: 1,
         old_cluster_is_gone: true,
+        accepts_loss: true,
         ..Request::default()
     };
     Recovery::prepare(archive, request, now_ms()).await

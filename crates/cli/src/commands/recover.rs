@@ -9,13 +9,12 @@ use clap::Args;
 use dlog_backup::clusters;
 use dlog_backup::recovery::{Recovery, Request};
 use dlog_backup::refound::{is_left_out, is_recovered};
-use dlog_backup::verify::NO_TAIL;
 use dlog_broker::BrokerConfig;
 use dlog_broker::refound::RecoveryFolder;
 use dlog_env::Env;
 use dlog_metadata::configs::broker::{BrokerValues, RemoteValues};
 use dlog_objects::Location;
-use dlog_remote::{PartitionCopy, PartitionId};
+use dlog_remote::PartitionCopy;
 
 use super::serve::{self, ServeArgs};
 use super::store::access::store_time_ms;
@@ -23,7 +22,7 @@ use super::{backup, remote};
 use crate::times::shown;
 use crate::units::shown_bytes;
 
-/// Number of damaged or incomplete partitions that the plan names.
+/// Number of topics without copies that the plan names.
 const MAX_NAMED: usize = 100;
 
 /// Options of `dlog recover`.
@@ -52,6 +51,9 @@ pub struct RecoverArgs {
     /// Go on although the old cluster has written to the store within the last two minutes. Stop its nodes first.
     #[arg(long)]
     old_cluster_is_gone: bool,
+    /// Go on although the plan names partitions that lack records. --yes does not imply it.
+    #[arg(long)]
+    accept_data_loss: bool,
     /// Do not ask.
     #[arg(short, long)]
     yes: bool,
@@ -114,6 +116,7 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
         is_read_only: arguments.read_only,
         keeps_records: arguments.keep_records,
         old_cluster_is_gone: arguments.old_cluster_is_gone,
+        accepts_loss: arguments.accept_data_loss,
         earlier_attempt: begun.map(|begun| begun.new_cluster.clone()),
     };
     let recovery = Recovery::prepare(archive, request, now_ms).await?;
@@ -122,6 +125,7 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
         "{}",
         describe(&recovery, arguments, &config.data_dir, copies_to)?
     );
+    recovery.check_loss()?;
     remote::confirm("Recover?", arguments.yes)?;
     let new_cluster = folder.found(recovery, now_ms).await?;
     remote::note(&format!(
@@ -190,7 +194,7 @@ fn describe(
             backup.name,
             shown(backup.created_ms)
         ),
-        (None, _) if !(recovery.uncopied.is_empty() && recovery.gaps.is_empty()) => {
+        (None, _) if recovery.lacking_partitions() > 0 => {
             "the newest; it lacks old records, too".to_owned()
         }
         (None, Some(ms)) => format!(
@@ -308,38 +312,41 @@ fn describe_lacks(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
             "Empty:        {name}, which has dlog.remote.copy=false"
         )?;
     }
-    let uncopied = recovery.uncopied.iter().map(|id| (*id, String::new()));
-    let cause = "have no manifest, or were never copied to their end. A backup, or an earlier cluster, may have their records";
-    list_partitions(recovery, text, ("INCOMPLETE:", cause), uncopied)?;
-    let gaps = recovery
-        .gaps
-        .iter()
-        .map(|(id, end)| (*id, format!(" at offset {end}")));
-    let cause = format!("end at a missing tail; {NO_TAIL}");
-    list_partitions(recovery, text, ("INCOMPLETE:", &cause), gaps)?;
-    let damaged = recovery
-        .damaged
-        .iter()
-        .map(|(id, error)| (*id, format!(": {error}")));
+    if recovery.lacks_metadata {
+        writeln!(
+            text,
+            "INCOMPLETE:   the store has lost its metadata, so all partitions lack the records that came after the backup"
+        )?;
+    }
+    let losses = recovery.losses.iter().map(ToString::to_string);
+    list_partitions(text, ("INCOMPLETE:", "lack records, and end early"), losses)?;
+    if let Some(name) = &recovery.backup_with_more {
+        writeln!(
+            text,
+            "              The backup {name} had some of these records: `dlog backup verify {name}` shows whether it still has them."
+        )?;
+    }
+    let damaged = recovery.damaged.iter().map(|(id, error)| {
+        let topic = recovery.image.topic_by_id(id.topic);
+        format!(
+            "{}-{}: {error}",
+            topic.map_or("", |topic| &topic.name),
+            id.partition
+        )
+    });
     let cause =
         "will not serve until their objects are back, or dlog.remote.restore.skip.damaged is set";
-    list_partitions(recovery, text, ("Damaged:", cause), damaged)
+    list_partitions(text, ("Damaged:", cause), damaged)
 }
 
-/// Writes the number of partitions with one problem, and names the first ones with their details. Without any it writes nothing.
+/// Writes the number of partitions with one problem, and a line for each. Without any it writes nothing.
 fn list_partitions(
-    recovery: &Recovery,
     text: &mut String,
     (label, problem): (&str, &str),
-    partitions: impl ExactSizeIterator<Item = (PartitionId, String)>,
+    mut lines: impl ExactSizeIterator<Item = String>,
 ) -> std::fmt::Result {
-    if let count @ 1.. = partitions.len() {
+    if let count @ 1.. = lines.len() {
         writeln!(text, "{label:14}{count} partitions {problem}:")?;
     }
-    for (id, detail) in partitions.take(MAX_NAMED) {
-        let topic = recovery.image.topic_by_id(id.topic);
-        let name = topic.map_or("", |topic| &topic.name);
-        writeln!(text, "              {name}-{}{detail}", id.partition)?;
-    }
-    Ok(())
+    lines.try_for_each(|line| writeln!(text, "              {line}"))
 }

@@ -12,6 +12,7 @@ use dlog_backup::verify::{self, Depth, Verified};
 use dlog_backup::{Archive, clusters};
 use dlog_broker::backup::{StoreResult, StoreTask};
 use dlog_objects::{Checked, Severity};
+use dlog_remote::TailEnd;
 use serde_json::json;
 
 use self::access::{PlaceArgs, Progress, check_here, in_cluster};
@@ -35,7 +36,8 @@ enum StoreCommand {
     Check(PlaceArgs),
     /// Show lag, sizes, requests and problems of each node, and the restores. Exit code 1 if there is a problem.
     Status,
-    /// Read all copies and backups, and compare them with their checksums. Exit code 1 if an object is missing or damaged.
+    /// Read all copies and backups, and compare them with their checksums, with each other and with the running cluster. Exit code 1
+    /// if an object is missing or damaged.
     Verify {
         #[command(flatten)]
         place: PlaceArgs,
@@ -64,8 +66,10 @@ pub fn run(arguments: StoreArgs) -> Result<ExitCode> {
             StoreCommand::Check(place) => check(&remote, &place).await,
             StoreCommand::Status => status::run(&remote).await,
             StoreCommand::Verify { place, quick } => {
-                let (archive, progress) = (place.archive(&remote).await?, Progress::new());
-                let verified = verify::cluster(&archive, depth(quick), progress.report()).await;
+                let archive = place.archive(&remote).await?;
+                let (ends, progress) = (tail_ends(&remote, &place).await, Progress::new());
+                let verified =
+                    verify::running_cluster(&archive, &ends, depth(quick), progress.report()).await;
                 drop(progress);
                 print_verified(&remote, &verified?, quick)
             }
@@ -76,6 +80,29 @@ pub fn run(arguments: StoreArgs) -> Result<ExitCode> {
             } => delete(&remote, &place, !without_successor, yes).await,
         }
     })
+}
+
+/// The offsets that the store has confirmed to the running cluster, if the command is about that cluster.
+async fn tail_ends(remote: &RemoteArgs, place: &PlaceArgs) -> Vec<TailEnd> {
+    if !place.is_own() {
+        return Vec::new();
+    }
+    let Ok(StoreResult::TailEnds(nodes)) = in_cluster(remote, StoreTask::TailEnds).await else {
+        remote::note(
+            "the cluster did not say how far it has copied, so the loss of its last tails may go unnoticed",
+        );
+        return Vec::new();
+    };
+    for (node, _) in nodes.iter().filter(|(_, ends)| ends.is_none()) {
+        remote::note(&format!(
+            "node {node} is down or has an older release, so the loss of its last tails may go unnoticed"
+        ));
+    }
+    nodes
+        .into_iter()
+        .filter_map(|(_, ends)| ends)
+        .flatten()
+        .collect()
 }
 
 pub(super) fn depth(is_quick: bool) -> Depth {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, Result, ensure};
+use dlog_backup::losses;
 use dlog_backup::verify::{self, Depth};
 use dlog_env::SplitMix;
 use dlog_objects::SimFaults;
@@ -217,7 +218,7 @@ impl<'a> LostDisks<'a> {
         let mut problems = self.bucket.inspect(verifying)?.problems;
         if cluster != self.ledger.cluster {
             // The loss may have interrupted uploads. The judge finds objects that are missing for longer.
-            let causes = [verify::NO_MANIFEST, verify::NO_TAIL];
+            let causes = [losses::NO_MANIFEST, losses::NO_TAIL, losses::NOT_COPIED];
             problems.retain(|problem| !causes.iter().any(|cause| problem.ends_with(cause)));
         }
         ensure!(problems.is_empty(), "the store has damage: {problems:?}");

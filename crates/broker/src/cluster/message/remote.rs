@@ -1,7 +1,7 @@
-//! The messages between nodes about copies in object storage. Nodes of earlier releases answer all of them with `Unavailable`.
+//! The messages between nodes about copies in object storage. A node answers one that it does not know with `Unavailable`.
 
 use dlog_objects::{Checked, Counts};
-use dlog_remote::{Marks, PartitionCopy, PartitionId};
+use dlog_remote::{Marks, PartitionCopy, PartitionId, TailEnd};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -31,13 +31,17 @@ pub enum RemoteRequest {
     Status,
     /// Try the operations of the store.
     Check,
+    /// Return the tail ends of the led partitions.
+    TailEnds,
+    /// Copy again what the store lacks of those of these partitions that the node leads.
+    Repair(Vec<PartitionId>),
 }
 
 /// The answer to a [`RemoteRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RemoteAnswer {
-    /// To `Marks`: whether all were taken. A new replica may not be open yet.
+    /// To `Marks` and `Repair`: whether all were taken. A new replica may not be open yet.
     Noted(bool),
     /// To `Hold` and `Release`: the partitions of the transaction log that have held, with their leader epochs.
     Held(Vec<(i32, i32)>),
@@ -49,6 +53,8 @@ pub enum RemoteAnswer {
     Status(NodeCopies),
     /// To `Check`.
     Checked(Checked),
+    /// To `TailEnds`.
+    TailEnds(Vec<TailEnd>),
 }
 
 /// The end of a partition in a backup.

@@ -86,9 +86,10 @@ async fn connect(remote: &RemoteArgs) -> Result<Client> {
 /// Has the cluster do a task, and waits for its result.
 pub async fn in_cluster(remote: &RemoteArgs, task: StoreTask) -> Result<StoreResult> {
     let client = match task {
-        StoreTask::Status | StoreTask::CreateBackup(_) | StoreTask::RestoreTopic(_) => {
-            remote.connect().await?
-        }
+        StoreTask::Status
+        | StoreTask::TailEnds
+        | StoreTask::CreateBackup(_)
+        | StoreTask::RestoreTopic(_) => remote.connect().await?,
         StoreTask::Check | StoreTask::ListBackups | StoreTask::DeleteBackup(_) => {
             connect(remote).await?
         }

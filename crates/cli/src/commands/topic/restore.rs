@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::topic::Source;
-use dlog_backup::verify::NO_TAIL;
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_client::{Client, ClientError};
 use serde_json::json;
@@ -92,7 +91,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<(
     if !begun.with_gaps.is_empty() {
         let partitions = &begun.with_gaps;
         remote::note(&format!(
-            "the partitions {partitions:?} end early, at a missing tail: {NO_TAIL}"
+            "the partitions {partitions:?} lack records: `dlog remote verify` or `dlog backup list` names the cause"
         ));
     }
     if !no_wait {

@@ -1,0 +1,321 @@
+//! Finds the partitions whose newest state lacks records, by comparing the objects of a cluster with each other.
+//!
+//! A lost cluster always lacks its last seconds. A *loss* is more than that: a tail, a backup, the list of objects or a running leader
+//! proves that the store had more, or should have had more.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use dlog_metadata::MetadataImage;
+use dlog_objects::Listed;
+use dlog_remote::{BackupKind, Manifest, PartitionCopy, PartitionId, names};
+
+use crate::archive::Archive;
+use crate::clusters::Activity;
+use crate::error::{Error, Result};
+use crate::newest::{Manifests, Newest, Stated};
+use crate::refound::{is_left_out, is_recovered};
+
+/// A partition that lacks records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loss {
+    /// The partition.
+    pub id: PartitionId,
+    /// The name of its topic, or the id if no object has the name.
+    pub topic: String,
+    /// The offset at which its copy ends.
+    pub end: i64,
+    /// The offset that it is known to have reached, if one is known.
+    pub known_end: Option<i64>,
+    /// The reason.
+    pub cause: Cause,
+}
+
+/// The reason for a [`Loss`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The partition has no manifest.
+    NoManifest,
+    /// The store has an earlier version of the manifest than the last one that a leader wrote.
+    OldManifest,
+    /// The segments had not caught up with the log for the first time.
+    FirstCopy,
+    /// A tail is missing.
+    NoTail,
+    /// The last tail of this node, which leads the partition, is much older than other objects.
+    SilentLeader(i32),
+    /// The partition is newer than the metadata in the store.
+    NoMetadata,
+    /// The partition was being restored, from a plan that this store does not have.
+    Unrestored,
+    /// The backup was made without all records of the partition.
+    InBackup,
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoManifest => write!(out, "its manifest is missing; {NO_MANIFEST}"),
+            Self::OldManifest => out.write_str("its manifest was replaced by an earlier version"),
+            Self::FirstCopy => write!(out, "its first copy has not ended; {NOT_COPIED}"),
+            Self::NoTail => write!(out, "a tail is missing; {NO_TAIL}"),
+            Self::SilentLeader(node) => {
+                write!(
+                    out,
+                    "the last tail of its leader, node {node}, is missing; {NO_TAIL}"
+                )
+            }
+            Self::NoMetadata => write!(out, "the object with its metadata is missing; {NO_TAIL}"),
+            Self::Unrestored => {
+                out.write_str("its restore from another store or cluster had not ended")
+            }
+            Self::InBackup => {
+                out.write_str("it had no leader during the backup, or the store had lost a segment")
+            }
+        }
+    }
+}
+
+/// The end of the text about a missing manifest.
+pub const NO_MANIFEST: &str = "it was deleted, or the first copy of the partition is under way";
+
+/// The end of the text about a missing tail, or missing metadata.
+pub const NO_TAIL: &str = "it was deleted, or its upload was interrupted";
+
+/// The end of the text about a first copy.
+pub const NOT_COPIED: &str = "the leader needs more time, or has stopped";
+
+impl fmt::Display for Loss {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (topic, partition) = (self.topic.escape_debug(), self.id.partition);
+        write!(out, "{topic}-{partition} at offset {}", self.end)?;
+        if let Some(known_end) = self.known_end {
+            write!(out, " of at least {known_end}")?;
+        }
+        write!(out, ": {}", self.cause)
+    }
+}
+
+/// The name of a partition's topic, or else the id.
+pub(crate) fn topic_name(image: &MetadataImage, id: PartitionId) -> String {
+    let topic = image.topic_by_id(id.topic);
+    topic.map_or_else(|| id.topic.to_string(), |topic| topic.name.to_string())
+}
+
+/// The objects in the folder of a partition. Times are those of the store, in Unix ms.
+#[derive(Clone, Copy, Debug, Default)]
+struct Folder {
+    first_ms: Option<i64>,
+    manifest_ms: Option<i64>,
+    has_segments: bool,
+    /// Whether a leader has dropped records that the store had.
+    has_lost_manifest: bool,
+}
+
+/// The end offsets in the newest backup.
+#[derive(Debug, Default)]
+pub(crate) struct BackupEnds {
+    /// The name of the backup.
+    pub(crate) name: Option<String>,
+    ends: BTreeMap<PartitionId, i64>,
+}
+
+/// The objects with which a newest state is compared.
+#[derive(Debug)]
+pub(crate) struct Evidence {
+    backup: BackupEnds,
+    activity: Activity,
+    folders: BTreeMap<PartitionId, Folder>,
+    /// The time of the last write of a tail, a manifest or the metadata.
+    last_write_ms: i64,
+}
+
+impl Archive {
+    /// The ends in the newest backup that can be read. Call it before the manifests are read: they are then at least as new.
+    pub(crate) async fn backup_ends(&self) -> Result<BackupEnds> {
+        let backups = self.list_backups().await?.backups;
+        for backup in backups
+            .iter()
+            .rev()
+            .filter(|one| one.kind != BackupKind::Copy)
+        {
+            let copies = match self.read_partitions(backup).await {
+                Err(error @ Error::Store(_)) => return Err(error),
+                Err(_) => continue,
+                Ok(copies) => copies,
+            };
+            let with_records = copies.iter().filter(|copy| !copy.pieces.is_empty());
+            return Ok(BackupEnds {
+                name: Some(backup.name.clone()),
+                ends: with_records
+                    .map(|copy| (copy.id, copy.offsets.end))
+                    .collect(),
+            });
+        }
+        Ok(BackupEnds::default())
+    }
+}
+
+impl Evidence {
+    /// `backup` and `activity` are from before the manifests were read. `objects` were listed below `topics` after that. So the
+    /// writes of a running cluster look like no loss.
+    pub(crate) fn new(backup: BackupEnds, activity: Activity, objects: &[Listed]) -> Self {
+        let mut folders: BTreeMap<_, Folder> = BTreeMap::new();
+        let mut last_write_ms = activity.last_write_ms.unwrap_or(0);
+        for object in objects {
+            let Some(id) = names::parse_partition(&object.name) else {
+                continue;
+            };
+            let (folder, name) = (
+                folders.entry(id).or_default(),
+                names::last_part(&object.name),
+            );
+            let first_ms = folder.first_ms.unwrap_or(i64::MAX);
+            folder.first_ms = Some(first_ms.min(object.written_ms));
+            folder.has_segments |= names::parse_segment(name).is_some();
+            folder.has_lost_manifest |= name.starts_with(names::LOST);
+            if name == names::MANIFEST {
+                folder.manifest_ms = Some(object.written_ms);
+                last_write_ms = last_write_ms.max(object.written_ms);
+            }
+        }
+        Self {
+            backup,
+            activity,
+            folders,
+            last_write_ms,
+        }
+    }
+
+    /// The name of the newest backup, if it has records that one of these partitions lacks.
+    pub(crate) fn backup_with_more(&self, losses: &[Loss]) -> Option<String> {
+        let has_more = |loss: &Loss| self.backup.ends.get(&loss.id) > Some(&loss.end);
+        self.backup
+            .name
+            .clone()
+            .filter(|_| losses.iter().any(has_more))
+    }
+
+    /// Whether the cluster went on for so long after this time that it had to write another tail.
+    fn is_long_ago(&self, time_ms: i64) -> bool {
+        time_ms.saturating_add(self.activity.silence_ms()) < self.last_write_ms
+    }
+
+    /// The losses in a newest state. It may have partitions that the metadata lack.
+    pub(crate) fn losses(
+        &self,
+        image: &MetadataImage,
+        manifests: &Manifests,
+        newest: &Newest,
+    ) -> Vec<Loss> {
+        let losses = newest.partitions.iter().filter_map(|copy| {
+            let topic = image.topic_by_id(copy.id.topic);
+            if topic.is_some_and(|it| !is_recovered(&it.name) || is_left_out(&it.configs)) {
+                return None;
+            }
+            let manifest = manifests.get(&copy.id)?;
+            let stated = newest.stated.get(&copy.id).copied().unwrap_or_default();
+            let (cause, known_end) = self
+                .proven_loss(copy, manifest, stated)
+                .or_else(|| Some((self.silent_leader(image, copy.id, manifest)?, 0)))?;
+            Some(Loss {
+                id: copy.id,
+                topic: topic_name(image, copy.id),
+                end: copy.offsets.end,
+                known_end: (known_end > copy.offsets.end).then_some(known_end),
+                cause,
+            })
+        });
+        losses.collect()
+    }
+
+    /// The cause of a loss, and the offset that the partition is known to have reached.
+    fn proven_loss(
+        &self,
+        copy: &PartitionCopy,
+        manifest: &Manifest,
+        stated: Stated,
+    ) -> Option<(Cause, i64)> {
+        let folder = self.folders.get(&copy.id).copied().unwrap_or_default();
+        let in_backup = self
+            .backup
+            .ends
+            .get(&copy.id)
+            .filter(|_| !folder.has_lost_manifest);
+        // Only a manifest can have these records: a backup names segments.
+        let listed_end = stated.later_end.max(in_backup.copied()).unwrap_or(0);
+        let (end, log_end) = (copy.offsets.end, manifest.origin.log_end);
+        if !manifest.exists() {
+            let had_objects = match folder.manifest_ms {
+                Some(ms) => Some(ms) < self.activity.last_write_ms,
+                None => folder.has_segments,
+            };
+            return (had_objects || listed_end > 0).then_some((Cause::NoManifest, listed_end));
+        }
+        if listed_end > end {
+            return Some((Cause::OldManifest, listed_end));
+        }
+        // A manifest gets its lineage when the segments have caught up with the log for the first time.
+        if manifest.origin.lineage == 0 && log_end > end {
+            return Some((Cause::FirstCopy, log_end));
+        }
+        let is_old = folder.manifest_ms.is_some_and(|ms| self.is_long_ago(ms));
+        let required_end = stated.end.max(if is_old { log_end } else { 0 });
+        (required_end > end).then_some((Cause::NoTail, required_end))
+    }
+
+    /// Tails are the only sign of a leader's last records. Without a recent one, any number of them may be missing.
+    fn silent_leader(
+        &self,
+        image: &MetadataImage,
+        id: PartitionId,
+        manifest: &Manifest,
+    ) -> Option<Cause> {
+        let leader = image.topic_by_id(id.topic)?.partition(id.partition)?;
+        let has_tails =
+            manifest.origin.lineage != 0 && manifest.leader_epoch() == leader.leader_epoch;
+        let leader = leader.leader.filter(|_| has_tails)?;
+        let last_tail_ms = self.activity.last_tail_ms(leader);
+        last_tail_ms
+            .is_none_or(|ms| self.is_long_ago(ms))
+            .then_some(Cause::SilentLeader(leader))
+    }
+
+    /// The partitions that the metadata lack, although their first object came after the metadata and long before the last write.
+    /// `objects` are those of [`Evidence::new`].
+    pub(crate) async fn unknown_partitions(
+        &self,
+        archive: &Archive,
+        image: &MetadataImage,
+        objects: &[Listed],
+    ) -> Result<Vec<Loss>> {
+        let is_deleted = |id: &PartitionId| {
+            let mark = archive.names.deleted(id.topic);
+            objects.binary_search_by(|one| one.name.cmp(&mark)).is_ok()
+        };
+        let unknown = self.folders.iter().filter(|(id, folder)| {
+            let topic = image.topic_by_id(id.topic);
+            topic.is_none_or(|topic| topic.partition(id.partition).is_none())
+                && folder.first_ms > self.activity.metadata_ms
+                && folder.first_ms.is_some_and(|ms| self.is_long_ago(ms))
+                && !is_deleted(id)
+        });
+        let mut losses = Vec::new();
+        for (id, _) in unknown {
+            let manifest = match archive.read_manifest(*id).await {
+                Err(error) if error.is_damage() => Manifest::default(),
+                manifest => manifest?,
+            };
+            let name = Some(manifest.origin.topic.name.clone()).filter(|name| !name.is_empty());
+            losses.push(Loss {
+                id: *id,
+                topic: name.unwrap_or_else(|| topic_name(image, *id)),
+                end: 0,
+                known_end: Some(manifest.origin.log_end).filter(|end| *end > 0),
+                cause: Cause::NoMetadata,
+            });
+        }
+        losses.retain(|loss| is_recovered(&loss.topic));
+        Ok(losses)
+    }
+}
