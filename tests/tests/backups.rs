@@ -7,9 +7,10 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use dlog_system_tests::command::Cli;
+use dlog_system_tests::mount::Mount;
 use dlog_system_tests::server::ServerOptions;
 
-use crate::lost_copies::until_restored;
+use crate::lost_copies::{Site, until_restored};
 
 /// Runs a command that must fail with this code and name this cause.
 fn refused(cli: Cli, args: &[&str], code: i32, cause: &str) {
@@ -170,4 +171,41 @@ fn a_system_without_certificate_authorities_begins_tls_with_a_store() {
     let output = check.output().unwrap();
     assert!(first_byte.is_finished(), "no connection came: {output:?}");
     assert_eq!(first_byte.join().unwrap(), HANDSHAKE);
+}
+
+#[test]
+fn a_cluster_is_recovered_from_a_store_that_refuses_writes() {
+    let Some(mount) = Mount::new("a read-only store", "16m").unwrap() else {
+        return;
+    };
+    let mut site = Site::with_store(Some(&mount.path));
+    site.write("t", 0..50);
+    site.cli.run(&["backup", "create", "b"]).unwrap();
+    site.write("t", 50..100);
+    site.kill();
+    mount.remount("ro").unwrap();
+    let elsewhere = site.dir.path().join("elsewhere");
+    let unsure =
+        ServerOptions::new(site.dir.path().join("unsure")).recovering(&[&site.store, "--yes"]);
+    let (_, refusal) = unsure.refused().unwrap();
+    assert!(refusal.contains("add --old-cluster-is-gone"), "{refusal}");
+
+    for (folder, flags, count) in [
+        ("newest", &["--yes"][..], 100),
+        ("backup", &["--yes", "--backup", "b"], 50),
+    ] {
+        let options = site
+            .recovery(folder, flags)
+            .set("dlog.remote.url", elsewhere.display());
+        let new = options.start().unwrap();
+        assert!(new.log().unwrap().contains("are NOT stopped"));
+        let cli = until_restored(&new);
+        cli.run_with(&["produce", "t"], b"new\n").unwrap();
+        let records = cli
+            .json(&["consume", "t", "--from", "beginning", "--json"])
+            .unwrap();
+        assert_eq!(records.len(), count + 1);
+        assert!(records[count]["offset"].as_i64() >= Some(1_000_000_050));
+        cli.run(&["backup", "create", "whole"]).unwrap();
+    }
 }

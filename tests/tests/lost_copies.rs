@@ -35,8 +35,17 @@ pub fn files_in(dir: &Path) -> Vec<PathBuf> {
 
 impl Site {
     pub fn new() -> Self {
+        Self::with_store(None)
+    }
+
+    /// Without a folder, the store is beside the data folder.
+    pub fn with_store(store: Option<&Path>) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let store = dir.path().join("store").display().to_string();
+        let store = store
+            .unwrap_or(dir.path())
+            .join("store")
+            .display()
+            .to_string();
         let server = ServerOptions::new(dir.path().join("old"))
             .set("dlog.remote.url", &store)
             .set("dlog.remote.tail.ms", 100)

@@ -1,11 +1,13 @@
 //! The plan of a recovery: the records that each partition gets, and the metadata of the new cluster.
 //!
-//! [`Recovery::prepare`] only reads. [`Recovery::begin`] marks the old cluster as recovered, and then writes the plan.
+//! [`Recovery::prepare`] only reads. [`Recovery::begin`] marks the old cluster as recovered, and then writes the plan. If the store
+//! refuses writes, the metadata of the new cluster get the planned ends, and each node finds the records with [`newest_partitions`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dlog_metadata::MetadataImage;
-use dlog_metadata::restore::Restore;
+use dlog_metadata::restore::{PlannedEnd, Restore};
+use dlog_objects::{ErrorKind, StoreError};
 use dlog_remote::{Backup, PartitionCopy, PartitionId, RecoveredMark};
 use uuid::Uuid;
 
@@ -14,7 +16,7 @@ use crate::backups::NewBackup;
 use crate::clusters::{self, Activity};
 use crate::error::{Error, Result};
 use crate::losses::{Cause, Evidence, Loss, topic_name};
-use crate::newest::Newest;
+use crate::newest::{Manifests, Newest};
 use crate::refound::{self, Refounding, TRANSACTION_TOPIC};
 use crate::transactions::{self, DoubtfulTransaction};
 use crate::verify;
@@ -32,6 +34,8 @@ pub struct Request {
     pub keeps_records: bool,
     /// The operator knows that the old cluster has stopped, although it has just written.
     pub old_cluster_is_gone: bool,
+    /// The store refuses writes, so it gets neither the mark nor the plan. This needs `old_cluster_is_gone`.
+    pub store_refuses_writes: bool,
     /// The operator accepts that partitions lack records.
     pub accepts_loss: bool,
     /// The id of the new cluster, if an earlier attempt has chosen it.
@@ -205,9 +209,7 @@ impl Recovery {
     async fn read_newest(&mut self, image: MetadataImage) -> Result<()> {
         let archive = &self.archive;
         let backup = archive.backup_ends().await?;
-        let tails = archive.store.list(&archive.names.tails()).await?;
-        let manifests = archive.read_manifests(partitions_of(&image)).await?;
-        let mut newest = archive.with_tails(&manifests, &tails).await?;
+        let (manifests, mut newest) = read_copies(archive, &image).await?;
         let taken_over = take_over_restores(archive, &image, &mut newest).await?;
         let objects = archive.store.list(&archive.names.topics()).await?;
         let evidence = Evidence::new(backup, self.activity.clone(), &objects);
@@ -273,6 +275,11 @@ impl Recovery {
         )))
     }
 
+    /// The choices of the operator.
+    pub fn request(&self) -> &Request {
+        &self.request
+    }
+
     /// The objects of the old cluster.
     pub fn archive(&self) -> &Archive {
         &self.archive
@@ -285,59 +292,94 @@ impl Recovery {
     /// When a loss is not accepted, another recovery came first, or the store fails. The same new cluster can try again.
     pub async fn begin(self, new_cluster: &str, id: Uuid, now_ms: i64) -> Result<MetadataImage> {
         self.check_loss()?;
-        let lacking_partitions = self.lacking_partitions();
-        let Self {
-            archive,
-            request,
-            image,
-            partitions,
-            backup,
-            ..
-        } = self;
-        let leader_epoch = partitions
-            .iter()
-            .map(|copy| copy.leader_epoch)
-            .max()
-            .unwrap_or(0);
-        let backup = match backup.filter(|_| request.is_read_only) {
-            Some(backup) => backup.name,
-            None => {
-                let mark = RecoveredMark {
-                    cluster: new_cluster.to_owned(),
-                    lacking_partitions,
-                };
-                let mark = archive
-                    .put_first(&archive.names.recovered(), Vec::new(), mark)
-                    .await?;
-                if mark.cluster != new_cluster {
-                    return Err(recovered_already(&archive, &mark.cluster));
-                }
-                let plan = NewBackup::plan(format!("recovery-{}", id.simple()), id, now_ms);
-                archive
-                    .write_backup(plan, &MetadataImage::default(), partitions)
-                    .await?
-                    .name
-            }
+        let name = self.write_plan(new_cluster, id, now_ms).await?;
+        let planned_end = |copy: &PartitionCopy| {
+            let (end, used_end) = (copy.offsets.end, copy.used_end);
+            (copy.id, PlannedEnd { end, used_end })
         };
+        let planned = name
+            .is_none()
+            .then(|| self.partitions.iter().map(planned_end).collect());
+        let epochs = self.partitions.iter().map(|copy| copy.leader_epoch);
+        let (archive, request) = (&self.archive, &self.request);
         let restore = Restore {
             url: archive.store.url().to_owned(),
             cluster: archive.names.cluster().to_owned(),
-            backup,
+            backup: name
+                .or(self.backup.map(|backup| backup.name))
+                .unwrap_or_default(),
             topic: Uuid::nil(),
             until_ms: None,
             leaves_gap: !request.is_read_only,
             replicas: None,
             nodes: request.nodes.max(1),
+            planned: None,
         };
         let source = Refounding {
             restore,
-            leader_epoch,
+            leader_epoch: epochs.max().unwrap_or(0),
             next_producer_id: self.next_producer_id,
             is_read_only: request.is_read_only,
             keeps_records: request.keeps_records,
+            planned,
         };
-        refound::cluster(&image, &source).map_err(|error| Error::Refused(error.to_string()))
+        refound::cluster(&self.image, &source).map_err(|error| Error::Refused(error.to_string()))
     }
+
+    /// Writes the mark and the plan, and returns the name of the plan. A drill takes its backup as the plan. `None` if the store
+    /// refuses writes.
+    async fn write_plan(&self, new_cluster: &str, id: Uuid, now_ms: i64) -> Result<Option<String>> {
+        let (archive, request) = (&self.archive, &self.request);
+        if let Some(backup) = self.backup.as_ref().filter(|_| request.is_read_only) {
+            return Ok(Some(backup.name.clone()));
+        }
+        if request.store_refuses_writes {
+            return Ok(None);
+        }
+        let mark = RecoveredMark {
+            cluster: new_cluster.to_owned(),
+            lacking_partitions: self.lacking_partitions(),
+        };
+        let mark = archive
+            .put_first(&archive.names.recovered(), Vec::new(), mark)
+            .await?;
+        if mark.cluster != new_cluster {
+            return Err(recovered_already(archive, &mark.cluster));
+        }
+        let plan = NewBackup::plan(format!("recovery-{}", id.simple()), id, now_ms);
+        match archive
+            .write_backup(plan, &MetadataImage::default(), self.partitions.clone())
+            .await
+        {
+            // A store that is nearly full has room for the mark, and none for the plan.
+            Err(Error::Store(error)) if is_refusal(&error) => Ok(None),
+            written => Ok(Some(written?.name)),
+        }
+    }
+}
+
+/// Whether a write has failed because the store is full or read-only, so that another attempt does not help.
+pub fn is_refusal(error: &StoreError) -> bool {
+    matches!(error.kind, ErrorKind::Denied | ErrorKind::Disk)
+}
+
+/// The records of the newest state, in ascending order of their partitions. They are those of the plan as long as no object changes.
+///
+/// # Errors
+/// When the metadata are missing, an object cannot be read, or the store fails.
+pub async fn newest_partitions(archive: &Archive) -> Result<Vec<PartitionCopy>> {
+    let image = archive.newest_metadata().await?;
+    let image = image.ok_or_else(|| archive.missing(&archive.names.all_metadata()))?;
+    let (_, mut newest) = read_copies(archive, &image).await?;
+    take_over_restores(archive, &image, &mut newest).await?;
+    Ok(newest.partitions)
+}
+
+async fn read_copies(archive: &Archive, image: &MetadataImage) -> Result<(Manifests, Newest)> {
+    let tails = archive.store.list(&archive.names.tails()).await?;
+    let manifests = archive.read_manifests(partitions_of(image)).await?;
+    let newest = archive.with_tails(&manifests, &tails).await?;
+    Ok((manifests, newest))
 }
 
 fn loss_of(image: &MetadataImage, copy: &PartitionCopy, cause: Cause) -> Loss {
@@ -357,8 +399,11 @@ async fn take_over_restores(
     image: &MetadataImage,
     newest: &mut Newest,
 ) -> Result<BTreeSet<PartitionId>> {
-    let is_here =
-        |restore: &Restore| restore.url == archive.store.url() && restore.until_ms.is_none();
+    let is_here = |restore: &Restore| {
+        restore.url == archive.store.url()
+            && restore.until_ms.is_none()
+            && !restore.backup.is_empty()
+    };
     let mut plans: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
     for (topic, restore) in image.restores().filter(|(_, restore)| is_here(restore)) {
         let topics = plans
@@ -433,6 +478,11 @@ async fn check_is_lost(
         Some(new) if Some(&new) == request.earlier_attempt.as_ref() => Ok(()),
         Some(new) => Err(recovered_already(archive, &new)),
         None if request.old_cluster_is_gone => Ok(()),
+        None if request.store_refuses_writes => Err(Error::Refused(format!(
+            "{} refuses writes, so it cannot tell whether the cluster {} is alive, and cannot stop it. Stop all its nodes, and add --old-cluster-is-gone. For a drill beside it, use --read-only",
+            archive.store.url(),
+            archive.names.cluster()
+        ))),
         None if activity.last_write_ms.is_none() => Err(Error::Refused(format!(
             "{} has only copies of backups, so it cannot tell whether the cluster {} is alive, and cannot stop it. Stop all its nodes, and add --old-cluster-is-gone. For a drill beside it, use --read-only",
             archive.store.url(),

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use dlog_metadata::record::PartitionState;
-use dlog_metadata::restore::Restore;
+use dlog_metadata::restore::{PlannedEnd, Restore};
 use dlog_metadata::{
     ConfigResource, MetadataError, MetadataImage, MetadataRecord, TopicImage, snapshot,
 };
-use dlog_remote::TopicFacts;
+use dlog_remote::{PartitionId, TopicFacts};
 use uuid::Uuid;
 
 /// The topic of transactional ids. A recovery leaves it out: all producers get new ids, so none continues a transaction whose
@@ -113,6 +113,8 @@ pub struct Refounding {
     pub is_read_only: bool,
     /// Whether topics keep their records for ever, whatever their retention was.
     pub keeps_records: bool,
+    /// The ends of the partitions, if the store has refused the plan.
+    pub planned: Option<BTreeMap<PartitionId, PlannedEnd>>,
 }
 
 /// The metadata of a new cluster with the topics, settings, users and rights of an old one. They have no cluster id and no brokers.
@@ -131,8 +133,17 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
         let replicas = old
             .restore(topic.id)
             .map_or(facts.replicas, |earlier| earlier.replicas);
+        let planned = source.planned.as_ref().map(|ends| {
+            let end_of = |index| {
+                ends.get(&(topic.id, index).into())
+                    .copied()
+                    .unwrap_or_default()
+            };
+            (0..facts.partitions).map(end_of).collect()
+        });
         let restore = Restore {
             topic: topic.id,
+            planned,
             leaves_gap: source.restore.leaves_gap && !COORDINATOR_TOPICS.contains(&&*topic.name),
             replicas: replicas.filter(|count| *count <= source.restore.nodes),
             ..source.restore.clone()

@@ -1,5 +1,7 @@
 //! The source of a topic that is restored from object storage.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -10,7 +12,7 @@ pub struct Restore {
     pub url: String,
     /// The id of the cluster that has the backup.
     pub cluster: String,
-    /// The name of the backup or plan.
+    /// The name of the backup or plan. It is empty for the newest state in a store that has refused the plan.
     pub backup: String,
     /// The id of the topic in it.
     pub topic: Uuid,
@@ -22,4 +24,16 @@ pub struct Restore {
     pub replicas: Option<u16>,
     /// The partitions are placed when so many nodes serve.
     pub nodes: u16,
+    /// The ends of the partitions, by index, if the store has refused the plan.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub planned: Option<Arc<[PlannedEnd]>>,
+}
+
+/// The end of a partition in the plan of a recovery.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedEnd {
+    /// The offset after its last record.
+    pub end: i64,
+    /// Clients may have seen the offsets before this one.
+    pub used_end: i64,
 }

@@ -317,6 +317,7 @@ async fn restore_topic(
             .replicas
             .filter(|count| usize::from(*count) <= image.brokers().count()),
         nodes: 1,
+        planned: None,
     };
     let begin = RestoreStep::Begin {
         id,

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use dlog_backup::{Archive, Error};
+use dlog_backup::{Archive, Error, recovery};
 use dlog_metadata::MetadataImage;
-use dlog_metadata::restore::Restore;
+use dlog_metadata::restore::{PlannedEnd, Restore};
 use dlog_objects::Location;
 use dlog_remote::{Backup, Manifest, PartitionCopy, PartitionId, Piece};
 use dlog_storage::Role;
@@ -44,6 +44,9 @@ const CHECK_INTERVAL_MS: i64 = 100;
 
 /// Longest pause after a failure, in ms.
 const MAX_RETRY_MS: i64 = 5_000;
+
+/// The name of the backup in a restore of the newest state without a plan in the store.
+const NEWEST: &str = "";
 
 /// The progress of the restores of this node.
 #[derive(Default)]
@@ -86,7 +89,7 @@ struct Shared {
     options: String,
     turns: Semaphore,
     buffer: Arc<Semaphore>,
-    backups: Cache<(Archive, Arc<Backup>)>,
+    backups: Cache<(Archive, Option<Arc<Backup>>)>,
     parts: Cache<Arc<[PartitionCopy]>>,
     tails: Cache<Bytes>,
     tail_bytes: AtomicU64,
@@ -255,31 +258,75 @@ impl Shared {
             let location = Location::parse(&restore.url, &self.options)
                 .map_err(|error| Error::Refused(error.to_string()))?;
             let archive = Archive::new(self.state.remote.stores.open(&location), &restore.cluster)?;
-            let backup = archive.read_backup(&restore.backup).await?.0;
-            Ok((archive, Arc::new(backup)))
+            let backup = match &*restore.backup {
+                NEWEST => None,
+                name => Some(Arc::new(archive.read_backup(name).await?.0)),
+            };
+            Ok((archive, backup))
         };
         let (archive, backup) = self.backups.get(&restore.backup, open).await?;
         let id = PartitionId {
             topic: restore.topic,
             partition,
         };
-        let mut copy = None;
-        if let Some(part) = backup.part_of(id) {
-            let copies = self
-                .parts
-                .get(&part.object, async {
-                    Ok(archive.read_part(part).await?.into())
-                })
-                .await?;
-            copy = copies
-                .binary_search_by_key(&id, |copy| copy.id)
-                .ok()
-                .map(|at| copies[at].clone());
+        let copies = self.copies_around(&archive, backup.as_deref(), id).await?;
+        let mut copy = match copies.binary_search_by_key(&id, |copy| copy.id) {
+            Ok(at) => copies[at].clone(),
+            Err(_) => PartitionCopy::of_manifest(&archive.names, id, &Manifest::default()),
+        };
+        let planned = restore
+            .planned
+            .as_deref()
+            .zip(usize::try_from(partition).ok());
+        if let Some(planned) = planned.and_then(|(ends, at)| ends.get(at)) {
+            self.hold_to_plan(&archive, &mut copy, *planned)?;
         }
-        let copy = copy.unwrap_or_else(|| {
-            PartitionCopy::of_manifest(&archive.names, id, &Manifest::default())
-        });
         Ok((archive, copy))
+    }
+
+    /// The partitions of the part that may have this one. Without a backup, those of the newest state.
+    async fn copies_around(
+        &self,
+        archive: &Archive,
+        backup: Option<&Backup>,
+        id: PartitionId,
+    ) -> Result<Arc<[PartitionCopy]>, Error> {
+        let Some(backup) = backup else {
+            let read = async { Ok(recovery::newest_partitions(archive).await?.into()) };
+            return self.parts.get(NEWEST, read).await;
+        };
+        let Some(part) = backup.part_of(id) else {
+            return Ok(Arc::default());
+        };
+        let read = async { Ok(archive.read_part(part).await?.into()) };
+        self.parts.get(&part.object, read).await
+    }
+
+    /// Ends a copy where the operator's plan ended it. The store may have changed since.
+    fn hold_to_plan(
+        &self,
+        archive: &Archive,
+        copy: &mut PartitionCopy,
+        planned: PlannedEnd,
+    ) -> Result<(), Error> {
+        if copy.offsets.end < planned.end
+            && !self
+                .state
+                .settings()
+                .remote
+                .dlog_remote_restore_skip_damaged
+        {
+            // The next attempt reads the store again.
+            self.parts.0.lock().remove(NEWEST);
+            let url = archive.store.url_of(archive.names.cluster());
+            return Err(Error::Missing(format!(
+                "the manifest or tail with offset {} in {url}",
+                copy.offsets.end
+            )));
+        }
+        copy.used_end = copy.used_end.max(planned.used_end);
+        copy.cut(planned.end);
+        Ok(())
     }
 
     async fn restore(self: &Arc<Self>, log: &RestoredLog) -> Result<(), Failed> {

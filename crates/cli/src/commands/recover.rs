@@ -7,14 +7,16 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::clusters;
-use dlog_backup::recovery::{Recovery, Request};
+use dlog_backup::recovery::{self, Recovery, Request};
 use dlog_backup::refound::{is_left_out, is_recovered};
 use dlog_broker::BrokerConfig;
 use dlog_broker::refound::RecoveryFolder;
 use dlog_env::Env;
 use dlog_metadata::configs::broker::{BrokerValues, RemoteValues};
-use dlog_objects::Location;
+use dlog_objects::{Location, Store};
 use dlog_remote::PartitionCopy;
+use dlog_remote::names::Names;
+use uuid::Uuid;
 
 use super::serve::{self, ServeArgs};
 use super::store::access::store_time_ms;
@@ -48,7 +50,8 @@ pub struct RecoverArgs {
     /// Set retention.ms=-1 on all topics. Otherwise retention deletes the old records of a backup within minutes.
     #[arg(long)]
     keep_records: bool,
-    /// Go on although the old cluster has written to the store within the last two minutes. Stop its nodes first.
+    /// Go on although the old cluster has written to the store within the last two minutes, or the store is full or read-only.
+    /// Stop its nodes first.
     #[arg(long)]
     old_cluster_is_gone: bool,
     /// Go on although the plan names partitions that lack records. --yes does not imply it.
@@ -105,25 +108,24 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
         .as_deref()
         .or(begun.map(|begun| &*begun.old_cluster));
     let archive = clusters::choose(&store, id, shown).await?;
-    let now_ms = if arguments.read_only {
-        remote::now_ms()
-    } else {
-        store_time_ms(&store).await?
-    };
+    let (now_ms, store_refuses_writes) = try_store(&store, arguments.read_only).await?;
     let request = Request {
         backup: arguments.backup.clone(),
         nodes: arguments.nodes,
         is_read_only: arguments.read_only,
         keeps_records: arguments.keep_records,
         old_cluster_is_gone: arguments.old_cluster_is_gone,
+        store_refuses_writes,
         accepts_loss: arguments.accept_data_loss,
         earlier_attempt: begun.map(|begun| begun.new_cluster.clone()),
     };
     let recovery = Recovery::prepare(archive, request, now_ms).await?;
     let copies_to = settings.dlog_remote_url.as_deref().unwrap_or_default();
+    let dir = &config.data_dir;
+    eprint!("{}", describe(&recovery, arguments)?);
     eprint!(
         "{}",
-        describe(&recovery, arguments, &config.data_dir, copies_to)?
+        describe_new_cluster(&recovery, arguments, dir, copies_to)?
     );
     recovery.check_loss()?;
     remote::confirm("Recover?", arguments.yes)?;
@@ -132,6 +134,30 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
         "the new cluster is {new_cluster}; `dlog remote status` shows the progress of its restore"
     ));
     Ok(())
+}
+
+/// Returns the time of the store in Unix ms, and whether the store refuses writes. Without a write, this machine's clock counts.
+async fn try_store(store: &Store, is_drill: bool) -> Result<(i64, bool)> {
+    if is_drill {
+        return Ok((remote::now_ms(), false));
+    }
+    let failure = match store_time_ms(store).await {
+        Ok(now_ms) => return Ok((now_ms, false)),
+        Err(failure) => failure,
+    };
+    let name = Names::check(Uuid::new_v4());
+    match store.create(&name, "check".into()).await {
+        Err(error) if recovery::is_refusal(&error) => {
+            remote::note(&error.to_string());
+            Ok((remote::now_ms(), true))
+        }
+        Err(_) => Err(failure),
+        Ok(_) => {
+            // The failure of the check is the one to report.
+            let _ = store.delete(&name).await;
+            Err(failure)
+        }
+    }
 }
 
 /// Whether an earlier command has prepared the folder. Supervisors start the same command again after a crash.
@@ -166,13 +192,8 @@ fn is_resumed(
     Ok(folder.is_founded())
 }
 
-/// The plan, for the operator.
-fn describe(
-    recovery: &Recovery,
-    arguments: &RecoverArgs,
-    dir: &Path,
-    copies_to: &str,
-) -> Result<String> {
+/// The part of the plan about the old cluster and its records.
+fn describe(recovery: &Recovery, arguments: &RecoverArgs) -> Result<String> {
     let (archive, mut text) = (recovery.archive(), String::new());
     let last_write = recovery
         .activity
@@ -246,36 +267,42 @@ fn describe(
     }
     describe_doubts(recovery, &mut text)?;
     describe_lacks(recovery, &mut text)?;
-    writeln!(
-        text,
-        "New cluster:  begins in {}, and restores on {} node(s)",
-        dir.display(),
-        arguments.nodes
-    )?;
+    Ok(text)
+}
+
+/// The part of the plan about the new cluster. `copies_to` is its `dlog.remote.url`.
+fn describe_new_cluster(
+    recovery: &Recovery,
+    arguments: &RecoverArgs,
+    dir: &Path,
+    copies_to: &str,
+) -> Result<String> {
+    let (dir, nodes) = (dir.display(), arguments.nodes);
+    let mut text = format!("New cluster:  begins in {dir}, and restores on {nodes} node(s)\n");
+    let mut line = |line: &str| writeln!(text, "              {line}");
     if arguments.read_only {
-        writeln!(
-            text,
-            "              It refuses producers, and writes nothing to the store."
-        )?;
-    } else {
-        let old_nodes = match recovery.activity.last_write_ms {
-            Some(_) => "refuse clients within a minute",
-            None => "do not read this store, and would go on serving",
-        };
-        writeln!(
-            text,
-            "              It has a new id. Nodes of the old cluster {old_nodes}."
-        )?;
-        writeln!(
-            text,
-            "              The offsets of new records are 1,000,000,000 higher, so that no consumer skips them."
-        )?;
-        if !copies_to.is_empty() {
-            writeln!(
-                text,
-                "              It copies to {copies_to}: give that as dlog.remote.url to all nodes, and to later starts of this one."
-            )?;
+        line("It refuses producers, and writes nothing to the store.")?;
+        return Ok(text);
+    }
+    let is_unmarked = recovery.request().store_refuses_writes;
+    line(match recovery.activity.last_write_ms {
+        _ if is_unmarked => {
+            "It has a new id. The store refuses writes, so nodes of the old cluster are NOT stopped, and a second recovery is not refused."
         }
+        Some(_) => "It has a new id. Nodes of the old cluster refuse clients within a minute.",
+        None => {
+            "It has a new id. Nodes of the old cluster do not read this store, and would go on serving."
+        }
+    })?;
+    line("The offsets of new records are 1,000,000,000 higher, so that no consumer skips them.")?;
+    if is_unmarked && copies_to == arguments.store {
+        line(
+            "It has no copies or backups until this store takes writes again: --dlog-remote-url names another one.",
+        )?;
+    } else if !copies_to.is_empty() {
+        line(&format!(
+            "It copies to {copies_to}: give that as dlog.remote.url to all nodes, and to later starts of this one."
+        ))?;
     }
     Ok(text)
 }
