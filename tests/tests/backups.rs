@@ -209,3 +209,41 @@ fn a_cluster_is_recovered_from_a_store_that_refuses_writes() {
         cli.run(&["backup", "create", "whole"]).unwrap();
     }
 }
+
+#[test]
+fn the_plan_names_the_groups_that_look_like_kafka_streams() {
+    let site = Site::new();
+    for topic in [
+        "words",
+        "word-count-totals-changelog",
+        "idle-joins-repartition",
+    ] {
+        site.cli.run_with(&["produce", topic], b"one\n").unwrap();
+    }
+    for group in ["word-count", "billing"] {
+        let consume = [
+            "consume",
+            "words",
+            "--from",
+            "beginning",
+            "--count",
+            "1",
+            "--group",
+            group,
+        ];
+        site.cli.run(&consume).unwrap();
+    }
+    site.cli.run(&["backup", "create", "b"]).unwrap();
+    let plan = site.plan(&["--backup", "b"]);
+    for line in [
+        "delete their state.dir",
+        "group word-count looks",
+        "topic idle-joins-repartition may",
+    ] {
+        assert!(plan.contains(line), "{plan}");
+    }
+    assert!(
+        !plan.contains("billing") && !plan.contains("totals"),
+        "{plan}"
+    );
+}

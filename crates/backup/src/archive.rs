@@ -8,7 +8,7 @@ use dlog_metadata::{MetadataImage, snapshot};
 use dlog_objects::{ErrorKind, Listed, Store};
 use dlog_remote::names::Names;
 use dlog_remote::object::{self, Footer, FormatError};
-use dlog_remote::{MetadataFooter, Piece, RecoveredMark};
+use dlog_remote::{MetadataFooter, PartitionCopy, Piece, RecoveredMark};
 use dlog_storage::record::Batch;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -16,6 +16,12 @@ use crate::error::{Error, Result};
 
 /// Size of the first read of a footer. A larger footer takes a second one.
 const FOOTER_GUESS_BYTES: u64 = 64 << 10;
+
+/// Bytes that a plan reads from the end of each partition of a coordinator's log.
+const RECENT_BYTES: u64 = 32 << 20;
+
+/// Number of pieces of such a log that are read at a time.
+const PIECES_AT_A_TIME: usize = 64;
 
 /// The objects of one cluster in a store.
 #[derive(Clone, Debug)]
@@ -167,6 +173,29 @@ impl Archive {
             piece,
             self.read_bytes(&piece.object, piece.bytes.clone()).await?,
         )
+    }
+
+    /// Calls `visit` for the batches in the last pieces of a partition, in order.
+    pub(crate) async fn read_recent(
+        &self,
+        copy: &PartitionCopy,
+        mut visit: impl FnMut(&Batch),
+    ) -> Result<()> {
+        let mut bytes = 0;
+        let recent = copy.pieces.iter().rev().take_while(|piece| {
+            bytes += piece.size_bytes();
+            bytes - piece.size_bytes() < RECENT_BYTES
+        });
+        let first = copy.pieces.len() - recent.count();
+        for pieces in copy.pieces[first..].chunks(PIECES_AT_A_TIME) {
+            let reads = pieces.iter().map(|piece| self.read_piece(piece));
+            all(reads.collect())
+                .await?
+                .iter()
+                .flatten()
+                .for_each(&mut visit);
+        }
+        Ok(())
     }
 
     /// Creates an object whose name always stands for the same content. So an existing one is as good.

@@ -14,6 +14,7 @@
 //! | [`recovery`], [`refound`] | the plan of a recovery, and the metadata of the new cluster |
 //! | [`topic`] | the plan for the restore of one topic |
 //! | `transactions` | the transactions that a recovery may have in part |
+//! | [`streams`] | the groups whose local state outlives a recovery |
 //! | [`verify`] | reads objects, and compares them with their checksums |
 //! | [`clean`] | deletes tails, topics and backups that are no longer needed |
 //!
@@ -31,6 +32,7 @@ mod manifests;
 mod newest;
 pub mod recovery;
 pub mod refound;
+pub mod streams;
 pub mod topic;
 mod transactions;
 pub mod verify;

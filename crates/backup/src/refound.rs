@@ -14,11 +14,14 @@ use uuid::Uuid;
 /// records are partly lost.
 pub const TRANSACTION_TOPIC: &str = "__transaction_state";
 
+/// The topic of groups and their offsets.
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
 /// The topic of the probe, which is not copied.
 pub const PROBE_TOPIC: &str = "__dlog_probe";
 
 /// Topics whose offsets no client knows, so that they need no gap.
-const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__share_group_state"];
+const COORDINATOR_TOPICS: [&str; 2] = [OFFSETS_TOPIC, "__share_group_state"];
 
 /// Distance to the newest leader epoch in the store. Clients ignore metadata with a lower epoch than they have seen.
 pub const LEADER_EPOCH_GAP: i32 = 100_000;

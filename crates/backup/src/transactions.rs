@@ -10,14 +10,8 @@ use dlog_transactions::TransactionState;
 use dlog_transactions::codec::{TransactionValue, decode_key};
 use serde::Serialize;
 
-use crate::archive::{Archive, all};
+use crate::archive::Archive;
 use crate::error::Result;
-
-/// Bytes that are read from the end of each partition of the transaction log.
-const RECENT_BYTES: u64 = 32 << 20;
-
-/// Number of pieces that are read at a time.
-const PIECES_AT_A_TIME: usize = 64;
 
 /// A transactional id whose last transactions may be in the copies in part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -39,23 +33,9 @@ pub(crate) async fn doubtful(
 ) -> Result<Vec<DoubtfulTransaction>> {
     let mut ids = BTreeMap::new();
     for copy in log {
-        let mut bytes = 0;
-        let recent = copy.pieces.iter().rev().take_while(|piece| {
-            bytes += piece.size_bytes();
-            bytes - piece.size_bytes() < RECENT_BYTES
-        });
-        let first = copy.pieces.len() - recent.count();
-        for pieces in copy.pieces[first..].chunks(PIECES_AT_A_TIME) {
-            let batches = all(pieces
-                .iter()
-                .map(|piece| archive.read_piece(piece))
-                .collect())
+        archive
+            .read_recent(copy, |batch| apply(batch, &mut ids))
             .await?;
-            batches
-                .iter()
-                .flatten()
-                .for_each(|batch| apply(batch, &mut ids));
-        }
     }
     let doubtful = ids.into_iter().filter_map(|(id, (value, topics))| {
         let is = |state: TransactionState| value.status == state.id();

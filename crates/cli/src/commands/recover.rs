@@ -9,6 +9,7 @@ use clap::Args;
 use dlog_backup::clusters;
 use dlog_backup::recovery::{self, Recovery, Request};
 use dlog_backup::refound::{is_left_out, is_recovered};
+use dlog_backup::streams::{self, Streams};
 use dlog_broker::BrokerConfig;
 use dlog_broker::refound::RecoveryFolder;
 use dlog_env::Env;
@@ -123,6 +124,10 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
     let copies_to = settings.dlog_remote_url.as_deref().unwrap_or_default();
     let dir = &config.data_dir;
     eprint!("{}", describe(&recovery, arguments)?);
+    if !arguments.read_only {
+        let found = streams::find(recovery.archive(), &recovery.image, &recovery.partitions);
+        eprint!("{}", describe_streams(&found.await?)?);
+    }
     eprint!(
         "{}",
         describe_new_cluster(&recovery, arguments, dir, copies_to)?
@@ -303,6 +308,22 @@ fn describe_new_cluster(
         line(&format!(
             "It copies to {copies_to}: give that as dlog.remote.url to all nodes, and to later starts of this one."
         ))?;
+    }
+    Ok(text)
+}
+
+/// The part of the plan about state that applications have made of lost records.
+fn describe_streams(streams: &Streams) -> Result<String> {
+    let mut text = "Local state:  stop Kafka Streams applications and delete their state.dir: it has results of lost records\n".to_owned();
+    for group in &streams.groups {
+        writeln!(
+            text,
+            "              the group {} looks like one",
+            group.escape_debug()
+        )?;
+    }
+    for topic in &streams.other_topics {
+        writeln!(text, "              the topic {topic} may belong to one")?;
     }
     Ok(text)
 }
