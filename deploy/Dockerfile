@@ -1,6 +1,6 @@
 # The image of dlog. From a clone, compiled in a container:
 #
-#     docker build -t distributedlog -f deploy/Dockerfile .
+#     docker build -t distributedlog -f deploy/Dockerfile --build-arg SOURCE_COMMIT="$(git rev-parse HEAD)" .
 #
 # From an unpacked release archive, with the program that is in it:
 #
@@ -12,6 +12,8 @@ ARG PROGRAM=clone
 FROM rust:1.95-slim-bookworm AS clone
 WORKDIR /source
 COPY . .
+# `dlog --version` shows it.
+ARG SOURCE_COMMIT
 # Symbols stay, so that a panic can be read; debug information would double the size.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/source/target \

@@ -141,7 +141,7 @@ OVERVIEW = Board(
                     [(f'process_open_fds{{job="dlog",{HERE}}} / process_max_fds{{job="dlog",{HERE}}}', "{{instance}}")],
                     "Of those that the process may have.",
                 ),
-                Graph("Version", "short", [(f"count by (version) (dlog_build_info{{{HERE}}})", "{{version}}")], "During a rolling upgrade there are two."),
+                Graph("Version", "short", [(f"count by (version, commit) (dlog_build_info{{{HERE}}})", "{{version}} {{commit}}")], "During a rolling upgrade there are two."),
                 Graph(
                     "Probe: write and read back",
                     "s",

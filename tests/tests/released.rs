@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used)] // A step that fails is a test that fails.
 
 use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
 
 use dlog_storage::record::BatchBuilder;
 use dlog_system_tests::cluster::Cluster;
@@ -157,4 +159,27 @@ fn store_a_release() {
     let name = std::env::var("RELEASE").unwrap();
     let before = Release::named("5f4a715");
     write::store(&binary().unwrap(), &before, &Release::named(&name)).unwrap();
+}
+
+#[test]
+fn the_command_the_metric_and_the_header_name_version_and_commit() {
+    let said = must(Command::new(binary().unwrap()).arg("--version")).unwrap();
+    let name = said.strip_prefix("dlog ").unwrap();
+    let (version, commit) = name.split_once('+').unwrap_or((name, "unknown"));
+    assert_eq!(version, env!("CARGO_PKG_VERSION"));
+    if Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../.git")
+        .exists()
+    {
+        must(Command::new("git").args(["cat-file", "commit", commit])).unwrap();
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start(&folder.path().join("data")).unwrap();
+    let metric = format!("dlog_build_info{{version=\"{version}\",commit=\"{commit}\"}}");
+    assert_eq!(server.metric(&metric).unwrap(), 1.0);
+    let answer = server.metrics("/api/v1/nodes").unwrap();
+    assert!(
+        answer.contains(&format!("dlog-release: {name}\r\n")),
+        "{answer}"
+    );
 }

@@ -22,6 +22,9 @@ use clap::{CommandFactory, Parser, Subcommand};
 use commands::remote;
 use commands::serve::ServeArgs;
 
+/// The version and the commit, from `build.rs`.
+const BUILD_NAME: &str = env!("DLOG_BUILD_NAME");
+
 const EXIT_CODES: &str = "Exit codes: 0 done; 1 failed, with one line on standard error that says why; 2 wrong \
 usage. Commands that talk to a broker have more: see their --help.";
 
@@ -29,7 +32,7 @@ usage. Commands that talk to a broker have more: see their --help.";
 ///
 /// Without a command: `dlog serve`.
 #[derive(Debug, Parser)]
-#[command(name = "dlog", version, max_term_width = 100, after_help = EXIT_CODES)]
+#[command(name = "dlog", version = BUILD_NAME, max_term_width = 100, after_help = EXIT_CODES)]
 struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
@@ -269,6 +272,7 @@ fn is_setting(flag: &str) -> bool {
 }
 
 fn main() -> ExitCode {
+    dlog_env::release::set_name(BUILD_NAME);
     match run(parse().command) {
         Ok(code) => code,
         Err(error) if remote::is_broken_pipe(&error) => ExitCode::SUCCESS,

@@ -20,6 +20,7 @@
 
 mod net;
 mod random;
+pub mod release;
 pub mod tls;
 
 use std::sync::Arc;

@@ -78,6 +78,9 @@ pub fn run(steps: &mut Steps, options: &ArchiveOptions) {
 pub fn make(root: &Path, program: &Path) -> Result<PathBuf> {
     let said = must(Command::new(program).arg("--version"))?;
     let version = said.split_whitespace().last().context("no version")?;
+    let version = version
+        .split_once('+')
+        .map_or(version, |(version, _commit)| version);
     let (machine, system) = (std::env::consts::ARCH, std::env::consts::OS);
     let name = format!("dlog-{version}-{machine}-{system}");
     let target = root.join("target/archive");

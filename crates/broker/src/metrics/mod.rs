@@ -46,6 +46,7 @@ struct SourceLabel {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct VersionLabel {
     version: &'static str,
+    commit: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -264,9 +265,15 @@ impl Metrics {
             started,
         );
         let build = Family::<VersionLabel, Gauge>::default();
-        let version = env!("CARGO_PKG_VERSION");
-        build.get_or_create(&VersionLabel { version }).set(1);
-        registry.register("build_info", "The version of the server, as a label", build);
+        let (version, commit) = (dlog_env::release::VERSION, dlog_env::release::commit());
+        build
+            .get_or_create(&VersionLabel { version, commit })
+            .set(1);
+        registry.register(
+            "build_info",
+            "The version and the commit of the server, as labels",
+            build,
+        );
     }
 
     /// The metrics of `/metrics`.

@@ -54,7 +54,7 @@ fn collect(state: &BrokerState, lag: Option<&LagSnapshot>) -> Figures {
     let measured_ms = lag.map_or(0, |lag| lag.measured_ms);
     let lags: Vec<_> = lags.map(|group| by_topic(group, measured_ms)).collect();
     Figures {
-        release: env!("CARGO_PKG_VERSION").to_owned(),
+        release: dlog_env::release::name().to_owned(),
         disk: disk(state),
         offline_replicas: offline::here(state).count,
         groups,

@@ -189,7 +189,7 @@ async fn answer(
     );
     headers.insert(
         "dlog-release",
-        HeaderValue::from_static(env!("CARGO_PKG_VERSION")),
+        HeaderValue::from_static(dlog_env::release::name()),
     );
     headers.insert("dlog-page", HeaderValue::from_static(page::VERSION));
     headers.insert("dlog-time", HeaderValue::from(now_ms()));
