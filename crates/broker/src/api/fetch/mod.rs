@@ -5,6 +5,7 @@
 //! incremental fetches (KIP-227), `nearest` finds the replica that a client should read from, `read` evaluates, `encode` writes
 //! the response without touching record bytes. Replicas fetch through `follower`.
 
+mod empty;
 mod encode;
 mod follower;
 mod nearest;
@@ -156,9 +157,13 @@ fn find_readable(
     let mut targets = Vec::with_capacity(wanted.len());
     for partitions in wanted.chunk_by(|a, b| a.topic == b.topic) {
         let allowed = rights.check_topic(Operation::Read, partitions[0].topic.as_ref());
-        targets.extend(partitions.iter().map(|wanted| match &allowed {
-            Ok(()) => Target::find(&ctx.state, wanted).read_by(&reader),
-            Err(denied) => Target::refused(wanted, denied.code),
+        targets.extend(partitions.iter().map(|wanted| {
+            match &allowed {
+                Ok(()) => Target::find(&ctx.state, wanted)
+                    .read_by(&reader)
+                    .in_version(ctx.version),
+                Err(denied) => Target::refused(wanted, denied.code),
+            }
         }));
     }
     targets
@@ -226,7 +231,13 @@ async fn evaluate(
         return evaluation;
     }
     let began = Instant::now();
-    let deadline = began + wait;
+    // kafka-go does not advance after an answer that took its whole wait.
+    let deadline = began
+        + if evaluation.has_placeholder() {
+            wait / 2
+        } else {
+            wait
+        };
     let waiting = Waiting::default();
     loop {
         // Join the waiting list before looking for records. Otherwise an append between the two would not

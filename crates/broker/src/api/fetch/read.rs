@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use dlog_replication::NodeId;
-use dlog_storage::record::{BATCH_HEADER_BYTES, BatchHeader};
 use dlog_storage::{
     AbortedTransaction, Committed, Log, LogSlice, ReadLimit, SliceBytes, StorageError,
 };
 use kafka_protocol::ResponseError;
 
 use super::nearest::Reader;
-use super::{TopicKey, Wanted};
+use super::{TopicKey, Wanted, empty};
 use crate::api::current_leader::CurrentLeader;
 use crate::error::storage_error_code;
 use crate::net::ConnectionInfo;
@@ -41,6 +40,8 @@ pub(super) struct Target {
     follower: Option<NodeId>,
     /// The replica that the client should read from instead.
     preferred: Option<NodeId>,
+    /// Whether the client may fail on two empty batches in a row.
+    is_strict: bool,
 }
 
 impl Target {
@@ -65,7 +66,14 @@ impl Target {
             found,
             follower: None,
             preferred: None,
+            is_strict: false,
         }
+    }
+
+    /// For a client that sends this version of Fetch.
+    pub(super) fn in_version(mut self, version: i16) -> Self {
+        self.is_strict = version <= empty::LAST_STRICT_VERSION;
+        self
     }
 
     /// For a client that may have a nearer replica.
@@ -126,6 +134,7 @@ impl Target {
             preferred: None,
             aborted: (up_to == ReadLimit::Stable).then(Vec::new),
             records: SliceBytes::Empty,
+            is_placeholder: false,
             compacted: Compacted::default(),
             hosted: self.found.as_ref().ok().map(|(topic, _)| topic.clone()),
         };
@@ -180,18 +189,9 @@ impl Target {
             return Ok(());
         }
         let limit = wanted.max_bytes.min(max_bytes);
-        let read_from = |offset| match looked.aborted {
-            Some(_) => log.read_committed(offset, limit),
-            None => log
-                .read_range(offset, limit, up_to)
-                .map(|records| Committed {
-                    records,
-                    aborted: Vec::new(),
-                }),
-        };
         let read = match is_replica {
-            true => read_from(wanted.offset),
-            false => past_empty_batches(wanted.offset, read_from),
+            true => read_from(log, wanted.offset, limit, up_to),
+            false => self.read_for_client(log, limit, up_to, &mut looked.is_placeholder),
         };
         let Committed { records: slice, aborted } = read.map_err(|error| {
             if !matches!(error, StorageError::OffsetOutOfRange { .. } | StorageError::Closed { .. }) {
@@ -222,31 +222,51 @@ impl Target {
         }
         Ok(())
     }
-}
 
-/// Reads from an offset, but leaves out leading empty batches if others follow. A read ends with its segment, and kafkajs repeats a
-/// fetch for ever that has only empty batches.
-fn past_empty_batches(
-    offset: i64,
-    read_from: impl Fn(i64) -> Result<Committed, StorageError>,
-) -> Result<Committed, StorageError> {
-    let mut read = read_from(offset)?;
-    while let Some(next) = after_empty_batch(&read.records) {
-        match read_from(next)? {
-            later if later.records.is_empty() => break,
-            later => read = later,
+    /// Reads the next records, or else a placeholder for the empty batches before the end.
+    fn read_for_client(
+        &self,
+        log: &Log,
+        limit: usize,
+        up_to: ReadLimit,
+        is_placeholder: &mut bool,
+    ) -> Result<Committed, StorageError> {
+        let offset = self.wanted.offset;
+        let mut read = read_from(log, offset, limit, up_to)?;
+        if empty::begins_empty(&read.records)
+            && let Some(last) = empty::last_empty(log, offset, up_to)?
+        {
+            read = read_from(log, last.next_offset(), limit, up_to)?;
+            if read.records.is_empty() || empty::begins_empty(&read.records) {
+                *is_placeholder = true;
+                let records = empty::placeholder(offset, &last)?;
+                return Ok(Committed {
+                    records,
+                    aborted: Vec::new(),
+                });
+            }
         }
+        if self.is_strict {
+            empty::end_before_empty_pair(log, offset, &mut read.records);
+        }
+        Ok(read)
     }
-    Ok(read)
 }
 
-/// The offset after the first batch, if that has neither records nor a producer, like the gap after a recovery. Compaction leaves
-/// an empty batch for each producer, which may be too many to skip one by one.
-fn after_empty_batch(slice: &LogSlice) -> Option<i64> {
-    let mut first = (slice.first_batch_bytes == BATCH_HEADER_BYTES).then(|| slice.clone())?;
-    first.truncate(BATCH_HEADER_BYTES);
-    let header = BatchHeader::parse(&first.to_bytes().ok()?).ok()?;
-    (!header.has_producer_id()).then(|| header.next_offset())
+fn read_from(
+    log: &Log,
+    offset: i64,
+    limit: usize,
+    up_to: ReadLimit,
+) -> Result<Committed, StorageError> {
+    if up_to == ReadLimit::Stable {
+        return log.read_committed(offset, limit);
+    }
+    let records = log.read_range(offset, limit, up_to)?;
+    Ok(Committed {
+        records,
+        aborted: Vec::new(),
+    })
 }
 
 /// Only the first partition with records may exceed the limits, by one batch (KIP-74).
@@ -270,6 +290,8 @@ pub(super) struct FetchedPartition {
     /// The client should read from this replica from now on.
     pub(super) preferred: Option<NodeId>,
     pub(super) records: SliceBytes,
+    /// Whether `records` only stands for offsets without records.
+    is_placeholder: bool,
     /// The aborted transactions among the records, for readers of committed records.
     pub(super) aborted: Option<Vec<AbortedTransaction>>,
     /// For replicas: what compaction removed ahead of them.
@@ -308,6 +330,8 @@ impl FetchedPartition {
 pub(super) struct Evaluation {
     pub(super) results: Vec<FetchedPartition>,
     bytes: usize,
+    /// The part of `bytes` that placeholders take.
+    placeholder_bytes: usize,
     /// Whether a partition has an error or another result that must be sent at once.
     is_urgent: bool,
 }
@@ -317,13 +341,19 @@ impl Evaluation {
         let mut evaluation = Self {
             results: Vec::with_capacity(targets.len()),
             bytes: 0,
+            placeholder_bytes: 0,
             is_urgent: targets.is_empty(),
         };
         for target in targets {
             let left = limits.max_bytes.saturating_sub(evaluation.bytes);
-            let is_first = limits.first_batch_is_whole && evaluation.bytes == 0;
+            let is_first = limits.first_batch_is_whole && evaluation.record_bytes() == 0;
             let looked = target.look(left, is_first, limits.up_to);
             evaluation.bytes += looked.len();
+            evaluation.placeholder_bytes += if looked.is_placeholder {
+                looked.len()
+            } else {
+                0
+            };
             evaluation.is_urgent |= looked.is_urgent();
             evaluation.results.push(looked);
         }
@@ -332,6 +362,15 @@ impl Evaluation {
 
     /// Whether the fetch can be answered now.
     pub(super) fn is_enough(&self, limits: Limits) -> bool {
-        self.is_urgent || self.bytes >= limits.min_bytes
+        self.is_urgent || self.record_bytes() >= limits.min_bytes
+    }
+
+    /// Whether a partition has only empty batches before its end.
+    pub(super) fn has_placeholder(&self) -> bool {
+        self.placeholder_bytes > 0
+    }
+
+    fn record_bytes(&self) -> usize {
+        self.bytes - self.placeholder_bytes
     }
 }
