@@ -14,6 +14,7 @@ mod consumer_groups;
 mod coordinators;
 mod copies;
 mod data_folder;
+mod empty_batches;
 mod heartbeats;
 mod internal_topics;
 mod metrics;

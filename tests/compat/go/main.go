@@ -1,5 +1,6 @@
 // The Go clients against a broker: `LIBRARY run BOOTSTRAP PREFIX` and `LIBRARY login BOOTSTRAP PREFIX`, LIBRARY being franz or
 // sarama; `eos MODE ...`, franz-go's part of `cargo xtask eos`; and `franz steady ...`, its part of `cargo xtask security`.
+// `LIBRARY follow BOOTSTRAP TOPIC` prints records; there LIBRARY may also be kafka-go.
 package main
 
 import (
@@ -21,8 +22,12 @@ func main() {
 		}
 		return
 	}
-	if len(os.Args) != 5 || (os.Args[2] != "run" && os.Args[2] != "login") {
-		fmt.Fprintln(os.Stderr, "usage: franz|sarama run|login BOOTSTRAP PREFIX")
+	if len(os.Args) == 5 && os.Args[1] == "kafka-go" {
+		fmt.Println("error", followWithKafkaGo(os.Args[3], os.Args[4]))
+		return
+	}
+	if len(os.Args) != 5 || (os.Args[2] != "run" && os.Args[2] != "login" && os.Args[2] != "follow") {
+		fmt.Fprintln(os.Stderr, "usage: franz|sarama run|login|follow BOOTSTRAP PREFIX")
 		os.Exit(2)
 	}
 	open := map[string]func(string) (adapter, error){"franz": newFranz, "sarama": newSarama}[os.Args[1]]
@@ -31,6 +36,8 @@ func main() {
 	switch {
 	case err != nil:
 		line(os.Args[2], false, err.Error())
+	case os.Args[2] == "follow":
+		fmt.Println("error", follow(client, os.Args[4]))
 	case os.Args[2] == "login":
 		step("login", plain(all.login))
 	default:

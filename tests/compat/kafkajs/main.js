@@ -236,12 +236,19 @@ async function login() {
   await client.read(topic, `${ownGroup()}-${process.pid}`, 1)
 }
 
+// Prints the values in a topic until the program is killed.
+async function follow(topic) {
+  const { records } = await client.consumer(topic, `kafkajs-${Date.now()}`)
+  setInterval(() => records.splice(0).forEach(({ partition, value }) => console.log(`record ${partition} ${value}`)), 50)
+}
+
 async function main() {
   if (mode === 'login') {
     await step('login', login)
     process.exit(0)
   }
-  check(mode === 'run', 'usage: run|login BOOTSTRAP PREFIX')
+  if (mode === 'follow') return follow(prefix)
+  check(mode === 'run', 'usage: run|login|follow BOOTSTRAP PREFIX')
   await register()
   await admin.connect()
   await administration()

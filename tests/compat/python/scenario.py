@@ -1,5 +1,6 @@
 """The steps, written once for all Python clients against the interface that `Adapter` describes."""
 
+import contextlib
 import os
 import sys
 import threading
@@ -559,13 +560,29 @@ class GroupScenario:
         same("the offset", 3, self.adapter.committed(self.group, self.topic, 1))
 
 
+def follow(adapter: Adapter, topic: str) -> None:
+    """Prints the values in both partitions of a topic until the program is killed, and "end" when the client knows that it has
+    read all."""
+    ends = {partition: adapter.bounds(topic, partition)[1] for partition in (0, 1)}
+    reader = adapter.reader(topic, list(ends), 0)
+    while True:
+        for record in reader.read(0.5):
+            print("record", record.partition, record.value.decode(), flush=True)
+        with contextlib.suppress(NotSupported):
+            if ends and all(reader.position(partition) == end for partition, end in ends.items()):
+                print("end", flush=True)
+                ends = {}
+
+
 def main(make_adapter):
-    """`run BOOTSTRAP PREFIX`, `login BOOTSTRAP PREFIX` or `verify BOOTSTRAP PREFIX...`."""
+    """`run BOOTSTRAP PREFIX`, `login BOOTSTRAP PREFIX`, `follow BOOTSTRAP TOPIC` or `verify BOOTSTRAP PREFIX...`."""
     mode, bootstrap, *prefixes = sys.argv[1:]
     if mode == "login":
         step("login", lambda: Scenario(make_adapter(bootstrap), prefixes[0]).login())
         os._exit(0)
     adapter = make_adapter(bootstrap)
+    if mode == "follow":
+        follow(adapter, prefixes[0])
     for prefix in prefixes:
         scenario = Scenario(adapter, prefix)
         if mode == "run":

@@ -3,9 +3,11 @@
 //! The clients' programs lie in `tests/compat`, one folder per language. Each does the same steps
 //! and prints one JSON line per step; [`clients`] installs and starts them, `tools` does the same
 //! with Kafka's console tools, `report` makes the table. The broker is ours, alone or as a cluster, the real Kafka
-//! (which proves the programs), or one that runs already (`target`). With `--secure`, clients log in over TLS (`login`).
+//! (which proves the programs), or one that runs already (`target`). With `--secure`, clients log in over TLS (`login`). On one node of
+//! ours, they also read the gaps of restores (`gaps`).
 
 pub mod clients;
+mod gaps;
 pub(crate) mod login;
 mod report;
 mod target;
@@ -91,6 +93,19 @@ pub fn run(steps: &mut Steps, options: &CompatOptions) {
     for client in &report.clients {
         steps.record(&named(&client.name), |_| Ok(client.outcome(options.all)));
     }
+    if options.against == Against::Dlog
+        && options.bootstrap.is_none()
+        && options.nodes == 1
+        && !options.secure
+    {
+        steps.step("clients at the gap of a restore", |root| {
+            let program = options
+                .dlog
+                .clone()
+                .map_or_else(|| crate::server::build(root), Ok)?;
+            gaps::run(root, &program, &prepare(root, options)?)
+        });
+    }
     if options.write {
         steps.step("docs/KAFKA_COMPATIBILITY.md", |root| {
             report.write_docs(root)?;
@@ -99,17 +114,20 @@ pub fn run(steps: &mut Steps, options: &CompatOptions) {
     }
 }
 
+fn prepare(root: &Path, options: &CompatOptions) -> Result<Vec<(Client, Prepared)>> {
+    let prepared = choose(&options.only)?.into_iter().map(|client| {
+        println!("preparing {}", client.name());
+        Ok((client, clients::prepare(root, client)?))
+    });
+    prepared.collect()
+}
+
 fn matrix(root: &Path, options: &CompatOptions) -> Result<Report> {
     ensure!(
         !options.write || (options.nodes == 1 && !options.secure),
         "the table that --write makes is about one node without logins"
     );
-    let chosen = choose(&options.only)?;
-    let mut prepared = Vec::new();
-    for client in chosen {
-        println!("preparing {}", client.name());
-        prepared.push((client, clients::prepare(root, client)?));
-    }
+    let prepared = prepare(root, options)?;
     let mut target = Target::start(root, options)?;
     println!("running against {} on {}", target.name, target.bootstrap);
     let started = Instant::now();

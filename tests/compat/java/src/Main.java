@@ -10,7 +10,7 @@ import org.apache.kafka.clients.producer.ProducerRecord;
  *
  * <p>{@code run BOOTSTRAP PREFIX} does all steps on topics of that prefix, {@code login BOOTSTRAP PREFIX} only writes and reads
  * a record; {@code verify BOOTSTRAP PREFIX...} reads what other clients wrote; {@code read BOOTSTRAP TOPIC FILE} reads a whole
- * topic into a file; {@code murmur2} prints the partitioner's fixture.
+ * topic into a file; {@code follow BOOTSTRAP TOPIC} prints its values; {@code murmur2} prints the partitioner's fixture.
  */
 public final class Main {
     private Main() {}
@@ -22,8 +22,9 @@ public final class Main {
             case "verify" -> List.of(arguments).subList(2, arguments.length)
                     .forEach(prefix -> verify(new Clients(arguments[1], prefix)));
             case "read" -> read(arguments[1], arguments[2], Path.of(arguments[3]));
+            case "follow" -> TopicReader.follow(arguments[1], arguments[2]);
             case "murmur2" -> System.out.print(Murmur2Fixture.json());
-            default -> throw new IllegalArgumentException("run, login, verify, read or murmur2");
+            default -> throw new IllegalArgumentException("run, login, verify, read, follow or murmur2");
         }
         System.exit(0);
     }

@@ -1,3 +1,5 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import java.io.BufferedOutputStream;
 import java.io.IOException;
 import java.io.OutputStream;
@@ -34,6 +36,25 @@ final class TopicReader {
                 for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(500))) {
                     write(out, record);
                 }
+            }
+        }
+    }
+
+    /** Prints the values in both partitions of a topic until the program is killed, and "end" when it has read all. */
+    static void follow(String bootstrap, String topic) {
+        KafkaConsumer<byte[], byte[]> consumer = new Clients(bootstrap, topic).consumer(Map.of("isolation.level", "read_committed"));
+        List<TopicPartition> partitions = List.of(new TopicPartition(topic, 0), new TopicPartition(topic, 1));
+        consumer.assign(partitions);
+        consumer.seekToBeginning(partitions);
+        Map<TopicPartition, Long> ends = consumer.endOffsets(partitions);
+        boolean hasEnded = false;
+        while (true) {
+            for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(500))) {
+                System.out.println("record " + record.partition() + " " + new String(record.value(), UTF_8));
+            }
+            if (!hasEnded && partitions.stream().allMatch(partition -> consumer.position(partition) == ends.get(partition))) {
+                System.out.println("end");
+                hasEnded = true;
             }
         }
     }
