@@ -3,8 +3,10 @@
 //! [`Release::unpack`] gives the release's data folders, [`Release::seen`] what clients saw of them then, [`ClusterData::now`]
 //! reads what they see of a running cluster, and [`ClusterData::differences`] compares the two.
 //!
-//! [`write::store`] adds a release: it lets three nodes store all kinds of data.
+//! [`write::store`] adds a release: it lets three nodes store all kinds of data. [`interface`] has the commands, settings, metrics
+//! and routes of a release.
 
+pub mod interface;
 mod read;
 pub mod write;
 
@@ -16,6 +18,9 @@ use anyhow::{Context, Result, ensure};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+/// The folder of the object store, beside the data folders of a release.
+pub const STORE: &str = "store";
 
 /// Flags with which a server keeps old data of a release: offsets, producers and transactional ids would expire.
 pub const KEEP_OLD: [(&str, &str); 3] = [

@@ -12,11 +12,13 @@ use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::process::must;
 use dlog_system_tests::produce::{now_ms, produce_request, produced_at};
-use dlog_system_tests::released::{ClusterData, Release, keep_all, write};
+use dlog_system_tests::released::{ClusterData, Release, STORE, interface, keep_all, write};
 use dlog_system_tests::server::{Server, ServerOptions, binary};
 use dlog_system_tests::transactions::{Protocol, Step, Transaction};
-use dlog_system_tests::wait_for;
 use dlog_system_tests::wire::Connection;
+use dlog_system_tests::{retry, users, wait_for};
+
+use crate::lost_copies::until_restored;
 
 const NAME: &str = "5f4a715";
 
@@ -151,6 +153,75 @@ fn clients_see_all_that_three_nodes_of_7db9643_stored() {
     cluster.create_topic("new", 3).unwrap();
     cluster.until_whole().unwrap();
     cluster.stop().unwrap();
+}
+
+/// The data folders and the store of 84e6af41, and what clients saw of them.
+fn unpacked_84e6af41() -> (tempfile::TempDir, Release, ClusterData) {
+    let (release, folder) = (Release::named("84e6af41"), tempfile::tempdir().unwrap());
+    release.unpack(folder.path()).unwrap();
+    let mut then = release.seen().unwrap();
+    // This group had only an offset of the open transaction, which is aborted at the start.
+    then.groups.remove("begun");
+    (folder, release, then)
+}
+
+#[test]
+fn clients_see_all_that_three_nodes_of_84e6af41_stored_and_its_copies_go_on() {
+    let (folder, _, then) = unpacked_84e6af41();
+    let (program, store) = (
+        binary().unwrap(),
+        folder.path().join(STORE).display().to_string(),
+    );
+    let settings = [&keep_all()[..], &[("dlog.remote.url", &*store)]].concat();
+    let mut cluster = Cluster::start_here(&program, folder.path(), 3, &settings).unwrap();
+    // Each replica was compacted on its own, and the records that clients saw are those of node 1.
+    wait_for("node 1 to lead the compacted topic", || {
+        must(&mut cluster.command(&["cluster", "elect"])).ok()?;
+        (cluster.partitions("compacted").ok()?[0].leader == 1).then_some(())
+    })
+    .unwrap();
+    let now = ClusterData::now(cluster.address(0), &then.looked_up()).unwrap();
+    assert_eq!(then.differences(&now), [""; 0]);
+    let operator = cluster.operator();
+    assert_eq!(operator.run("user list --json").unwrap().lines().count(), 3);
+    assert_eq!(operator.run("acl list --json").unwrap().lines().count(), 3);
+    operator.run("backup create new").unwrap();
+    retry("sound copies", || operator.run("remote verify")).unwrap();
+    cluster.stop().unwrap();
+}
+
+/// The newest state has no loss, and all records. The recovered cluster has all names of that release, and its users log in.
+#[test]
+fn the_store_of_84e6af41_is_recovered_and_its_interface_stays() {
+    let (folder, release, mut then) = unpacked_84e6af41();
+    let store = folder.path().join(STORE).display().to_string();
+    let program = binary().unwrap();
+    must(Command::new(&program).args(["remote", "verify", "--url", &store])).unwrap();
+    let words = [&*store, "--yes", "--old-cluster-is-gone", "--keep-records"];
+    let options = ServerOptions::of(&program, folder.path().join("new")).recovering(&words);
+    let options = keep_all()
+        .into_iter()
+        .fold(options, |options, (name, value)| options.set(name, value));
+    let server = options.start().unwrap();
+    until_restored(&server);
+    let seen = now(&server, &then);
+    // The copies of a compacted topic keep values that its log has replaced.
+    then.records
+        .retain(|name, _| !name.contains("compacted") && !name.contains(" __"));
+    for (name, records) in &then.records {
+        assert_eq!(seen.records.get(name), Some(records), "{name}");
+    }
+    let missing = || interface::missing(&program, &server, &release).unwrap();
+    // Some metrics appear with their first measurement.
+    let complete = wait_for("all names", || missing().is_empty().then_some(()));
+    assert!(complete.is_ok(), "{:#?}", missing());
+    server.stop().unwrap();
+
+    let options = ServerOptions::new(folder.path().join("new"))
+        .set("kafka", "SASL_PLAINTEXT://127.0.0.1:0")
+        .set("sasl.enabled.mechanisms", "PLAIN");
+    let server = options.start().unwrap();
+    users::log_in(server.kafka, "svc:ns:app").unwrap();
 }
 
 #[test]

@@ -22,13 +22,15 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::{ClusterData, KEEP_OLD, Release};
+use super::{ClusterData, KEEP_OLD, Release, STORE, interface};
 use crate::cluster::until_whole;
 use crate::network::Network;
+use crate::operator::Operator;
 use crate::process::must;
 use crate::produce::{plain_batch, produce_request, produced_at, topic_name};
 use crate::server::ServerOptions;
 use crate::transactions::{Protocol, Step, Transaction};
+use crate::users::{ADMIN, PASSWORD};
 use crate::wait_for;
 use crate::wire::Connection;
 
@@ -50,13 +52,21 @@ pub fn store(program: &Path, before: &Release, release: &Release) -> Result<()> 
     let folder = folder.path();
     before.unpack(folder)?;
     std::fs::rename(folder.join("data"), folder.join("node-0"))?;
+    std::fs::write(folder.join("admin"), format!("{ADMIN}:{PASSWORD}"))?;
     let network = Network::loopback(NODES);
     let node = |place: usize| {
         let ip = network.address(place);
         let options = ServerOptions::of(program, folder.join(format!("node-{place}")))
-            .set("kafka", format!("{ip}:9092"))
+            .set(
+                "kafka",
+                format!("PLAINTEXT://{ip}:9092,SASL_PLAINTEXT://{ip}:9094"),
+            )
             .set("peer", format!("{ip}:9093"))
-            .set("log.cleaner.backoff.ms", 50);
+            .set("log.cleaner.backoff.ms", 50)
+            .set("super.users", format!("User:{ADMIN}"))
+            .set("dlog.admin.file", folder.join("admin").display())
+            .set("dlog.remote.tail.ms", 1000)
+            .set("dlog.backup.interval.ms", 0);
         let options = KEEP_OLD
             .iter()
             .fold(options, |options, (name, value)| options.set(name, value));
@@ -69,12 +79,18 @@ pub fn store(program: &Path, before: &Release, release: &Release) -> Result<()> 
     let bootstrap = bootstrap.collect::<Vec<_>>().join(",");
     let cli = Cli { program, bootstrap };
 
+    // With a store, compaction would wait for the copies.
+    let first = node(0).start()?;
+    write(&cli, first.kafka)?;
+    first.stop()?;
+    let node = |place| node(place).set("dlog.remote.url", folder.join(STORE).display());
     let mut nodes = vec![node(0).start()?];
-    write(&cli, nodes[0].kafka)?;
     for place in 1..NODES {
         nodes.push(node(place).start()?);
     }
     cli.until_replicated()?;
+    let admin = administrator(program, format!("{}:9094", network.address(0)), folder)?;
+    write_access_and_copies(&cli, &admin)?;
     // Changes the leaders, so that there are several epochs.
     nodes.remove(0).stop()?;
     cli.produce("packed", &["-p", "0"], "while a node is away\n")?;
@@ -86,6 +102,7 @@ pub fn store(program: &Path, before: &Release, release: &Release) -> Result<()> 
 
     let times = [0, TIME_MS, TIME_MS + 100_500, 4_000_000_000_000];
     let seen = ClusterData::now(nodes[0].kafka, &BTreeSet::from(times))?;
+    interface::keep(program, &nodes[0], release)?;
     for node in &nodes {
         node.terminate()?;
     }
@@ -93,7 +110,8 @@ pub fn store(program: &Path, before: &Release, release: &Release) -> Result<()> 
         let (status, log) = node.wait()?;
         ensure!(status.success(), "{log}");
     }
-    let names: Vec<_> = (0..NODES).map(|place| format!("node-{place}")).collect();
+    let names = (0..NODES).map(|place| format!("node-{place}"));
+    let names: Vec<_> = names.chain([STORE.to_owned()]).collect();
     release.keep(folder, &names, &seen)
 }
 
@@ -140,6 +158,43 @@ impl Cli<'_> {
         })?;
         until_whole(self.program, &self.bootstrap).map(drop)
     }
+}
+
+/// The super user, who logs in at `bootstrap`.
+fn administrator(program: &Path, bootstrap: String, folder: &Path) -> Result<Operator> {
+    let login = folder.join("admin.conf");
+    let text = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.username={ADMIN}\nsasl.password={PASSWORD}\n"
+    );
+    std::fs::write(&login, text)?;
+    Ok(Operator {
+        program: program.to_owned(),
+        bootstrap,
+        login: Some(login),
+    })
+}
+
+/// Adds users, ACLs, quotas, a topic with the gap of a restore, and a backup. Later records are only in tails.
+fn write_access_and_copies(cli: &Cli<'_>, admin: &Operator) -> Result<()> {
+    admin.add_user("billing")?;
+    admin.add_user("svc:ns:app")?;
+    cli.run(&["topic", "create", "restored", "--config", "retention.ms=-1"])?;
+    cli.produce("restored", &[], "before\nthe gap\n")?;
+    for command in [
+        // This mode denies nothing, so clients without a login read the data.
+        "acl mode watch --yes",
+        "acl add --allow billing --consumer --topic packed --group billing",
+        "acl add --deny svc:ns:app --operation write --topic pa --prefixed --host 192.0.2.1",
+        "quota set producer_byte_rate=1MB consumer_byte_rate=2MB --user billing",
+        "quota set producer_byte_rate=3MB --client-id reports",
+        "backup create first",
+        "topic delete restored",
+        "topic restore restored --backup first",
+    ] {
+        admin.run(command)?;
+    }
+    cli.until_replicated()?;
+    admin.run("backup create last").map(drop)
 }
 
 /// Writes all kinds of data to a single node.

@@ -4,11 +4,13 @@
 //! Clients of Java and librdkafka write, read and run transactions as in [`chaos`](crate::chaos); `dlog produce` and `dlog
 //! consume --group` of both versions take part (`own`). The program of each node is replaced with an operator's commands
 //! (`roll`), as in docs/RUNBOOKS.md. At the end the same judges as in `chaos` look for records that are lost, duplicated or
-//! reordered, for offsets of groups that went back, and for replicas that differ.
+//! reordered, for offsets of groups that went back, and for replicas that differ. If the release has logins and object storage, the
+//! nodes use both (`secured`).
 
 mod own;
 mod release;
 mod roll;
+mod secured;
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +31,7 @@ const NODES: usize = 3;
 #[derive(Clone, Debug, Args)]
 pub struct UpgradeOptions {
     /// The commit of the release to start from. Its program is built once, in target/upgrade.
-    #[arg(long, default_value = "7db9643")]
+    #[arg(long, default_value = "84e6af41")]
     pub from: String,
     /// The finished program of that release, which then is not built.
     #[arg(long)]
@@ -85,12 +87,25 @@ fn one_run(
         folder: &folder,
         plain: false,
     };
-    let start = |folder: &Path| Cluster::start_here(&versions.old, folder, NODES, &[]);
+    let is_secured = secured::is_known_to(&versions.old)?;
+    let start = |folder: &Path| match is_secured {
+        true => secured::start(&versions.old, folder, NODES),
+        false => Cluster::start_here(&versions.old, folder, NODES, &[]),
+    };
     let summary = run_on(programs, &load, start, |run| {
         let mut own = own::Ledger::new(run.cluster())?;
+        let mut checks = is_secured.then(|| secured::Checks::new(&folder, versions));
+        let mut check = |cluster: &Cluster| checks.as_mut().map_or(Ok(()), |it| it.go_on(cluster));
+        check(run.cluster())?;
         for _ in 0..options.rounds {
-            roll::all(run, &mut own, versions, &versions.new).context("on the way forward")?;
-            roll::all(run, &mut own, versions, &versions.old).context("on the way back")?;
+            for (program, way) in [
+                (&versions.new, "on the way forward"),
+                (&versions.old, "on the way back"),
+            ] {
+                let after_each =
+                    |cluster: &Cluster| own.go_on(cluster).and_then(|()| check(cluster));
+                roll::all(run, versions, program, after_each).context(way)?;
+            }
         }
         Ok(())
     });

@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
-use super::own::Ledger;
 use crate::chaos::run::Run;
-use crate::cluster::command_at;
+use crate::cluster::Cluster;
 use crate::eos::clients::{CHECK_INTERVAL, CLIENT_TIMEOUT, now};
+use crate::operator::Operator;
 use crate::process::must;
 
 /// The two programs.
@@ -30,27 +30,31 @@ impl Versions {
     }
 }
 
-/// Replaces the program of all nodes, the controller last, while the clients work.
-pub fn all(run: &mut Run<'_>, own: &mut Ledger, versions: &Versions, program: &Path) -> Result<()> {
+/// Replaces the program of all nodes, the controller last, while the clients work. `after_each` checks the cluster after each node.
+pub fn all(
+    run: &mut Run<'_>,
+    versions: &Versions,
+    program: &Path,
+    mut after_each: impl FnMut(&Cluster) -> Result<()>,
+) -> Result<()> {
     let name = versions.name(program);
     let controller = run.cluster().controller()?;
     let mut places: Vec<_> = (0..run.cluster().size()).collect();
     places.sort_by_key(|place| Some(*place) == controller);
     for place in places {
         one(run, place, program).with_context(|| format!("node {place} goes to {name}"))?;
-        own.go_on(run.cluster())
-            .with_context(|| format!("after node {place} went to {name}"))?;
+        after_each(run.cluster()).with_context(|| format!("after node {place} went to {name}"))?;
     }
     must(&mut run.cluster().command(&["cluster", "elect"]))?;
     run.cluster_mut().until_whole()?;
     // In releases up to 7db9643 this command does not end while clients write.
-    let bootstrap = run.cluster().bootstrap();
-    must(&mut command_at(
-        &versions.new,
-        &bootstrap,
-        &["cluster", "verify"],
-    ))
-    .with_context(|| format!("after all nodes went to {name}"))?;
+    let current = Operator {
+        program: versions.new.clone(),
+        ..run.cluster().operator()
+    };
+    current
+        .run("cluster verify")
+        .with_context(|| format!("after all nodes went to {name}"))?;
     println!("  all nodes run {name}, and their replicas are the same");
     Ok(())
 }
