@@ -357,12 +357,13 @@ pub fn without_secrets(json: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use dlog_messages::{check, check_with, newer};
+    use dlog_messages::{check, check_with, newer, released};
 
     use super::*;
 
-    /// The newest version of the encoding that release 7db9643 reads.
+    /// The newest versions of the encoding that the releases read.
     const READ_BY_7DB9643: u32 = 3;
+    const READ_BY_84E6AF41: u32 = 5;
 
     #[test]
     fn nodes_of_released_versions_read_these_records_and_write_them() {
@@ -385,9 +386,18 @@ mod tests {
 
     #[test]
     fn a_record_that_releases_do_not_know_has_a_newer_encoding() {
-        for sample in newer("MetadataRecord") {
-            let record: MetadataRecord = serde_json::from_value(sample).unwrap();
-            assert!(record.since_version() > READ_BY_7DB9643, "{record:?}");
+        let oldest = released("7db9643", "MetadataRecord");
+        let mut added = released("84e6af41", "MetadataRecord");
+        added.retain(|sample| oldest.iter().all(|old| old["type"] != sample["type"]));
+        assert!(!added.is_empty());
+        for (samples, readable) in [
+            (added, READ_BY_7DB9643),
+            (newer("MetadataRecord"), READ_BY_84E6AF41),
+        ] {
+            for sample in samples {
+                let record: MetadataRecord = serde_json::from_value(sample).unwrap();
+                assert!(record.since_version() > readable, "{record:?}");
+            }
         }
     }
 }

@@ -131,8 +131,13 @@ mod tests {
     #[test]
     fn a_snapshot_has_users_acls_and_quotas() {
         let mut image = MetadataImage::default();
-        let samples = dlog_messages::newer("MetadataRecord").into_iter();
-        for sample in samples.filter(|sample| sample["type"] != "restore_changed") {
+        let earlier = dlog_messages::released("7db9643", "MetadataRecord");
+        let mut samples = dlog_messages::released("84e6af41", "MetadataRecord");
+        samples.retain(|sample| earlier.iter().all(|old| old["type"] != sample["type"]));
+        for sample in samples
+            .into_iter()
+            .filter(|sample| sample["type"] != "restore_changed")
+        {
             image
                 .apply(&serde_json::from_value(sample).unwrap())
                 .unwrap();

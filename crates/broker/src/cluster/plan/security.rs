@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn a_repeated_change_writes_nothing() {
         let mut image = one_node();
-        let samples = dlog_messages::newer("SecurityChange");
+        let samples = dlog_messages::released("84e6af41", "SecurityChange");
         assert!(!samples.is_empty());
         for sample in samples {
             let change: SecurityChange = serde_json::from_value(sample).unwrap();
