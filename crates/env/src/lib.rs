@@ -18,6 +18,7 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+pub mod https;
 mod net;
 mod random;
 pub mod release;
