@@ -44,7 +44,12 @@ pub(crate) fn check_reload(config: &BrokerConfig, settings: &StaticConfigs) -> R
 
 /// Warnings about settings that protect less than they seem to. They are steps on the way to a secured cluster.
 pub(crate) fn gaps(config: &BrokerConfig, mode: AccessMode) -> Vec<&'static str> {
-    let values = BrokerValues::given(&config.settings).security;
+    let BrokerValues {
+        security: values,
+        server,
+        ..
+    } = BrokerValues::given(&config.settings);
+    let has_other_ports = [server.http, server.grpc].iter().any(|port| port != "off");
     let is_readable = config.listeners.iter().any(|listener| {
         let protocol = Protocol::of_listener(&listener.name, &config.settings);
         protocol == Ok(Protocol::SaslPlaintext) && !listener.bind.ip().is_loopback()
@@ -62,6 +67,11 @@ pub(crate) fn gaps(config: &BrokerConfig, mode: AccessMode) -> Vec<&'static str>
         (
             is_readable && mechanisms.any(|name| !name.starts_with("SCRAM")),
             "PLAIN and OAUTHBEARER send their secrets unencrypted on a SASL_PLAINTEXT listener: use SASL_SSL",
+        ),
+        (
+            values.ssl_client_auth == "required"
+                && (has_other_ports || config.has_listener(Protocol::has_login)),
+            "ssl.client.auth=required binds only listeners with the protocol SSL: SASL listeners and the HTTP and gRPC ports accept a password or a token without a certificate",
         ),
     ];
     gaps.into_iter()
@@ -166,6 +176,22 @@ mod tests {
                 is_applied,
                 "{to:?}"
             );
+        }
+    }
+
+    #[test]
+    fn ports_that_need_no_certificate_are_named() {
+        for (listener, client_auth, http, is_named) in [
+            ("SSL", "required", "off", false),
+            ("SSL", "required", "127.0.0.1:9644", true),
+            ("SASL_SSL", "required", "off", true),
+            ("SASL_SSL", "requested", "127.0.0.1:9644", false),
+        ] {
+            let mut config = config(listener, [0; 4], "tls");
+            config.set("ssl.client.auth", client_auth);
+            config.set("http", http);
+            let found = gaps(&config, AccessMode::On).concat();
+            assert_eq!(found.contains("binds only"), is_named, "{listener} {http}");
         }
     }
 
