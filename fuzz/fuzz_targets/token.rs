@@ -15,8 +15,8 @@ use std::sync::LazyLock;
 
 use dlog_fuzz::parts;
 use dlog_fuzz::provider::{self, AUDIENCE, ISSUER, KEYS, NOW_MS, PROVIDER, encode, expected};
+use dlog_security::UserName;
 use dlog_security::oauth::{TokenKeys, verify};
-use dlog_security::{Login, Proof, UserName};
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 
@@ -25,7 +25,8 @@ const MAX_ERROR_CHARS: usize = 300;
 
 static VALID: LazyLock<String> = LazyLock::new(|| PROVIDER.valid_token("alice"));
 
-fn login(token: &str, keys: &TokenKeys) -> Option<Login> {
+/// The user of a valid token, and the end of its login in Unix ms.
+fn login(token: &str, keys: &TokenKeys) -> Option<(UserName, i64)> {
     let result = verify(token, keys, &expected(), NOW_MS);
     if let Err(error) = &result {
         assert!(
@@ -33,11 +34,13 @@ fn login(token: &str, keys: &TokenKeys) -> Option<Login> {
             "{error}"
         );
     }
-    result.ok()
+    let login = result.ok()?;
+    let ends_ms = login.rest_ms(0)?;
+    Some((login.user, ends_ms))
 }
 
 /// The login that RFC 7519 gives for these claims.
-fn model(claims: &[u8]) -> Option<Login> {
+fn model(claims: &[u8]) -> Option<(UserName, i64)> {
     let claims: Value = serde_json::from_slice(claims).ok()?;
     let skew_ms = i64::from(expected().clock_skew_s) * 1000;
     let time_ms = |seconds: &Value| Some((seconds.as_f64()? * 1000.0) as i64);
@@ -48,10 +51,7 @@ fn model(claims: &[u8]) -> Option<Login> {
         && audiences.chain([&claims["aud"]]).any(|one| one == AUDIENCE)
         && (begins_ms.saturating_sub(skew_ms)..ends_ms).contains(&NOW_MS);
     let user = UserName::new(claims["sub"].as_str()?).ok()?;
-    is_valid.then_some(Login {
-        user,
-        proof: Proof::Token { ends_ms },
-    })
+    is_valid.then_some((user, ends_ms))
 }
 
 fn check_signed(algorithm: &str, input: &[u8]) {

@@ -31,6 +31,7 @@ pub fn expected() -> Expected<'static> {
         issuer: ISSUER,
         audiences: &*AUDIENCES,
         user_claim: "sub",
+        user_prefix: "",
         clock_skew_s: 30,
     }
 }

@@ -9,7 +9,7 @@ use dlog_client::{Client, ClientConfig, ClientError};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::Secret;
 use dlog_security::acl::{Operation, Resource};
-use dlog_security::http::{HttpLogin, Refusal};
+use dlog_security::http::{HttpLogin, LoginForm, Refusal};
 use dlog_security::session::Session;
 use dlog_view::Snapshot;
 use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
@@ -37,7 +37,18 @@ pub trait Node: Send + Sync + 'static {
     ) -> Answer<'a, Result<Admitted, Refusal>>;
 
     /// Checks a password or a token, and begins a session.
-    fn begin_session<'a>(&'a self, login: &'a HttpLogin) -> Answer<'a, Result<Session, Refusal>>;
+    fn begin_session<'a>(
+        &'a self,
+        login: &'a HttpLogin,
+        form: LoginForm,
+    ) -> Answer<'a, Result<Session, Refusal>>;
+
+    /// Writes the logout of a session to the audit log.
+    fn log_logout<'a>(&'a self, login: &'a HttpLogin, cookie: Option<&'a Secret>)
+    -> Answer<'a, ()>;
+
+    /// Whether the audit log has room for another line about a refused request.
+    fn is_refusal_line_due(&self) -> bool;
 
     /// The current metadata.
     fn image(&self) -> Arc<MetadataImage>;
@@ -135,6 +146,9 @@ pub struct Admitted {
 pub trait Rights: Send + Sync {
     /// Whether the caller may do an operation on a resource.
     fn may(&self, operation: Operation, on: Resource<'_>) -> bool;
+
+    /// As [`Rights::may`], for an operation that the caller has asked for. A denial is recorded.
+    fn check(&self, operation: Operation, on: Resource<'_>) -> bool;
 
     /// Whether the caller may do an operation on any topic, existing or not.
     fn may_on_any_topic(&self, operation: Operation) -> bool;

@@ -24,6 +24,7 @@ pub mod record;
 pub mod renewal;
 pub mod restore;
 pub mod security;
+pub mod session_keys;
 pub mod snapshot;
 
 pub use image::{BrokerImage, MetadataError, MetadataImage, PartitionImage, TopicImage};

@@ -41,7 +41,7 @@ impl ActFor {
                 Proof::Token { .. } | Proof::Certificate => None,
             }),
             token_ends_ms: login.and_then(|login| match login.proof {
-                Proof::Token { ends_ms } => Some(ends_ms),
+                Proof::Token { ends_ms, .. } => Some(ends_ms),
                 Proof::Password { .. } | Proof::Certificate => None,
             }),
         }

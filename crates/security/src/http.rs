@@ -35,6 +35,34 @@ pub enum Credentials {
     Certificate(Arc<[u8]>),
 }
 
+/// The content of the console's form. Unlike the header `authorization`, it can have a user name with a colon.
+#[derive(Debug)]
+pub enum LoginForm {
+    /// A user with a password.
+    Password {
+        /// The name.
+        user: String,
+        /// The password.
+        password: Secret,
+    },
+    /// A token of an identity provider.
+    Token(Secret),
+}
+
+impl LoginForm {
+    fn credentials(self) -> Result<Credentials, Refusal> {
+        match self {
+            Self::Password { user, password } => PlainMessage::new(&user, password)
+                .map(Credentials::Password)
+                .map_err(|_| Refusal::WrongPassword),
+            Self::Token(token) => {
+                let token = Secret::new(token.expose().trim_ascii().to_vec());
+                Ok(Credentials::Token(TokenMessage::of_token(token)))
+            }
+        }
+    }
+}
+
 /// Why a client of these ports is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -75,13 +103,25 @@ impl HttpLogin {
         if !self.is_private() {
             return Err(Refusal::NoTls);
         }
-        if let Some(token) = after_scheme(header.expose(), "Bearer ") {
-            let token = TokenMessage::of_token(Secret::new(token.to_vec()));
-            return Ok(Some(Credentials::Token(token)));
+        let form = match after_scheme(header.expose(), "Bearer ") {
+            Some(token) => LoginForm::Token(Secret::new(token.to_vec())),
+            None => {
+                let (user, password) = parse(header.expose()).ok_or(Refusal::NoLogin)?;
+                LoginForm::Password { user, password }
+            }
+        };
+        form.credentials().map(Some)
+    }
+
+    /// As [`HttpLogin::read`], for a form in the body of the request.
+    ///
+    /// # Errors
+    /// [`Refusal`].
+    pub fn read_form(&self, form: LoginForm) -> Result<Credentials, Refusal> {
+        if !self.is_private() {
+            return Err(Refusal::NoTls);
         }
-        let (user, password) = parse(header.expose()).ok_or(Refusal::NoLogin)?;
-        let message = PlainMessage::new(&user, password).map_err(|_| Refusal::WrongPassword)?;
-        Ok(Some(Credentials::Password(message)))
+        form.credentials()
     }
 
     /// The refusal of a client that needs a login and shows none. It asks for a password only where one would be accepted.

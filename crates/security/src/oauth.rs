@@ -1,4 +1,4 @@
-//! Tokens of OAUTHBEARER (RFC 7628): signed JWTs (RFC 7519) from an identity provider, whose keys are in a file (RFC 7517).
+//! Tokens of OAUTHBEARER (RFC 7628): signed JWTs (RFC 7519) from an identity provider, which publishes its keys (RFC 7517).
 //!
 //! *The key determines the algorithm.* So a token cannot choose a weaker one: not `none`, and not HS256 with a public key as the
 //! secret.
@@ -7,9 +7,10 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest;
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::principal::{UserName, UserNameError};
@@ -29,6 +30,8 @@ pub struct Expected<'a> {
     pub audiences: &'a [String],
     /// The claim with the name of the user.
     pub user_claim: &'a str,
+    /// The text that is put before that name.
+    pub user_prefix: &'a str,
     /// How far the clocks of the issuer and of this server may differ, in seconds.
     pub clock_skew_s: u32,
 }
@@ -40,7 +43,7 @@ pub enum TokenError {
     #[error("it is not a signed JWT")]
     Form,
     /// No key has this id.
-    #[error("its key {0} is not in the file of sasl.oauthbearer.jwks.endpoint.url")]
+    #[error("its key {0} is not among the keys of sasl.oauthbearer.jwks.endpoint.url")]
     UnknownKey(Quoted),
     /// The key is for another algorithm.
     #[error("its key is not for the algorithm {0}")]
@@ -84,29 +87,53 @@ impl fmt::Display for Quoted {
     }
 }
 
-/// The path in a URL such as `file:///etc/dlog/keys.json`.
-///
-/// # Errors
-/// When the URL is not that of a file.
-pub fn path_of_url(url: &str) -> Result<&str, NotAFile> {
-    let path = url
-        .strip_prefix("file:")
-        .map(|rest| rest.strip_prefix("//").unwrap_or(rest));
-    path.filter(|path| path.starts_with('/')).ok_or(NotAFile)
+/// The place of an identity provider's keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeySource<'a> {
+    /// The file with this path.
+    File(&'a str),
+    /// This HTTPS URL.
+    Https(&'a str),
 }
 
-/// A URL that is not that of a file.
+impl<'a> KeySource<'a> {
+    /// Reads a URL such as `https://id.example/keys` or `file:///etc/dlog/keys.json`.
+    ///
+    /// # Errors
+    /// When it is another kind of URL.
+    pub fn of_url(url: &'a str) -> Result<Self, WrongKeySource> {
+        if let Some(rest) = url.strip_prefix("https://") {
+            let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
+            // Clients can read the settings, so a URL must not have a password.
+            let is_host = !host.is_empty() && !host.contains('@');
+            return is_host.then_some(Self::Https(url)).ok_or(WrongKeySource);
+        }
+        let path = url.strip_prefix("file:").ok_or(WrongKeySource)?;
+        let path = path.strip_prefix("//").unwrap_or(path);
+        let is_absolute = path.starts_with('/');
+        is_absolute
+            .then_some(Self::File(path))
+            .ok_or(WrongKeySource)
+    }
+}
+
+/// A URL that is no [`KeySource`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the keys must be in a file: write file:///PATH, and let another program renew that file")]
-pub struct NotAFile;
+#[error("write https://HOST/PATH, without user and password, or file:///PATH")]
+pub struct WrongKeySource;
 
 /// The public keys of an identity provider.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TokenKeys(Vec<Key>);
+
+/// A hash of the id and the numbers of a provider's key. A new key under an old id has another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyFingerprint(pub(crate) [u8; 16]);
 
 #[derive(Debug)]
 struct Key {
     id: Option<String>,
+    fingerprint: KeyFingerprint,
     /// The only algorithm of the key, if the file names one.
     algorithm: Option<String>,
     material: Material,
@@ -127,7 +154,7 @@ impl fmt::Debug for Material {
     }
 }
 
-/// The reason why a file of keys cannot be used. The text continues a sentence about the file.
+/// The reason why a key set cannot be used. The text continues a sentence about its source.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenKeysError {
     /// The file has another format.
@@ -179,6 +206,7 @@ impl TokenKeys {
                 return Err(TokenKeysError::Twice(key.name()));
             }
             keys.push(Key {
+                fingerprint: key.fingerprint(),
                 id: key.kid,
                 algorithm: key.alg,
                 material,
@@ -189,11 +217,34 @@ impl TokenKeys {
             false => Ok(Self(keys)),
         }
     }
+
+    /// The number of keys.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether one of the keys has this fingerprint.
+    #[must_use]
+    pub fn contains(&self, fingerprint: KeyFingerprint) -> bool {
+        self.0.iter().any(|key| key.fingerprint == fingerprint)
+    }
 }
 
 impl WebKey {
     fn name(&self) -> String {
         self.kid.clone().unwrap_or_else(|| "(none)".to_owned())
+    }
+
+    fn fingerprint(&self) -> KeyFingerprint {
+        let mut hash = digest::Context::new(&digest::SHA256);
+        for field in [&self.kid, &self.crv, &self.n, &self.e, &self.x, &self.y] {
+            let field = field.as_deref().unwrap_or_default();
+            hash.update(&(field.len() as u64).to_be_bytes());
+            hash.update(field.as_bytes());
+        }
+        let hash = hash.finish();
+        KeyFingerprint(std::array::from_fn(|at| hash.as_ref()[at]))
     }
 
     /// The key; `None` if it is not one for signatures.
@@ -293,6 +344,17 @@ pub fn verify(
     expected: &Expected<'_>,
     now_ms: i64,
 ) -> Result<Login, TokenError> {
+    let (claims, signer) = check_signature(token, keys)?;
+    let (user, ends_ms) = check_claims(&decode(claims)?, expected, now_ms)?;
+    let proof = Proof::Token { ends_ms, signer };
+    Ok(Login { user, proof })
+}
+
+/// Returns the encoded claims, and the key that signed them.
+fn check_signature<'a>(
+    token: &'a str,
+    keys: &TokenKeys,
+) -> Result<(&'a str, KeyFingerprint), TokenError> {
     let (signed, proof) = token.rsplit_once('.').ok_or(TokenError::Form)?;
     let (header, claims) = signed.split_once('.').ok_or(TokenError::Form)?;
     let header: Header = decode(header)?;
@@ -305,7 +367,7 @@ pub fn verify(
     let proof = URL_SAFE_NO_PAD.decode(proof);
     let proof = proof.map_err(|_| TokenError::Form)?;
     key.verify(&header.alg, signed.as_bytes(), &proof)?;
-    check_claims(&decode(claims)?, expected, now_ms)
+    Ok((claims, key.fingerprint))
 }
 
 fn decode<T: DeserializeOwned>(part: &str) -> Result<T, TokenError> {
@@ -313,11 +375,12 @@ fn decode<T: DeserializeOwned>(part: &str) -> Result<T, TokenError> {
     serde_json::from_slice(&json).map_err(|_| TokenError::Form)
 }
 
+/// Returns the user, and the end of its login in Unix ms.
 fn check_claims(
     claims: &Map<String, Value>,
     expected: &Expected<'_>,
     now_ms: i64,
-) -> Result<Login, TokenError> {
+) -> Result<(UserName, i64), TokenError> {
     let missing = |name: &str| TokenError::Claim(name.to_owned());
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     // Seconds, which may have a fraction.
@@ -356,10 +419,11 @@ fn check_claims(
         }
     }
     let user = text(expected.user_claim).ok_or_else(|| missing(expected.user_claim))?;
-    Ok(Login {
-        user: UserName::new(user)?,
-        proof: Proof::Token { ends_ms },
-    })
+    if user.is_empty() {
+        return Err(UserNameError::Empty.into());
+    }
+    let user = UserName::new(&format!("{}{user}", expected.user_prefix))?;
+    Ok((user, ends_ms))
 }
 
 /// The first message of a client: `n,a=USER,^Aauth=Bearer TOKEN^A^A`, where `^A` is the byte 1. The user may be missing.
@@ -399,6 +463,13 @@ impl TokenMessage {
         })
     }
 
+    /// Whether the token has the form of a JWT, and none of the keys signed it. Newer keys may accept such a token.
+    #[must_use]
+    pub fn lacks_signer(&self, keys: &TokenKeys) -> bool {
+        let token = std::str::from_utf8(self.token.expose()).unwrap_or_default();
+        check_signature(token, keys).is_err_and(|error| error != TokenError::Form)
+    }
+
     /// Checks the token, as [`verify`]. The client may know the reason of a failure: it depends only on its token, and the claims
     /// are read only if the signature is right.
     ///
@@ -420,8 +491,10 @@ impl TokenMessage {
         let token = std::str::from_utf8(self.token.expose()).map_err(|_| TokenError::Form);
         let login = token.and_then(|token| verify(token, keys, expected, now_ms));
         let login = login.map_err(|error| refused(&error))?;
+        let user = login.user.as_str();
+        let claimed = user.strip_prefix(expected.user_prefix).unwrap_or(user);
         match &self.authzid {
-            Some(other) if *other != login.user.as_str() => {
+            Some(other) if other != user && other != claimed => {
                 Err(refused(&"the authorization id is not its user"))
             }
             _ => Ok(login),

@@ -1,13 +1,18 @@
-//! Sessions of the console: a login, signed, in a cookie. Servers keep no state for them.
+//! Sessions of the console: a login, signed, in a cookie.
 //!
-//! Invariants: a session is valid on all nodes of its cluster, and on no other cluster. It ends after [`SESSION_MS`], with its
-//! token, or when its password is changed or removed.
+//! Each node signs with an Ed25519 key of its own, and the metadata have the public keys of all nodes.
+//!
+//! # Invariants
+//! - A private key exists only in the memory of one process. So no backup and no disk can sign a session.
+//! - A key signs for [`SIGNING_MS`], and expires [`SESSION_MS`] later.
+//! - A signature covers the cluster id, the login secret and the hash of the password. A change of one of them ends the session.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::hmac;
+use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use serde::{Deserialize, Serialize};
 
+use crate::oauth::KeyFingerprint;
 use crate::principal::UserName;
 use crate::scram::ScramMechanism;
 use crate::secret::Secret;
@@ -15,6 +20,9 @@ use crate::users::{Login, Proof, Users};
 
 /// The longest time of a session: 8 hours.
 pub const SESSION_MS: i64 = 8 * 60 * 60 * 1000;
+
+/// The time in which one key signs new sessions: 1 hour.
+pub const SIGNING_MS: i64 = 60 * 60 * 1000;
 
 /// A session that has begun.
 #[derive(Clone, Debug)]
@@ -25,86 +33,152 @@ pub struct Session {
     pub ends_ms: i64,
 }
 
+/// A public key that checks sessions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionKey {
+    /// The key in Base64 for URLs.
+    pub public: String,
+    /// The time from which its sessions are refused, Unix ms.
+    pub expires_ms: i64,
+}
+
+/// The keys that one process has made.
+#[derive(Default)]
+pub struct OwnKeys {
+    /// The login secret at the time when the keys were made. They are void under another one.
+    login_secret: Secret,
+    /// The private half of the last key in `keys`, and the time when it was made.
+    signing: Option<(Ed25519KeyPair, i64)>,
+    keys: Vec<SessionKey>,
+}
+
+impl OwnKeys {
+    /// Makes a key from a random seed, unless the last key may still sign. Returns the new key, which the other nodes need.
+    pub fn rotate(&mut self, users: &Users, seed: &[u8; 32], now_ms: i64) -> Option<SessionKey> {
+        if self.login_secret != *users.login_secret() {
+            *self = Self {
+                login_secret: users.login_secret().clone(),
+                ..Self::default()
+            };
+        }
+        if let Some((_, made_ms)) = self.signing
+            && (made_ms..made_ms.saturating_add(SIGNING_MS)).contains(&now_ms)
+        {
+            return None;
+        }
+        // Each seed of this length is valid.
+        let pair = Ed25519KeyPair::from_seed_unchecked(seed).ok()?;
+        let key = SessionKey {
+            public: URL_SAFE_NO_PAD.encode(pair.public_key()),
+            expires_ms: now_ms.saturating_add(SIGNING_MS + SESSION_MS),
+        };
+        self.signing = Some((pair, now_ms));
+        self.keys.retain(|key| now_ms < key.expires_ms);
+        self.keys.push(key.clone());
+        Some(key)
+    }
+
+    /// The expiry of a key, if this process made it under the current login secret.
+    #[must_use]
+    pub fn expiry_ms(&self, users: &Users, public: &str) -> Option<i64> {
+        let key = self.keys.iter().find(|key| key.public == public)?;
+        (self.login_secret == *users.login_secret()).then_some(key.expires_ms)
+    }
+}
+
 /// The readable part of a cookie.
 #[derive(Serialize, Deserialize)]
 struct Claims {
     user: UserName,
-    /// The credential of a password: mechanism and number. `None` for a token.
-    credential: Option<(ScramMechanism, u64)>,
+    origin: Origin,
     ends_ms: i64,
+    /// The public key that checks the signature.
+    key: String,
+}
+
+/// The login with which a session began.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Origin {
+    /// The mechanism and the number of a credential.
+    Password(ScramMechanism, u64),
+    /// The key of the identity provider that signed the token.
+    Token(KeyFingerprint),
 }
 
 /// Signs and checks the sessions of a cluster.
 pub struct Sessions<'a> {
-    users: &'a Users,
-    key: hmac::Key,
+    /// The id of the cluster.
+    pub cluster_id: &'a str,
+    /// Its users.
+    pub users: &'a Users,
 }
 
-impl<'a> Sessions<'a> {
-    /// The sessions of a cluster. It has no secret before its first user with a password. `own_secret` then takes its place, so
-    /// that a session is valid in one process only.
+impl Sessions<'_> {
+    /// Begins a session with the last key of [`OwnKeys::rotate`]. Returns `None` for a certificate, which comes with each request,
+    /// and for a removed user.
     #[must_use]
-    pub fn new(cluster_id: &str, users: &'a Users, own_secret: &Secret) -> Self {
-        let shared = Some(users.login_secret()).filter(|it| !it.expose().is_empty());
-        let secret = hmac::Key::new(hmac::HMAC_SHA256, shared.unwrap_or(own_secret).expose());
-        // Strangers see salts that are derived from the same secret. Their input begins with the name of a mechanism.
-        let key = hmac::sign(&secret, format!("session {cluster_id}").as_bytes());
-        Self {
-            users,
-            key: hmac::Key::new(hmac::HMAC_SHA256, key.as_ref()),
-        }
-    }
-
-    /// Begins a session. Returns `None` for a certificate, which comes with each request, and for a removed user.
-    #[must_use]
-    pub fn begin(&self, login: &Login, now_ms: i64) -> Option<Session> {
+    pub fn begin(&self, login: &Login, own: &OwnKeys, now_ms: i64) -> Option<Session> {
+        let ((pair, _), key) = own.signing.as_ref().zip(own.keys.last())?;
         let latest_ms = now_ms.saturating_add(SESSION_MS);
-        let (credential, ends_ms) = match login.proof {
-            Proof::Password { mechanism, number } => (Some((mechanism, number)), latest_ms),
-            Proof::Token { ends_ms } => (None, ends_ms.min(latest_ms)),
+        let (origin, ends_ms) = match login.proof {
+            Proof::Password { mechanism, number } => {
+                (Origin::Password(mechanism, number), latest_ms)
+            }
+            Proof::Token { ends_ms, signer } => (Origin::Token(signer), ends_ms.min(latest_ms)),
             Proof::Certificate => return None,
         };
         let claims = Claims {
             user: login.user.clone(),
-            credential,
+            origin,
             ends_ms,
+            key: key.public.clone(),
         };
         let text = URL_SAFE_NO_PAD.encode(serde_json::to_vec(&claims).ok()?);
-        let tag = hmac::sign(&self.key, self.signed(&text, &claims)?.expose());
-        let cookie = format!("{text}.{}", URL_SAFE_NO_PAD.encode(tag));
+        let signature = pair.sign(self.signed(&text, &claims)?.expose());
+        let cookie = format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature));
         Some(Session {
             cookie: Secret::new(cookie.into_bytes()),
             ends_ms,
         })
     }
 
-    /// The login of a cookie, if its session is valid.
+    /// The login of a cookie, if its session is valid. `expiry_ms` returns the expiry of a public key of this cluster, and `None`
+    /// for all other keys. The caller checks that the identity provider still has the signer of a token.
     #[must_use]
-    pub fn check(&self, cookie: &Secret, now_ms: i64) -> Option<Login> {
-        let (text, tag) = str::from_utf8(cookie.expose()).ok()?.split_once('.')?;
-        let claims: Claims = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()?;
-        let tag = URL_SAFE_NO_PAD.decode(tag).ok()?;
-        hmac::verify(&self.key, self.signed(text, &claims)?.expose(), &tag).ok()?;
-        let ends_ms = claims.ends_ms;
-        let proof = match claims.credential {
-            Some((mechanism, number)) => Proof::Password { mechanism, number },
-            None => Proof::Token { ends_ms },
+    pub fn check(
+        &self,
+        cookie: &Secret,
+        expiry_ms: impl FnOnce(&str) -> Option<i64>,
+        now_ms: i64,
+    ) -> Option<Login> {
+        let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).ok();
+        let (text, signature) = str::from_utf8(cookie.expose()).ok()?.split_once('.')?;
+        let claims: Claims = serde_json::from_slice(&decode(text)?).ok()?;
+        let ends_ms = claims.ends_ms.min(expiry_ms(&claims.key)?);
+        let key = UnparsedPublicKey::new(&ED25519, decode(&claims.key)?);
+        let signed = self.signed(text, &claims)?;
+        key.verify(signed.expose(), &decode(signature)?).ok()?;
+        let proof = match claims.origin {
+            Origin::Password(mechanism, number) => Proof::Password { mechanism, number },
+            Origin::Token(signer) => Proof::Token { ends_ms, signer },
         };
         let user = claims.user;
         (now_ms < ends_ms).then_some(Login { user, proof })
     }
 
-    /// The bytes that the signature covers: the claims, and the current hash of the password.
+    /// The bytes that the signature covers.
     fn signed(&self, text: &str, claims: &Claims) -> Option<Secret> {
-        let hash = match claims.credential {
-            Some((mechanism, number)) => {
+        let hash = match claims.origin {
+            Origin::Password(mechanism, number) => {
                 let found = self.users.get(&claims.user, mechanism);
                 let found = found.filter(|found| found.number == number)?;
-                found.credential.stored_key.expose()
+                Some(&found.credential.stored_key)
             }
-            None => &[],
+            Origin::Token(_) => None,
         };
-        Some(Secret::new([text.as_bytes(), b".", hash].concat()))
+        let signed = (text, self.cluster_id, self.users.login_secret(), hash);
+        serde_json::to_vec(&signed).ok().map(Secret::new)
     }
 }
 
@@ -114,8 +188,12 @@ mod tests {
     use crate::scram::{Credential, Iterations};
 
     const MECHANISM: ScramMechanism = ScramMechanism::ALL[0];
+    const PASSWORD: Proof = Proof::Password {
+        mechanism: MECHANISM,
+        number: 7,
+    };
 
-    fn users(password_hash: &str) -> Users {
+    fn users(login_secret: &str, password_hash: &str) -> Users {
         let credential = Credential {
             mechanism: MECHANISM,
             iterations: Iterations::MIN,
@@ -124,7 +202,7 @@ mod tests {
             server_key: "server".into(),
         };
         let mut users = Users::default();
-        users.set_login_secret("shared".into());
+        users.set_login_secret(login_secret.into());
         users.set(UserName::new("ann").unwrap(), credential, 7);
         users
     }
@@ -134,48 +212,89 @@ mod tests {
         Login { user, proof }
     }
 
-    #[test]
-    fn a_session_is_valid_on_other_nodes_until_its_end_or_a_new_password() {
-        let (old, new, none) = (users("old"), users("new"), Users::default());
-        let login = login(Proof::Password {
-            mechanism: MECHANISM,
-            number: 7,
-        });
-        let here = Sessions::new("c", &old, &"node 1".into());
-        let cookie = here.begin(&login, 0).unwrap().cookie;
-        let check = |cluster, users, now_ms| {
-            Sessions::new(cluster, users, &"node 2".into()).check(&cookie, now_ms)
-        };
-        assert_eq!(check("c", &old, SESSION_MS - 1), Some(login));
-        assert_eq!(check("c", &old, SESSION_MS), None);
-        assert_eq!(check("other", &old, 0), None);
-        assert_eq!(check("c", &new, 0), None);
-        assert_eq!(check("c", &none, 0), None);
+    /// A session that a new process begins at the time 0, and its key.
+    fn begin(users: &Users, proof: Proof, seed: u8) -> (Secret, SessionKey) {
+        let (mut own, cluster_id) = (OwnKeys::default(), "c");
+        let key = own.rotate(users, &[seed; 32], 0).unwrap();
+        let session = Sessions { cluster_id, users }.begin(&login(proof), &own, 0);
+        (session.unwrap().cookie, key)
+    }
+
+    fn check(
+        (cluster_id, users): (&str, &Users),
+        cookie: &Secret,
+        key: &SessionKey,
+        now_ms: i64,
+    ) -> Option<Login> {
+        let expiry_ms = |public: &str| (public == key.public).then_some(key.expires_ms);
+        Sessions { cluster_id, users }.check(cookie, expiry_ms, now_ms)
     }
 
     #[test]
-    fn a_session_ends_with_its_token_and_needs_a_secret() {
+    fn a_session_is_valid_until_its_end_a_new_password_or_a_new_login_secret() {
+        let now = users("secret", "hash");
+        let (cookie, key) = begin(&now, PASSWORD, 1);
+        let check = |cluster, users: &Users, ms| check((cluster, users), &cookie, &key, ms);
+        assert_eq!(check("c", &now, SESSION_MS - 1), Some(login(PASSWORD)));
+        assert_eq!(check("c", &now, SESSION_MS), None);
+        assert_eq!(check("other", &now, 0), None);
+        assert_eq!(check("c", &users("secret", "new"), 0), None);
+        assert_eq!(check("c", &users("new", "hash"), 0), None);
+        assert_eq!(check("c", &Users::default(), 0), None);
+    }
+
+    #[test]
+    fn all_of_the_metadata_do_not_suffice_to_sign() {
+        let users = users("secret", "hash");
+        let ((_, key), (foreign, _)) = (begin(&users, PASSWORD, 1), begin(&users, PASSWORD, 2));
+        assert_eq!(check(("c", &users), &foreign, &key, 0), None);
+    }
+
+    #[test]
+    fn a_session_ends_with_its_token_and_with_its_key() {
         let users = Users::default();
-        let here = Sessions::new("c", &users, &"node 1".into());
-        let session = here.begin(&login(Proof::Token { ends_ms: 50 }), 0).unwrap();
-        assert!(here.check(&session.cookie, 49).is_some());
-        assert!(here.check(&session.cookie, 50).is_none());
-        let there = Sessions::new("c", &users, &"node 2".into());
-        assert!(there.check(&session.cookie, 0).is_none());
+        let token = Proof::Token {
+            ends_ms: 50,
+            signer: KeyFingerprint([3; 16]),
+        };
+        let (cookie, mut key) = begin(&users, token, 1);
+        assert_eq!(check(("c", &users), &cookie, &key, 49), Some(login(token)));
+        assert_eq!(check(("c", &users), &cookie, &key, 50), None);
+        key.expires_ms = 49;
+        assert_eq!(check(("c", &users), &cookie, &key, 49), None);
+    }
+
+    #[test]
+    fn a_key_signs_for_an_hour_and_outlives_its_last_session() {
+        let (old, new) = (users("old", "hash"), users("new", "hash"));
+        let mut own = OwnKeys::default();
+        let first = own.rotate(&old, &[1; 32], 0).unwrap();
+        assert_eq!(own.rotate(&old, &[2; 32], SIGNING_MS - 1), None);
+        let second = own.rotate(&old, &[2; 32], SIGNING_MS).unwrap();
+        let last_end_ms = SIGNING_MS + SESSION_MS;
+        assert_eq!(own.expiry_ms(&old, &first.public), Some(last_end_ms));
+        assert!(own.rotate(&old, &[3; 32], last_end_ms).is_some());
+        assert_eq!(own.expiry_ms(&old, &first.public), None);
+        assert!(own.expiry_ms(&old, &second.public).is_some());
+
+        assert_eq!(own.expiry_ms(&new, &second.public), None);
+        assert!(own.rotate(&new, &[4; 32], last_end_ms).is_some());
+        assert_eq!(own.expiry_ms(&new, &second.public), None);
+        // The clock went back.
+        assert!(own.rotate(&new, &[5; 32], 0).is_some());
     }
 
     #[test]
     fn each_changed_or_cut_cookie_is_refused() {
-        let users = users("old");
-        let sessions = Sessions::new("c", &users, &"own".into());
-        let login = login(Proof::Token { ends_ms: 50 });
-        let cookie = sessions.begin(&login, 0).unwrap().cookie;
+        let users = users("secret", "hash");
+        let (cookie, key) = begin(&users, PASSWORD, 1);
         for at in 0..cookie.expose().len() {
             let mut changed = cookie.expose().to_vec();
             changed[at] ^= 1;
-            assert_eq!(sessions.check(&Secret::new(changed), 0), None, "{at}");
-            let cut = Secret::new(cookie.expose()[..at].to_vec());
-            assert_eq!(sessions.check(&cut, 0), None, "{at}");
+            for wrong in [changed, cookie.expose()[..at].to_vec()] {
+                let found = check(("c", &users), &Secret::new(wrong), &key, 0);
+                assert_eq!(found, None, "{at}");
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use rpds::RedBlackTreeMapSync;
 
+use crate::oauth::KeyFingerprint;
 use crate::principal::UserName;
 use crate::sasl::Failure;
 use crate::scram::{Credential, ScramMechanism};
@@ -46,6 +47,8 @@ pub enum Proof {
     Token {
         /// When it ends, in Unix ms.
         ends_ms: i64,
+        /// The key of the identity provider that signed it.
+        signer: KeyFingerprint,
     },
     /// A certificate, which needs no credential either.
     Certificate,
@@ -57,7 +60,7 @@ impl Login {
     pub fn rest_ms(&self, now_ms: i64) -> Option<i64> {
         match self.proof {
             Proof::Password { .. } | Proof::Certificate => None,
-            Proof::Token { ends_ms } => Some(ends_ms.saturating_sub(now_ms)),
+            Proof::Token { ends_ms, .. } => Some(ends_ms.saturating_sub(now_ms)),
         }
     }
 }
@@ -112,7 +115,7 @@ impl Users {
     }
 
     /// Sets the secret from which the salts of unknown users are derived. It needs 32 random bytes and must be the same
-    /// on all nodes.
+    /// on all nodes. A new secret ends all [sessions](crate::session).
     pub fn set_login_secret(&mut self, secret: Secret) {
         self.login_secret = secret;
     }

@@ -128,12 +128,17 @@ fn with(changes: &Value) -> Value {
 }
 
 fn check(token: &str) -> Result<Login, String> {
+    check_with_prefix(token, "")
+}
+
+fn check_with_prefix(token: &str, user_prefix: &str) -> Result<Login, String> {
     let keys = TokenKeys::read(PROVIDER.keys().to_string().as_bytes()).unwrap();
     let audiences = ["storage".to_owned(), "kafka".to_owned()];
     let expected = Expected {
         issuer: "https://id.example",
         audiences: &audiences,
         user_claim: "sub",
+        user_prefix,
         clock_skew_s: 30,
     };
     verify(token, &keys, &expected, NOW_S * 1000).map_err(|error| error.to_string())
@@ -161,8 +166,7 @@ fn each_key_signs_with_its_algorithms() {
                 true => {
                     let login = found.unwrap();
                     assert_eq!(login.user.as_str(), "billing");
-                    let ends_ms = (NOW_S + 90) * 1000;
-                    assert_eq!(login.proof, Proof::Token { ends_ms });
+                    assert_eq!(login.rest_ms(NOW_S * 1000), Some(90_000));
                 }
                 false => {
                     let reason = format!("its key is not for the algorithm `{algorithm}`");
@@ -205,6 +209,53 @@ fn the_claims_must_be_for_this_server_and_this_time() {
 }
 
 #[test]
+fn the_prefix_comes_before_each_name_but_the_empty_one() {
+    let header = json!({"alg": "EdDSA", "kid": "Ed25519"});
+    let user = |name: &str| {
+        let token = PROVIDER.token(&header, &with(&json!({"sub": name})));
+        check_with_prefix(&token, "sso:").map(|login| login.user.to_string())
+    };
+    assert_eq!(user("admin").unwrap(), "sso:admin");
+    assert_eq!(user("sso:admin").unwrap(), "sso:sso:admin");
+    assert!(user("").unwrap_err().contains("is empty"));
+    assert!(user(&"x".repeat(252)).unwrap_err().contains("256 bytes"));
+}
+
+#[test]
+fn a_login_names_the_key_that_signed_its_token() {
+    let token = PROVIDER.token(&json!({"alg": "EdDSA", "kid": "Ed25519"}), &claims());
+    let Proof::Token { signer, .. } = check(&token).unwrap().proof else {
+        panic!("the login has no token");
+    };
+    let has_signer = |keys: &Value| {
+        let keys = TokenKeys::read(keys.to_string().as_bytes());
+        keys.unwrap().contains(signer)
+    };
+    assert!(has_signer(&PROVIDER.keys()));
+    let same_id = json!({"kty": "OKP", "crv": "Ed25519", "kid": "Ed25519", "x": "AQ"});
+    assert!(!has_signer(&json!({"keys": [same_id]})));
+}
+
+#[test]
+fn keys_come_from_a_file_or_over_https() {
+    use dlog_security::oauth::KeySource;
+    let url = "https://id.example:8443/keys?mail=a@b";
+    assert_eq!(KeySource::of_url(url), Ok(KeySource::Https(url)));
+    for url in ["file:///keys", "file:/keys"] {
+        assert_eq!(KeySource::of_url(url), Ok(KeySource::File("/keys")));
+    }
+    for url in [
+        "http://id.example",
+        "https://",
+        "https://a:b@id.example",
+        "file:keys",
+        "/keys",
+    ] {
+        assert!(KeySource::of_url(url).is_err(), "{url}");
+    }
+}
+
+#[test]
 fn a_changed_token_is_refused() {
     let header = json!({"alg": "EdDSA", "kid": "Ed25519"});
     let token = PROVIDER.token(&header, &claims());
@@ -220,11 +271,11 @@ fn a_changed_token_is_refused() {
         (String::new(), "it is not a signed JWT"),
         (
             unknown(json!({"alg": "EdDSA", "kid": "x"})),
-            "its key `x` is not in the file",
+            "its key `x` is not among the keys",
         ),
         (
             unknown(json!({"alg": "EdDSA"})),
-            "its key `` is not in the file",
+            "its key `` is not among the keys",
         ),
         (
             unknown(json!({"alg": "HS256", "kid": "secret"})),

@@ -161,7 +161,7 @@ impl Connection {
         }
         self.served_until_ms = match login.proof {
             Proof::Password { .. } => i64::MAX,
-            Proof::Token { ends_ms } => ends_ms,
+            Proof::Token { ends_ms, .. } => ends_ms,
             Proof::Certificate => panic!("SASL has no certificates"),
         };
         if self.max_login_ms > 0 {

@@ -45,6 +45,21 @@ impl Context {
         cluster.until_spread().await;
         Ok(())
     }
+
+    /// Ends all sessions of the console, on all nodes.
+    ///
+    /// # Errors
+    /// As [`Context::begin_change`] and [`Context::change_security`].
+    pub async fn end_sessions(&self) -> Result<(), TopicError> {
+        self.begin_change().await?;
+        let change = SecurityChange::end_sessions(&self.state.random);
+        self.change_security(change).await.map_err(|mut error| {
+            if error.code == ResponseError::RequestTimedOut {
+                error.message += "; a controller of a release before 0.2.0 cannot end sessions";
+            }
+            error
+        })
+    }
 }
 
 impl Rights<'_> {

@@ -1,5 +1,7 @@
 //! Clients of the gRPC and HTTP ports. They show their credentials with each request, and have the same rights as on Kafka's port.
 
+mod sessions;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +10,16 @@ use dlog_metadata::MetadataImage;
 use dlog_metadata::record::SECURITY_VERSION;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::act_for::ActFor;
-use dlog_security::http::{Credentials, HttpLogin, Refusal};
+use dlog_security::http::{Credentials, HttpLogin, LoginForm, Refusal};
 use dlog_security::sasl::Step;
-use dlog_security::session::{Session, Sessions};
-use dlog_security::{AccessMode, Caller, Login, Proof, Secret};
+use dlog_security::session::Session;
+use dlog_security::{AccessMode, Caller, Login, Principal, Proof, Secret};
 
 use crate::config::Protocol;
+use crate::net::log_limit::LogLimit;
 use crate::settings::CurrentSettings;
 use crate::state::BrokerState;
+use sessions::NodeSessions;
 
 /// Checks the logins of these ports.
 #[derive(Clone)]
@@ -25,12 +29,14 @@ pub struct PortLogins {
     has_secured_listener: bool,
     /// Whether a listener of this node admits clients without a login. *These ports are never more open than the listeners.*
     admits_anonymous: bool,
-    /// Signs sessions while the cluster has no secret.
-    own_secret: Secret,
+    sessions: Arc<NodeSessions>,
+    /// Limits the lines of the audit log about refused requests.
+    refusals: Arc<LogLimit>,
 }
 
-/// The rights of a client of these ports at one time. They decide what a page shows, so no denial is recorded.
+/// The rights of a client of these ports at one time.
 pub struct PortRights {
+    state: Arc<BrokerState>,
     image: Arc<MetadataImage>,
     settings: Arc<CurrentSettings>,
     /// `None` on a server without logins.
@@ -38,12 +44,29 @@ pub struct PortRights {
 }
 
 impl PortRights {
-    /// Whether the client may do an operation on a resource.
+    /// Whether the client may do an operation on a resource. The answer decides what a page shows, so no denial is recorded.
     pub fn may(&self, operation: Operation, on: Resource<'_>) -> bool {
         let (acls, access) = (&self.image.security().acls, &self.settings.access);
         self.allows(|caller| {
             dlog_security::decide(acls, access, caller, operation, on).is_allowed()
         })
+    }
+
+    /// As [`PortRights::may`], for an operation that the client has asked for. A denial is recorded, also in the mode `watch`.
+    pub fn check(&self, operation: Operation, on: Resource<'_>) -> bool {
+        let (security, access) = (self.image.security(), &self.settings.access);
+        let is_enforced = security.mode == AccessMode::On;
+        let Some(caller) = &self.caller else {
+            return !is_enforced;
+        };
+        if security.mode == AccessMode::Off
+            || dlog_security::decide(&security.acls, access, caller, operation, on).is_allowed()
+        {
+            return true;
+        }
+        let (denials, now_ms) = (&self.state.denials, self.state.now_ms());
+        denials.record_of(caller, "http", (operation, on), is_enforced, now_ms);
+        !is_enforced
     }
 
     /// Whether the client may do an operation on any topic, existing or not.
@@ -66,7 +89,8 @@ impl PortLogins {
             state: state.clone(),
             has_secured_listener: state.config.has_listener(is_secured),
             admits_anonymous: state.config.admits_anonymous(),
-            own_secret: Secret::new(state.cluster.random.bytes::<32>().to_vec()),
+            sessions: Arc::default(),
+            refusals: Arc::default(),
         }
     }
 
@@ -78,7 +102,9 @@ impl PortLogins {
         if !self.has_logins() {
             return Ok(None);
         }
-        let Some(credentials) = request.read()? else {
+        let read = request.read();
+        let read = read.inspect_err(|refusal| self.log_failure(request.host, &refusal.to_string()));
+        let Some(credentials) = read? else {
             // A local proxy makes all requests look local, so their address grants nothing.
             let mode = self.state.image().security().mode;
             return match self.admits_anonymous && mode != AccessMode::On {
@@ -109,36 +135,56 @@ impl PortLogins {
         request: &HttpLogin,
         cookie: Option<&Secret>,
     ) -> Result<Option<ActFor>, Refusal> {
-        let counts = request.authorization.is_none() && request.is_private() && self.has_logins();
-        let cookie = cookie.filter(|_| counts);
-        match cookie
-            .and_then(|it| self.with_sessions(|sessions, now_ms| sessions.check(it, now_ms)))
-        {
+        let cookie = cookie.filter(|_| request.authorization.is_none());
+        match self.session_login(request, cookie).await {
             Some(login) => Ok(Some(ActFor::new(Some(&login), request.host))),
             None => self.admit(request).await,
         }
     }
 
-    /// Checks the password or token of a request, and begins a session of the console.
-    ///
-    /// # Errors
-    /// When the login is wrong or missing.
-    pub async fn begin_session(&self, request: &HttpLogin) -> Result<Session, Refusal> {
-        let credentials = request.read()?.ok_or_else(|| request.missing())?;
-        let login = self.log_in(credentials, request.host).await?;
-        let session = self.with_sessions(|sessions, now_ms| sessions.begin(&login, now_ms));
-        session.ok_or(Refusal::NoLogin)
+    /// The login of a request's cookie, if its session is valid.
+    async fn session_login(&self, request: &HttpLogin, cookie: Option<&Secret>) -> Option<Login> {
+        let cookie = cookie.filter(|_| request.is_private() && self.has_logins())?;
+        self.sessions.check(&self.state, cookie).await
     }
 
-    fn with_sessions<T>(&self, work: impl FnOnce(&Sessions<'_>, i64) -> T) -> T {
-        let (image, cluster_id) = (self.state.image(), &self.state.identity.cluster_id);
-        let sessions = Sessions::new(cluster_id, &image.security().users, &self.own_secret);
-        work(&sessions, self.state.now_ms())
+    /// Checks the password or token of a form, and begins a session of the console. The audit log gets a line in each case.
+    ///
+    /// # Errors
+    /// When the login is wrong.
+    pub async fn begin_session(
+        &self,
+        request: &HttpLogin,
+        form: LoginForm,
+    ) -> Result<Session, Refusal> {
+        let (host, read) = (request.host, request.read_form(form));
+        let credentials =
+            read.inspect_err(|refusal| self.log_failure(host, &refusal.to_string()))?;
+        let login = self.log_in(credentials, host).await?;
+        let session = self.sessions.begin(&self.state, &login).await;
+        let session = session.ok_or(Refusal::NoLogin)?;
+        let with = match login.proof {
+            Proof::Password { .. } => "password",
+            Proof::Token { .. } => "token",
+            Proof::Certificate => "certificate",
+        };
+        let principal = Principal::User(login.user).to_string();
+        tracing::info!(target: "audit", event = "console_login", principal = %principal.escape_debug(), %host, with, "a user logged in to the console");
+        Ok(session)
+    }
+
+    /// Logs that the browser of a request deletes its cookie, if the session is valid.
+    pub async fn log_logout(&self, request: &HttpLogin, cookie: Option<&Secret>) {
+        if let Some(login) = self.session_login(request, cookie).await {
+            let (principal, host) = (Principal::User(login.user).to_string(), request.host);
+            tracing::info!(target: "audit", event = "console_logout", principal = %principal.escape_debug(), %host, "a user logged out of the console");
+        }
     }
 
     /// The current rights of a client that was admitted.
     pub fn rights(&self, client: Option<&ActFor>) -> PortRights {
         PortRights {
+            state: self.state.clone(),
             image: self.state.image(),
             settings: Arc::clone(&self.state.settings()),
             caller: client.and_then(|client| Some(client.caller().ok()?.0)),
@@ -155,15 +201,24 @@ impl PortLogins {
             Err(failure) => failure,
         };
         // Before the delay: the request is dropped when its client disconnects.
-        if state.connections.failed_logins.is_due() {
-            tracing::warn!(target: "audit", event = "login_failed", peer = %host, reason = %reason.escape_debug(), "a client of the gRPC or HTTP port could not log in");
-        }
+        self.log_failure(host, &reason);
         let delay_ms = state
             .settings()
             .security
             .connection_failed_authentication_delay_ms;
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         Err(refusal)
+    }
+
+    fn log_failure(&self, host: IpAddr, reason: &str) {
+        if self.state.connections.failed_logins.is_due() {
+            tracing::warn!(target: "audit", event = "login_failed", peer = %host, reason = %reason.escape_debug(), "a client of the gRPC or HTTP port could not log in");
+        }
+    }
+
+    /// Whether the audit log has room for another line about a refused request. Clients cause these lines without a login.
+    pub fn is_refusal_line_due(&self) -> bool {
+        self.refusals.is_due()
     }
 
     /// Checks credentials. The error has the answer for the client, and the reason for the log.
@@ -179,8 +234,7 @@ impl PortLogins {
                 }
             }
             Credentials::Token(token) => {
-                let values = &state.settings().security;
-                let checked = state.tokens.check(&token, values, state.now_ms());
+                let checked = state.check_token(&token).await;
                 checked.map_err(|failure| (Refusal::WrongToken, failure.cause))
             }
             Credentials::Certificate(certificate) => {
@@ -201,24 +255,9 @@ impl PortLogins {
         let Some(client) = self.admit(request).await? else {
             return Ok(());
         };
-        let (state, image) = (&self.state, self.state.image());
-        let (mode, acls) = (image.security().mode, &image.security().acls);
-        let (caller, _) = client.caller().map_err(|_| Refusal::Forbidden)?;
-        let (operation, on) = (Operation::Describe, Resource::CLUSTER);
-        let settings = state.settings();
-        if mode == AccessMode::Off
-            || dlog_security::decide(acls, &settings.access, &caller, operation, on).is_allowed()
-        {
-            return Ok(());
-        }
-        let (denied, is_enforced) = ((operation, on), mode == AccessMode::On);
-        state
-            .denials
-            .record_of(&caller, "http", denied, is_enforced, state.now_ms());
-        match is_enforced {
-            true => Err(Refusal::Forbidden),
-            false => Ok(()),
-        }
+        let rights = self.rights(Some(&client));
+        let may = rights.check(Operation::Describe, Resource::CLUSTER);
+        may.then_some(()).ok_or(Refusal::Forbidden)
     }
 
     /// Waits until the login of a client ends: its token expires, or its user is removed.

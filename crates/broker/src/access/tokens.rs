@@ -1,44 +1,66 @@
-//! Logins with the tokens of an identity provider (OAUTHBEARER). The file in `sasl.oauthbearer.jwks.endpoint.url` has its keys.
+//! Logins with the tokens of an identity provider (OAUTHBEARER). `sasl.oauthbearer.jwks.endpoint.url` names its keys: a file, or
+//! an HTTPS URL.
 //!
-//! *A changed file that cannot be used changes nothing: the old keys stay in use.*
+//! # Invariants
+//! - A source that cannot be read, or that has no key set, changes nothing: the last keys stay in use.
+//! - Clients cause at most one download in [`DEMAND_INTERVAL`].
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::https::Download;
 use dlog_metadata::configs::broker::SecurityValues;
-use dlog_security::Login;
-use dlog_security::oauth::{Expected, TokenKeys, TokenMessage, path_of_url};
+use dlog_security::oauth::{Expected, KeySource, TokenKeys, TokenKeysError, TokenMessage};
 use dlog_security::sasl::{Failure, Mechanism};
+use dlog_security::{Login, Proof, Users};
 use dlog_storage::disk::{self, Disk};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::error::{BrokerError, Result};
 use crate::state::BrokerState;
 
-/// Largest file of keys, in bytes.
+/// Largest key set, in bytes.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Time between two comparisons of the file.
+/// Time between two comparisons of a file, and longest time before a failed download is repeated.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The setting with the file.
-const FILE: &str = "sasl.oauthbearer.jwks.endpoint.url";
+/// Shortest time between two downloads that logins cause.
+const DEMAND_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Checks tokens with the keys of the file.
+/// Time limit of a download, and of a login's wait for one.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The setting with the source of the keys.
+const SOURCE: &str = "sasl.oauthbearer.jwks.endpoint.url";
+
+/// The keys of the identity provider.
 #[derive(Default)]
-pub(crate) struct Tokens(Mutex<Current>);
+pub(crate) struct Tokens {
+    current: Mutex<Current>,
+    /// The start of the last download that a login caused, and a token that is cancelled at its end.
+    demanded: Mutex<Option<(Instant, CancellationToken)>>,
+    /// Held during a download, so that an older answer never replaces a newer one.
+    downloading: tokio::sync::Mutex<()>,
+    /// Wakes [`watch`] when the server has read its settings.
+    reloaded: Notify,
+}
 
 #[derive(Default)]
 struct Current {
-    /// The content of the file from which the keys come.
-    file: Vec<u8>,
-    keys: Option<Arc<TokenKeys>>,
-    /// The reason why the newest file is not in use.
-    refused: Option<String>,
+    /// The key set from which the keys come.
+    json: Vec<u8>,
+    keys: Arc<TokenKeys>,
+    /// The reason why the last attempt gave no keys.
+    problem: Option<String>,
 }
 
-/// Checks that all settings are there with which tokens are checked, and that the file can be used.
+/// Checks that all settings are there with which tokens are checked, and that their files can be used. A URL is not asked: an
+/// outage of the provider must not keep the server from starting.
 ///
 /// # Errors
 /// [`BrokerError::Config`] with the setting that is missing or wrong.
@@ -56,8 +78,17 @@ pub(crate) fn check(disk: &dyn Disk, values: &SecurityValues) -> Result<()> {
     if values.sasl_oauthbearer_expected_audience.is_empty() {
         return Err(missing("sasl.oauthbearer.expected.audience"));
     }
-    let url = values.sasl_oauthbearer_jwks_endpoint_url.as_ref();
-    read(disk, url.ok_or_else(|| missing(FILE))?).map(drop)
+    let checked = match source(values).ok_or_else(|| missing(SOURCE))? {
+        KeySource::File(path) => read_file(disk, path).and_then(|json| {
+            let keys = TokenKeys::read(&json);
+            keys.map(drop).map_err(|error| format!("{path} {error}"))
+        }),
+        KeySource::Https(url) => prepare(url, values).map(drop),
+    };
+    checked.map_err(|reason| BrokerError::Config {
+        name: SOURCE,
+        reason,
+    })
 }
 
 fn is_enabled(values: &SecurityValues) -> bool {
@@ -65,62 +96,208 @@ fn is_enabled(values: &SecurityValues) -> bool {
     enabled.any(|name| name == Mechanism::OAuthBearer.name())
 }
 
-fn read(disk: &dyn Disk, url: &str) -> Result<(Vec<u8>, TokenKeys)> {
-    let wrong = |reason| BrokerError::Config { name: FILE, reason };
-    let path = path_of_url(url).map_err(|error| wrong(error.to_string()))?;
-    let file = disk::read_file(disk, Path::new(path), MAX_BYTES)
-        .map_err(|error| wrong(format!("cannot read {path}: {error}")))?;
-    let keys = TokenKeys::read(&file).map_err(|error| wrong(format!("{path} {error}")))?;
-    Ok((file, keys))
+/// The source of the keys; `None` without OAUTHBEARER.
+fn source(values: &SecurityValues) -> Option<KeySource<'_>> {
+    let url = values.sasl_oauthbearer_jwks_endpoint_url.as_deref();
+    // The value was checked when it was set.
+    KeySource::of_url(url.filter(|_| is_enabled(values))?).ok()
+}
+
+fn read_file(disk: &dyn Disk, path: &str) -> Result<Vec<u8>, String> {
+    disk::read_file(disk, Path::new(path), MAX_BYTES)
+        .map_err(|error| format!("cannot read {path}: {error}"))
+}
+
+fn prepare(url: &str, values: &SecurityValues) -> Result<Download, String> {
+    let authorities = values.dlog_oauthbearer_jwks_ca_file.as_deref();
+    Download::new(url, authorities.map(Path::new))
+        .map_err(|error| format!("cannot download {url}: {error}"))
+}
+
+impl Current {
+    /// Takes the keys of a key set. A set without keys revokes all of them.
+    fn replace(&mut self, url: &str, json: Vec<u8>) -> Result<(), String> {
+        let keys = match TokenKeys::read(&json) {
+            Ok(keys) => keys,
+            Err(TokenKeysError::Empty) => TokenKeys::default(),
+            Err(error) => return Err(format!("{url} {error}")),
+        };
+        if json != self.json || self.problem.is_some() {
+            tracing::info!(
+                event = "token_keys_read",
+                url,
+                keys = keys.count(),
+                "tokens are checked with the keys from this source"
+            );
+        }
+        (self.json, self.keys) = (json, Arc::new(keys));
+        Ok(())
+    }
 }
 
 impl Tokens {
-    /// Takes the keys of the file, if it has changed.
-    pub(crate) fn reload(&self, disk: &dyn Disk, values: &SecurityValues) {
-        let url = values.sasl_oauthbearer_jwks_endpoint_url.as_ref();
-        let Some(url) = url.filter(|_| is_enabled(values)) else {
-            return;
-        };
-        let read = read(disk, url);
-        let mut current = self.0.lock();
-        let refused = match read {
-            Ok((file, keys)) => {
-                if file != current.file {
-                    tracing::info!(
-                        event = "token_keys_read",
-                        url,
-                        "tokens are checked with the keys of this file"
-                    );
-                    (current.file, current.keys) = (file, Some(Arc::new(keys)));
-                }
-                None
-            }
-            Err(error) => Some(error.to_string()),
-        };
-        if let Some(reason) = refused.as_ref().filter(|_| refused != current.refused) {
+    /// Takes the result of an attempt to read the keys. Each new problem is logged once.
+    fn update(&self, url: &str, read: Result<Vec<u8>, String>) {
+        let mut current = self.current.lock();
+        let problem = read.and_then(|json| current.replace(url, json)).err();
+        if let Some(reason) = &problem
+            && problem != current.problem
+        {
             tracing::error!(
                 event = "token_keys_refused",
-                reason,
-                "the changed file of keys is not used: the old keys stay in use"
+                reason = %reason.escape_debug(),
+                keys = current.keys.count(),
+                "the keys for tokens cannot be renewed: the last keys stay in use"
             );
         }
-        current.refused = refused;
+        current.problem = problem;
+    }
+
+    fn keys(&self) -> Arc<TokenKeys> {
+        self.current.lock().keys.clone()
+    }
+
+    /// The time until the source is read again.
+    fn pause(&self, values: &SecurityValues) -> Duration {
+        let refresh = Duration::from_millis(values.sasl_oauthbearer_jwks_endpoint_refresh_ms);
+        match source(values) {
+            Some(KeySource::Https(_)) if self.current.lock().problem.is_none() => refresh,
+            Some(KeySource::Https(_)) => refresh.min(CHECK_INTERVAL),
+            Some(KeySource::File(_)) | None => CHECK_INTERVAL,
+        }
+    }
+}
+
+/// Reads the keys regularly, and after each reload of the settings.
+pub(crate) async fn watch(state: Arc<BrokerState>) {
+    let watching = async {
+        loop {
+            let pause = state.tokens.pause(&state.settings().security);
+            let is_reloaded = timeout(pause, state.tokens.reloaded.notified())
+                .await
+                .is_ok();
+            let settings = state.settings().clone();
+            if is_reloaded
+                && let Some(gap) = shared_names(&settings.security, &state.image().security().users)
+            {
+                tracing::warn!(event = "security_incomplete", "{gap}");
+            }
+            match source(&settings.security) {
+                Some(KeySource::Https(_)) => state.download_token_keys().await,
+                Some(KeySource::File(_)) if !is_reloaded => {
+                    let reader = state.clone();
+                    // Only a runtime that shuts down drops blocking work.
+                    let _ = state.spawn_blocking(move || reader.read_token_keys()).await;
+                }
+                Some(KeySource::File(_)) | None => {}
+            }
+        }
+    };
+    state.stopping.run_until_cancelled(watching).await;
+}
+
+/// A warning if a token can name a user that has a password or a certificate.
+fn shared_names(values: &SecurityValues, users: &Users) -> Option<String> {
+    if !is_enabled(values) {
+        return None;
+    }
+    let prefix = &values.dlog_oauthbearer_user_prefix;
+    let mut names = users.iter().map(|(user, _)| user);
+    let shared = match names.find(|user| user.as_str().starts_with(prefix)) {
+        Some(user) => format!("`{user}`, which has a password"),
+        None if prefix.is_empty() && values.ssl_client_auth != "none" => {
+            "of a certificate".to_owned()
+        }
+        None => return None,
+    };
+    Some(format!(
+        "a token can name the user {shared}, and gets its rights: set dlog.oauthbearer.user.prefix to a text that begins no other user's name"
+    ))
+}
+
+impl BrokerState {
+    /// Applies the settings for tokens. A file is read at once, and a download follows in the background.
+    pub(crate) fn reload_token_keys(&self) {
+        self.read_token_keys();
+        self.tokens.reloaded.notify_one();
+    }
+
+    /// Takes the keys of the file, if the settings name one.
+    fn read_token_keys(&self) {
+        let settings = self.settings().clone();
+        if let Some(KeySource::File(path)) = source(&settings.security) {
+            let read = read_file(&*self.env.disk, path);
+            self.tokens.update(&format!("file://{path}"), read);
+        }
+    }
+
+    /// Takes the keys of the HTTPS URL, if the settings name one.
+    async fn download_token_keys(&self) {
+        let _one_at_a_time = self.tokens.downloading.lock().await;
+        let settings = self.settings().clone();
+        let Some(KeySource::Https(url)) = source(&settings.security) else {
+            return;
+        };
+        let (own_url, own_settings) = (url.to_owned(), settings.clone());
+        let preparing = self.spawn_blocking(move || prepare(&own_url, &own_settings.security));
+        let read = match preparing.await {
+            Ok(Ok(download)) => {
+                let downloaded = download.run(MAX_BYTES, DOWNLOAD_TIMEOUT).await;
+                downloaded.map_err(|error| format!("cannot download {url}: {error}"))
+            }
+            Ok(Err(reason)) => Err(reason),
+            // The runtime shuts down.
+            Err(_) => return,
+        };
+        if source(&self.settings().security) == Some(KeySource::Https(url)) {
+            self.tokens.update(url, read);
+        }
+    }
+
+    /// The keys for a login. If they lack its key, the provider may have a new one, so the login waits for a download.
+    async fn token_keys(self: &Arc<Self>, lacks: impl Fn(&TokenKeys) -> bool) -> Arc<TokenKeys> {
+        let keys = self.tokens.keys();
+        let is_url = matches!(source(&self.settings().security), Some(KeySource::Https(_)));
+        if !is_url || !lacks(&keys) {
+            return keys;
+        }
+        let ended = {
+            let mut demanded = self.tokens.demanded.lock();
+            demanded.take_if(|(start, _)| start.elapsed() >= DEMAND_INTERVAL);
+            let start = || (Instant::now(), self.spawn_download());
+            demanded.get_or_insert_with(start).1.clone()
+        };
+        // After the time limit the last keys decide.
+        let _ = timeout(DOWNLOAD_TIMEOUT, ended.cancelled()).await;
+        self.tokens.keys()
+    }
+
+    /// Begins a download that continues when its client disconnects. The result is cancelled at its end.
+    fn spawn_download(self: &Arc<Self>) -> CancellationToken {
+        let (state, ended) = (self.clone(), CancellationToken::new());
+        let guard = ended.clone().drop_guard();
+        self.runtime.spawn(async move {
+            let _guard = guard;
+            let downloading = state.download_token_keys();
+            state.stopping.run_until_cancelled(downloading).await;
+        });
+        ended
     }
 
     /// Checks the token of a client.
     ///
     /// # Errors
     /// When the token is refused.
-    pub(crate) fn check(
-        &self,
+    pub(crate) async fn check_token(
+        self: &Arc<Self>,
         message: &TokenMessage,
-        values: &SecurityValues,
-        now_ms: i64,
-    ) -> std::result::Result<Login, Failure> {
-        let keys = self.0.lock().keys.clone().filter(|_| is_enabled(values));
+    ) -> Result<Login, Failure> {
+        let keys = self.token_keys(|keys| message.lacks_signer(keys)).await;
+        let settings = self.settings();
+        let values = &settings.security;
         let issuer = values.sasl_oauthbearer_expected_issuer.as_deref();
         // The settings are checked before they apply.
-        let (Some(keys), Some(issuer)) = (keys, issuer) else {
+        let Some(issuer) = issuer.filter(|_| is_enabled(values)) else {
             let cause = "tokens need OAUTHBEARER in sasl.enabled.mechanisms".to_owned();
             return Err(Failure {
                 answer: format!("Authentication failed: {cause}"),
@@ -131,33 +308,59 @@ impl Tokens {
             issuer,
             audiences: &values.sasl_oauthbearer_expected_audience,
             user_claim: &values.sasl_oauthbearer_sub_claim_name,
+            user_prefix: &values.dlog_oauthbearer_user_prefix,
             clock_skew_s: values.sasl_oauthbearer_clock_skew_seconds,
         };
-        message.check(&keys, &expected, now_ms)
+        message.check(&keys, &expected, self.now_ms())
+    }
+
+    /// Whether the token of an earlier login still counts: the provider has its key, and its user has the current prefix. `true`
+    /// for a login without a token.
+    pub(crate) async fn accepts_token_of(self: &Arc<Self>, login: &Login) -> bool {
+        let Proof::Token { signer, .. } = login.proof else {
+            return true;
+        };
+        let keys = self.token_keys(|keys| !keys.contains(signer)).await;
+        let settings = self.settings();
+        let prefix = &settings.security.dlog_oauthbearer_user_prefix;
+        is_enabled(&settings.security)
+            && keys.contains(signer)
+            && login.user.as_str().starts_with(prefix)
     }
 }
 
-/// Compares the file regularly.
-pub(crate) async fn watch(state: Arc<BrokerState>) {
-    loop {
-        tokio::select! {
-            biased;
-            () = state.stopping.cancelled() => return,
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
-        }
-        if is_enabled(&state.settings().security) {
-            let reader = state.clone();
-            let reading = state.spawn_blocking(move || reader.reload_token_keys());
-            // Only a runtime that shuts down drops blocking work.
-            let _ = reading.await;
-        }
-    }
-}
+#[cfg(test)]
+mod tests {
+    use dlog_metadata::configs::broker::BrokerValues;
+    use dlog_security::UserName;
+    use dlog_security::scram::{Credential, Iterations, ScramMechanism};
 
-impl BrokerState {
-    /// Takes the keys of the identity provider, if their file has changed.
-    pub(crate) fn reload_token_keys(&self) {
-        let settings = self.settings().clone();
-        self.tokens.reload(&*self.env.disk, &settings.security);
+    use super::*;
+
+    #[test]
+    fn names_that_a_token_shares_with_other_logins_are_found() {
+        for (mechanism, prefix, client_auth, with_password, warning) in [
+            ("OAUTHBEARER", "", "none", Some("admin"), Some("`admin`")),
+            ("OAUTHBEARER", "ad", "none", Some("admin"), Some("`admin`")),
+            ("OAUTHBEARER", "", "requested", None, Some("certificate")),
+            ("OAUTHBEARER", "sso:", "required", Some("admin"), None),
+            ("OAUTHBEARER", "", "none", None, None),
+            ("PLAIN", "", "required", Some("admin"), None),
+        ] {
+            let mut values = BrokerValues::default().security;
+            values.sasl_enabled_mechanisms = vec![mechanism.to_owned()];
+            values.dlog_oauthbearer_user_prefix = prefix.to_owned();
+            values.ssl_client_auth = client_auth.to_owned();
+            let mut users = Users::default();
+            if let Some(name) = with_password {
+                let (sha, password) = (ScramMechanism::Sha256, "password".into());
+                let credential = Credential::new(sha, &password, Iterations::MIN, [1; 17]);
+                users.set(UserName::new(name).unwrap(), credential.unwrap(), 1);
+            }
+            match (shared_names(&values, &users), warning) {
+                (Some(found), Some(part)) => assert!(found.contains(part), "{found}"),
+                (found, _) => assert_eq!(found.as_deref(), warning, "{mechanism} {prefix}"),
+            }
+        }
     }
 }

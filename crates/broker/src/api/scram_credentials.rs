@@ -115,10 +115,12 @@ pub async fn alter(
     let mut answers = Vec::with_capacity(asked.len());
     for (one, is_repeated) in named_once(&asked, |one| one.name().clone()) {
         let planned = match &newest {
-            Ok(image) => one.plan(ctx, image, is_repeated),
+            Ok(image) => one
+                .plan(ctx, image, is_repeated)
+                .and_then(|change| add_change(ctx, image, &mut changes, change)),
             Err(error) => Err(error.clone()),
         };
-        answers.push((one.name(), planned.map(|change| changes.push(change))));
+        answers.push((one.name(), planned));
     }
     let change = SecurityChange::credentials(changes, &ctx.state.random);
     let changed = ctx.change_security(change).await;
@@ -167,9 +169,6 @@ impl Asked {
             TopicError::new(ResponseError::UnsupportedSaslMechanism, message)
         })?;
         check_may_change(&ctx.rights(), &user)?;
-        if matches!(self, Self::Remove(_)) {
-            check_stays_removed(ctx, image, &user)?;
-        }
         match self {
             Self::Remove(_) => match image.security().users.get(&user, mechanism) {
                 Some(found) => Ok(CredentialChange::Remove {
@@ -190,22 +189,28 @@ impl Asked {
     }
 }
 
-/// Refuses to remove the last super user with a password while `dlog.admin.file` would bring its first password back.
-fn check_stays_removed(
+/// Adds a change to those of a request, unless they would then remove the last super user. The controller checks that again, but
+/// refuses the whole request.
+fn add_change(
     ctx: &Context,
     image: &MetadataImage,
-    user: &UserName,
+    changes: &mut Vec<CredentialChange>,
+    change: CredentialChange,
 ) -> Result<(), TopicError> {
     let settings = ctx.state.settings();
-    let supers = settings.access.super_users.iter();
-    let with_password = supers.filter(|one| image.security().users.contains(one));
-    // The settings of other nodes are unknown here.
-    let may_have_file = settings.security.dlog_admin_file.is_some() || image.brokers().count() > 1;
-    if !may_have_file || !with_password.eq([user]) {
-        return Ok(());
+    let (supers, users) = (&settings.access.super_users, &image.security().users);
+    let removes_super_user = match &change {
+        CredentialChange::Remove { user, .. } => supers.iter().any(|one| one == user),
+        CredentialChange::Set { .. } => false,
+    };
+    changes.push(change);
+    if removes_super_user
+        && let Err(error) = CredentialChange::check_super_user_stays(changes, supers, users)
+    {
+        changes.pop();
+        return Err(error);
     }
-    let reason = "this is the last super user with a password, and dlog.admin.file would create it again: add another super user first, or take this one out of super.users";
-    Err(TopicError::new(ResponseError::PolicyViolation, reason))
+    Ok(())
 }
 
 fn credential(

@@ -259,11 +259,8 @@ impl Reading<'_> {
         let step = match conversation.step(token, users) {
             Step::CheckPassword(check) => self.state.passwords.check(*check).await,
             Step::CheckToken(message) => {
-                let (settings, now_ms) = (self.state.settings().clone(), self.state.now_ms());
-                let checked = self
-                    .state
-                    .tokens
-                    .check(&message, &settings.security, now_ms);
+                // In a box, or the future of each connection grows by this one.
+                let checked = Box::pin(self.state.check_token(&message)).await;
                 conversation.token_checked(checked)
             }
             step => step,

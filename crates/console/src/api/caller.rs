@@ -17,6 +17,7 @@ use dlog_view::answers::{Ahead, Position};
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 
+use super::audit::Audited;
 use super::error::{ApiError, Result};
 use super::{Api, session};
 use crate::node::{Admitted, Node};
@@ -35,6 +36,7 @@ const POSITIONS_PER_SECOND: usize = 4000;
 pub(super) struct Stranger {
     pub(super) api: Arc<Api>,
     pub(super) login: HttpLogin,
+    audited: Audited,
 }
 
 impl<S: Sync> FromRequestParts<S> for Stranger {
@@ -49,6 +51,7 @@ impl<S: Sync> FromRequestParts<S> for Stranger {
         Ok(Self {
             api: api.clone(),
             login: peer.login(&parts.headers),
+            audited: Audited::new(peer.host, &parts.method, &parts.uri),
         })
     }
 }
@@ -57,6 +60,7 @@ impl<S: Sync> FromRequestParts<S> for Stranger {
 pub(super) struct Caller {
     pub(super) api: Arc<Api>,
     admitted: Admitted,
+    audited: Audited,
     /// Whether others cannot read the request on its way.
     is_private: bool,
 }
@@ -65,13 +69,24 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
-        let Stranger { api, login } = Stranger::from_request_parts(parts, state).await?;
+        let Stranger {
+            api,
+            login,
+            audited,
+        } = Stranger::from_request_parts(parts, state).await?;
         let cookie = session::cookie(&parts.headers, api.node.info());
-        let admitted = api.node.admit(&login, cookie.as_ref()).await?;
+        let admitted = api.node.admit(&login, cookie.as_ref()).await;
+        let admitted = admitted.map_err(|refusal| {
+            if audited.is_probe() {
+                return refusal.into();
+            }
+            audited.refuse(&*api.node, None, refusal.into())
+        })?;
         let is_private = login.is_private();
         Ok(Self {
             api,
             admitted,
+            audited,
             is_private,
         })
     }
@@ -120,8 +135,9 @@ impl Caller {
             .collect()
     }
 
+    /// Refuses a request that lacks a right. The denial is recorded, as a broker does.
     pub(super) fn require(&self, operation: Operation, on: Resource<'_>) -> Result<()> {
-        if self.may(operation, on) {
+        if self.admitted.rights.check(operation, on) {
             return Ok(());
         }
         let (user, kind) = (self.principal().unwrap_or("the user"), on.resource_type);
@@ -136,7 +152,12 @@ impl Caller {
     pub(super) fn require_private(&self) -> Result<()> {
         self.is_private
             .then_some(())
-            .ok_or_else(|| Refusal::NoTls.into())
+            .ok_or_else(|| self.refuse(Refusal::NoTls.into()))
+    }
+
+    /// Logs a refusal that is no matter of ACLs, and returns it.
+    fn refuse(&self, error: ApiError) -> ApiError {
+        self.audited.refuse(self.node(), self.principal(), error)
     }
 
     /// The metadata of a topic. A caller without DESCRIBE does not learn whether it exists.
@@ -221,18 +242,22 @@ impl<S: Sync> FromRequestParts<S> for Changer {
                 StatusCode::FORBIDDEN,
                 "Use a dlog command, or turn console.read.only off.",
             );
-            return Err(ApiError::new(
-                status,
-                "read_only",
-                "this console makes no changes",
-                help,
-            ));
+            let error = ApiError::new(status, "read_only", "this console makes no changes", help);
+            return Err(caller.refuse(error));
         }
         Ok(Self(caller))
     }
 }
 
 impl Changer {
+    /// Logs the result of writing records to a topic. A server without logins logs none.
+    pub(super) fn log_records<T>(&self, topic: &str, records: usize, result: &Result<T>) {
+        if let Some(principal) = self.principal() {
+            self.audited
+                .log_records(principal, (topic, records), result);
+        }
+    }
+
     /// Waits for other changes with expected values on this node, so that only one of them finds these values. Afterwards
     /// the metadata of this node have all changes that other nodes have completed.
     pub(super) async fn turn(&self) -> Result<MutexGuard<'_, ()>> {

@@ -58,6 +58,16 @@ impl ApiError {
         }
     }
 
+    /// The kind of the error, such as `not_found`.
+    pub(super) fn code(&self) -> &'static str {
+        self.error
+    }
+
+    /// Whether the request was refused, as opposed to a failure of the cluster.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.status.is_client_error()
+    }
+
     pub(super) fn invalid(message: impl Display) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "invalid", message, CORRECT_IT)
     }

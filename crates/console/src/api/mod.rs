@@ -1,6 +1,6 @@
 //! The REST API below `/api/v1`.
 //!
-//! * `caller`: the login and the rights of a request. `session`: logins of browsers.
+//! * `caller`: the login and the rights of a request. `session`: logins of browsers. `audit`: lines of the audit log.
 //! * `overview`, `topics`, `groups`, `nodes`: lists, which come from the shared snapshot. `problems`: the findings of the overview.
 //! * `topic`, `group`: details, which are read for each request. `topic_changes`, `trim`, `reset`: their changes.
 //! * `clients`, `transactions`, `settings`, `moves`: the pages for operations.
@@ -11,6 +11,7 @@
 //!
 //! `openapi.json` is generated from the types and attributes in these modules; the test in `description` compares them.
 
+mod audit;
 mod caller;
 mod clients;
 mod density;
@@ -55,6 +56,7 @@ use crate::health::{ConsoleState, Health};
 use crate::node::Node;
 use crate::page;
 use crate::server::Peer;
+use audit::Audited;
 use error::ApiError;
 
 /// Limit of Kafka clients in use. Each request has one at most, so this is the limit of connections.
@@ -199,7 +201,12 @@ async fn answer(
 fn serving_api(state: &ConsoleState, peer: &Peer, request: &Request) -> Result<Arc<Api>, ApiError> {
     let access = state.access().check(peer.host, request.headers());
     access.map_err(|denied| {
-        ApiError::new(StatusCode::FORBIDDEN, "no_access", &denied, denied.help())
+        let error = ApiError::new(StatusCode::FORBIDDEN, "no_access", &denied, denied.help());
+        let audited = Audited::new(peer.host, request.method(), request.uri());
+        match state.api() {
+            Some(api) => audited.refuse(&*api.node, None, error),
+            None => error,
+        }
     })?;
     match (state.health(), state.api()) {
         (Health::Ready, Some(api)) => Ok(api.clone()),

@@ -2,11 +2,9 @@
 
 use axum::Json;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use dlog_security::Secret;
 use dlog_security::acl::Resource;
-use dlog_security::http::HttpLogin;
+use dlog_security::http::{HttpLogin, LoginForm};
 use serde::{Deserialize, Serialize};
 
 use super::caller::{Caller, Stranger};
@@ -72,28 +70,25 @@ pub(super) async fn read(caller: Caller) -> Json<Session> {
 /// Logs in. The answer sets a cookie.
 #[cfg_attr(test, utoipa::path(post, path = "/session", request_body = Login, responses((status = 204))))]
 pub(super) async fn begin(stranger: Stranger, Body(given): Body<Login>) -> Result<SetCookie> {
-    let Stranger { api, login } = stranger;
+    let Stranger { api, login, .. } = stranger;
     if !api.node.has_logins() {
         return Err(ApiError::invalid("this cluster has no logins"));
     }
-    let authorization = match (given.user, given.password, given.token) {
+    let form = match (given.user, given.password, given.token) {
         (Some(user), Some(password), None) => {
-            format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
+            let password = Secret::new(password.into_bytes());
+            LoginForm::Password { user, password }
         }
-        (None, None, Some(token)) => format!("Bearer {token}"),
+        (None, None, Some(token)) => LoginForm::Token(Secret::new(token.into_bytes())),
         _ => {
             return Err(ApiError::invalid(
                 "a login has user and password, or a token",
             ));
         }
     };
-    let login = HttpLogin {
-        authorization: Some(Secret::new(authorization.into_bytes())),
-        ..login
-    };
     let busy = |_| ApiError::busy(format!("{MAX_LOGINS} other logins are in progress"));
     let _place = api.logins.try_acquire().map_err(busy)?;
-    let session = api.node.begin_session(&login).await?;
+    let session = api.node.begin_session(&login, form).await?;
     let value = String::from_utf8_lossy(session.cookie.expose());
     let seconds = (session.ends_ms - now_ms()) / 1000;
     Ok(set_cookie(api.node.info(), &login, &value, seconds))
@@ -101,8 +96,11 @@ pub(super) async fn begin(stranger: Stranger, Body(given): Body<Login>) -> Resul
 
 /// Logs out: the browser deletes its cookie.
 #[cfg_attr(test, utoipa::path(delete, path = "/session", responses((status = 204))))]
-pub(super) async fn end(stranger: Stranger) -> SetCookie {
-    set_cookie(stranger.api.node.info(), &stranger.login, "", 0)
+pub(super) async fn end(stranger: Stranger, headers: HeaderMap) -> SetCookie {
+    let Stranger { api, login, .. } = stranger;
+    let cookie = cookie(&headers, api.node.info());
+    api.node.log_logout(&login, cookie.as_ref()).await;
+    set_cookie(api.node.info(), &login, "", 0)
 }
 
 type SetCookie = (StatusCode, [(HeaderName, String); 1]);

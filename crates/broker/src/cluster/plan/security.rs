@@ -1,4 +1,4 @@
-//! Changes of users, ACLs, the access mode and quotas.
+//! Changes of users, ACLs, the access mode, quotas and the keys of sessions.
 //!
 //! *Their records are written only while every registered broker can read them.*
 
@@ -8,11 +8,12 @@ use std::net::{IpAddr, SocketAddr};
 use dlog_env::Random;
 use dlog_metadata::record::{RESTORE_VERSION, SECURITY_VERSION};
 use dlog_metadata::security::SecurityImage;
-use dlog_metadata::{MetadataImage, MetadataRecord};
+use dlog_metadata::{MetadataImage, MetadataRecord, session_keys};
 use dlog_security::acl::Acl;
 use dlog_security::quota::QuotaEntity;
 use dlog_security::scram::{Credential, ScramMechanism};
-use dlog_security::{AccessMode, Secret, UserName};
+use dlog_security::session::SessionKey;
+use dlog_security::{AccessMode, Secret, SuperUsers, UserName, Users};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,7 @@ const MAX_RECORDS: usize = 10_000;
 /// Length of the secret from which the salts of unknown users are derived.
 const LOGIN_SECRET_BYTES: usize = 32;
 
-/// A change of users, ACLs, the access mode or quotas.
+/// A change of users, ACLs, the access mode, quotas or the keys of sessions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SecurityChange {
@@ -44,6 +45,19 @@ pub enum SecurityChange {
     SetMode(AccessMode),
     /// Set and remove quotas.
     Quotas(Vec<QuotaChange>),
+    /// Add the public key with which a node's sessions of the console are checked.
+    AddSessionKey {
+        /// The key.
+        key: SessionKey,
+        /// The time of that node, Unix ms. Keys that have expired by then are removed.
+        now_ms: i64,
+    },
+    /// End all sessions of the console.
+    EndSessions {
+        /// Random bytes that replace the cluster's secret for logins. That ends the sessions of earlier releases, too, and those
+        /// whose key is not in the metadata yet.
+        login_secret: Secret,
+    },
 }
 
 /// A change of one credential.
@@ -90,6 +104,37 @@ impl CredentialChange {
             number: u64::from_le_bytes(random.bytes()),
         }
     }
+
+    /// Checks that the changes leave a super user with a password, if they take a password from one. *A user that loses one of its
+    /// two credentials counts as removed*, because clients remove them in two requests.
+    ///
+    /// # Errors
+    /// `POLICY_VIOLATION`.
+    pub(crate) fn check_super_user_stays(
+        changes: &[Self],
+        super_users: &SuperUsers,
+        users: &Users,
+    ) -> Result<(), TopicError> {
+        let is_removed = |name: &UserName| {
+            changes.iter().any(|change| match change {
+                Self::Remove {
+                    user,
+                    mechanism,
+                    number,
+                } if user == name => users
+                    .get(user, *mechanism)
+                    .is_some_and(|known| known.number == *number),
+                _ => false,
+            })
+        };
+        let with_password = super_users.iter().filter(|user| users.contains(user));
+        let (removed, staying): (Vec<_>, Vec<_>) = with_password.partition(|it| is_removed(it));
+        if removed.is_empty() || !staying.is_empty() {
+            return Ok(());
+        }
+        let reason = "this would remove the last super user with a password: add another super user first, or take this one out of super.users";
+        Err(TopicError::new(ResponseError::PolicyViolation, reason))
+    }
 }
 
 impl SecurityChange {
@@ -102,12 +147,18 @@ impl SecurityChange {
         }
     }
 
+    /// Ends all sessions of the console.
+    pub fn end_sessions(random: &Random) -> Self {
+        let login_secret = Secret::new(random.bytes::<LOGIN_SECRET_BYTES>().to_vec());
+        Self::EndSessions { login_secret }
+    }
+
     /// Whether there is nothing to change.
     pub fn is_empty(&self) -> bool {
         match self {
             Self::Credentials { changes, .. } => changes.is_empty(),
             Self::AddAcls(acls) | Self::RemoveAcls(acls) => acls.is_empty(),
-            Self::SetMode(_) => false,
+            Self::SetMode(_) | Self::AddSessionKey { .. } | Self::EndSessions { .. } => false,
             Self::Quotas(changes) => changes.is_empty(),
         }
     }
@@ -120,6 +171,8 @@ impl SecurityChange {
             Self::RemoveAcls(acls) => acls.iter().map(|acl| format!("removed {acl}")).collect(),
             Self::SetMode(mode) => vec![format!("set the access mode to {mode}")],
             Self::Quotas(changes) => changes.iter().map(quota_text).collect(),
+            Self::AddSessionKey { .. } => vec!["added a key for sessions".to_owned()],
+            Self::EndSessions { .. } => vec!["ended all sessions of the console".to_owned()],
         }
     }
 
@@ -140,6 +193,11 @@ impl SecurityChange {
                     "users and ACLs can be changed only when strangers cannot reach the peer port, and peer.security is {peer_security}: set tls on all nodes, or trusted-network if the network lets only nodes reach that port"
                 ),
             ));
+        }
+        if let Self::Credentials { changes, .. } = self {
+            let supers = &planner.settings.access.super_users;
+            let users = &planner.image.security().users;
+            CredentialChange::check_super_user_stays(changes, supers, users)?;
         }
         check_readers(planner.image, SECURITY_VERSION, "users, ACLs and quotas")
     }
@@ -180,6 +238,8 @@ impl SecurityChange {
                 })
                 .collect()
             }
+            Self::AddSessionKey { key, now_ms } => session_keys::add(planner.image, key, *now_ms),
+            Self::EndSessions { login_secret } => end_sessions(planner.image, login_secret),
         };
         if records.len() > MAX_RECORDS {
             return Err(TopicError::new(
@@ -281,6 +341,17 @@ fn change_credentials(
     secret.into_iter().chain(changed).collect()
 }
 
+fn end_sessions(image: &MetadataImage, login_secret: &Secret) -> Vec<MetadataRecord> {
+    if image.security().users.login_secret() == login_secret {
+        return Vec::new();
+    }
+    let mut records = session_keys::remove_all(image);
+    records.push(MetadataRecord::LoginSecretSet {
+        secret: login_secret.clone(),
+    });
+    records
+}
+
 fn credential_text(change: &CredentialChange) -> String {
     match change {
         CredentialChange::Set {
@@ -314,7 +385,8 @@ mod tests {
 
     /// Carries out a change on node 1, and returns the number of its records.
     fn carry_out(image: &mut MetadataImage, change: &SecurityChange) -> Result<usize, TopicError> {
-        let settings = Settings::new(image, 1, Default::default(), []);
+        let given = [("super.users".to_owned(), "User:a;User:b".to_owned())];
+        let settings = Settings::new(image, 1, given.into(), []);
         let planner = Planner {
             image,
             node_id: 1,
@@ -383,6 +455,33 @@ mod tests {
         assert_eq!(carry_out(&mut image, &remove), Ok(0));
         assert_eq!(number(&image), second);
         assert_eq!(*image.security().users.login_secret(), secret);
+    }
+
+    #[test]
+    fn of_two_requests_that_each_saw_the_other_super_user_one_is_refused() {
+        let (mut image, random) = (one_node(), Random::seeded(1));
+        let mechanism = ScramMechanism::Sha256;
+        let credential = Credential::new(mechanism, &"x".into(), Iterations::MIN, random.bytes());
+        let (credential, number) = (credential.unwrap(), 1);
+        let [first, second] = ["a", "b"].map(|name| {
+            let user = UserName::new(name).unwrap();
+            let added = MetadataRecord::CredentialSet {
+                user: user.clone(),
+                credential: credential.clone(),
+                number,
+            };
+            apply(&mut image, [added]);
+            let remove = CredentialChange::Remove {
+                user,
+                mechanism,
+                number,
+            };
+            SecurityChange::credentials(vec![remove], &random)
+        });
+        assert_eq!(carry_out(&mut image, &first), Ok(1));
+        let error = carry_out(&mut image, &second).unwrap_err();
+        assert_eq!(error.code, ResponseError::PolicyViolation);
+        assert_eq!(carry_out(&mut image, &first), Ok(0));
     }
 
     #[test]

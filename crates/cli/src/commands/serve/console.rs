@@ -15,7 +15,7 @@ use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::Secret;
 use dlog_security::acl::{Operation, Resource};
-use dlog_security::http::{HttpLogin, Refusal};
+use dlog_security::http::{HttpLogin, LoginForm, Refusal};
 use dlog_security::session::Session;
 use dlog_view::Snapshot;
 use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
@@ -81,8 +81,24 @@ impl Node for ThisNode {
         })
     }
 
-    fn begin_session<'a>(&'a self, login: &'a HttpLogin) -> Answer<'a, Result<Session, Refusal>> {
-        Box::pin(self.logins.begin_session(login))
+    fn begin_session<'a>(
+        &'a self,
+        login: &'a HttpLogin,
+        form: LoginForm,
+    ) -> Answer<'a, Result<Session, Refusal>> {
+        Box::pin(self.logins.begin_session(login, form))
+    }
+
+    fn log_logout<'a>(
+        &'a self,
+        login: &'a HttpLogin,
+        cookie: Option<&'a Secret>,
+    ) -> Answer<'a, ()> {
+        Box::pin(self.logins.log_logout(login, cookie))
+    }
+
+    fn is_refusal_line_due(&self) -> bool {
+        self.logins.is_refusal_line_due()
     }
 
     fn image(&self) -> Arc<MetadataImage> {
@@ -207,6 +223,10 @@ struct CallerRights(PortRights);
 impl Rights for CallerRights {
     fn may(&self, operation: Operation, on: Resource<'_>) -> bool {
         self.0.may(operation, on)
+    }
+
+    fn check(&self, operation: Operation, on: Resource<'_>) -> bool {
+        self.0.check(operation, on)
     }
 
     fn may_on_any_topic(&self, operation: Operation) -> bool {

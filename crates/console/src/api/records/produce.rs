@@ -100,10 +100,9 @@ pub(in crate::api) async fn produce(
     if records.is_empty() {
         return Err(ApiError::invalid("the request has no records"));
     }
-    let delivered = caller
-        .change(|client| send(client, &name, &records))
-        .await?;
-    let batches = delivered.into_iter().map(|batch| ProducedBatch {
+    let delivered = caller.change(|client| send(client, &name, &records)).await;
+    caller.log_records(&name, records.len(), &delivered);
+    let batches = delivered?.into_iter().map(|batch| ProducedBatch {
         partition: batch.partition,
         offset: Long(batch.base_offset),
         records: batch.records,

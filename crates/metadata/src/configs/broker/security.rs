@@ -40,9 +40,15 @@ settings! {
     /// Mechanisms with which clients may log in.
     sasl_enabled_mechanisms: Vec<String> = ("sasl.enabled.mechanisms", Some("SCRAM-SHA-256,SCRAM-SHA-512"), ListOf(&["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"]), OnReload);
 
-    /// File with the keys that sign the tokens of OAUTHBEARER, as file:///PATH to a JSON Web Key Set. The server takes a changed
-    /// file within ten seconds.
+    /// The JSON Web Key Set with the keys that sign the tokens of OAUTHBEARER: `https://HOST/PATH` or `file:///PATH`. The server takes a
+    /// changed file within ten seconds. Clients cannot change this setting.
     sasl_oauthbearer_jwks_endpoint_url: Option<String> = ("sasl.oauthbearer.jwks.endpoint.url", None, By(check_url_of_keys), OnReload);
+
+    /// Time between two downloads of the keys from an HTTPS URL, in ms. A key that the provider removes is accepted that long.
+    sasl_oauthbearer_jwks_endpoint_refresh_ms: u64 = ("sasl.oauthbearer.jwks.endpoint.refresh.ms", Some("300000"), AtLeast(1000), OnReload);
+
+    /// PEM file with the certificate authorities that the download of the keys trusts, in place of those of the operating system.
+    dlog_oauthbearer_jwks_ca_file: Option<String> = ("dlog.oauthbearer.jwks.ca.file", None, Path, OnReload);
 
     /// Issuer (iss) that a token must have.
     sasl_oauthbearer_expected_issuer: Option<String> = ("sasl.oauthbearer.expected.issuer", None, Any, OnReload);
@@ -52,6 +58,10 @@ settings! {
 
     /// Claim of a token that has the name of the user.
     sasl_oauthbearer_sub_claim_name: String = ("sasl.oauthbearer.sub.claim.name", Some("sub"), Any, OnReload);
+
+    /// Text that is put before the name in each token, such as sso-. Tokens then cannot name users with a password or a certificate.
+    /// ACLs and super.users need the name with this prefix; the same on all nodes.
+    dlog_oauthbearer_user_prefix: String = ("dlog.oauthbearer.user.prefix", Some(""), By(check_user_prefix), OnReload);
 
     /// How far the clocks of the issuer and of this server may differ, in seconds.
     sasl_oauthbearer_clock_skew_seconds: u32 = ("sasl.oauthbearer.clock.skew.seconds", Some("30"), AtLeast(0), OnReload);
@@ -81,8 +91,13 @@ fn check_certificate_rules(value: &str) -> Result<(), String> {
 }
 
 fn check_url_of_keys(value: &str) -> Result<(), String> {
-    let path = dlog_security::oauth::path_of_url(value);
-    path.map(drop).map_err(|error| error.to_string())
+    let source = dlog_security::oauth::KeySource::of_url(value);
+    source.map(drop).map_err(|error| error.to_string())
+}
+
+fn check_user_prefix(value: &str) -> Result<(), String> {
+    let shortest = dlog_security::UserName::new(&format!("{value}x"));
+    shortest.map(drop).map_err(|error| error.to_string())
 }
 
 fn check_super_users(value: &str) -> Result<(), String> {

@@ -1,0 +1,65 @@
+//! The lines of the audit log that no broker writes: refusals of this port, and records that users of the API write. Brokers log
+//! all other changes, because the API reaches them as a client that acts for its user.
+
+use std::net::IpAddr;
+
+use axum::http::{Method, Uri};
+
+use super::error::{ApiError, Result};
+use crate::node::Node;
+
+/// Most characters of a path or a method in a line.
+const MAX_LOGGED_CHARS: usize = 300;
+
+/// A request, as the audit log names it.
+pub(super) struct Audited {
+    host: IpAddr,
+    method: Method,
+    /// The part of the URL after `/api/v1`.
+    uri: Uri,
+}
+
+impl Audited {
+    pub(super) fn new(host: IpAddr, method: &Method, uri: &Uri) -> Self {
+        let (method, uri) = (method.clone(), uri.clone());
+        Self { host, method, uri }
+    }
+
+    /// Whether the page sends this request to find out whether it needs a login.
+    pub(super) fn is_probe(&self) -> bool {
+        self.method == Method::GET && self.uri.path() == "/session"
+    }
+
+    /// Logs that the port refuses the request, and returns the error. The line has no query, which may be secret.
+    pub(super) fn refuse(
+        &self,
+        node: &dyn Node,
+        principal: Option<&str>,
+        error: ApiError,
+    ) -> ApiError {
+        if node.is_refusal_line_due() {
+            let cut = |text: &str| text.chars().take(MAX_LOGGED_CHARS).collect::<String>();
+            let (method, path) = (cut(self.method.as_str()), cut(self.uri.path()));
+            let request = format!("{method} /api/v1{path}");
+            let principal = principal.unwrap_or("User:ANONYMOUS").escape_debug();
+            tracing::warn!(target: "audit", event = "request_refused", %principal, host = %self.host, request = %request.escape_debug(), reason = error.code(), "the REST API refused a request");
+        }
+        error
+    }
+
+    /// Logs that a user wrote records, unless they were refused.
+    pub(super) fn log_records<T>(
+        &self,
+        principal: &str,
+        (topic, records): (&str, usize),
+        result: &Result<T>,
+    ) {
+        let result = match result {
+            Ok(_) => "done",
+            Err(error) if error.is_refusal() => return,
+            Err(_) => "unknown",
+        };
+        let (principal, topic) = (principal.escape_debug(), topic.escape_debug());
+        tracing::info!(target: "audit", event = "records_written", %principal, host = %self.host, %topic, records, result, "records were written through the REST API");
+    }
+}
