@@ -169,6 +169,11 @@ impl<'a> Found<'a> {
 
     fn add_of_cluster(&mut self, record: &'a MetadataRecord) {
         let kind = match record {
+            MetadataRecord::ConfigChanged { resource, .. }
+                if dlog_metadata::session_keys::is_owner(resource) =>
+            {
+                return;
+            }
             MetadataRecord::ConfigChanged {
                 resource: ConfigResource::Broker(node),
                 name,
