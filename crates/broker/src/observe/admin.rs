@@ -70,6 +70,8 @@ pub enum Question {
     AclMode,
     /// Changes the access mode.
     SetAclMode(AccessMode),
+    /// Ends all sessions of the console.
+    EndSessions,
     /// Begins a task in the cluster's store, or asks again for its result.
     Store {
         /// A random id, the same in all repetitions.
@@ -189,6 +191,7 @@ fn check_permission(ctx: &Context, question: &Question) -> Result<(), TopicError
         Question::Remove { .. } | Question::Rebalance | Question::Verify { .. } => {
             ctx.rights().check(Operation::Alter, Resource::CLUSTER)
         }
+        Question::EndSessions => ctx.rights().check(Operation::Alter, Resource::CLUSTER),
         Question::Why { group } => ctx
             .rights()
             .check(Operation::Describe, Resource::group(group)),
@@ -301,6 +304,10 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
         Question::Why { group } => {
             let explained = crate::view::explain(state, &ctx.rights(), &group).await;
             return explained.map_or_else(refused, Reply::Why);
+        }
+        Question::EndSessions => {
+            let ended = ctx.end_sessions().await;
+            return ended.map_or_else(refused, |()| Reply::Done);
         }
         Question::SetAclMode(mode) => {
             let changed = ctx.change_security(SecurityChange::SetMode(mode)).await;
