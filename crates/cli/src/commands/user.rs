@@ -5,12 +5,14 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use dlog_broker::observe::admin::Question;
 use dlog_client::{Client, ClientError};
 use dlog_env::Random;
 use dlog_security::UserName;
 use kafka_protocol::ResponseError;
 use serde_json::json;
 
+use super::cluster::ask;
 use super::password::PasswordArgs;
 use super::remote::{self, EXIT_CODES, NotFound, RemoteArgs};
 
@@ -52,6 +54,8 @@ enum UserCommand {
     /// List users.
     #[command(visible_alias = "ls")]
     List,
+    /// End all sessions of the console, on all nodes. Their users have to log in again. Connections of clients stay open.
+    EndSessions,
 }
 
 /// The name of a user, for clap. ACLs write it with `User:` before it, so that is accepted here, too.
@@ -86,6 +90,7 @@ pub fn run(arguments: UserArgs) -> Result<ExitCode> {
                 print(&remote, &name, "removed", None)?;
             }
             UserCommand::List => list(&remote, &client).await?,
+            UserCommand::EndSessions => end_sessions(&remote, &client).await?,
         }
         Ok(ExitCode::SUCCESS)
     })
@@ -127,6 +132,14 @@ fn print(remote: &RemoteArgs, name: &UserName, done: &str, generated: Option<&st
         writeln!(out, "password: {password}")?;
     }
     Ok(())
+}
+
+async fn end_sessions(remote: &RemoteArgs, client: &Client) -> Result<()> {
+    ask(client, &Question::EndSessions).await?;
+    if remote.json {
+        return remote::print_json(&json!({ "result": "ended" }));
+    }
+    Ok(writeln!(io::stdout(), "ended all sessions of the console")?)
 }
 
 async fn list(remote: &RemoteArgs, client: &Client) -> Result<()> {
