@@ -1,10 +1,14 @@
 //! Servers whose clients log in: with certificates, and on the gRPC and HTTP ports.
 #![allow(missing_docs, clippy::unwrap_used)] // A test that cannot go on has failed.
 
+mod audit;
 #[path = "../common/mod.rs"]
 mod common;
+mod console;
 mod matrix;
+mod provider_url;
 mod secrets;
+mod sessions;
 mod tokens;
 
 use std::collections::BTreeSet;

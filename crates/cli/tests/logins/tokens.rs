@@ -3,41 +3,64 @@
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dlog_storage::system_time_ms;
 use rcgen::SigningKey as _;
+use serde_json::json;
 
 use super::*;
 
-/// An identity provider.
-pub struct Provider(KeyPair);
+/// An identity provider with one key.
+pub struct Provider {
+    key: KeyPair,
+    key_id: Option<&'static str>,
+}
 
 impl Provider {
+    pub fn new(key_id: Option<&'static str>) -> Self {
+        let key = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+        Self { key, key_id }
+    }
+
     /// A new provider, which the server of this command trusts.
     pub fn of(command: &mut Command, dir: &Path) -> Self {
-        let key = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
-        let public = URL_SAFE_NO_PAD.encode(key.public_key_raw());
-        let keys = format!(r#"{{"keys":[{{"kty":"OKP","crv":"Ed25519","x":"{public}"}}]}}"#);
-        fs::write(dir.join("keys"), keys).unwrap();
+        let provider = Self::new(None);
+        fs::write(dir.join("keys"), Self::key_set(&[&provider])).unwrap();
+        Self::trust(command, &format!("file://{}/keys", dir.display()));
+        provider
+    }
+
+    /// Lets the server of this command accept the tokens of the keys at a URL.
+    pub fn trust(command: &mut Command, url: &str) {
         command.args([
             "--sasl-enabled-mechanisms=SCRAM-SHA-256,SCRAM-SHA-512,PLAIN,OAUTHBEARER",
             "--sasl-oauthbearer-expected-issuer=test",
             "--sasl-oauthbearer-expected-audience=dlog",
             "--sasl-oauthbearer-clock-skew-seconds=0",
-            &format!(
-                "--sasl-oauthbearer-jwks-endpoint-url=file://{}/keys",
-                dir.display()
-            ),
+            &format!("--sasl-oauthbearer-jwks-endpoint-url={url}"),
         ]);
-        Self(key)
+    }
+
+    /// The JSON Web Key Set with the keys of these providers.
+    pub fn key_set(providers: &[&Self]) -> String {
+        let keys = providers.iter().map(|provider| {
+            let public = URL_SAFE_NO_PAD.encode(provider.key.public_key_raw());
+            json!({ "kty": "OKP", "crv": "Ed25519", "kid": provider.key_id, "x": public })
+        });
+        json!({ "keys": Vec::from_iter(keys) }).to_string()
+    }
+
+    pub fn token(&self, user: &str, audience: &str, lifetime_s: i64) -> String {
+        let end = system_time_ms() / 1000 + lifetime_s;
+        let header = json!({ "alg": "EdDSA", "kid": self.key_id });
+        let claims = json!({ "iss": "test", "aud": audience, "sub": user, "exp": end });
+        let signed = [header, claims]
+            .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
+            .join(".");
+        let signature = URL_SAFE_NO_PAD.encode(self.key.sign(signed.as_bytes()).unwrap());
+        format!("{signed}.{signature}")
     }
 
     /// `Bearer TOKEN`.
     pub fn bearer(&self, user: &str, audience: &str, lifetime_s: i64) -> String {
-        let end = system_time_ms() / 1000 + lifetime_s;
-        let claims = format!(r#"{{"iss":"test","aud":"{audience}","sub":"{user}","exp":{end}}}"#);
-        let signed = [r#"{"alg":"EdDSA"}"#, &claims]
-            .map(|part| URL_SAFE_NO_PAD.encode(part))
-            .join(".");
-        let signature = URL_SAFE_NO_PAD.encode(self.0.sign(signed.as_bytes()).unwrap());
-        format!("Bearer {signed}.{signature}")
+        format!("Bearer {}", self.token(user, audience, lifetime_s))
     }
 }
 
