@@ -32,6 +32,7 @@ mod retention;
 mod server;
 mod share_as_kafka;
 mod share_groups;
+mod throttled_replicas;
 mod tokens;
 mod topics_power_loss;
 mod transactional;

@@ -22,6 +22,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::Side;
 use super::copy::{self, DiskStep, Step};
 use crate::cluster::Traffic;
 use crate::host::HostState;
@@ -276,7 +277,10 @@ impl Fetcher {
         if copied.is_none_or(is_in_sync) {
             return false;
         }
-        let pause = self.state.replication.copied(&self.state, bytes);
+        let pause = self
+            .state
+            .replication
+            .transferred(&self.state, Side::Follower, key, bytes);
         if !pause.is_zero() {
             self.pause_until(key, Instant::now() + pause);
         }

@@ -13,6 +13,7 @@
 //! * `upstream`: the tasks for one leader.
 //! * `replacement`: replaces damaged replicas.
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
+//! * `throttled`: the replicas to which the throttles apply.
 //!
 //! [`crate::partitions`] has the role of each partition, and `dlog-replication` the decisions.
 //!
@@ -24,6 +25,7 @@ mod copy;
 mod fetcher;
 mod isr;
 mod replacement;
+mod throttled;
 mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +43,8 @@ use crate::partitions::{
 };
 use crate::throttle::Throttle;
 pub(crate) use compacted::Compacted;
+pub(crate) use throttled::Side;
+use throttled::ThrottledReplicas;
 
 /// Longest wait for the throttle. The rate is read again after it, since it may have changed.
 const MAX_THROTTLE_WAIT: Duration = Duration::from_secs(1);
@@ -58,6 +62,7 @@ pub struct Replication {
     /// Throttles for replicas that are not in sync: bytes that this node sent to them, and bytes that it copied as one.
     sent: Mutex<Throttle>,
     copied: Mutex<Throttle>,
+    throttled: ThrottledReplicas,
 }
 
 /// The receivers of the tasks that follow up on reports of partitions.
@@ -84,6 +89,7 @@ impl Replication {
             awaiting_brokers: Mutex::default(),
             sent: Mutex::default(),
             copied: Mutex::default(),
+            throttled: ThrottledReplicas::default(),
         };
         let receivers = AlertReceivers {
             proposals: proposed,
@@ -121,18 +127,30 @@ impl Replication {
         }
     }
 
-    /// Counts bytes that were sent to a replica that is not in sync. Returns how long the replica waits before it gets
-    /// more or asks again.
-    pub(crate) fn sent(&self, state: &HostState, bytes: usize) -> Duration {
-        let rate = state.settings().upkeep.leader_replication_throttled_rate;
-        spend(&self.sent, state, bytes, rate)
-    }
-
-    /// Counts bytes that this node copied of a partition in which it is not in sync. Returns how long it waits before
-    /// it copies more or asks again.
-    fn copied(&self, state: &HostState, bytes: usize) -> Duration {
-        let rate = state.settings().upkeep.follower_replication_throttled_rate;
-        spend(&self.copied, state, bytes, rate)
+    /// Counts bytes of a partition that were transferred to a replica that is not in sync. Returns the pause before its
+    /// next transfer. Bytes of a partition without a throttle do not count.
+    pub(crate) fn transferred(
+        &self,
+        state: &HostState,
+        side: Side,
+        partition: PartitionKey,
+        bytes: usize,
+    ) -> Duration {
+        let upkeep = &state.settings().upkeep;
+        let (throttle, rate) = match side {
+            Side::Leader => (&self.sent, upkeep.leader_replication_throttled_rate),
+            Side::Follower => (&self.copied, upkeep.follower_replication_throttled_rate),
+        };
+        // Without a limit the lists are not read, and `spend` only clears the debt.
+        let is_limited = rate < i64::MAX;
+        if is_limited
+            && !self
+                .throttled
+                .contains(&state.image(), state.node_id(), side, partition)
+        {
+            return Duration::ZERO;
+        }
+        spend(throttle, state, bytes, rate)
     }
 
     /// Carries out the actions that the leader of a partition requests.

@@ -1,14 +1,21 @@
 //! A cluster of servers in this process, each on a loopback address of its own.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dlog_broker::cluster::PEER_LISTENER;
 use dlog_broker::{Broker, BrokerConfig, ListenerConfig};
 use dlog_env::Env;
 use dlog_metadata::MetadataImage;
+use dlog_replication::ReplicaRole;
+use dlog_storage::Log;
+use kafka_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use kafka_protocol::messages::{BrokerId, CreateTopicsRequest};
 
-use super::{Client, Server, until};
+use super::{Client, Server, text, topic_name, until};
 
 /// Nodes that find each other by the same list.
 pub struct Nodes {
@@ -17,6 +24,8 @@ pub struct Nodes {
     addresses: Vec<Ipv4Addr>,
     /// Number of nodes on the list.
     listed: usize,
+    /// Settings of all nodes, besides the usual ones of tests.
+    settings: &'static [(&'static str, &'static str)],
 }
 
 fn next_address() -> Ipv4Addr {
@@ -56,6 +65,7 @@ impl Nodes {
             nodes: Vec::new(),
             addresses,
             listed: count,
+            settings: &[],
         };
         let starting = (0..count).map(|at| {
             let dir = tempfile::tempdir().unwrap();
@@ -72,11 +82,17 @@ impl Nodes {
 
     /// Starts a single node in another environment than this machine. Others may join it.
     pub async fn start_in(env: Env) -> Self {
+        Self::start_with(env, &[]).await
+    }
+
+    /// As `start_in`, with settings for this node and for those that join it.
+    pub async fn start_with(env: Env, settings: &'static [(&'static str, &'static str)]) -> Self {
         log_if_asked();
         let mut nodes = Self {
             nodes: Vec::new(),
             addresses: Vec::new(),
             listed: 1,
+            settings,
         };
         nodes.grow_in(env).await;
         nodes
@@ -134,6 +150,9 @@ impl Nodes {
             .iter()
             .map(|ip| format!("{ip}:9093"))
             .collect();
+        for (name, value) in self.settings {
+            config.set(name, value);
+        }
         config
     }
 
@@ -150,6 +169,45 @@ impl Nodes {
                 .is_some_and(|server| server.broker.state().node_id() == node_id)
         };
         self.nodes.iter().position(has_id).expect("it runs")
+    }
+
+    /// The id of the running node at this position.
+    pub fn id(&self, at: usize) -> i32 {
+        self.node(at).broker.state().node_id()
+    }
+
+    /// Creates a topic with one partition on the nodes at these positions. Waits until all have their roles in it.
+    pub async fn create_on(&self, name: &str, replicas: &[usize], configs: &[(&str, &str)]) {
+        let ids = replicas.iter().map(|at| BrokerId(self.id(*at)));
+        let assignment = CreatableReplicaAssignment::default().with_broker_ids(ids.collect());
+        let configs = configs.iter().map(|(name, value)| {
+            CreatableTopicConfig::default()
+                .with_name(text(name))
+                .with_value(Some(text(value)))
+        });
+        let topic = CreatableTopic::default()
+            .with_name(topic_name(name))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_assignments(vec![assignment])
+            .with_configs(configs.collect());
+        let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+        let request = request.with_timeout_ms(30_000);
+        let response = self.client(replicas[0]).await.call(7, &request).await;
+        assert_eq!(response.topics[0].error_code, 0);
+        self.until_metadata("the topic", |image| image.topic(name).is_some())
+            .await;
+        let has_role = |at: &usize| {
+            let partition = self.node(*at).broker.state().partitions.partition(name, 0);
+            partition.is_some_and(|it| it.standing().part != ReplicaRole::Wait)
+        };
+        until("the roles", || replicas.iter().all(has_role)).await;
+    }
+
+    /// The log of the first partition of a topic, on the node at this position.
+    pub fn log(&self, at: usize, topic: &str) -> Option<Arc<Log>> {
+        let partitions = &self.node(at).broker.state().partitions;
+        partitions.partition(topic, 0)?.log().ok().cloned()
     }
 
     pub async fn client(&self, at: usize) -> Client {

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use super::Check::{Any, AtLeast, Between, By, Fraction, ListOf, OneOf};
-use super::ConfigKind::{Boolean, List, Long};
+use super::ConfigKind::{Boolean, Long};
 use super::typed::{IfOwn, IfSet, settings};
 use super::{
     Check, ConfigDef, ConfigKind, Section, Served, StaticConfigs, Update, resolve_topic, split_list,
@@ -112,8 +112,16 @@ settings! {
     /// Flush to the disk at least this often, in ms. When set, it replaces the server's flush policy.
     flush_ms: IfSet<i64> = ("flush.ms", Some("9223372036854775807"), AtLeast(0), Some("log.flush.interval.ms"));
 
+    /// Followers to which follower.replication.throttled.rate applies: partition:broker pairs, or *. While no topic lists
+    /// throttled replicas, the rate applies to all topics.
+    follower_replication_throttled_replicas: Vec<String> = ("follower.replication.throttled.replicas", Some(""), By(throttled_replicas), None);
+
     /// Bytes of log between two entries of the offset index.
     index_interval_bytes: u32 = ("index.interval.bytes", Some("4096"), AtLeast(0), Some("log.index.interval.bytes"));
+
+    /// Leaders to which leader.replication.throttled.rate applies: partition:broker pairs, or *. While no topic lists
+    /// throttled replicas, the rate applies to all topics.
+    leader_replication_throttled_replicas: Vec<String> = ("leader.replication.throttled.replicas", Some(""), By(throttled_replicas), None);
 
     /// Age at which records are compacted regardless of the share of new bytes, in ms. The active segment is rolled by
     /// then, at the next append.
@@ -174,26 +182,6 @@ static UNSERVED: &[ConfigDef] = &[
         (
             "Whether share groups may put records that they cannot handle into this topic.",
             "share groups give records up without a copy",
-        ),
-    ),
-    unserved(
-        ("follower.replication.throttled.replicas", List),
-        "",
-        By(throttled_replicas),
-        None,
-        (
-            "Replicas whose replication is throttled on the follower's side: partition:broker pairs, or *.",
-            "all replicas that are not in sync are throttled",
-        ),
-    ),
-    unserved(
-        ("leader.replication.throttled.replicas", List),
-        "",
-        By(throttled_replicas),
-        None,
-        (
-            "Replicas whose replication is throttled on the leader's side: partition:broker pairs, or *.",
-            "all replicas that are not in sync are throttled",
         ),
     ),
     unserved(

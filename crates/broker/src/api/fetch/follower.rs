@@ -26,6 +26,7 @@ use crate::api::Context;
 use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
 use crate::partitions::{FetchNotice, Notified, PartitionKey};
+use crate::replication::Side;
 use crate::state::BrokerState;
 
 /// Maximum delay until a follower that has all records gets a new high watermark.
@@ -282,7 +283,7 @@ impl Session {
             copied.is_ready = false;
             let is_in_sync = copied.is_in_sync(self.node);
             if !is_in_sync && !copied.must_send {
-                let pause = state.replication.sent(state, 0);
+                let pause = state.replication.transferred(state, Side::Leader, key, 0);
                 if !pause.is_zero() {
                     copied.throttle(pause, key, &self.tell);
                     continue;
@@ -302,7 +303,9 @@ impl Session {
             }
             let has_more = is_copied && ends_at > copied.target.wanted.offset;
             if !is_in_sync {
-                state.replication.sent(state, looked.len());
+                state
+                    .replication
+                    .transferred(state, Side::Leader, key, looked.len());
             }
             if copied.is_news(&looked) {
                 results.push(looked);

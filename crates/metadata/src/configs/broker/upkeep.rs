@@ -61,9 +61,10 @@ settings! {
     dlog_probe_interval_ms: u64 = ("dlog.probe.interval.ms", Some("5000"), AtLeast(0), ClusterWide);
 
     /// Bytes per second that this node copies for partitions in which it is not in sync: after a move, or after an
-    /// outage.
+    /// outage. The topic setting follower.replication.throttled.replicas limits it to some partitions.
     follower_replication_throttled_rate: i64 = ("follower.replication.throttled.rate", Some("9223372036854775807"), AtLeast(0), PerBroker);
 
-    /// Bytes per second that this node sends to replicas that are not in sync.
+    /// Bytes per second that this node sends to replicas that are not in sync. The topic setting
+    /// leader.replication.throttled.replicas limits it to some partitions.
     leader_replication_throttled_rate: i64 = ("leader.replication.throttled.rate", Some("9223372036854775807"), AtLeast(0), PerBroker);
 }
