@@ -33,7 +33,7 @@ pub(crate) use open::{Opener, TopicToOpen, check_descriptors};
 pub use partition::Partition;
 pub use registry::{HostedTopic, Partitions, TopicLock, TopicLocks};
 pub(crate) use role::NextStep;
-pub use role::{PartitionAlerts, Standing, Uncommitted};
+pub use role::{PartitionAlerts, ServedBy, Standing, Uncommitted};
 pub use settings::TopicSettings;
 pub use upstream::{CopyError, FetcherMessage, Held, ReporterMessage, Upstream};
 pub use waiting::{WaitList, Waiting};

@@ -43,6 +43,19 @@ impl Standing {
     }
 }
 
+/// The replicas that may serve a request of a client.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ServedBy {
+    /// Only the leader.
+    #[default]
+    Leader,
+    /// Also this node as a follower, while it is in the ISR (KIP-392). Outside of it, the client would get committed
+    /// records late or never.
+    InSyncFollower(NodeId),
+    /// Also each follower, for tools that compare replicas.
+    AnyReplica,
+}
+
 /// Channels on which a partition reports problems.
 #[derive(Clone, Debug)]
 pub struct PartitionAlerts {
@@ -178,26 +191,23 @@ impl Partition {
     /// # Errors
     /// `FENCED_LEADER_EPOCH` when it is older, `UNKNOWN_LEADER_EPOCH` when it is newer, `NOT_LEADER_OR_FOLLOWER`.
     pub fn check_leader(&self, believed: i32) -> Result<(), ResponseError> {
-        self.check_readable(believed, None)
+        self.check_readable(believed, ServedBy::Leader)
     }
 
-    /// As `check_leader`, for clients that may also read from this node as a `follower` (KIP-392). The follower has to
-    /// be in sync, or it would get committed records late or never.
+    /// As `check_leader`, for requests that a follower may serve.
     ///
     /// # Errors
     /// As `check_leader`.
-    pub fn check_readable(
-        &self,
-        believed: i32,
-        follower: Option<NodeId>,
-    ) -> Result<(), ResponseError> {
+    pub fn check_readable(&self, believed: i32, served_by: ServedBy) -> Result<(), ResponseError> {
         let standing = self.standing();
         let current = standing.state.leader_epoch;
         let can_be_read = match standing.part {
             ReplicaRole::Lead => true,
-            ReplicaRole::Follow(_) => {
-                follower.is_some_and(|node| standing.state.isr.contains(&node))
-            }
+            ReplicaRole::Follow(_) => match served_by {
+                ServedBy::Leader => false,
+                ServedBy::InSyncFollower(node) => standing.state.isr.contains(&node),
+                ServedBy::AnyReplica => true,
+            },
             ReplicaRole::Wait => false,
         };
         match believed {

@@ -7,6 +7,7 @@
 use dlog_replication::NodeId;
 use kafka_protocol::messages::FetchRequest;
 
+use crate::partitions::ServedBy;
 use crate::state::BrokerState;
 
 /// Clients send their rack from this version on.
@@ -17,8 +18,8 @@ const RACKS: i16 = 11;
 pub(super) struct Reader {
     /// The brokers that are nearer to it than this one.
     pub(super) nearer: Vec<NodeId>,
-    /// This node, when the client may read from it as a follower.
-    pub(super) follower: Option<NodeId>,
+    /// The replicas that may serve it.
+    pub(super) served_by: ServedBy,
 }
 
 impl Reader {
@@ -45,7 +46,7 @@ impl Reader {
         };
         Self {
             nearer,
-            follower: Some(own),
+            served_by: ServedBy::InSyncFollower(own),
         }
     }
 }

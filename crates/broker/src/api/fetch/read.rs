@@ -13,7 +13,7 @@ use super::{TopicKey, Wanted, empty};
 use crate::api::current_leader::CurrentLeader;
 use crate::error::storage_error_code;
 use crate::net::ConnectionInfo;
-use crate::partitions::{HostedTopic, Partition};
+use crate::partitions::{HostedTopic, Partition, ServedBy};
 use crate::replication::Compacted;
 use crate::state::BrokerState;
 
@@ -36,8 +36,7 @@ pub(super) struct Limits {
 pub(super) struct Target {
     pub(super) wanted: Wanted,
     found: Result<(Arc<HostedTopic>, Arc<Partition>), ResponseError>,
-    /// This node, when it may be read from as a follower.
-    follower: Option<NodeId>,
+    served_by: ServedBy,
     /// The replica that the client should read from instead.
     preferred: Option<NodeId>,
     /// Whether the client may fail on two empty batches in a row.
@@ -64,7 +63,7 @@ impl Target {
         Self {
             wanted: wanted.clone(),
             found,
-            follower: None,
+            served_by: ServedBy::Leader,
             preferred: None,
             is_strict: false,
         }
@@ -78,7 +77,7 @@ impl Target {
 
     /// For a client that may have a nearer replica.
     pub(super) fn read_by(mut self, reader: &Reader) -> Self {
-        self.follower = reader.follower;
+        self.served_by = reader.served_by;
         let nearer = self
             .partition()
             .and_then(|partition| partition.most_caught_up(&reader.nearer, self.wanted.offset));
@@ -154,7 +153,7 @@ impl Target {
     ) -> Result<(), ResponseError> {
         let wanted = &self.wanted;
         let (topic, partition) = self.found.as_ref().map_err(|error| *error)?;
-        partition.check_readable(wanted.current_leader_epoch, self.follower)?;
+        partition.check_readable(wanted.current_leader_epoch, self.served_by)?;
         let log = partition.log()?;
         let is_replica = up_to == ReadLimit::End;
         if is_replica {
