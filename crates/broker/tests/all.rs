@@ -15,6 +15,7 @@ mod coordinators;
 mod copies;
 mod data_folder;
 mod empty_batches;
+mod follower_reads;
 mod heartbeats;
 mod internal_topics;
 mod metrics;

@@ -159,6 +159,23 @@ async fn each_fetch_of_a_session_needs_the_right_to_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_replica_id_of_tools_needs_the_rights_of_a_consumer() {
+    let (server, mut client, _) = server().await;
+    set(&server, AccessMode::On).await;
+    for (name, expected) in NAMES.into_iter().zip(ONLY_OPEN) {
+        let fetch = fetch_request(name, Uuid::nil(), 0, 0).with_replica_id((-2).into());
+        let answer = client.call(12, &fetch).await;
+        assert_eq!(answer.responses[0].partitions[0].error_code, expected);
+        let topic = ListOffsetsTopic::default()
+            .with_name(topic_name(name))
+            .with_partitions(vec![ListOffsetsPartition::default().with_timestamp(-1)]);
+        let list = ListOffsetsRequest::default().with_topics(vec![topic]);
+        let answer = client.call(7, &list.with_replica_id((-2).into())).await;
+        assert_eq!(answer.topics[0].partitions[0].error_code, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn clients_learn_only_about_topics_that_they_may_describe() {
     let (server, mut client, [closed, open]) = server().await;
     set(&server, AccessMode::On).await;

@@ -2,6 +2,8 @@
 //! record from a timestamp on. For readers of committed records the log ends at the last stable offset
 //! (KIP-98).
 
+mod forward;
+
 use dlog_security::acl::Operation;
 use dlog_storage::TimestampOffset;
 use kafka_protocol::ResponseError;
@@ -11,9 +13,10 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
 
+use super::fetch::DEBUGGING_REPLICA;
 use super::{Context, named_once};
 use crate::error::storage_error_code;
-use crate::partitions::TopicRef;
+use crate::partitions::{ServedBy, TopicRef};
 use crate::state::BrokerState;
 
 const READ_COMMITTED: i8 = 1;
@@ -39,6 +42,32 @@ fn since(timestamp: i64) -> i16 {
     }
 }
 
+/// The end of the log for the sender of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    LastStable,
+    HighWatermark,
+    /// The log end offset of the asked replica, which need not lead.
+    OfReplica,
+}
+
+impl End {
+    fn of(request: &ListOffsetsRequest) -> Self {
+        match (request.replica_id.0, request.isolation_level) {
+            (DEBUGGING_REPLICA, _) => Self::OfReplica,
+            (_, READ_COMMITTED) => Self::LastStable,
+            _ => Self::HighWatermark,
+        }
+    }
+
+    fn served_by(self) -> ServedBy {
+        match self {
+            Self::LastStable | Self::HighWatermark => ServedBy::Leader,
+            Self::OfReplica => ServedBy::AnyReplica,
+        }
+    }
+}
+
 /// An offset with its timestamp and leader epoch.
 struct Found {
     timestamp: i64,
@@ -60,18 +89,21 @@ pub async fn handle(ctx: &Context, request: ListOffsetsRequest) -> ListOffsetsRe
         .iter()
         .flat_map(|t| &t.partitions)
         .any(|p| p.timestamp >= 0 || matches!(p.timestamp, MAX_TIMESTAMP));
-    if on_disk {
+    let (mut response, request) = if on_disk {
         let own = ctx.clone();
-        ctx.blocking(move |_| answer(&own, request)).await
+        ctx.blocking(move |_| (answer(&own, &request), request))
+            .await
     } else {
-        answer(ctx, request)
-    }
+        (answer(ctx, &request), request)
+    };
+    forward::ask_leaders(ctx, &request, &mut response).await;
+    response
 }
 
-fn answer(ctx: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
+fn answer(ctx: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let (rights, version) = (ctx.rights(), ctx.version);
-    let committed_only = request.isolation_level == READ_COMMITTED;
-    let topics = request.topics.into_iter().map(|topic| {
+    let end = End::of(request);
+    let topics = request.topics.iter().map(|topic| {
         let allowed = rights.check_topic(Operation::Describe, TopicRef::Name(&topic.name));
         let once = named_once(&topic.partitions, |asked| asked.partition_index);
         let partitions = once.map(|(asked, repeated)| {
@@ -80,7 +112,7 @@ fn answer(ctx: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
             let found = match &allowed {
                 Err(denied) => Err(denied.code),
                 Ok(()) if repeated => Err(ResponseError::InvalidRequest),
-                Ok(()) => find(&ctx.state, version, committed_only, &topic.name, asked),
+                Ok(()) => find(&ctx.state, version, end, &topic.name, asked),
             };
             match found {
                 Ok(found) => slot
@@ -96,7 +128,7 @@ fn answer(ctx: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
         });
         let partitions = partitions.collect();
         ListOffsetsTopicResponse::default()
-            .with_name(topic.name)
+            .with_name(topic.name.clone())
             .with_partitions(partitions)
     });
     ListOffsetsResponse::default().with_topics(topics.collect())
@@ -105,13 +137,13 @@ fn answer(ctx: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
 fn find(
     state: &BrokerState,
     version: i16,
-    committed_only: bool,
+    end: End,
     topic: &TopicName,
     asked: &ListOffsetsPartition,
 ) -> Result<Found, ResponseError> {
     let named = TopicRef::Name(topic);
     let (_, partition) = state.find_partition(named, asked.partition_index)?;
-    partition.check_leader(asked.current_leader_epoch)?;
+    partition.check_readable(asked.current_leader_epoch, end.served_by())?;
     if version < since(asked.timestamp) {
         return Err(ResponseError::UnsupportedVersion);
     }
@@ -125,11 +157,11 @@ fn find(
         storage_error_code(&error)
     };
     // Check this before reading the end: if the leader knew the high watermark then, the end is current.
-    let is_settled = partition.is_settled();
-    let end = if committed_only {
-        log.last_stable_offset()
-    } else {
-        log.high_watermark()
+    let is_settled = end == End::OfReplica || partition.is_settled();
+    let end = match end {
+        End::LastStable => log.last_stable_offset(),
+        End::HighWatermark => log.high_watermark(),
+        End::OfReplica => log.log_end_offset(),
     };
     // After an election the leader may not know yet that some records are committed.
     let settled = || match is_settled {

@@ -43,6 +43,10 @@ const TOPIC_IDS: i16 = 13;
 /// The isolation level `read_committed`: records of open and aborted transactions are left out (KIP-98).
 const READ_COMMITTED: i8 = 1;
 
+/// The replica id of tools that compare replicas, such as `kafka-replica-verification`. Each replica answers for itself. The
+/// tool needs the rights of a consumer, and reads only committed records.
+pub(super) const DEBUGGING_REPLICA: i32 = -2;
+
 /// No fetch waits longer than this, whatever it asks for.
 const MAX_WAIT: Duration = Duration::from_secs(300);
 

@@ -7,6 +7,7 @@
 use dlog_replication::NodeId;
 use kafka_protocol::messages::FetchRequest;
 
+use super::{DEBUGGING_REPLICA, replica_of};
 use crate::partitions::ServedBy;
 use crate::state::BrokerState;
 
@@ -24,6 +25,12 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn of(state: &BrokerState, request: &FetchRequest, version: i16) -> Self {
+        if replica_of(request, version) == DEBUGGING_REPLICA {
+            return Self {
+                nearer: Vec::new(),
+                served_by: ServedBy::AnyReplica,
+            };
+        }
         let rack = &*request.rack_id;
         if version < RACKS
             || rack.is_empty()
