@@ -141,14 +141,8 @@ impl Planner<'_> {
     fn replication_factor(&self, wanted: i16) -> Result<usize, TopicError> {
         let brokers = self.placeable().len();
         match usize::try_from(wanted) {
-            Err(_) if wanted == -1 => {
-                let registered = self.image.brokers().filter(|broker| !broker.is_leaving);
-                // While a node is down, the others get the replicas. More are added when it is back.
-                Ok(self
-                    .default_replicas(registered.count())
-                    .min(brokers)
-                    .max(1))
-            }
+            // While a node is down, the others get the replicas. More are added when it is back.
+            Err(_) if wanted == -1 => Ok(self.default_replication_factor().min(brokers).max(1)),
             Err(_) | Ok(0) => Err(TopicError::new(
                 ResponseError::InvalidReplicationFactor,
                 "Replication factor must be larger than 0, or -1 to use the default value.",
@@ -161,6 +155,12 @@ impl Planner<'_> {
             )),
             Ok(factor) => Ok(factor),
         }
+    }
+
+    /// The number of replicas that a partition gets by default while all nodes serve.
+    pub(crate) fn default_replication_factor(&self) -> usize {
+        let registered = self.image.brokers().filter(|broker| !broker.is_leaving);
+        self.default_replicas(registered.count())
     }
 
     /// The number of replicas that a partition gets by default in a cluster of so many nodes. Two would be less available than
