@@ -9,6 +9,7 @@ mod clock_jumps;
 mod cluster;
 mod common;
 mod compaction;
+mod computed_defaults;
 mod connections;
 mod consumer_groups;
 mod coordinators;

@@ -1,5 +1,7 @@
 //! The resources that requests name, for DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources.
 
+pub(super) mod in_force;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use dlog_metadata::configs::{self, topic::TOPIC_CONFIGS};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
@@ -13,6 +12,7 @@ use kafka_protocol::messages::create_topics_response::{
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
+use super::configs::in_force;
 use super::{Context, named_once, text};
 use crate::access::Rights;
 use crate::state::BrokerState;
@@ -135,12 +135,10 @@ fn effective_configs(
     image: &MetadataImage,
     topic: &TopicImage,
 ) -> Vec<CreatableTopicConfigs> {
-    let given = &state.settings().given;
-    let own = Some(&topic.configs);
-    TOPIC_CONFIGS
+    in_force::of_topic(state, image, topic)
         .iter()
-        .map(|def| {
-            let resolved = configs::resolve_topic(def, own, image, state.node_id(), given);
+        .map(|resolved| {
+            let def = resolved.def;
             CreatableTopicConfigs::default()
                 .with_name(StrBytes::from_static_str(def.name))
                 .with_value(resolved.value().filter(|_| !def.is_sensitive()).map(text))

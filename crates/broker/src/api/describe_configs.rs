@@ -3,7 +3,6 @@
 use dlog_metadata::configs::broker::BROKER_CONFIGS;
 use dlog_metadata::configs::client_metrics::CLIENT_METRICS_CONFIGS;
 use dlog_metadata::configs::group::{GROUP_CONFIGS, GroupSettings};
-use dlog_metadata::configs::topic::TOPIC_CONFIGS;
 use dlog_metadata::configs::{self, ConfigDef, ConfigKind, ConfigSource, Resolved, Update};
 use dlog_metadata::{ConfigResource, MetadataImage};
 use dlog_security::acl::Operation;
@@ -15,7 +14,7 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::configs::{BROKER_LOGGER, CLIENT_METRICS, GROUP, check, loggers, resource};
+use super::configs::{BROKER_LOGGER, CLIENT_METRICS, GROUP, check, in_force, loggers, resource};
 use super::{Context, named_once, text};
 use crate::access::Rights;
 use crate::topics::TopicError;
@@ -104,9 +103,7 @@ fn resolve(
                     format!("The topic '{name}' does not exist."),
                 )
             })?;
-            let own = Some(&topic.configs);
-            let of = |def| configs::resolve_topic(def, own, image, state.node_id(), given);
-            Ok(TOPIC_CONFIGS.iter().map(of).collect())
+            Ok(in_force::of_topic(state, image, topic))
         }
         ConfigResource::Broker(Some(node)) if node != state.node_id() => Err(TopicError::new(
             ResponseError::InvalidRequest,
@@ -115,10 +112,7 @@ fn resolve(
                 state.node_id()
             ),
         )),
-        ConfigResource::Broker(Some(node)) => Ok(BROKER_CONFIGS
-            .iter()
-            .map(|def| configs::resolve_broker(def, image, Some(node), given))
-            .collect()),
+        ConfigResource::Broker(Some(_)) => Ok(in_force::of_this_node(state, image)),
         // The dynamic defaults for all brokers: show only those that were set.
         ConfigResource::Broker(None) => Ok(BROKER_CONFIGS
             .iter()

@@ -38,8 +38,13 @@ pub struct TopicSettings {
 }
 
 impl TopicSettings {
-    /// The number of in-sync replicas that `acks=all` needs in a partition. If `min.insync.replicas` is not set, it is
-    /// 2 for partitions with at least three replicas: then no single failure loses a record, and none stops the writes.
+    /// The default of `min.insync.replicas` for a partition with this number of replicas. It is 2 from three replicas on: then
+    /// no single failure loses a record, and none stops the writes.
+    pub fn default_min_insync(replicas: usize) -> usize {
+        if replicas >= 3 { 2 } else { 1 }
+    }
+
+    /// The number of in-sync replicas that `acks=all` needs in a partition.
     pub fn min_insync(
         own: &BTreeMap<String, String>,
         image: &MetadataImage,
@@ -47,11 +52,21 @@ impl TopicSettings {
         given: &StaticConfigs,
         partition: &PartitionState,
     ) -> usize {
+        Self::min_insync_of(own, image, node_id, given, partition.settled().count())
+    }
+
+    /// As [`TopicSettings::min_insync`], for a partition with this number of replicas.
+    pub fn min_insync_of(
+        own: &BTreeMap<String, String>,
+        image: &MetadataImage,
+        node_id: i32,
+        given: &StaticConfigs,
+        replicas: usize,
+    ) -> usize {
         let def = &TopicValues::min_insync_replicas;
         let resolved = resolve_topic(def, Some(own), image, node_id, given);
-        let settled = partition.replicas.len() - partition.adding.len();
         match resolved.source() {
-            ConfigSource::Default if settled >= 3 => 2,
+            ConfigSource::Default => Self::default_min_insync(replicas),
             _ => resolved
                 .value()
                 .and_then(|value| value.parse().ok())

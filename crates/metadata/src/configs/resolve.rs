@@ -59,6 +59,14 @@ impl Resolved {
             .map_or(ConfigSource::Default, |s| s.source)
     }
 
+    /// Replaces the default of the table by one that the server has computed. Values that were set keep their precedence.
+    pub fn replace_default(&mut self, value: String) {
+        let mut synonyms = self.synonyms.iter_mut();
+        if let Some(default) = synonyms.find(|it| it.source == ConfigSource::Default) {
+            default.value = Some(value);
+        }
+    }
+
     /// The setting with its default value.
     pub fn default_of(def: &'static ConfigDef) -> Self {
         let synonyms = vec![default_value(def)];

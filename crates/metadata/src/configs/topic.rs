@@ -149,7 +149,8 @@ settings! {
     /// Time for which a new record is not compacted, in ms.
     min_compaction_lag_ms: i64 = ("min.compaction.lag.ms", Some("0"), AtLeast(0), Some("log.cleaner.min.compaction.lag.ms"));
 
-    /// Replicas that must have a record before acks=all is answered.
+    /// Replicas that must have a record before acks=all is answered. Unless it is set, partitions with at least three
+    /// replicas need 2.
     min_insync_replicas: i32 = ("min.insync.replicas", Some("1"), AtLeast(1), Some("min.insync.replicas"));
 
     /// Bytes kept per partition before the oldest segments are deleted; -1 is no limit.
