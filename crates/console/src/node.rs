@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_client::{Client, ClientConfig, ClientError};
-use dlog_metadata::{MetadataImage, TopicImage};
+use dlog_metadata::record::ReportedIsr;
+use dlog_metadata::{MetadataImage, PartitionImage, TopicImage};
 use dlog_security::Secret;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, LoginForm, Refusal};
@@ -52,6 +53,9 @@ pub trait Node: Send + Sync + 'static {
 
     /// The current metadata.
     fn image(&self) -> Arc<MetadataImage>;
+
+    /// The in-sync replicas and the eligible leaders of a partition.
+    fn reported_isr(&self, topic: &TopicImage, index: i32, now: &PartitionImage) -> ReportedIsr;
 
     /// Waits a limited time until the metadata have all committed changes. `false` if no controller answers.
     fn catch_up(&self) -> Answer<'_, bool>;

@@ -8,7 +8,7 @@
 //! *Nodes of older releases read and write these types during a rolling upgrade.* The documentation of `tests/messages` lists the
 //! compatible changes. Its samples show the JSON that older releases read.
 
-pub use dlog_replication::PartitionState;
+pub use dlog_replication::{PartitionState, ReportedIsr};
 use dlog_security::acl::Acl;
 use dlog_security::quota::QuotaEntity;
 use dlog_security::scram::{Credential, ScramMechanism};

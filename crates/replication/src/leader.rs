@@ -167,6 +167,12 @@ impl Leadership {
             .copied()
     }
 
+    /// The followers in the ISR that lack records before `overdue`.
+    pub fn lagging(&self, overdue: i64) -> Vec<NodeId> {
+        let is_behind = |node: &NodeId| *node != self.node && self.durable_end_of(*node) < overdue;
+        self.state.isr.iter().copied().filter(is_behind).collect()
+    }
+
     /// The next change of the ISR to propose. `None` if no change is needed, or a proposal is pending.
     ///
     /// A follower joins the ISR when it has all committed records, and `can_join` accepts the node and the epoch of its
@@ -192,8 +198,7 @@ impl Leadership {
                 })
         };
         let joining: Vec<_> = self.state.replicas.iter().copied().filter(joins).collect();
-        let is_behind = |node: &NodeId| *node != self.node && self.durable_end_of(*node) < overdue;
-        let mut leaving: Vec<_> = isr.iter().copied().filter(is_behind).collect();
+        let mut leaving = self.lagging(overdue);
         leaving.truncate((isr.len() + joining.len()).saturating_sub(min_isr_size));
         if joining.is_empty() && leaving.is_empty() {
             return None;

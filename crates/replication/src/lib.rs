@@ -6,6 +6,7 @@
 //! | broker | whether it leads or follows, according to the metadata | [`ReplicaRole::of`] |
 //! | leader | the high watermark, and the next ISR change to propose | [`Leadership`] |
 //! | follower | the offset where its log diverges from the leader's | [`truncation_offset`] |
+//! | each node | the ISR that clients and operators see | [`ReportedIsr`] |
 //!
 //! # Invariants
 //! A record is committed when every in-sync replica has it on its disk. So each of them can be the next leader without losing
@@ -25,10 +26,12 @@
 mod follower;
 mod leader;
 mod partition;
+mod reported;
 
 pub use follower::truncation_offset;
 pub use leader::{IsrChange, Leadership};
 pub use partition::{IsrRefusal, PartitionState, ReplicaRole};
+pub use reported::ReportedIsr;
 
 /// The id of a node.
 pub type NodeId = i32;

@@ -12,6 +12,7 @@
 //! * `restore`: the records that begin, place and end restores from object storage.
 //! * `supervisor`: the controller's own tasks: it fences silent brokers, admits those that return, and adds replicas.
 //!   `fencings`: when it lost them.
+//! * `health`: the in-sync replicas that clients and operators see.
 //! * `removal`: how a node learns that it was removed.
 //! * `read_index`: reads that include all earlier decisions.
 //! * `links`, `frames`, `message`: the messages between nodes; `peers`: connections that speak Kafka's protocol;
@@ -25,6 +26,7 @@ pub(crate) mod command;
 mod ends;
 mod fencings;
 pub(crate) mod frames;
+pub mod health;
 mod isr;
 mod links;
 pub(crate) mod locate;
@@ -119,6 +121,8 @@ pub struct Cluster {
     pub(crate) majority: Majority,
     /// The nodes that this node has fenced.
     pub(crate) fencings: fencings::Fencings,
+    /// The lagging followers that leaders have announced.
+    pub(crate) lagging: health::Announcements,
     /// The last read of `catch_up`.
     pub(crate) last_read: read_index::LastRead,
     /// Cancelled when this node begins to stop.
@@ -149,6 +153,7 @@ impl Cluster {
             serves: AtomicBool::new(false),
             majority: Majority::default(),
             fencings: Default::default(),
+            lagging: Default::default(),
             last_read: Default::default(),
             stopping: CancellationToken::new(),
         })

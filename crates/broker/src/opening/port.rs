@@ -262,6 +262,10 @@ impl PeerPort {
                     PeerAnswer::Unavailable("this node does not lead partitions yet".to_owned())
                 }
             },
+            (PeerRequest::Lagging(lagging), Some(cluster)) => {
+                cluster.note_lagging(lagging);
+                PeerAnswer::Ack
+            }
             (PeerRequest::Read(piece), Some(_)) => match self.state.get() {
                 Some(state) => PeerAnswer::Read(verify::read_here(state, piece).await),
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),

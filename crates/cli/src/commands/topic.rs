@@ -510,12 +510,10 @@ async fn describe(remote: &RemoteArgs, client: &Client, name: &str, all: bool) -
 /// The reason why a partition has no leader, for people.
 fn why_none_leads(partition: &PartitionInfo, brokers: &[BrokerInfo]) -> String {
     let is_up = |node: &i32| brokers.iter().any(|broker| broker.id == *node);
-    match partition.in_sync.iter().any(is_up) {
+    let down: Vec<_> = partition.replicas.iter().filter(|it| !is_up(it)).collect();
+    match down.is_empty() || partition.in_sync.iter().any(is_up) {
         true => "none (dlog cluster status shows why)".to_owned(),
-        false => format!(
-            "none (a node in sync is needed, and all are down: {:?})",
-            partition.in_sync
-        ),
+        false => format!("none (no replica is in sync, and these nodes are down: {down:?})"),
     }
 }
 

@@ -75,6 +75,8 @@ pub enum PeerRequest {
     AwaitEntry(u64),
     /// Report the progress of a follower to its leader.
     Report(Report),
+    /// Announce the lagging followers of a leader.
+    Lagging(super::health::Lagging),
     /// Read records, and return their checksum.
     Read(RecordRange),
     /// Return the offsets ahead of these positions, in partitions that the asked node leads.

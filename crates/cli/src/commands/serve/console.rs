@@ -12,7 +12,8 @@ use dlog_broker::{Broker, BrokerState, view};
 use dlog_client::{Client, ClientError};
 use dlog_console::{Admitted, Answer, ConsoleState, Node, NodeChange, NodeInfo, Rights};
 use dlog_metadata::configs::topic::TopicValues;
-use dlog_metadata::{MetadataImage, TopicImage};
+use dlog_metadata::record::ReportedIsr;
+use dlog_metadata::{MetadataImage, PartitionImage, TopicImage};
 use dlog_security::Secret;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, LoginForm, Refusal};
@@ -103,6 +104,11 @@ impl Node for ThisNode {
 
     fn image(&self) -> Arc<MetadataImage> {
         self.broker.image()
+    }
+
+    fn reported_isr(&self, topic: &TopicImage, index: i32, now: &PartitionImage) -> ReportedIsr {
+        let cluster = &self.broker.cluster;
+        cluster.reported_isr(&cluster.image(), (topic.id, index), now)
     }
 
     fn catch_up(&self) -> Answer<'_, bool> {
