@@ -17,6 +17,7 @@ mod copies;
 mod data_folder;
 mod empty_batches;
 mod follower_reads;
+mod health;
 mod heartbeats;
 mod internal_topics;
 mod metrics;

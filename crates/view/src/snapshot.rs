@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 
 use crate::figures::Lag;
@@ -16,6 +17,9 @@ const MAX_CHECKED_NODES: usize = 100;
 /// The topic whose leaders coordinate the groups.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
+/// Returns the in-sync replicas and the eligible leaders of a partition, which is named by its topic and index.
+pub type ReportIsr<'a> = &'a dyn Fn(&TopicImage, i32, &PartitionImage) -> ReportedIsr;
+
 /// The knowledge of the asking node, besides the readings.
 #[derive(Clone, Copy)]
 pub struct Facts<'a> {
@@ -27,6 +31,8 @@ pub struct Facts<'a> {
     pub voters: &'a BTreeSet<i32>,
     /// Whether a node serves.
     pub is_there: &'a dyn Fn(i32) -> bool,
+    /// The in-sync replicas and the eligible leaders of a partition.
+    pub reported_isr: ReportIsr<'a>,
     /// Whether the servers use a topic themselves.
     pub is_internal: &'a dyn Fn(&str) -> bool,
     /// Whether clients need a topic. Other topics may lack a leader.

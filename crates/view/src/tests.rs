@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::record::{ENCODING_VERSION, PartitionState};
 use dlog_metadata::{MetadataImage, MetadataRecord};
 use uuid::Uuid;
@@ -55,6 +56,7 @@ fn snapshot_of(
         controller: Some(1),
         voters: &BTreeSet::new(),
         is_there: &|node| !down.contains(&node),
+        reported_isr: &|_, _, now| ReportedIsr::of(now, |node| !down.contains(&node), &[]),
         is_internal: &|_| false,
         is_of_clients: &|_| is_of_clients,
         min_insync: &|_, _| 1,
@@ -189,6 +191,12 @@ fn the_lag_of_a_share_group_needs_all_nodes() {
 fn only_a_topic_that_clients_need_lacks_a_leader() {
     for (is_of_clients, without_leader) in [(true, 1), (false, 0)] {
         let snapshot = snapshot_of(is_of_clients, &[1], &[1], &Readings::default());
-        assert_eq!(snapshot.topics[0].health.without_leader, without_leader);
+        let health = snapshot.topics[0].health;
+        let counts = [
+            health.without_leader,
+            health.below_minimum,
+            health.under_replicated,
+        ];
+        assert_eq!(counts, [without_leader; 3]);
     }
 }

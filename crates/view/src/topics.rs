@@ -80,18 +80,21 @@ impl TopicSummary {
 
 fn count(topic: &TopicImage, facts: &Facts<'_>) -> (Health, BTreeMap<i32, Share>) {
     let (mut health, mut nodes) = (Health::default(), BTreeMap::<i32, Share>::new());
-    for now in topic.partitions.iter() {
+    for (index, now) in (0..).zip(topic.partitions.iter()) {
+        let isr = (facts.reported_isr)(topic, index, now);
         for node in &now.replicas {
             let share = nodes.entry(*node).or_default();
             share.replicas += 1;
-            share.in_sync += usize::from(now.isr.contains(node));
+            share.in_sync += usize::from(isr.in_sync.contains(node));
             share.leads += usize::from(now.leader == Some(*node));
         }
-        let minimum = now.min_isr_size((facts.min_insync)(topic, now));
         let is_led = now.leader.is_some_and(facts.is_there);
-        health.without_leader += usize::from(!is_led && (facts.is_of_clients)(topic));
-        health.below_minimum += usize::from(now.isr.len() < minimum);
-        health.under_replicated += usize::from(now.settled().any(|it| !now.isr.contains(&it)));
+        if is_led || (facts.is_of_clients)(topic) {
+            let min_insync = (facts.min_insync)(topic, now);
+            health.without_leader += usize::from(!is_led);
+            health.below_minimum += usize::from(isr.is_below_minimum(now, min_insync));
+            health.under_replicated += usize::from(isr.is_under_replicated(now));
+        }
         health.moving += usize::from(now.is_moving());
     }
     (health, nodes)

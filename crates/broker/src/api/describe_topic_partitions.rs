@@ -115,7 +115,13 @@ fn describe(
         .take(range.end)
         .skip(range.start)
         .map(|(index, partition)| {
-            let seen = SeenPartition::of(ctx, rights.image(), hosted.as_deref(), index, partition);
+            let seen = SeenPartition::of(
+                ctx,
+                rights.image(),
+                hosted.as_deref(),
+                (topic.id, index),
+                partition,
+            );
             DescribeTopicPartitionsResponsePartition::default()
                 .with_error_code(seen.error_code)
                 .with_partition_index(seen.index)
@@ -123,7 +129,7 @@ fn describe(
                 .with_leader_epoch(partition.leader_epoch)
                 .with_replica_nodes(seen.replicas)
                 .with_isr_nodes(seen.in_sync)
-                .with_eligible_leader_replicas(Some(Vec::new()))
+                .with_eligible_leader_replicas(Some(seen.eligible_leaders))
                 .with_last_known_elr(Some(Vec::new()))
                 .with_offline_replicas(seen.offline)
         });

@@ -222,6 +222,7 @@ pub(super) struct SeenPartition {
     pub(super) leader: BrokerId,
     pub(super) replicas: Vec<BrokerId>,
     pub(super) in_sync: Vec<BrokerId>,
+    pub(super) eligible_leaders: Vec<BrokerId>,
     pub(super) offline: Vec<BrokerId>,
 }
 
@@ -231,7 +232,7 @@ impl SeenPartition {
         ctx: &Context,
         image: &MetadataImage,
         hosted: Option<&HostedTopic>,
-        index: usize,
+        (topic_id, index): (Uuid, usize),
         partition: &PartitionImage,
     ) -> Self {
         let index = i32::try_from(index).unwrap_or(i32::MAX);
@@ -244,6 +245,10 @@ impl SeenPartition {
             |nodes: &mut dyn Iterator<Item = &i32>| nodes.copied().map(BrokerId).collect();
         let replicas = || partition.replicas.iter();
         let leader = partition.leader.filter(|leader| !is_offline(leader));
+        let isr = ctx
+            .state
+            .cluster
+            .reported_isr(image, (topic_id, index), partition);
         Self {
             index,
             error_code: match leader {
@@ -251,7 +256,8 @@ impl SeenPartition {
                 None => ResponseError::LeaderNotAvailable.code(),
             },
             leader: BrokerId(leader.unwrap_or(-1)),
-            in_sync: brokers(&mut replicas().filter(|node| partition.isr.contains(node))),
+            in_sync: brokers(&mut isr.in_sync.iter()),
+            eligible_leaders: brokers(&mut isr.eligible_leaders.iter()),
             offline: brokers(&mut replicas().filter(|node| is_offline(node))),
             replicas: brokers(&mut replicas()),
         }
@@ -271,7 +277,8 @@ fn describe(
         .iter()
         .enumerate()
         .map(|(index, partition)| {
-            let seen = SeenPartition::of(ctx, &image, hosted.as_deref(), index, partition);
+            let seen =
+                SeenPartition::of(ctx, &image, hosted.as_deref(), (topic.id, index), partition);
             MetadataResponsePartition::default()
                 .with_error_code(seen.error_code)
                 .with_partition_index(seen.index)

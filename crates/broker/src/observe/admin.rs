@@ -346,6 +346,7 @@ impl Cluster {
             controller: self.controller.leader().map(|leader| leader.node),
             has_majority,
             is_there: &|node| self.is_there(&image, node),
+            reported_isr: &|topic, index, now| self.reported_isr(&image, (topic.id, index), now),
         };
         look(&self.planner(&image), quorum)
     }

@@ -100,7 +100,7 @@ impl ClusterView {
 }
 
 /// The nodes that serve. The metadata may still list a node that has stopped.
-pub(super) fn nodes_there(state: &BrokerState) -> BTreeSet<i32> {
+fn nodes_there(state: &BrokerState) -> BTreeSet<i32> {
     let (image, own) = (state.image(), state.node_id());
     let nodes = image.brokers().map(|broker| broker.node_id);
     nodes

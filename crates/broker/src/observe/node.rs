@@ -1,9 +1,9 @@
 //! Metrics that are read from the state of this node.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
+use dlog_replication::ReportedIsr;
 use dlog_storage::{FlushPolicy, Log};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
@@ -11,7 +11,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use super::partitions;
 use crate::guard::{Figures, Level, used_ratio};
 use crate::metrics::encode;
-use crate::observe::cluster::{ClusterView, nodes_there};
+use crate::observe::cluster::ClusterView;
 use crate::observe::coordinators::Coordinators;
 use crate::partitions::{HostedTopic, Partition};
 use crate::state::BrokerState;
@@ -76,17 +76,16 @@ struct Sums {
 }
 
 impl Sums {
-    /// Adds a partition. `there` are the nodes that serve.
-    fn add(&mut self, partition: &Partition, there: &BTreeSet<i32>, now_ms: i64) {
+    /// Adds a partition. `isr` is its reported ISR, if this node leads it.
+    fn add(&mut self, partition: &Partition, isr: Option<ReportedIsr>, now_ms: i64) {
         self.partitions += 1;
         self.offline += i64::from(partition.offline_reason().is_some());
-        if partition.leads() {
+        if let Some(isr) = isr {
             let standing = partition.standing();
-            let (state, is_there) = (&standing.state, |node: i32| there.contains(&node));
-            let is_behind = |node: i32| !state.isr.contains(&node) || !is_there(node);
             self.led += 1;
-            self.under_replicated += i64::from(state.settled().any(is_behind));
-            self.under_min_isr += i64::from(!standing.has_enough_in_sync(is_there));
+            self.under_replicated += i64::from(isr.is_under_replicated(&standing.state));
+            self.under_min_isr +=
+                i64::from(isr.is_below_minimum(&standing.state, standing.min_insync));
             self.replication_lag = self.replication_lag.max(partition.replication_lag());
         }
         if let Ok(log) = partition.log() {
@@ -120,7 +119,7 @@ impl Sums {
             ),
             (
                 "under_min_isr_partitions",
-                "Partitions that this node leads and that reject records with acks=all: too few replicas are in sync",
+                "Partitions that this node leads and that cannot take records with acks=all: too few replicas are in sync",
                 self.under_min_isr,
             ),
             (
@@ -206,12 +205,16 @@ impl Collector for NodeCollector {
 fn encode_partitions(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fmt::Result {
     let mut sums = Sums::default();
     let (mut offline, mut relaxed) = (Vec::new(), Vec::new());
-    let (now_ms, there) = (state.now_ms(), nodes_there(state));
+    let (now_ms, image) = (state.now_ms(), state.image());
     for topic in state.partitions.topics() {
         sums.topics += 1;
         relaxed.extend(relaxed_label(&topic));
         for partition in topic.partitions() {
-            sums.add(partition, &there, now_ms);
+            sums.add(
+                partition,
+                partitions::led_isr(state, &image, partition),
+                now_ms,
+            );
             if offline.len() < MAX_NAMED {
                 offline.extend(offline_label(partition));
             }

@@ -6,6 +6,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use dlog_metadata::MetadataImage;
+use dlog_replication::ReportedIsr;
 use dlog_storage::Log;
 use prometheus_client::encoding::DescriptorEncoder;
 
@@ -53,7 +55,7 @@ type PartitionMetric = (
     fn(&Partition, i64) -> Option<i64>,
 );
 
-const PARTITION_METRICS: [PartitionMetric; 6] = [
+const PARTITION_METRICS: [PartitionMetric; 5] = [
     (
         "partition_leader",
         "1 where this node leads the partition",
@@ -67,14 +69,6 @@ const PARTITION_METRICS: [PartitionMetric; 6] = [
             partition
                 .leads()
                 .then_some(standing.state.replicas.len() as i64)
-        },
-    ),
-    (
-        "partition_in_sync_replicas",
-        "Number of in-sync replicas, as known to the leader",
-        |partition, _| {
-            let standing = partition.standing();
-            partition.leads().then_some(standing.state.isr.len() as i64)
         },
     ),
     (
@@ -150,7 +144,28 @@ fn encode_each(
         let values = values.filter_map(|one| Some((label(one), value(one, now_ms)?)));
         encode::gauges(encoder, name, help, values)?;
     }
+    let image = state.image();
+    let in_sync = partitions.iter().filter_map(|one| {
+        let isr = led_isr(state, &image, one)?;
+        Some((label(one), isr.in_sync.len() as i64))
+    });
+    let help = "Number of in-sync replicas, as known to the leader";
+    encode::gauges(encoder, "partition_in_sync_replicas", help, in_sync)?;
     crate::compaction::encode_dirty_ratios(state, partitions, encoder)
+}
+
+/// The reported ISR of a partition; `None` unless this node leads it.
+pub(super) fn led_isr(
+    state: &BrokerState,
+    image: &MetadataImage,
+    partition: &Partition,
+) -> Option<ReportedIsr> {
+    let reported = || {
+        state
+            .cluster
+            .reported_isr(image, partition.key(), &partition.standing().state)
+    };
+    partition.leads().then(reported)
 }
 
 fn label(partition: &Partition) -> PartitionLabel {

@@ -6,6 +6,7 @@ use std::fmt;
 use dlog_controller::elections::MinInsync;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::{BrokerLife, MetadataImage, TopicImage};
+use dlog_view::ReportIsr;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bracketed;
@@ -54,7 +55,7 @@ pub struct Named {
 }
 
 impl Named {
-    fn add(&mut self, topic: &TopicImage, index: usize) {
+    fn add(&mut self, topic: &TopicImage, index: i32) {
         self.count += 1;
         if self.examples.len() < MAX_EXAMPLES {
             self.examples.push(format!("{}-{index}", topic.name));
@@ -83,6 +84,9 @@ pub struct NodeStatus {
     pub replicas: usize,
     /// Partitions of which it has an in-sync replica.
     pub in_sync: usize,
+    /// Partitions of which it has all committed records, while it is down or lags.
+    #[serde(default)]
+    pub eligible_leader: usize,
 }
 
 /// The state of the quorum, which is not part of the metadata.
@@ -96,6 +100,8 @@ pub(crate) struct Quorum<'a> {
     pub(crate) has_majority: bool,
     /// Whether a node serves. Its process may have ended while no controller could record that.
     pub(crate) is_there: &'a dyn Fn(i32) -> bool,
+    /// The in-sync replicas and the eligible leaders of a partition.
+    pub(crate) reported_isr: ReportIsr<'a>,
 }
 
 /// The state of the cluster.
@@ -124,6 +130,7 @@ pub(crate) fn status(
         leads: 0,
         replicas: 0,
         in_sync: 0,
+        eligible_leader: 0,
     });
     let mut status = Status {
         cluster_id: image.cluster_id().unwrap_or_default().to_owned(),
@@ -142,8 +149,8 @@ pub(crate) fn status(
     // Only the first partitions that need attention are named, so topics of users come before internal ones.
     let (own, made): (Vec<_>, Vec<_>) = image.topics().partition(|topic| is_internal(&topic.name));
     for topic in made.into_iter().chain(own) {
-        for (index, now) in topic.partitions.iter().enumerate() {
-            status.count(topic, index, now, min_insync(topic, now), quorum.is_there);
+        for (index, now) in (0..).zip(topic.partitions.iter()) {
+            status.count(topic, index, now, min_insync(topic, now), quorum);
         }
     }
     status
@@ -153,24 +160,28 @@ impl Status {
     fn count(
         &mut self,
         topic: &TopicImage,
-        index: usize,
+        index: i32,
         now: &PartitionState,
         min_insync: usize,
-        is_there: &dyn Fn(i32) -> bool,
+        quorum: Quorum<'_>,
     ) {
-        let is_led = is_led(now, is_there);
+        let is_led = is_led(now, quorum.is_there);
+        let isr = (quorum.reported_isr)(topic, index, now);
+        let is_needed = is_led || is_of_clients(topic);
         for node in &mut self.nodes {
             node.leads += usize::from(is_led && now.leader == Some(node.id));
             node.replicas += usize::from(now.replicas.contains(&node.id));
-            node.in_sync += usize::from(now.isr.contains(&node.id));
+            node.in_sync += usize::from(isr.in_sync.contains(&node.id));
+            node.eligible_leader +=
+                usize::from(is_needed && isr.eligible_leaders.contains(&node.id));
         }
-        if !is_led && is_of_clients(topic) {
+        if is_needed && !is_led {
             self.without_leader.add(topic, index);
         }
-        if now.isr.len() < now.min_isr_size(min_insync) {
+        if is_needed && isr.is_below_minimum(now, min_insync) {
             self.below_minimum.add(topic, index);
         }
-        if now.settled().any(|node| !now.isr.contains(&node)) {
+        if is_needed && isr.is_under_replicated(now) {
             self.behind.add(topic, index);
         }
         if now.is_moving() {
@@ -223,10 +234,14 @@ pub(crate) fn reasons_to_keep(
     let mut below = Named::default();
     let mut more_replicas = MoreReplicas::default();
     for topic in image.topics().filter(|topic| is_of_clients(topic)) {
-        for (index, now) in topic.partitions.iter().enumerate() {
-            let left = now.isr.iter().filter(is_left).count();
+        for (index, now) in (0..).zip(topic.partitions.iter()) {
+            if !now.isr.contains(&node) {
+                continue;
+            }
+            let isr = (quorum.reported_isr)(topic, index, now);
+            let left = isr.in_sync.iter().filter(|other| **other != node).count();
             let needed = now.min_isr_size(min_insync(topic, now)).max(1);
-            if now.isr.contains(&node) && left < needed {
+            if left < needed {
                 below.add(topic, index);
                 more_replicas.add(topic, now, needed, nodes);
             }
@@ -284,6 +299,8 @@ impl fmt::Display for MoreReplicas<'_> {
 
 #[cfg(test)]
 mod tests {
+    use dlog_metadata::record::ReportedIsr;
+
     use super::*;
     use crate::tests::{apply, registered, serves, topic_records};
 
@@ -308,6 +325,7 @@ mod tests {
             controller: Some(1),
             has_majority,
             is_there: &|node| !gone.contains(&node),
+            reported_isr: &|_, _, now| ReportedIsr::of(now, |node| !gone.contains(&node), &[]),
         })
     }
 
@@ -371,7 +389,12 @@ mod tests {
         let status = with_quorum(true, &[3], |quorum| status(&image, quorum, TWO));
         let lives: Vec<_> = status.nodes.iter().map(|node| node.life).collect();
         assert_eq!(lives[1..], [BrokerLife::Active, BrokerLife::Fenced]);
-        assert_eq!((status.without_leader.count, status.behind.count), (2, 2));
+        assert_eq!((status.without_leader.count, status.behind.count), (2, 4));
+        assert_eq!(status.below_minimum.examples, ["t-3"]);
+        assert_eq!(
+            (status.nodes[2].in_sync, status.nodes[2].eligible_leader),
+            (0, 2)
+        );
         assert_eq!(status.without_leader.examples, ["t-2", "t-3"]);
         assert_eq!(status.nodes[2].leads, 0);
         let first = &status.nodes[0];

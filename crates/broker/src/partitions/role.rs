@@ -542,6 +542,14 @@ impl Partition {
         next
     }
 
+    /// The followers in the ISR that lack records before `overdue`. Empty unless this node leads in `epoch`.
+    pub(crate) fn lagging_followers(&self, epoch: i32, overdue: i64) -> Vec<NodeId> {
+        match &*self.roles.role_state.lock() {
+            RoleState::Lead(leads) if leads.epoch() == epoch => leads.lagging(overdue),
+            _ => Vec::new(),
+        }
+    }
+
     /// Has the other replicas take over, since this node cannot write to the partition any more.
     pub(super) fn give_up(self: &Arc<Self>) {
         if self.standing().state.replicas.len() > 1 {

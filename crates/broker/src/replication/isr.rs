@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
+use super::lagging::Overdue;
 use crate::cluster::{Answer, Command, IsrProposal};
 use crate::host::HostState;
 use crate::partitions::{Partition, Uncommitted};
@@ -101,8 +102,13 @@ pub(super) async fn give_up(state: Arc<HostState>, mut broken: UnboundedReceiver
     }
 }
 
-/// Checks partitions some time after an append: followers that lack its records by then leave the ISR.
-pub(super) async fn expire(state: Arc<HostState>, mut uncommitted: UnboundedReceiver<Uncommitted>) {
+/// Checks partitions some time after an append: followers that lack its records by then leave the ISR. Their
+/// partitions go to `overdue`, because they may have to stay.
+pub(super) async fn expire(
+    state: Arc<HostState>,
+    mut uncommitted: UnboundedReceiver<Uncommitted>,
+    overdue: UnboundedSender<Overdue>,
+) {
     let next = async {
         while let Some(Uncommitted {
             partition,
@@ -114,6 +120,10 @@ pub(super) async fn expire(state: Arc<HostState>, mut uncommitted: UnboundedRece
             tokio::time::sleep_until(since + Duration::from_millis(lag)).await;
             let next = partition.expire_followers(end, |node, epoch| state.serves(node, epoch));
             state.replication.carry_out(&partition, next);
+            if let Some(late) = Overdue::of(partition, end) {
+                // The receiver ends with the server.
+                let _ = overdue.send(late);
+            }
         }
     };
     tokio::select! {

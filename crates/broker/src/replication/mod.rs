@@ -13,6 +13,7 @@
 //! * `upstream`: the tasks for one leader.
 //! * `replacement`: replaces damaged replicas.
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
+//! * `lagging`: announces the followers that lag and must stay in the ISR.
 //! * `throttled`: the replicas to which the throttles apply.
 //!
 //! [`crate::partitions`] has the role of each partition, and `dlog-replication` the decisions.
@@ -24,6 +25,7 @@ mod compacted;
 mod copy;
 mod fetcher;
 mod isr;
+mod lagging;
 mod replacement;
 mod throttled;
 mod upstream;
@@ -197,7 +199,9 @@ fn spend(throttle: &Mutex<Throttle>, state: &HostState, bytes: usize, rate: i64)
 pub(crate) fn start(state: &Arc<HostState>, receivers: AlertReceivers) {
     let runtime = &state.runtime;
     runtime.spawn(isr::propose(state.clone(), receivers.proposals));
-    runtime.spawn(isr::expire(state.clone(), receivers.uncommitted));
+    let (overdue, to_announce) = mpsc::unbounded_channel();
+    runtime.spawn(isr::expire(state.clone(), receivers.uncommitted, overdue));
+    runtime.spawn(lagging::run(state.clone(), to_announce));
     runtime.spawn(isr::give_up(state.clone(), receivers.broken));
     runtime.spawn(replacement::begin(state.clone(), receivers.damaged));
 }

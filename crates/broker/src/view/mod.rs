@@ -197,9 +197,11 @@ async fn check_majority(state: &BrokerState) {
 async fn publish_changes(state: &Arc<BrokerState>) {
     let view = &state.view;
     let (mut answers, mut metadata) = (view.answers.subscribe(), state.cluster.controller.watch());
+    let mut lagging = state.cluster.lagging.subscribe();
     loop {
         view.watched.until_recent().await;
         metadata.mark_unchanged();
+        lagging.mark_unchanged();
         let known = answers.borrow_and_update().clone();
         let (round_ended, reading) = (known.round_ended, state.clone());
         let made = state.spawn_blocking(move || make_snapshot(&reading, &known));
@@ -214,6 +216,7 @@ async fn publish_changes(state: &Arc<BrokerState>) {
             biased;
             _ = answers.changed() => {}
             Ok(()) = metadata.changed() => {}
+            Ok(()) = lagging.changed() => {}
         }
     }
 }
@@ -227,6 +230,7 @@ fn make_snapshot(state: &BrokerState, answers: &Answers) -> Snapshot {
             controller: quorum.controller.filter(|_| has_majority),
             voters: quorum.voters,
             is_there: quorum.is_there,
+            reported_isr: quorum.reported_isr,
             is_internal: &is_internal,
             is_of_clients: &status::is_of_clients,
             min_insync: &min_insync,

@@ -382,6 +382,13 @@ fn print(status: &Status) -> Result<()> {
     for (what, partitions) in attention {
         print_partitions(&mut out, what, partitions)?;
     }
+    for node in status.nodes.iter().filter(|it| it.eligible_leader > 0) {
+        writeln!(
+            out,
+            "node {} is down or lags, and is an eligible leader of {} partition(s): it has all their committed records",
+            node.id, node.eligible_leader
+        )?;
+    }
     let offline = &status.offline;
     for one in &offline.examples {
         writeln!(

@@ -192,7 +192,8 @@ pub(super) async fn failover(
         )
     });
     let (mut nodes, mut without_leader) = (BTreeMap::from_iter(nodes), 0);
-    for (_, _, now) in partitions(&topics) {
+    for (topic, index, now) in partitions(&topics) {
+        let isr = caller.node().reported_isr(topic, index, now);
         let leader = now.leader.filter(|node| serving.contains(node));
         let is_new = failover
             .as_ref()
@@ -203,7 +204,7 @@ pub(super) async fn failover(
                 continue;
             };
             counts.replicas += 1;
-            counts.in_sync += usize::from(now.isr.contains(node) && serving.contains(node));
+            counts.in_sync += usize::from(isr.in_sync.contains(node));
             counts.leads += usize::from(leader == Some(*node));
             counts.new_leads += usize::from(leader == Some(*node) && is_new);
         }

@@ -121,6 +121,18 @@ pub(super) fn partitions(
     })
 }
 
+/// The in-sync replicas of a partition, by id.
+pub(super) fn sorted_in_sync(
+    caller: &Caller,
+    topic: &TopicImage,
+    index: i32,
+    now: &PartitionImage,
+) -> Vec<i32> {
+    let mut in_sync = caller.node().reported_isr(topic, index, now).in_sync;
+    in_sync.sort_unstable();
+    in_sync
+}
+
 fn replicas_on(topics: &[Arc<TopicImage>], node: i32) -> usize {
     partitions(topics)
         .filter(|it| it.2.replicas.contains(&node))
@@ -139,7 +151,7 @@ pub(super) async fn list(caller: Caller, Params(query): Params<PageQuery>) -> Js
             replicas: now.replicas.clone(),
             adding: now.adding.clone(),
             removing: now.removing.clone(),
-            in_sync: now.isr.iter().copied().collect(),
+            in_sync: sorted_in_sync(&caller, topic, partition, now),
         });
     let moves: Vec<_> = moves.collect();
     let targets = moves.iter().flat_map(|it| it.adding.iter().copied());

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::caller::{Caller, ends_of};
 use super::error::Result;
+use super::moves::sorted_in_sync;
 use super::nodes::PageQuery;
 use super::topics::{self, MAX_LISTED_GROUPS, TopicRow};
 use super::wire::{InPath, Long, Page, Params};
@@ -92,19 +93,27 @@ pub(super) async fn read(
         summary: summary.map(|it| topics::row(&caller, &snapshot, it, MAX_LISTED_GROUPS)),
         partition_count: topic.partitions.len(),
         partitions: rows
-            .map(|((index, now), ends)| partition_row(index, now, ends))
+            .map(|((index, now), ends)| {
+                let in_sync = sorted_in_sync(&caller, &topic, index, now);
+                partition_row(index, now, in_sync, ends)
+            })
             .collect(),
         page,
         missing_rights: caller.missing_rights(Resource::topic(&name)),
     }))
 }
 
-fn partition_row(partition: i32, now: &PartitionImage, ends: Option<Ahead>) -> PartitionRow {
+fn partition_row(
+    partition: i32,
+    now: &PartitionImage,
+    in_sync: Vec<i32>,
+    ends: Option<Ahead>,
+) -> PartitionRow {
     PartitionRow {
         partition,
         leader: now.leader,
         replicas: now.replicas.clone(),
-        in_sync: now.isr.iter().copied().collect(),
+        in_sync,
         is_moving: now.is_moving(),
         start: ends.map(|ends| Long(ends.start)),
         end: ends.map(|ends| Long(ends.end)),

@@ -114,6 +114,7 @@ pub mod tests {
             leads: 0,
             replicas: 0,
             in_sync: 0,
+            eligible_leader: 0,
         };
         let status = Status {
             cluster_id: "demo".to_owned(),
