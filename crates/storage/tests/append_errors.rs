@@ -2,7 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dlog_storage::disk::{SimDisk, SimFault};
@@ -94,6 +95,49 @@ fn all_batches_are_appended_or_none() {
         assert_eq!(values(&log), expected, "capacity {capacity}, reopened");
     }
     assert!((50..500).contains(&refused), "{refused} were refused");
+}
+
+/// Runs `work` on a log with two unsynced records. During its first sync, another thread undoes an append. The first sync that
+/// reaches the disk loses the records, and only that sync gets the error.
+fn sync_during_an_undo(work: impl FnOnce(&Log) -> Result<(), StorageError>) {
+    let disk = SimDisk::new();
+    let log = open(&disk, config());
+    log.append(None, Some(b"synced")).unwrap();
+    log.flush().unwrap();
+    log.append(None, Some(b"lost")).unwrap();
+    log.append(None, Some(b"lost")).unwrap();
+    let (appending, (thread, threads)) = ((disk.clone(), log.clone()), mpsc::channel());
+    disk.before_next_sync(move || {
+        let ((disk, log), (done, ends)) = (appending, mpsc::channel::<()>());
+        // The first batch fits into the segment, and the file of the next segment cannot be created.
+        disk.set_fault(SimFault {
+            no_descriptors: Some((0, 1)),
+            sync_loses_at: Some(0),
+            ..SimFault::default()
+        });
+        let two = [batch(&[1; 10], 1), batch(&[2; 300], 2)].concat();
+        let append = move || {
+            log.append_batches(two.into(), LEADER).unwrap_err();
+            drop(done);
+        };
+        thread.send(std::thread::spawn(append)).unwrap();
+        // A correct undo waits for this sync, so its end cannot be awaited.
+        ends.recv_timeout(Duration::from_millis(300)).unwrap_err();
+    });
+    let result = work(&log);
+    threads.recv().unwrap().join().unwrap();
+    assert!(result.is_err(), "it succeeded without the records");
+    assert_eq!(log.durable_end(), 1);
+}
+
+#[test]
+fn an_undo_does_not_take_the_error_of_a_flush() {
+    sync_during_an_undo(|log| log.flush());
+}
+
+#[test]
+fn an_undo_does_not_take_the_error_of_a_truncation() {
+    sync_during_an_undo(|log| log.truncate_to(2).map(drop));
 }
 
 /// The new segment cannot be created; what fits into the old one still goes there, and is found.

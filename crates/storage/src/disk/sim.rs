@@ -59,15 +59,16 @@ struct State {
     file_syncs: u64,
     opens: u64,
     open_files: usize,
-    before_read: Option<ReadHook>,
+    before_read: Option<Hook>,
+    before_sync: Option<Hook>,
 }
 
 /// A function that a test runs in the middle of another thread's work.
-struct ReadHook(Box<dyn FnOnce() + Send>);
+struct Hook(Box<dyn FnOnce() + Send>);
 
-impl std::fmt::Debug for ReadHook {
+impl std::fmt::Debug for Hook {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ReadHook")
+        f.write_str("Hook")
     }
 }
 
@@ -89,7 +90,12 @@ impl SimDisk {
 
     /// Runs `hook` just before the next read of a file, to produce a race reliably.
     pub fn before_next_read(&self, hook: impl FnOnce() + Send + 'static) {
-        self.state.lock().before_read = Some(ReadHook(Box::new(hook)));
+        self.state.lock().before_read = Some(Hook(Box::new(hook)));
+    }
+
+    /// Runs `hook` at the beginning of the next sync of a file, to produce a race reliably.
+    pub fn before_next_sync(&self, hook: impl FnOnce() + Send + 'static) {
+        self.state.lock().before_sync = Some(Hook(Box::new(hook)));
     }
 
     /// Number of opens of files and folders since the fault was set.
@@ -437,7 +443,7 @@ impl DiskFile for SimFile {
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let hook = self.disk.state.lock().before_read.take();
-        if let Some(ReadHook(run)) = hook {
+        if let Some(Hook(run)) = hook {
             run();
         }
         self.disk.state.lock().power()?;
@@ -450,6 +456,10 @@ impl DiskFile for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        let hook = self.disk.state.lock().before_sync.take();
+        if let Some(Hook(run)) = hook {
+            run();
+        }
         let mut state = self.disk.state.lock();
         state.sync_fault()?;
         let loses = state.fault.sync_loses_at == Some(state.file_syncs);

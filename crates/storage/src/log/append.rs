@@ -305,7 +305,8 @@ impl LogCore {
             .into_iter()
             .rev()
             .try_for_each(|later| later.remove())
-            .and_then(|()| active.truncate(writer.next_offset, undo_point.size));
+            .and_then(|()| active.truncate(writer.next_offset, undo_point.size))
+            .and_then(|()| self.sync_alone(|| active.sync()));
         if let Err(error) = undone {
             self.go_offline(&error);
         }

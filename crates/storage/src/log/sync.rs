@@ -216,11 +216,16 @@ impl LogCore {
         self.sync_target(&target, &self.open_target(&target)?)
     }
 
-    /// Syncs the files. A failure takes the log offline before the next sync begins.
     fn sync_target(&self, target: &FlushTarget, open: &OpenTarget<'_>) -> Result<()> {
+        self.sync_alone(|| self.sync_files(target, open))
+    }
+
+    /// Runs work that syncs segments while no other such work runs. A failed sync takes the log offline before the next one begins.
+    /// Each sync of a segment goes through here, unless its caller holds both `flushing` and `writer`.
+    pub(super) fn sync_alone(&self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
         let _syncing = self.syncing.lock();
         self.check_online()?;
-        self.offline_on_failed_sync(self.sync_files(target, open))
+        self.offline_on_failed_sync(sync())
     }
 
     fn sync_files(&self, target: &FlushTarget, open: &OpenTarget<'_>) -> Result<()> {

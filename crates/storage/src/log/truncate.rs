@@ -199,8 +199,7 @@ impl LogCore {
             (unsynced, unstored, epochs)
         };
         for segment in unsynced.iter().chain([&target.segment]) {
-            let file = segment.file()?;
-            file.sync_data().context("sync", segment.path())?;
+            self.sync_alone(|| segment.sync())?;
         }
         self.store_sealed(&unstored, checkpoint)?;
         target.segment.store_aborted()?;

@@ -311,7 +311,7 @@ impl Segment {
         self.note_stored(NONE_STORED);
     }
 
-    /// Truncates the segment and its file to `position`; the next record gets `offset`.
+    /// Truncates the segment and its file to `position`; the next record gets `offset`. The caller syncs the file.
     pub(crate) fn truncate(&self, offset: i64, position: u64) -> Result<()> {
         let file = self.file()?;
         let mut slot = self.indexes.index.write();
@@ -322,8 +322,12 @@ impl Segment {
         *self.times.lock() = None;
         self.sealed.store(false, Ordering::Release);
         self.note_stored(NONE_STORED);
-        file.set_len(position).context("truncate", &self.path)?;
-        file.sync_data().context("sync", &self.path)
+        file.set_len(position).context("truncate", &self.path)
+    }
+
+    /// Syncs the file.
+    pub(crate) fn sync(&self) -> Result<()> {
+        self.file()?.sync_data().context("sync", &self.path)
     }
 
     /// Removes the files, the log file first: if a crash leaves an index without a log, the next open
