@@ -18,6 +18,10 @@ const COMPLETE_COUNT_VERSION: i16 = 1;
 /// The count of finished deliveries where a version does not have it, or where it is not known.
 const UNKNOWN_COUNT: i32 = -1;
 
+/// Id and epoch of the current leader in an answer that names none. Kafka sends 0 for both. After any error of a partition,
+/// franz-go then asks node 0 for that partition, and gets no more records.
+pub const NO_LEADER: i32 = -1;
+
 /// Acknowledgements of consecutive offsets.
 #[derive(Clone, Debug)]
 pub struct AcknowledgementBatch {
@@ -289,8 +293,8 @@ pub fn share_acknowledge_reply(
                 out.i32(*index);
                 out.i16(*code);
                 out.opt_str(*message, "message");
-                // No other leader is known.
-                out.i64(0);
+                out.i32(NO_LEADER);
+                out.i32(NO_LEADER);
                 out.end();
             });
         });
