@@ -200,6 +200,28 @@ async fn members_share_a_partition_and_acknowledge() {
     server.broker.shutdown().await.unwrap();
 }
 
+/// franz-go follows the leader in each answer with an error. It would wait for node 0 forever.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_of_a_partition_names_no_other_leader() {
+    let server = start().await;
+    let (_client, topic) = ten_records(&server).await;
+    let mut a = Member::join(&server, "a", topic).await;
+    a.fetch(2, &[]).await;
+    let answer = a.acknowledge(1, &[(8, 9, ACCEPT)]).await;
+    let refused = &answer.responses[0].partitions[0];
+    let leader = &refused.current_leader;
+    assert_ne!(refused.error_code, 0);
+    assert_eq!((leader.leader_id, leader.leader_epoch), (-1, -1));
+
+    let mut b = Member::join(&server, "b", Uuid::from_u128(7)).await;
+    let answer = b.client.call(1, &b.request(0, 2, &[])).await;
+    let refused = &answer.responses[0].partitions[0];
+    let leader = &refused.current_leader;
+    assert_ne!(refused.error_code, 0);
+    assert_eq!((leader.leader_id, leader.leader_epoch), (-1, -1));
+    server.broker.shutdown().await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_has_its_rules() {
     let server = start().await;

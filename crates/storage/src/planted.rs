@@ -36,11 +36,13 @@ pub enum Fault {
     CompactionDuringCopy,
     /// A follower keeps waiting for the answer to a fetch, although the leader has started again.
     StaleFetch,
+    /// The answer to a share fetch names node 0 as the leader of each partition.
+    ShareLeaderZero,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -56,6 +58,7 @@ impl Fault {
         Self::ReusedSegmentName,
         Self::CompactionDuringCopy,
         Self::StaleFetch,
+        Self::ShareLeaderZero,
     ];
 }
 

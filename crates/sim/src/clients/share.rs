@@ -174,6 +174,15 @@ async fn run_once(shared: &Shared, group: &ShareGroup) -> Result<(), ClientError
     }
 }
 
+/// After any error of a partition, franz-go fetches it from the node that the answer names, unless that is -1. The ids of the
+/// simulated nodes begin at 1, so such a member would wait for node 0 forever.
+fn check_leader_hint(error_code: i16, leader: i32) {
+    assert!(
+        error_code == 0 || leader != 0,
+        "error {error_code} sends a member of a share group to node 0, which does not exist"
+    );
+}
+
 struct Member<'a> {
     group: &'a ShareGroup,
     coordinator: Arc<Connection>,
@@ -263,6 +272,7 @@ impl Member<'_> {
         self.session += 1;
         let mut got = Vec::new();
         for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+            check_leader_hint(partition.error_code, partition.current_leader.leader_id);
             ClientError::check(
                 partition.error_code,
                 what,
@@ -334,8 +344,12 @@ impl Member<'_> {
         let what = || "acknowledging".to_owned();
         ClientError::check(answer.error_code, what, answer.error_message.as_deref())?;
         let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        let refused = partitions.filter(|partition| partition.error_code != 0);
-        Ok(refused.map(|partition| partition.partition_index).collect())
+        let mut refused = BTreeSet::new();
+        for partition in partitions.filter(|partition| partition.error_code != 0) {
+            check_leader_hint(partition.error_code, partition.current_leader.leader_id);
+            refused.insert(partition.partition_index);
+        }
+        Ok(refused)
     }
 
     async fn leave(mut self) -> Result<(), ClientError> {

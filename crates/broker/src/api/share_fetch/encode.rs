@@ -4,10 +4,12 @@
 use bytes::{BufMut, BytesMut};
 use dlog_share::Acquired;
 use dlog_storage::SliceBytes;
+use dlog_storage::planted::{Fault, is_planted};
 use uuid::Uuid;
 
 use crate::net::reply::{Reply, ReplyPart};
 use crate::share::ShareRefusal;
+use dlog_protocol::newer::share::NO_LEADER;
 use dlog_protocol::{ProtocolError, RawRequest, put_varint};
 
 /// The result for one partition.
@@ -49,8 +51,11 @@ impl Pieces {
         self.buffer.put_i32(answer.index);
         self.refusal(answer.error);
         self.refusal(answer.acknowledge_error);
-        // No other leader is known.
-        self.buffer.put_i64(0);
+        let is_wrong = is_planted(Fault::ShareLeaderZero);
+        let leader = if is_wrong { 0 } else { NO_LEADER };
+        // The id and the epoch of the current leader.
+        self.buffer.put_i32(leader);
+        self.buffer.put_i32(leader);
         self.no_tags();
         self.records(&answer.records);
         self.varint(answer.acquired.len() + 1);
