@@ -642,3 +642,39 @@ fn a_failed_sync_leaves_no_gap_in_the_copy_of_a_compacted_log() {
         }
     }
 }
+
+#[test]
+fn the_offsets_in_gaps_are_counted_in_each_stored_form() {
+    const GAP: i64 = 1_000_000_000;
+    let log = open(&SimDisk::new(), config());
+    let empty = |offsets: i32| {
+        let batch = BatchBuilder::new().last_offset_delta(offsets - 1);
+        log.append_batches(batch.build().unwrap(), LEADER).unwrap();
+    };
+    fill(&log, 5, 5, 1);
+    let first_gap = log.log_end_offset();
+    empty(1_000_000_000);
+    assert_eq!(log.offsets_in_gaps(0).unwrap(), GAP);
+    put(&log, "between", Some("1"), 1);
+    // This range is too short for a gap.
+    empty(1000);
+    put(&log, "later", Some("1"), 1);
+    (0..4).for_each(|_| empty(250_000_000));
+    let last = put(&log, "last", Some("1"), 1);
+    fill(&log, 40, 5, 1);
+    let check = || {
+        let starts = [0, first_gap, first_gap + 50, first_gap + GAP, last];
+        let found = starts.map(|from| log.offsets_in_gaps(from).unwrap());
+        // Compaction may remove the records before the first gap.
+        assert!(
+            (2 * GAP..=2 * GAP + first_gap).contains(&found[0]),
+            "{found:?}"
+        );
+        assert_eq!(found[1..], [2 * GAP, 2 * GAP - 50, GAP, 0]);
+    };
+    assert_eq!(log.offsets_in_gaps(0).unwrap(), 2 * GAP);
+    check();
+    log.checkpoint().unwrap();
+    compact(&log, i64::MAX / 2);
+    check();
+}

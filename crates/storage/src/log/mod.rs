@@ -3,7 +3,7 @@
 //! [`Log`] is the type that a program embeds and that the broker drives. Its methods are in the files
 //! beside this one: `open` (recovery), `append`, `acknowledge`, `read`, `sync` (flush, checkpoint, close),
 //! `trim` (retention, delete-records), `truncate`, `compact`, `transactions` (last stable offset, end markers),
-//! `role` (which leader epoch may append), `commit` (high watermark).
+//! `role` (which leader epoch may append), `commit` (high watermark), `gaps` (long ranges without records).
 //!
 //! # Locks
 //!
@@ -36,6 +36,7 @@ mod append;
 mod commit;
 mod compact;
 mod embedded;
+mod gaps;
 mod history;
 mod listing;
 mod open;

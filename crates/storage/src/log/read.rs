@@ -212,7 +212,7 @@ impl LogCore {
     }
 
     /// The frame that holds `from`, or the next one if compaction removed that offset.
-    fn frame_at<'a>(
+    pub(super) fn frame_at<'a>(
         &self,
         segments: &'a SegmentList,
         from: i64,
@@ -280,7 +280,7 @@ impl LogCore {
         Err(segment.damaged(position, reason))
     }
 
-    fn check_range(&self, from: i64) -> Result<LogPosition> {
+    pub(super) fn check_range(&self, from: i64) -> Result<LogPosition> {
         let (start, end) = (self.log_start_offset(), self.ends.lock().end);
         if from < start || from > end.offset {
             return Err(StorageError::OffsetOutOfRange {
