@@ -47,9 +47,22 @@ pub struct Ahead {
     /// The offset of the next record, if its time was wanted and there is one. Earlier releases do not send it.
     #[serde(rename = "n", default, skip_serializing_if = "Option::is_none")]
     pub next: Option<i64>,
+    /// Number of offsets after the position that lie in gaps of recoveries, if there are any. Earlier releases do not send it.
+    #[serde(rename = "g", default, skip_serializing_if = "Option::is_none")]
+    pub gaps: Option<i64>,
 }
 
 impl Ahead {
+    /// The lag of a group at `offset`, in records. `done` is the number of later records that members of a share group have finished.
+    /// Deleted records do not count.
+    pub fn unread(&self, offset: i64, done: i64) -> i64 {
+        // The log start may have passed finished records. They must not be subtracted twice.
+        let first = offset.saturating_add(done).max(self.start);
+        // A share group finishes a gap as a whole when it reads past it. Then `done` includes the gap.
+        let gaps = self.gaps.filter(|gaps| done < gaps / 2).unwrap_or(0);
+        self.end.saturating_sub(first).saturating_sub(gaps).max(0)
+    }
+
     /// The offset of the next record, if it is the first one of the oldest open transaction.
     pub fn waits_at(&self) -> Option<i64> {
         self.stable.filter(|stable| self.next == Some(*stable))
