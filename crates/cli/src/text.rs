@@ -1,12 +1,17 @@
-//! Text as editors, spreadsheets and shells save it: byte-order marks, and UTF-16.
+//! Text as editors, spreadsheets and shells save it: byte-order marks, UTF-16 and line ends. `escape` makes text safe to print.
 //!
 //! A file without a mark is UTF-8, or bytes without an encoding. It is never decoded by a guess.
+
+mod escape;
 
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncBufRead, AsyncRead, ReadBuf};
+
+pub(crate) use escape::write_line;
+pub use escape::{Escaped, is_hidden, write_escaped};
 
 /// An encoding that a byte-order mark stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -202,6 +207,11 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
         Some(rest) => rest.to_owned(),
         None => text,
     })
+}
+
+/// Replaces each CR LF, and each CR alone, by LF.
+pub fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 /// Reads UTF-16 as UTF-8.
