@@ -21,6 +21,7 @@ mod history_crash;
 mod history_generated;
 mod history_planted;
 mod hostile;
+mod lag;
 mod log_command;
 mod lost_copies;
 mod node_changes;

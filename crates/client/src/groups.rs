@@ -9,7 +9,6 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
 use kafka_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup};
-use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -19,15 +18,15 @@ use kafka_protocol::messages::offset_delete_request::{
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, ConsumerGroupDescribeRequest, DeleteGroupsRequest,
-    DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, GroupId, ListGroupsRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, ShareGroupDescribeRequest,
-    TopicName, describe_groups_response,
+    DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest,
+    OffsetFetchRequest, ShareGroupDescribeRequest, TopicName, describe_groups_response,
 };
 use kafka_protocol::protocol::StrBytes;
 
 use crate::cluster::Client;
 use crate::connection::{Connection, text};
 use crate::error::{ClientError, Result};
+use crate::lag::LAG_TAG;
 
 /// A group in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,17 +91,19 @@ pub struct CommittedOffset {
     pub leader_epoch: i32,
     /// The client's free text.
     pub metadata: String,
+    /// Records that the group has still to read, if the coordinator has measured them.
+    pub lag: Option<i64>,
 }
 
 /// Committed offsets by topic and partition.
 pub type CommittedOffsets = BTreeMap<(String, i32), CommittedOffset>;
 
-fn id(group: &str) -> GroupId {
+pub(crate) fn id(group: &str) -> GroupId {
     GroupId(text(group))
 }
 
 /// The single group of an answer.
-fn only<G>(groups: Vec<G>, what: &impl Fn() -> String) -> Result<G> {
+pub(crate) fn only<G>(groups: Vec<G>, what: &impl Fn() -> String) -> Result<G> {
     let first = groups.into_iter().next();
     first.ok_or_else(|| ClientError::Incomplete { what: what() })
 }
@@ -150,38 +151,6 @@ impl Client {
     pub async fn committed(&self, group: &str) -> Result<CommittedOffsets> {
         self.ask_group(group, |coordinator| committed(coordinator, group))
             .await
-    }
-
-    /// The start offset of a share group in each partition. All records before it are processed; some after it may be, too.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn share_offsets(&self, group: &str) -> Result<CommittedOffsets> {
-        let asked = DescribeShareGroupOffsetsRequestGroup::default()
-            .with_group_id(id(group))
-            .with_topics(None);
-        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]);
-        let ask = async |coordinator: Arc<Connection>| {
-            let answer = coordinator.call(&request, 0).await?;
-            let what = || format!("offsets of group {group}");
-            let found = only(answer.groups, &what)?;
-            ClientError::check(found.error_code, what, found.error_message.as_deref())?;
-            let mut begins = CommittedOffsets::new();
-            for topic in found.topics {
-                // A partition that the group has not read yet has no start offset.
-                let begun = topic.partitions.iter().filter(|one| one.start_offset >= 0);
-                begins.extend(begun.map(|one| {
-                    let offset = CommittedOffset {
-                        offset: one.start_offset,
-                        leader_epoch: one.leader_epoch,
-                        metadata: String::new(),
-                    };
-                    ((topic.topic_name.to_string(), one.partition_index), offset)
-                }));
-            }
-            Ok(begins)
-        };
-        self.ask_group(group, ask).await
     }
 
     /// Sets offsets of a group without members.
@@ -331,10 +300,17 @@ pub(crate) async fn committed(
     coordinator: Arc<Connection>,
     group: &str,
 ) -> Result<CommittedOffsets> {
-    let asked = OffsetFetchRequestGroup::default()
-        .with_group_id(id(group))
-        .with_topics(None);
-    let request = OffsetFetchRequest::default().with_groups(vec![asked]);
+    let asked = OffsetFetchRequestGroup::default().with_group_id(id(group));
+    fetch_offsets(coordinator, asked).await
+}
+
+/// Fetches the offsets of a group in all topics.
+pub(crate) async fn fetch_offsets(
+    coordinator: Arc<Connection>,
+    asked: OffsetFetchRequestGroup,
+) -> Result<CommittedOffsets> {
+    let group = asked.group_id.to_string();
+    let request = OffsetFetchRequest::default().with_groups(vec![asked.with_topics(None)]);
     let answer = coordinator.call(&request, 9).await?;
     let what = || format!("offsets of group {group}");
     let found = only(answer.groups, &what)?;
@@ -343,7 +319,9 @@ pub(crate) async fn committed(
     for topic in found.topics {
         for partition in topic.partitions {
             ClientError::check(partition.error_code, what, None)?;
+            let lag = partition.unknown_tagged_fields.get(&LAG_TAG);
             let offset = CommittedOffset {
+                lag: lag.and_then(|lag| lag.first_chunk().copied().map(i64::from_be_bytes)),
                 offset: partition.committed_offset,
                 leader_epoch: partition.committed_leader_epoch,
                 metadata: partition.metadata.unwrap_or_default().to_string(),

@@ -19,6 +19,7 @@ mod error;
 mod fetcher;
 mod group_consumer;
 mod groups;
+mod lag;
 mod last;
 mod login;
 pub mod partitioner;
@@ -46,6 +47,7 @@ pub use group_consumer::{GroupConsumer, GroupConsumerConfig, GroupEvent, Subscri
 pub use groups::{
     CommittedOffset, CommittedOffsets, GroupInfo, GroupMember, ListedGroup, Partitions,
 };
+pub use lag::LAG_TAG;
 pub use login::ClientLogin;
 pub use pending_starts::PendingStarts;
 pub use pool::{Lease, LeaseError, Pool};

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use dlog_client::LAG_TAG;
 use dlog_groups::{FetchedOffset, GroupCoordinator, GroupError};
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
@@ -20,6 +21,7 @@ use super::permission::check_group;
 use super::{Context, text};
 use crate::access::Rights;
 use crate::net::reply::Outcome;
+use crate::observe::lag::{self, Position};
 use dlog_protocol::{ProtocolError, RawRequest, newer};
 
 /// Several groups in one request from this version on.
@@ -140,6 +142,7 @@ async fn answer(
                 answer_group(ctx, rights, group, request.require_stable).await
             });
         }
+        add_lags(ctx, &request.groups, &mut groups).await;
         return OffsetFetchResponse::default().with_groups(groups);
     }
     let asked: Asked = request.topics.map(|topics| {
@@ -176,6 +179,42 @@ async fn answer(
             OffsetFetchResponse::default().with_topics(topics.collect())
         }
         Err(error) => OffsetFetchResponse::default().with_error_code(error.code()),
+    }
+}
+
+/// Adds the lag to the offsets of those groups that ask for it with [`LAG_TAG`].
+async fn add_lags(
+    ctx: &Context,
+    asked: &[OffsetFetchRequestGroup],
+    answers: &mut [OffsetFetchResponseGroup],
+) {
+    let groups = asked.iter().zip(answers);
+    let groups = groups.filter(|(asked, _)| asked.unknown_tagged_fields.contains_key(&LAG_TAG));
+    let (mut positions, mut fields) = (Vec::new(), Vec::new());
+    for topic in groups.flat_map(|(_, answer)| &mut answer.topics) {
+        let Some(id) = ctx.state.image().topic(&topic.name).map(|it| it.id) else {
+            continue;
+        };
+        let offsets = topic.partitions.iter_mut();
+        for offset in offsets.filter(|it| it.error_code == 0 && it.committed_offset >= 0) {
+            let position = Position {
+                topic: id,
+                partition: offset.partition_index,
+                offset: offset.committed_offset,
+                wants_time: true,
+            };
+            positions.push((position, 0));
+            fields.push(&mut offset.unknown_tagged_fields);
+        }
+    }
+    if positions.is_empty() {
+        return;
+    }
+    for (fields, lag) in fields
+        .into_iter()
+        .zip(lag::unread(&ctx.state, &positions).await)
+    {
+        fields.extend(lag.map(|lag| (LAG_TAG, lag.to_be_bytes().to_vec().into())));
     }
 }
 

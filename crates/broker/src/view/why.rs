@@ -11,7 +11,7 @@ use dlog_security::acl::{Operation, Resource};
 use dlog_view::answers::{Ahead, Position};
 use dlog_view::questions::{ViewAnswer, ViewRequest};
 use dlog_view::why::{
-    Blocker, CoordinatedGroup, Explanation, Facts, Fetcher, KeySample, Log, Member, Partition,
+    Blocker, CoordinatedGroup, Explanation, Facts, Fetcher, KeySample, Member, Partition,
     ReportedOffset, hot_partition, why,
 };
 use kafka_protocol::ResponseError;
@@ -76,7 +76,9 @@ pub(crate) async fn explain(
     );
     facts.fetchers = fetchers;
     for (partition, ahead) in facts.partitions.iter_mut().zip(&ahead) {
-        partition.log = ahead.map(|it| log_of(it, state.now_ms()));
+        if let Some(ahead) = ahead {
+            partition.set_log(ahead, state.now_ms());
+        }
     }
     add_blockers(state, rights, &mut facts, &ahead).await;
     // All callers share the samples, so these have all topics.
@@ -194,14 +196,6 @@ fn facts_of(state: &BrokerState, group: &CoordinatedGroup, offsets: &[ReportedOf
         is_cut,
         rebalances: group.rebalances.clone(),
         ..Facts::default()
-    }
-}
-
-fn log_of(ahead: Ahead, now_ms: i64) -> Log {
-    Log {
-        start: ahead.start,
-        end: ahead.end,
-        age_ms: ahead.since_ms.map(|ms| now_ms.saturating_sub(ms).max(0)),
     }
 }
 

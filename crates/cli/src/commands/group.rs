@@ -8,10 +8,13 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args, Subcommand};
-use dlog_client::{Client, CommittedOffsets, GroupInfo, ListedGroup, Partitions, Position};
+use dlog_client::{
+    Client, CommittedOffset, CommittedOffsets, GroupInfo, ListedGroup, Partitions, Position,
+};
 use serde_json::json;
 
 use super::remote::{self, EXIT_CODES, RemoteArgs, now_ms, topic_partitions};
+use crate::text::write_line;
 use crate::times;
 
 /// Options of `dlog group`.
@@ -150,7 +153,7 @@ fn done(remote: &RemoteArgs, what: &str, group: &str) -> Result<()> {
         "forgotten" => "forgot offsets of",
         other => other,
     };
-    writeln!(io::stdout(), "{what} group {group}")?;
+    write_line!(io::stdout(), "{what} group {group}")?;
     Ok(())
 }
 
@@ -186,7 +189,7 @@ async fn list(
                 &group.kind
             };
             let lag = lag.map_or_else(String::new, |lag| format!("  lag {lag}"));
-            writeln!(
+            write_line!(
                 io::stdout(),
                 "{}  {}  {kind}{lag}",
                 group.group,
@@ -221,7 +224,7 @@ async fn lag_of(client: &Client, group: &ListedGroup, ends: &mut Ends) -> Result
     };
     for ((topic, partition), committed) in offsets_of(client, &group.group, &group.kind).await? {
         match ends.of(client, &topic, partition).await {
-            Some(Some(end)) => lag.records += (end - committed.offset).max(0),
+            Some(Some(end)) => lag.records += lag_at(&committed, end),
             Some(None) => lag.is_known = false,
             None => {}
         }
@@ -229,11 +232,16 @@ async fn lag_of(client: &Client, group: &ListedGroup, ends: &mut Ends) -> Result
     Ok(lag)
 }
 
+/// The lag that the coordinator has measured. Kafka and older releases measure none, so it is the distance to the end there.
+fn lag_at(committed: &CommittedOffset, end: i64) -> i64 {
+    committed.lag.unwrap_or((end - committed.offset).max(0))
+}
+
 /// The committed offsets of a group, or the start offsets of a share group.
 async fn offsets_of(client: &Client, group: &str, kind: &str) -> Result<CommittedOffsets> {
     Ok(match kind {
         "share" => client.share_offsets(group).await?,
-        _ => client.committed(group).await?,
+        _ => client.committed_with_lag(group).await?,
     })
 }
 
@@ -264,7 +272,7 @@ impl Ends {
 struct Progress {
     topic: String,
     partition: i32,
-    committed: Option<i64>,
+    committed: Option<CommittedOffset>,
     end: Option<i64>,
     member: Option<String>,
 }
@@ -272,7 +280,11 @@ struct Progress {
 impl Progress {
     /// Records that the group has still to read.
     fn lag(&self) -> Option<i64> {
-        Some((self.end? - self.committed?).max(0))
+        Some(lag_at(self.committed.as_ref()?, self.end?))
+    }
+
+    fn offset(&self) -> Option<i64> {
+        self.committed.as_ref().map(|committed| committed.offset)
     }
 }
 
@@ -309,7 +321,7 @@ async fn progress(
     let lines = all.into_iter().map(|key| Progress {
         topic: key.0.clone(),
         partition: key.1,
-        committed: committed.get(key).map(|committed| committed.offset),
+        committed: committed.get(key).cloned(),
         end: ends.get(&(key.0.as_str(), key.1)).copied(),
         member: readers.get(key).cloned(),
     });
@@ -328,39 +340,36 @@ async fn describe(remote: &RemoteArgs, client: &Client, group: &str) -> Result<(
         return remote::print_json(&as_json(&info, &progress, lag));
     }
     let mut out = io::stdout().lock();
-    write!(out, "{}  {}  {}", info.group, info.state, info.kind)?;
+    let mut head = format!("{}  {}  {}", info.group, info.state, info.kind);
     if !info.assignor.is_empty() {
-        write!(out, "  assignor {}", info.assignor)?;
+        head += &format!("  assignor {}", info.assignor);
     }
     if let Some((epoch, assignment)) = info.epochs {
-        write!(out, "  epoch {epoch}  assignment {assignment}")?;
+        head += &format!("  epoch {epoch}  assignment {assignment}");
     }
-    writeln!(out, "  members {}  lag {lag}", info.members.len())?;
+    write_line!(out, "{head}  members {}  lag {lag}", info.members.len())?;
     for member in &info.members {
-        write!(
-            out,
-            "  member {}  {} at {}",
-            member.member_id, member.client_id, member.host
-        )?;
+        let (id, client, host) = (&member.member_id, &member.client_id, &member.host);
+        let mut line = format!("  member {id}  {client} at {host}");
         if let Some(instance) = &member.instance_id {
-            write!(out, "  instance {instance}")?;
+            line += &format!("  instance {instance}");
         }
         if let Some(epoch) = member.epoch {
-            write!(out, "  epoch {epoch}")?;
+            line += &format!("  epoch {epoch}");
         }
-        writeln!(out, "  reads {}", shown(&member.assigned))?;
+        write_line!(out, "{line}  reads {}", shown(&member.assigned))?;
         if let Some(target) = member.target.as_ref().filter(|t| **t != member.assigned) {
-            writeln!(out, "    shall read {}", shown(target))?;
+            write_line!(out, "    shall read {}", shown(target))?;
         }
     }
     let number = |value: Option<i64>| value.map_or_else(|| "-".to_owned(), |v| v.to_string());
     for line in &progress {
-        writeln!(
+        write_line!(
             out,
             "  {}-{}  offset {}  end {}  lag {}  {}",
             line.topic,
             line.partition,
-            number(line.committed),
+            number(line.offset()),
             number(line.end),
             number(line.lag()),
             line.member.as_deref().unwrap_or("-"),
@@ -400,7 +409,7 @@ fn as_json(info: &GroupInfo, progress: &[Progress], lag: Lag) -> serde_json::Val
         json!({
             "topic": line.topic,
             "partition": line.partition,
-            "offset": line.committed,
+            "offset": line.offset(),
             "end_offset": line.end,
             "lag": line.lag(),
             "member_id": line.member,
@@ -462,7 +471,7 @@ async fn reset(remote: &RemoteArgs, client: &Client, arguments: &ResetArgs) -> R
             }))?;
         } else {
             let before = before.map_or_else(|| "-".to_owned(), |before| before.to_string());
-            writeln!(io::stdout(), "{topic}-{partition}  {before} -> {offset}")?;
+            write_line!(io::stdout(), "{topic}-{partition}  {before} -> {offset}")?;
         }
     }
     if !arguments.execute && !remote.json {

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use axum::Json;
 use axum::http::StatusCode;
-use dlog_client::{Client, GroupInfo, GroupMember};
+use dlog_client::{Client, CommittedOffset, CommittedOffsets, GroupInfo, GroupMember};
 use dlog_security::acl::{Operation, Resource};
 use dlog_view::answers::{Ahead, Position};
 use dlog_view::figures::Lag;
@@ -67,7 +67,7 @@ pub(super) struct GroupDetails {
     member_count: usize,
     /// The topics that it has offsets in or is assigned to.
     topics: Vec<String>,
-    /// Null while it is unknown. For a share group it includes later records that members have finished.
+    /// Null while it is unknown.
     lag: Option<GroupLag>,
     /// Number of partitions with a member and records, and without a committed offset. `lag` leaves them out.
     uncommitted_partitions: usize,
@@ -115,6 +115,17 @@ pub(super) async fn describe(
     caller: &Caller,
     id: &str,
 ) -> Result<(GroupInfo, BTreeMap<PartitionKey, i64>)> {
+    let (info, committed) = describe_with_lags(caller, id).await?;
+    Ok((info, offsets_of(&committed)))
+}
+
+fn offsets_of(committed: &CommittedOffsets) -> BTreeMap<PartitionKey, i64> {
+    let all = committed.iter();
+    all.map(|(key, it)| (key.clone(), it.offset)).collect()
+}
+
+/// As [`describe`]. The offsets of a share group come with their lag, because only the coordinators know its finished records.
+async fn describe_with_lags(caller: &Caller, id: &str) -> Result<(GroupInfo, CommittedOffsets)> {
     let read = |client: Client| async move {
         let info = client.group(id).await?;
         let offsets = match info.kind {
@@ -123,14 +134,12 @@ pub(super) async fn describe(
         };
         Ok((info, offsets))
     };
-    let (mut info, offsets) = caller.read(read).await?;
+    let (mut info, mut offsets) = caller.read(read).await?;
     for member in &mut info.members {
         member.assigned.retain(|topic, _| caller.sees_topic(topic));
     }
-    let offsets = offsets
-        .into_iter()
-        .filter(|(key, _)| caller.sees_topic(&key.0));
-    Ok((info, offsets.map(|(key, it)| (key, it.offset)).collect()))
+    offsets.retain(|key, _| caller.sees_topic(&key.0));
+    Ok((info, offsets))
 }
 
 /// Asks the leaders for the records from these offsets on. Without an offset, the answer has no time.
@@ -156,7 +165,8 @@ pub(super) async fn read(
     caller: Caller,
     Params(query): Params<DetailsQuery>,
 ) -> Result<Json<GroupDetails>> {
-    let (info, offsets) = describe(&caller, &query.id).await?;
+    let (info, committed) = describe_with_lags(&caller, &query.id).await?;
+    let offsets = offsets_of(&committed);
     let owners = owners(&info, &offsets);
     let measured = owners
         .keys()
@@ -167,8 +177,8 @@ pub(super) async fn read(
     let answers = answers.into_iter().chain(std::iter::repeat(None));
     let mut rows = Vec::with_capacity(owners.len());
     for ((key, owner), ahead) in owners.iter().zip(answers) {
+        let lag = committed.get(key).map(|it| lag(it, ahead, now_ms()));
         let committed = offsets.get(key).copied();
-        let lag = committed.map(|committed| lag(committed, ahead, now_ms()));
         rows.push((lag, offset_row(key, *owner, committed, ahead, lag)));
     }
     rows.sort_by_key(|(lag, _)| Reverse(lag.map(|lag| lag.records)));
@@ -251,18 +261,18 @@ fn owners<'a>(
     owners
 }
 
-/// The lag begins at the log start offset: deleted records do not count.
-fn lag(committed: i64, ahead: Option<Ahead>, now_ms: i64) -> Lag {
+fn lag(committed: &CommittedOffset, ahead: Option<Ahead>, now_ms: i64) -> Lag {
     let Some(ahead) = ahead else {
         return Lag {
             unknown_partitions: 1,
             ..Lag::default()
         };
     };
-    let records = ahead.end.saturating_sub(committed.max(ahead.start)).max(0);
+    let records = committed.lag.unwrap_or(ahead.unread(committed.offset, 0));
+    let since_ms = ahead.since_ms.filter(|_| records > 0);
     Lag {
         records,
-        age_ms: ahead.since_ms.map(|ms| now_ms.saturating_sub(ms).max(0)),
+        age_ms: since_ms.map(|ms| now_ms.saturating_sub(ms).max(0)),
         known_partitions: 1,
         unknown_partitions: 0,
     }

@@ -134,12 +134,10 @@ impl Connections {
     pub(super) fn ahead(&self, reader: &Reader<'_>) -> Option<i64> {
         let ahead = |it: &&Partition| {
             let first = it.first_unread().or(it.before.map(|it| it.end))?;
-            Some(
-                self.fetched
-                    .get(&(it.topic_id, it.index))?
-                    .saturating_sub(first)
-                    .max(0),
-            )
+            let fetched = self.fetched.get(&(it.topic_id, it.index))?;
+            let offsets = fetched.saturating_sub(first).max(0);
+            // A fetch may have passed the gap of a recovery, which `done` has.
+            Some(offsets - if offsets >= it.done { it.done } else { 0 })
         };
         (!self.is_ambiguous).then(|| {
             reader

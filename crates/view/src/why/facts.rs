@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::BEHIND_AFTER_MS;
 use super::reports::{Fetcher, KeySample};
+use crate::answers::Ahead;
 
 /// A partition lags if its unread records were there at the start of a window of this length, whatever their timestamps say.
 const LONG_WINDOW_MS: i64 = 55_000;
@@ -70,7 +71,7 @@ pub struct Partition {
     pub owner: Option<usize>,
     /// The committed offset, or the start offset of a share group.
     pub committed: Option<i64>,
-    /// Later records that members of a share group have finished.
+    /// Later records that members of a share group have finished, and later offsets in gaps.
     pub done: i64,
     /// The time of the commit by the coordinator's clock, Unix ms.
     pub commit_ms: Option<i64>,
@@ -124,6 +125,23 @@ pub struct Blocker {
 impl Partition {
     pub(super) fn name(&self) -> String {
         format!("{}-{}", self.topic, self.index)
+    }
+
+    /// Applies the leader's answer. Gaps of recoveries count as finished records, so that neither the lag nor a rate includes them.
+    pub fn set_log(&mut self, ahead: &Ahead, now_ms: i64) {
+        let mut end = ahead.end;
+        if let (Some(committed), Some(_)) = (self.committed, ahead.gaps) {
+            // Without a further record, the answer's end is before the gaps.
+            end = ahead.high_watermark.unwrap_or(end);
+            self.done = end
+                .saturating_sub(ahead.unread(committed, self.done))
+                .saturating_sub(committed);
+        }
+        self.log = Some(Log {
+            start: ahead.start,
+            end,
+            age_ms: ahead.since_ms.map(|ms| now_ms.saturating_sub(ms).max(0)),
+        });
     }
 
     /// The offset of the first unread record, or of a marker before it.

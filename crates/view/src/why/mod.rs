@@ -174,6 +174,17 @@ fn sentences(facts: &Facts) -> Vec<String> {
         count(unread, "unread record"),
         count(all.len(), "partition"),
     )];
+    let waiting = all.iter().filter(|it| it.unread() > 0);
+    let oldest_ms = waiting.filter_map(|it| it.log?.age_ms).max();
+    if let Some(age_ms) = oldest_ms.filter(|age_ms| *age_ms < BEHIND_AFTER_MS)
+        && !all.iter().any(|it| facts.lags(it))
+    {
+        sentences.push(format!(
+            "The oldest of them is {} old. A group is behind from {} on.",
+            duration(age_ms),
+            duration(BEHIND_AFTER_MS),
+        ));
+    }
     if facts.window_ms >= MIN_WINDOW_MS {
         let readers = facts.readers();
         let sum = |of: fn(&Reader<'_>) -> f64| rate(readers.iter().map(of).sum());

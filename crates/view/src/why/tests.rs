@@ -432,3 +432,42 @@ fn an_offset_beyond_the_end_of_the_log_is_not_healthy() {
         "{sentences}"
     );
 }
+
+#[test]
+fn a_gap_is_neither_unread_nor_a_rate() {
+    const GAP: i64 = 1_000_000_000;
+    let at = |committed: i64, done: i64, end: i64, gaps: Option<i64>| {
+        let mut partition = Partition {
+            committed: Some(committed),
+            done,
+            ..Partition::default()
+        };
+        let ahead = crate::answers::Ahead {
+            end,
+            high_watermark: Some(end.max(100 + GAP)),
+            gaps,
+            ..Default::default()
+        };
+        partition.set_log(&ahead, 0);
+        let mark = partition.mark().unwrap();
+        (
+            partition.unread(),
+            mark.consumed.unwrap() - GAP,
+            mark.end - GAP,
+        )
+    };
+    assert_eq!(at(95, 0, 100 + GAP, Some(GAP)), (5, 95, 100));
+    assert_eq!(at(100, 0, 100, Some(GAP)), (0, 100, 100));
+    assert_eq!(at(100, 0, 103 + GAP, Some(GAP)), (3, 100, 103));
+    assert_eq!(at(102 + GAP, 0, 103 + GAP, None), (1, 102, 103));
+    // A share group has finished the gap, but not the record before it.
+    assert_eq!(at(99, GAP, 103 + GAP, Some(GAP)), (4, 99, 103));
+}
+
+#[test]
+fn a_group_with_young_unread_records_learns_why_it_is_not_behind() {
+    let found = why(&healthy(1, 1));
+    assert_eq!(found.verdict, Verdict::Healthy);
+    let expected = "The oldest of them is 3 s old. A group is behind from 60 s on.";
+    assert_eq!(found.facts[1], expected);
+}

@@ -14,12 +14,12 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
 };
 use uuid::Uuid;
 
-use super::ends;
 use crate::access::Rights;
 use crate::api::Context;
 use crate::api::permission::check_group;
 use crate::groups::shard_of;
 use crate::net::reply::Outcome;
+use crate::observe::lag::{self, Position};
 use crate::share::persister;
 use dlog_protocol::newer::share::{
     DescribedOffsets, DescribedPartition, DescribedTopic, describe_offsets_reply,
@@ -120,10 +120,17 @@ async fn topic_of(
         // If the summary cannot be read, answer with unknown values instead of an error.
         summaries.push((partition, persister::summary(&ctx.state, &key).await.ok()));
     }
-    let ends = ends::of_topic(&ctx.state, topic, partitions).await;
+    let positions = summaries
+        .iter()
+        .filter_map(|(index, summary)| position_of(topic.id, *index, (*summary)?));
+    let positions: Vec<_> = positions.collect();
+    let indexes = positions.iter().map(|(position, _)| position.partition);
+    let lags: BTreeMap<_, _> = indexes
+        .zip(lag::unread(&ctx.state, &positions).await)
+        .collect();
     let described = summaries
         .into_iter()
-        .map(|(index, summary)| partition_of(index, summary, ends.get(&index).copied()));
+        .map(|(index, summary)| partition_of(index, summary, lags.get(&index).copied().flatten()));
     DescribedTopic {
         name: topic.name.to_string(),
         id: topic.id,
@@ -131,13 +138,19 @@ async fn topic_of(
     }
 }
 
-/// `end`: the partition's high watermark.
-fn partition_of(index: i32, summary: Option<Summary>, end: Option<i64>) -> DescribedPartition {
-    let known = summary.filter(|s| s.start_offset >= 0 && s.delivery_complete_count >= 0);
-    let lag = known.zip(end).map(|(known, end)| {
-        let complete = i64::from(known.delivery_complete_count);
-        (end - known.start_offset - complete).max(0)
-    });
+/// The start offset, and the number of finished records after it; `None` if one of them is unknown.
+fn position_of(topic: Uuid, partition: i32, summary: Summary) -> Option<(Position, i64)> {
+    let position = Position {
+        topic,
+        partition,
+        offset: summary.start_offset,
+        wants_time: true,
+    };
+    let done = i64::from(summary.delivery_complete_count);
+    (position.offset >= 0 && done >= 0).then_some((position, done))
+}
+
+fn partition_of(index: i32, summary: Option<Summary>, lag: Option<i64>) -> DescribedPartition {
     DescribedPartition {
         index,
         start_offset: summary.map_or(UNKNOWN, |summary| summary.start_offset),

@@ -4,7 +4,6 @@ pub mod alter_offsets;
 pub mod delete_offsets;
 pub mod describe;
 pub mod describe_offsets;
-mod ends;
 pub mod heartbeat;
 
 use dlog_groups::GroupError;

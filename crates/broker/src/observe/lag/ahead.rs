@@ -17,6 +17,10 @@ const MAX_POSITIONS: usize = 5_000;
 /// Timeout of a request. The leader may have to read the header of a batch for each position.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Limit of positions whose lag one call of [`unread`] measures, and its time limit.
+const MAX_UNREAD_POSITIONS: usize = 10_000;
+const UNREAD_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Asks the leaders of all positions at once, each for a limited time. The answers are in the order of the positions; `None`
 /// where the leader gives no answer.
 pub async fn ask_leaders(
@@ -44,6 +48,18 @@ pub async fn ask_leaders(
         answers[at] = answer;
     }
     answers
+}
+
+/// The lag at each position, in records; `None` where it is unknown. Each position comes with the number of later records that
+/// members of a share group have finished.
+pub async fn unread(state: &Arc<BrokerState>, positions: &[(Position, i64)]) -> Vec<Option<i64>> {
+    let asked = positions.iter().take(MAX_UNREAD_POSITIONS);
+    let asked: Vec<_> = asked.map(|(position, _)| *position).collect();
+    let mut answers = ask_leaders(state, &asked, UNREAD_TIMEOUT).await;
+    answers.resize(positions.len(), None);
+    let all = positions.iter().zip(answers);
+    all.map(|((position, done), ahead)| Some(ahead?.unread(position.offset, *done)))
+        .collect()
 }
 
 /// Asks a leader. The answers are in the order of the positions; `None` where the leader gives no answer.
@@ -120,6 +136,8 @@ fn ahead_of(state: &BrokerState, position: &Position) -> Option<Ahead> {
         ..Ahead::default()
     };
     let first = position.offset.max(start);
+    // A fetch reports the error.
+    ahead.gaps = log.offsets_in_gaps(first).ok().filter(|gaps| *gaps > 0);
     if position.wants_time && first < end {
         match log.next_record(first) {
             Ok(Some(next)) => {

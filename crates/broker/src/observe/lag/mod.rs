@@ -6,7 +6,8 @@
 //!
 //! Invariants: a scrape reads memory only. Leaders are asked only while the metrics are scraped, a console is open, or the history is
 //! recorded. The age of a record is read (the header of one batch) only if the group has moved since the last time, or a transaction
-//! is open in the partition. Otherwise a group that stands still costs no disk access, however old its records are.
+//! is open in the partition. Otherwise a group that stands still costs no disk access, however old its records are. The exception
+//! is a group before the gap of a recovery: each measurement reads a few headers to find the gap.
 
 mod ahead;
 
@@ -26,7 +27,7 @@ use crate::cluster::Purpose;
 use crate::metrics::Watched;
 use crate::state::BrokerState;
 pub(crate) use ahead::answer;
-pub use ahead::{Ahead, Position, ask_leaders};
+pub use ahead::{Ahead, Position, ask_leaders, unread};
 
 /// Pause between two measurements.
 const MEASURE_PAUSE: Duration = Duration::from_secs(5);
@@ -327,9 +328,7 @@ impl PartitionLag {
         self.is_known = true;
         (self.stable, self.waits_at) = (ahead.stable, ahead.waits_at());
         self.first = self.offset.max(ahead.start);
-        // Finished records that were deleted since must not be subtracted twice.
-        let done = (self.done - (self.first - self.offset)).max(0);
-        self.records = (ahead.end - self.first - done).max(0);
+        self.records = ahead.unread(self.offset, self.done);
         // The known timestamp is that of another record if the first one was deleted since.
         let known = before.filter(|before| before.first == self.first);
         let since_ms = ahead
