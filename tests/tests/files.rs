@@ -162,3 +162,36 @@ fn sizes_are_taken_as_people_write_them() {
     assert_eq!(wrong.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&wrong.stderr).contains("is not a size"));
 }
+
+#[test]
+fn lines_may_end_with_cr_alone() {
+    let (folder, server, cli) = started();
+    let file = |name: &str, text: &str| {
+        let path = folder.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        path.display().to_string()
+    };
+    cli.run(&["produce", "t", &file("lines", "a\r\rb\r")])
+        .unwrap();
+    let consume = ["consume", "t", "--from", "beginning"];
+    assert_eq!(cli.run(&consume).unwrap(), "a\n\nb\n");
+
+    for of_client in ["client.id=java", "ssl.ca.location=unused"] {
+        let address = server.kafka;
+        let text =
+            format!("security.protocol=PLAINTEXT\r{of_client}\rbootstrap.servers={address}\r");
+        let list = ["ls", "--command-config", &file("client.properties", &text)];
+        assert_eq!(cli.run(&list).unwrap(), "t\n");
+    }
+
+    let of_dlog = file("dlog.toml", "# Two lines.\r\"num.partitions\" = 17\r");
+    let of_kafka = file("server.properties", "log.dirs=/kafka\rnum.partitions=17\r");
+    for path in [of_dlog, of_kafka] {
+        let printed = cli.output(&["config", "print", "--config", &path]).unwrap();
+        let printed = String::from_utf8(printed.stdout).unwrap();
+        assert!(
+            printed.contains("num.partitions\" = 17"),
+            "{path}: {printed}"
+        );
+    }
+}

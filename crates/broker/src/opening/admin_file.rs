@@ -75,7 +75,7 @@ fn parse(bytes: &[u8]) -> std::result::Result<(UserName, Secret), String> {
     let text = text.trim_start_matches('\u{feff}');
     let line = text.strip_suffix('\n').unwrap_or(text);
     let line = line.strip_suffix('\r').unwrap_or(line);
-    if line.contains('\n') {
+    if line.contains(['\n', '\r']) {
         return Err("has several lines; it needs one, NAME:PASSWORD".to_owned());
     }
     let (name, password) = line
@@ -105,6 +105,7 @@ mod tests {
             ("admin:", "has no password"),
             (":x", "wrong name"),
             ("admin:x\nother:y\n", "several lines"),
+            ("admin:x\rother:y\r", "several lines"),
         ] {
             let error = parse(text.as_bytes()).unwrap_err();
             assert!(error.contains(reason), "{error}");

@@ -10,6 +10,7 @@ use dlog_metadata::configs::{ConfigDef, ConfigKind, Served, broker, split_list};
 
 use super::print::literal;
 use super::resolve;
+use crate::text::with_line_feeds;
 
 /// A name with its value, in the order of the file.
 type Pair = (String, String);
@@ -17,6 +18,7 @@ type Pair = (String, String);
 /// Reads a Java properties file.
 pub fn parse(text: &str) -> Vec<Pair> {
     let is_blank = |c: char| matches!(c, ' ' | '\t' | '\x0c');
+    let text = with_line_feeds(text);
     let mut lines = text.lines().map(|line| line.trim_start_matches(is_blank));
     let mut pairs = Vec::new();
     while let Some(line) = lines.next() {

@@ -80,6 +80,7 @@ pub fn read_file(path: &Path) -> Result<Vec<Given>, ConfigError> {
     }
     let bytes = std::fs::read(path).map_err(failed)?;
     let text = text::decode(bytes).map_err(|reason| failed(std::io::Error::other(reason)))?;
+    let text = text::with_line_feeds(&text);
     let parsed = parse_file(path, &text);
     let is_properties = path.extension().is_some_and(|end| end == "properties");
     // Some files of Kafka can be read as TOML: those without a folder, for example.

@@ -1,6 +1,6 @@
 //! Reads the records of one file, or of standard input, one at a time.
 //!
-//! Files come as other programs save them: with a byte-order mark, in UTF-16, with CR LF at the ends of lines, with empty lines,
+//! Files come as other programs save them: with a byte-order mark, in UTF-16, with CR LF or CR at the ends of lines, with empty lines,
 //! or as one JSON list. [`Input::Whole`] keeps all bytes unchanged.
 
 use std::fmt;
@@ -24,6 +24,8 @@ const HEAD_BYTES: u64 = 64;
 const TEXT_HEAD_BYTES: u64 = 1024;
 /// How long the second byte of a line end in UTF-16LE may come after the first. Programs write both at once.
 const LINE_END_TIMEOUT: Duration = Duration::from_millis(100);
+/// The beginnings of an HL7 message, batch and file.
+const HL7_HEADERS: [&[u8]; 3] = [b"MSH|", b"BHS|", b"FHS|"];
 
 /// The place of a mistake in the input. Errors have it as their context.
 #[derive(Clone, Debug)]
@@ -49,6 +51,8 @@ pub(super) struct Source<'a> {
     /// The line or value that was read last.
     text: Vec<u8>,
     lines: u64,
+    /// LF, or CR for an input without LF.
+    line_end: u8,
     /// Set once the JSON input is not one object per line.
     splitter: Option<Splitter>,
     /// Bytes that were read since [`Self::take_progress`].
@@ -96,6 +100,7 @@ impl<'a> Source<'a> {
             },
             text: Vec::new(),
             lines: 0,
+            line_end: b'\n',
             splitter: None,
             progress: 0,
             is_whole_read: false,
@@ -131,13 +136,11 @@ impl<'a> Source<'a> {
 
     async fn line(&mut self) -> Result<Option<Parsed>> {
         while self.read_line().await? {
-            if self.lines == 1 && self.has_old_line_ends() {
-                bail!(
-                    "the lines of {} end with CR alone: convert them with tr '\\r' '\\n' (to send the bytes as they are, use --input whole)",
-                    self.name
-                );
-            }
-            let parsed = self.parser.parse(without_end(&self.text));
+            let line = match self.line_end {
+                b'\r' => self.text.strip_suffix(b"\r").unwrap_or(&self.text),
+                _ => without_end(&self.text),
+            };
+            let parsed = self.parser.parse(line);
             if let Some(record) = parsed.with_context(|| place(Some(self.lines), self.name))? {
                 return Ok(Some(record));
             }
@@ -147,10 +150,13 @@ impl<'a> Source<'a> {
 
     /// Reads the next line into `text`; false at the end.
     async fn read_line(&mut self) -> Result<bool> {
-        self.text.clear();
         self.lines += 1;
-        let mut limited = (&mut self.input).take(MAX_RECORD_BYTES + 1);
-        let read = limited.read_until(b'\n', &mut self.text).await;
+        let mut read = self.read_to_line_end().await;
+        if self.lines == 1 && read.is_ok() && self.has_cr_line_ends() {
+            self.line_end = b'\r';
+            self.put_back_text();
+            read = self.read_to_line_end().await;
+        }
         let place = || place(Some(self.lines), self.name);
         let read = read.with_context(|| format!("cannot read {}", place()))?;
         check_length(read).with_context(place)?;
@@ -158,23 +164,30 @@ impl<'a> Source<'a> {
         Ok(read > 0)
     }
 
-    /// Whether the first line is the whole input, and certainly several lines that end with CR alone, as on old Macs. A single
-    /// value may contain CR, as HL7 messages do.
-    fn has_old_line_ends(&self) -> bool {
+    async fn read_to_line_end(&mut self) -> std::io::Result<usize> {
+        self.text.clear();
+        let mut limited = (&mut self.input).take(MAX_RECORD_BYTES + 1);
+        limited.read_until(self.line_end, &mut self.text).await
+    }
+
+    /// Whether lines end with CR alone, as on old Macs: `text`, the beginning of the input, has CR and no LF. The exception is an
+    /// HL7 message, which is one value with CR between its segments.
+    fn has_cr_line_ends(&self) -> bool {
         if self.text.ends_with(b"\n") {
             return false;
         }
-        let lines = self.text.split(|byte| *byte == b'\r');
-        let mut lines = lines.filter(|line| !line.trim_ascii().is_empty());
-        let is_record = |line: &[u8]| match (self.parser.input, &self.parser.key_separator) {
-            (Input::Text, Some(separator)) => line
-                .windows(separator.len().max(1))
-                .any(|window| window == separator.as_bytes()),
-            (input, _) => input == Input::Hex,
-        };
-        lines.next().is_some_and(is_record)
-            && lines.next().is_some_and(is_record)
-            && lines.all(is_record)
+        let first_end = self.text.iter().position(|byte| *byte == b'\r');
+        first_end.is_some_and(|end| {
+            let mut windows = self.text[..end].windows(4);
+            !windows.any(|window| HL7_HEADERS.contains(&window))
+        })
+    }
+
+    /// Puts `text` back before the rest of the input.
+    fn put_back_text(&mut self) {
+        let text = Cursor::new(std::mem::take(&mut self.text));
+        let rest = std::mem::replace(&mut self.input, Box::pin(tokio::io::empty()));
+        self.input = Box::pin(text.chain(rest));
     }
 
     /// One object a line is the usual form, and the quickest to read. At the first line that is something else, a [`Splitter`] takes
@@ -220,9 +233,7 @@ impl<'a> Source<'a> {
     fn split_from_here(&mut self) {
         self.splitter = Some(Splitter::new(self.lines));
         self.progress -= self.text.len() as u64;
-        let line = Cursor::new(std::mem::take(&mut self.text));
-        let rest = std::mem::replace(&mut self.input, Box::pin(tokio::io::empty()));
-        self.input = Box::pin(line.chain(rest));
+        self.put_back_text();
     }
 
     async fn value(&mut self) -> Result<Option<Parsed>> {
@@ -374,6 +385,8 @@ mod tests {
                 text.replace('\n', "\r\n").into_bytes(),
                 utf16(&text.replace('\n', "\r\n")),
                 text.trim_end().as_bytes().to_vec(),
+                text.replace('\n', "\r").into_bytes(),
+                utf16(&text.trim_end().replace('\n', "\r")),
             ] {
                 let found = read(input, separator, &saved).await;
                 let expected = vec!["a=1".to_owned(), "b=ü".to_owned()];
@@ -419,10 +432,9 @@ mod tests {
     async fn a_single_record_keeps_its_carriage_returns() {
         for (separator, bytes, expected) in [
             (None, "MSH|a\rPID|b\r", "-=MSH|a\rPID|b\r"),
-            (None, "a:1\rb:2", "-=a:1\rb:2"),
-            (Some(":"), "k:a\rb", "k=a\rb"),
-            (Some(":"), "k:a\r", "k=a\r"),
-            (Some(":"), "k:10:30\rb\r", "k=10:30\rb\r"),
+            (Some(":"), "k:MSH|10:30\rPID|b", "k=MSH|10:30\rPID|b"),
+            (None, "a:1\rb:2\n", "-=a:1\rb:2"),
+            (Some(":"), "k:a\rb\r\n", "k=a\rb"),
         ] {
             let found = read(Input::Text, separator, bytes.as_bytes()).await;
             assert_eq!(found, (vec![expected.to_owned()], String::new()));
@@ -512,15 +524,7 @@ mod tests {
                 "line 3 of f: no \":\"",
             ),
             (Input::Text, None, b"a\0b\0\n\0", 0, "f is UTF-16LE"),
-            (Input::Text, Some(":"), b"a:1\rb:2", 0, "end with CR alone"),
-            (
-                Input::Text,
-                Some(":"),
-                b"a:1\r\rb:2:3\r",
-                0,
-                "end with CR alone",
-            ),
-            (Input::Hex, None, b"61 31\r62 32", 0, "end with CR alone"),
+            (Input::Text, Some(":"), b"a:1\r\rb\r", 1, "line 3 of f: no"),
             (
                 Input::Json,
                 None,

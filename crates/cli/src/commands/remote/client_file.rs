@@ -109,7 +109,7 @@ impl Settings {
             .iter()
             .any(|(name, _)| OF_LIBRDKAFKA.contains(&&**name))
         {
-            let lines = text.lines().map(str::trim);
+            let lines = text.split(['\r', '\n']).map(str::trim);
             let lines = lines.filter(|line| !line.starts_with('#'));
             pairs = lines
                 .filter_map(|line| line.split_once('='))
