@@ -18,6 +18,7 @@ use dlog_metadata::BrokerLife;
 use kafka_protocol::ResponseError;
 
 use super::remote::{self, EXIT_CODES, NotFound, RemoteArgs, topic_partitions};
+use crate::text::write_line;
 
 /// Time between two requests for the current state.
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
@@ -359,7 +360,7 @@ fn print(status: &Status) -> Result<()> {
     )?;
     for node in &status.nodes {
         let address = node.addresses.first().map_or("", |(_, address)| address);
-        writeln!(
+        write_line!(
             out,
             "{:>5} {:<9} {:<11} {:>7} {:>9} {:>8}  {address}",
             node.id,
@@ -391,14 +392,16 @@ fn print(status: &Status) -> Result<()> {
     }
     let offline = &status.offline;
     for one in &offline.examples {
-        writeln!(
+        write_line!(
             out,
             "{} is OFFLINE on node {}: {}",
-            one.partition, one.node, one.reason
+            one.partition,
+            one.node,
+            one.reason
         )?;
     }
     for full in &offline.full_disks {
-        writeln!(
+        write_line!(
             out,
             "the disk of node {} is FULL, and takes no records: {} MiB are free in {}, of which {} MiB are kept for the server itself",
             full.node,

@@ -17,6 +17,7 @@ use serde_json::json;
 
 use self::access::{PlaceArgs, Progress, check_here, in_cluster};
 use super::remote::{self, EXIT_CODES, RemoteArgs};
+use crate::text::write_line;
 use crate::units::shown_bytes;
 
 /// Options of `dlog remote`.
@@ -125,7 +126,7 @@ pub(super) fn print_verified(
         verified
             .problems
             .iter()
-            .try_for_each(|problem| writeln!(out, "{problem}"))?;
+            .try_for_each(|problem| write_line!(out, "{problem}"))?;
         let result = match verified.problems.len() {
             0 if is_quick => "all are there; their records were not read".to_owned(),
             0 => "all are sound".to_owned(),
@@ -204,7 +205,7 @@ fn print_checked(node: Option<i32>, checked: &Checked) -> io::Result<()> {
         } else {
             "FAILED"
         };
-        writeln!(out, "{node}{word}: {}: {}", one.step, one.problem)
+        write_line!(out, "{node}{word}: {}: {}", one.step, one.problem)
     })
 }
 

@@ -15,6 +15,7 @@ use serde_json::json;
 use super::cluster::ask;
 use super::password::PasswordArgs;
 use super::remote::{self, EXIT_CODES, NotFound, RemoteArgs};
+use crate::text::write_line;
 
 /// Options of `dlog user`.
 #[derive(Args, Debug)]
@@ -127,7 +128,7 @@ fn print(remote: &RemoteArgs, name: &UserName, done: &str, generated: Option<&st
         return remote::print_json(&line);
     }
     let mut out = io::stdout();
-    writeln!(out, "{done} {name}")?;
+    write_line!(out, "{done} {name}")?;
     if let Some(password) = generated {
         writeln!(out, "password: {password}")?;
     }
@@ -148,7 +149,7 @@ async fn list(remote: &RemoteArgs, client: &Client) -> Result<()> {
         let mechanisms: Vec<_> = mechanisms.collect();
         match remote.json {
             true => remote::print_json(&json!({ "user": user.name, "mechanisms": mechanisms }))?,
-            false => writeln!(io::stdout(), "{}  {}", user.name, mechanisms.join(", "))?,
+            false => write_line!(io::stdout(), "{}  {}", user.name, mechanisms.join(", "))?,
         }
     }
     Ok(())

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use crate::commands::cluster::ask;
 use crate::commands::remote::{RemoteArgs, now_ms};
+use crate::text::write_line;
 use crate::times;
 
 /// The store of a command, and the cluster in it.
@@ -191,6 +192,6 @@ pub fn print_table<const N: usize>(rows: &[[String; N]]) -> std::io::Result<()> 
             .iter()
             .zip(widths)
             .map(|(cell, width)| format!("{cell:width$}"));
-        writeln!(out, "{}", cells.collect::<Vec<_>>().join("  ").trim_end())
+        write_line!(out, "{}", cells.collect::<Vec<_>>().join("  ").trim_end())
     })
 }

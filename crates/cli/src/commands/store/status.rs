@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::access::{self, print_table};
 use crate::commands::remote::{self, RemoteArgs};
+use crate::text::write_line;
 use crate::units::shown_bytes;
 
 pub(super) async fn run(remote: &RemoteArgs) -> Result<ExitCode> {
@@ -176,5 +177,5 @@ fn print(status: &CopiesStatus, problems: &[String]) -> io::Result<()> {
     }
     problems
         .iter()
-        .try_for_each(|problem| writeln!(out, "problem: {problem}"))
+        .try_for_each(|problem| write_line!(out, "problem: {problem}"))
 }
