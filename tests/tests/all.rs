@@ -17,6 +17,7 @@ mod documented;
 mod everyday;
 mod files;
 mod footprint;
+mod foreign_names;
 mod history_crash;
 mod history_generated;
 mod history_planted;

@@ -18,6 +18,8 @@ use super::cluster::ask;
 use super::remote::{self, EXIT_CODES, NotFound, RemoteArgs};
 use rules::{RuleArgs, Selection};
 
+use crate::text::{Escaped, write_line};
+
 const EXAMPLES: &str = "Examples:
   dlog acl add --allow billing --consumer --topic orders --group billing
   dlog acl add --allow shop --producer --topic orders- --prefixed
@@ -216,7 +218,7 @@ fn print(remote: &RemoteArgs, acl: &ListedAcl) -> Result<()> {
         host => format!("  from {host}"),
     };
     let (principal, out) = (&acl.principal, &mut io::stdout());
-    writeln!(
+    write_line!(
         out,
         "{principal}  {permission}  {operation}  {resource}{host}"
     )?;
@@ -239,7 +241,7 @@ fn summary(users: &[String], acls: usize) -> String {
         [] => String::new(),
         users => format!(": {}", users.join(", ")),
     };
-    format!("{} user(s){names}\n{acls} ACL(s)", users.len())
+    format!("{} user(s){}\n{acls} ACL(s)", users.len(), Escaped(names))
 }
 
 async fn change_mode(
@@ -283,7 +285,7 @@ async fn check(remote: &RemoteArgs, client: &Client, question: AclCheck) -> Resu
         let decision = json!({ "allowed": is_allowed, "rule": rule, "mode": mode });
         remote::print_json(&decision)?;
     } else {
-        writeln!(io::stdout(), "{rule}")?;
+        write_line!(io::stdout(), "{rule}")?;
         if mode != AccessMode::On {
             remote::note(&format!(
                 "the mode is {mode}: requests succeed whatever the ACLs say, until dlog acl mode on"

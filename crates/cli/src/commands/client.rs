@@ -10,6 +10,7 @@ use dlog_broker::observe::admin::{Question, Reply};
 
 use super::cluster::ask;
 use super::remote::{self, EXIT_CODES, RemoteArgs};
+use crate::text::{Escaped, write_line};
 
 /// Options of `dlog client`.
 #[derive(Args, Debug)]
@@ -101,7 +102,7 @@ fn print(connected: &Connected) -> Result<()> {
         for (cell, width) in cells.iter().zip(widths).take(columns) {
             write!(out, "{cell:<width$}  ")?;
         }
-        writeln!(out, "{topics}")?;
+        write_line!(out, "{topics}")?;
     }
     Ok(())
 }
@@ -110,12 +111,8 @@ fn print(connected: &Connected) -> Result<()> {
 fn row(client: &ConnectedClient) -> ([String; 8], String) {
     let software = client.software.as_ref();
     let software = software.map(|(name, version)| format!("{name} {version}"));
-    // Clients choose these texts, so control characters must not reach the terminal.
-    let shown = |text: &Option<String>| {
-        text.as_deref()
-            .unwrap_or("-")
-            .replace(char::is_control, "\u{fffd}")
-    };
+    // The widths of the columns must include the escapes.
+    let shown = |text: &Option<String>| Escaped(text.as_deref().unwrap_or("-")).to_string();
     let cells = [
         client.node.to_string(),
         client.address.clone(),

@@ -12,6 +12,7 @@ use super::remote::{self, RemoteArgs, setting};
 use super::serve::ServeArgs;
 use crate::config::resolve::default_of_topics;
 use crate::config::{ConfigError, print};
+use crate::text::write_line;
 
 /// `dlog config …`.
 #[derive(Debug, Args)]
@@ -122,9 +123,9 @@ pub fn run(arguments: ConfigArgs) -> anyhow::Result<ExitCode> {
             } else {
                 let of = target(broker);
                 match value {
-                    Some(value) => writeln!(io::stdout(), "{of}: {name} = {value}")?,
+                    Some(value) => write_line!(io::stdout(), "{of}: {name} = {value}")?,
                     None => {
-                        writeln!(
+                        write_line!(
                             io::stdout(),
                             "{of}: {name} is reset to its value at the start"
                         )?;
@@ -160,7 +161,7 @@ async fn show(remote: &RemoteArgs, of: ConfigResource<'_>, all: bool) -> anyhow:
             remote::print_json(&json!({ "name": name, "value": value, "is_set": setting.is_set }))?;
         } else {
             let value = setting.value.as_deref().unwrap_or("(hidden or unset)");
-            writeln!(io::stdout(), "{} = {value}", setting.name)?;
+            write_line!(io::stdout(), "{} = {value}", setting.name)?;
         }
     }
     Ok(ExitCode::SUCCESS)

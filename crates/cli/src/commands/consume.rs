@@ -9,7 +9,7 @@ mod member;
 pub(super) mod print;
 mod reading;
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -190,6 +190,7 @@ fn is_worth_waiting(error: &ClientError) -> bool {
 struct Output<'a> {
     arguments: &'a ConsumeArgs,
     printed: u64,
+    is_terminal: bool,
     out: BufWriter<io::Stdout>,
 }
 
@@ -198,6 +199,7 @@ impl<'a> Output<'a> {
         Self {
             arguments,
             printed: 0,
+            is_terminal: io::stdout().is_terminal(),
             out: BufWriter::with_capacity(1 << 18, io::stdout()),
         }
     }
@@ -224,6 +226,7 @@ impl<'a> Output<'a> {
         let arguments = self.arguments;
         let printer = Printer {
             topic,
+            is_terminal: self.is_terminal,
             format: if arguments.remote.json {
                 Format::Json
             } else {

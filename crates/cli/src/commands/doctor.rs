@@ -23,6 +23,7 @@ use serde::Serialize;
 use super::log::render;
 use super::serve::ServeArgs;
 use crate::config::ServerConfig;
+use crate::text::write_line;
 
 /// Fewer open files than this are a warning. Each client connection and each segment file takes
 /// one.
@@ -158,7 +159,7 @@ pub fn run(arguments: &DoctorArgs) -> Result<ExitCode> {
             Level::Warning => "warning",
             Level::Problem => "PROBLEM",
         };
-        writeln!(out, "{word:<8} {:<12} {}", finding.check, finding.text)?;
+        write_line!(out, "{word:<8} {:<12} {}", finding.check, finding.text)?;
     }
     let is_well = findings.iter().all(|it| it.level != Level::Problem);
     Ok(match is_well {

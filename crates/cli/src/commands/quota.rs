@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::remote::{self, EXIT_CODES, NotFound, RemoteArgs, key_value};
 use super::user::user_name;
+use crate::text::write_line;
 use crate::units;
 
 const EXAMPLES: &str = "Examples:
@@ -155,7 +156,7 @@ fn done(remote: &RemoteArgs, what: &str, target: &QuotaTarget) -> Result<()> {
     if remote.json {
         return remote::print_json(&json!({ "clients": target, "result": what }));
     }
-    writeln!(io::stdout(), "{what} quotas of {}", shown(target))?;
+    write_line!(io::stdout(), "{what} quotas of {}", shown(target))?;
     Ok(())
 }
 
@@ -167,7 +168,7 @@ fn print(remote: &RemoteArgs, target: &QuotaTarget, values: &QuotaValues) -> Res
         .iter()
         .map(|(name, rate)| format!("{name}={rate}"))
         .collect();
-    writeln!(io::stdout(), "{}: {}", shown(target), values.join(" "))?;
+    write_line!(io::stdout(), "{}: {}", shown(target), values.join(" "))?;
     Ok(())
 }
 

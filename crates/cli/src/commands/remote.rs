@@ -16,6 +16,7 @@ use kafka_protocol::ResponseError;
 use serde::Serialize;
 
 use crate::config::resolve::{closest, default_of_topics};
+use crate::text::{Escaped, write_line};
 use crate::{times, units};
 
 /// Exit codes of the commands that talk to a broker, shown by their `--help`.
@@ -137,7 +138,7 @@ fn sentence(error: &anyhow::Error) -> String {
 
 /// Prints a note as one line on standard error, if that is open.
 pub fn note(text: &str) {
-    let _ = writeln!(io::stderr(), "dlog: {text}");
+    let _ = write_line!(io::stderr(), "dlog: {text}");
 }
 
 /// Asks a question that `yes` answers already.
@@ -151,7 +152,7 @@ pub fn confirm(question: &str, yes: bool) -> Result<()> {
     if !io::stdin().is_terminal() {
         bail!("nothing was changed: add --yes to answer {question:?}");
     }
-    eprint!("{question} [y/N] ");
+    eprint!("{} [y/N] ", Escaped(question));
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     match answer.trim().to_ascii_lowercase().as_str() {

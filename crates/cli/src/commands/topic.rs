@@ -21,6 +21,7 @@ use super::remote::{
     self, EXIT_CODES, RemoteArgs, check_resets, now_ms, setting, topic_partitions,
     with_partition_hint,
 };
+use crate::text::write_line;
 
 /// Options of `dlog topic`.
 #[derive(Args, Debug)]
@@ -284,7 +285,7 @@ fn done(remote: &RemoteArgs, what: &str, name: &str) -> Result<()> {
     if remote.json {
         return remote::print_json(&json!({ "topic": name, "result": what }));
     }
-    writeln!(io::stdout(), "{what} topic {name}")?;
+    write_line!(io::stdout(), "{what} topic {name}")?;
     Ok(())
 }
 
@@ -315,7 +316,7 @@ async fn list(remote: &RemoteArgs, arguments: &ListArgs) -> Result<()> {
                 true => ("", String::new()),
                 false => ("at least ", format!(", without node {}", silent.join(", "))),
             };
-            writeln!(
+            write_line!(
                 io::stdout(),
                 "{}  {}  {least}{}  ({} with all replicas{silent})",
                 topic.name,
@@ -324,7 +325,7 @@ async fn list(remote: &RemoteArgs, arguments: &ListArgs) -> Result<()> {
                 render::bytes(size.all)
             )?;
         } else {
-            writeln!(io::stdout(), "{}", topic.name)?;
+            write_line!(io::stdout(), "{}", topic.name)?;
         }
     }
     Ok(())
@@ -427,7 +428,7 @@ async fn delete_records(
                 "executed": execute,
             }))?;
         } else {
-            writeln!(
+            write_line!(
                 io::stdout(),
                 "{topic}-{partition}  begins at {first} -> {next}"
             )?;
@@ -474,7 +475,7 @@ async fn describe(remote: &RemoteArgs, client: &Client, name: &str, all: bool) -
     }
     let brokers = client.cluster().await?.brokers;
     let mut out = io::stdout().lock();
-    writeln!(
+    write_line!(
         out,
         "topic {}  id {}  partitions {}",
         topic.name,
@@ -486,7 +487,7 @@ async fn describe(remote: &RemoteArgs, client: &Client, name: &str, all: bool) -
             ..0 => why_none_leads(partition, &brokers),
             leader => leader.to_string(),
         };
-        writeln!(
+        write_line!(
             out,
             "  partition {}  leader {leader}  replicas {:?}  in sync {:?}  offsets {} to {}",
             partition.index,
@@ -497,7 +498,7 @@ async fn describe(remote: &RemoteArgs, client: &Client, name: &str, all: bool) -
         )?;
     }
     for setting in shown {
-        writeln!(
+        write_line!(
             out,
             "  {} = {}",
             setting.name,

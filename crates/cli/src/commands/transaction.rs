@@ -12,6 +12,7 @@ use dlog_client::{ActiveProducer, Client, TransactionFilter};
 use serde_json::json;
 
 use super::remote::{self, EXIT_CODES, RemoteArgs, now_ms};
+use crate::text::write_line;
 use crate::times;
 
 /// Options of `dlog transaction`.
@@ -114,7 +115,7 @@ pub fn run(arguments: TransactionArgs) -> Result<ExitCode> {
                     true => remote::print_json(
                         &json!({ "transactional_id": id, "result": "terminated" }),
                     )?,
-                    false => writeln!(
+                    false => write_line!(
                         io::stdout(),
                         "{id} has no open transaction, and its producer is fenced"
                     )?,
@@ -143,7 +144,7 @@ async fn list(remote: &RemoteArgs, client: &Client, filter: &TransactionFilter) 
                 "state": one.state,
             }))?;
         } else {
-            writeln!(
+            write_line!(
                 io::stdout(),
                 "{}  {}  producer {}  coordinator {}",
                 one.transactional_id,
@@ -175,16 +176,20 @@ async fn describe(remote: &RemoteArgs, client: &Client, id: &str) -> Result<()> 
         }));
     }
     let mut out = io::stdout().lock();
-    writeln!(
+    write_line!(
         out,
         "{}  {}  producer {}  epoch {}  timeout {} ms",
-        info.transactional_id, info.state, info.producer_id, info.producer_epoch, info.timeout_ms
+        info.transactional_id,
+        info.state,
+        info.producer_id,
+        info.producer_epoch,
+        info.timeout_ms
     )?;
     if let Some(open_for_ms) = open_for_ms {
-        writeln!(out, "  open for {open_for_ms} ms")?;
+        write_line!(out, "  open for {open_for_ms} ms")?;
     }
     for (topic, partitions) in &info.partitions {
-        writeln!(out, "  {topic}  partitions {partitions:?}")?;
+        write_line!(out, "  {topic}  partitions {partitions:?}")?;
     }
     Ok(())
 }
@@ -209,7 +214,7 @@ fn show_producer(
     }
     let open = producer.transaction_start;
     let open = open.map_or_else(String::new, |at| format!("  open from offset {at}"));
-    writeln!(
+    write_line!(
         io::stdout(),
         "{topic}-{partition}  producer {}  epoch {}  last sequence {}  last wrote {}{open}",
         producer.producer_id,
@@ -299,7 +304,7 @@ async fn abort(
             "result": "aborted",
         }));
     }
-    writeln!(
+    write_line!(
         io::stdout(),
         "aborted the transaction of producer {} in {topic}-{partition}",
         producer.producer_id

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use crate::commands::cluster::ask;
 use crate::commands::remote::{self, RemoteArgs};
+use crate::text::is_hidden;
 use crate::times;
 
 /// Lists the denials of all nodes.
@@ -104,12 +105,6 @@ fn quoted(text: &str) -> String {
         }
     }
     quoted + "'"
-}
-
-/// Whether a terminal shows something else than this letter: control characters, and those that change the direction of text.
-fn is_hidden(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::super::remote::{self, NotFound, RemoteArgs};
 use super::{STATUS_INTERVAL, ask};
+use crate::text::Escaped;
 use crate::units::bytes_in;
 
 /// Attempts for a partition that cannot be read, for example until it has a new leader.
@@ -144,7 +145,11 @@ async fn verify(
                     "reason": finding.reason,
                 }))?;
             } else {
-                println!("{name} on node {}: {}", finding.node, finding.reason);
+                println!(
+                    "{name} on node {}: {}",
+                    finding.node,
+                    Escaped(&finding.reason)
+                );
             }
         }
         let pause = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);

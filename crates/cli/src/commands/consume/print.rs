@@ -1,6 +1,6 @@
 //! How a record is printed.
 
-use std::io::Write;
+use std::io::{self, Write};
 
 use anyhow::Result;
 use clap::ValueEnum;
@@ -8,7 +8,7 @@ use dlog_storage::record::Record;
 use serde_json::{Map, Value};
 
 use crate::commands::log::render;
-use crate::text::escaped;
+use crate::text::{escaped, write_escaped};
 
 /// How a record is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -94,6 +94,8 @@ pub(in crate::commands) struct Printer<'a> {
     pub format: Format,
     pub template: &'a Template,
     pub null_marker: &'a str,
+    /// Whether the output is a terminal. Then [`Format::Text`] escapes control characters in records.
+    pub is_terminal: bool,
 }
 
 impl Printer<'_> {
@@ -128,15 +130,22 @@ impl Printer<'_> {
         Value::Object(object)
     }
 
+    fn field(&self, bytes: Option<&[u8]>, out: &mut impl Write) -> io::Result<()> {
+        match bytes {
+            None => out.write_all(self.null_marker.as_bytes()),
+            Some(bytes) if self.is_terminal => write_escaped(out, bytes),
+            Some(bytes) => out.write_all(bytes),
+        }
+    }
+
     fn text(&self, partition: i32, record: &Record, out: &mut impl Write) -> Result<()> {
-        let null = self.null_marker.as_bytes();
         // -1 for null, as in kcat.
         let bytes = |of: &Option<bytes::Bytes>| of.as_ref().map_or(-1, |bytes| bytes.len() as i64);
         for part in &self.template.0 {
             match part {
                 Placeholder::Text(text) => out.write_all(text)?,
-                Placeholder::Key => out.write_all(record.key.as_deref().unwrap_or(null))?,
-                Placeholder::Value => out.write_all(record.value.as_deref().unwrap_or(null))?,
+                Placeholder::Key => self.field(record.key.as_deref(), out)?,
+                Placeholder::Value => self.field(record.value.as_deref(), out)?,
                 Placeholder::KeyBytes => write!(out, "{}", bytes(&record.key))?,
                 Placeholder::ValueBytes => write!(out, "{}", bytes(&record.value))?,
                 Placeholder::Topic => out.write_all(self.topic.as_bytes())?,
@@ -146,9 +155,9 @@ impl Printer<'_> {
                 Placeholder::Headers => {
                     for (i, header) in record.headers.iter().enumerate() {
                         out.write_all(if i > 0 { b"," } else { b"" })?;
-                        out.write_all(&header.key)?;
+                        self.field(Some(&header.key), out)?;
                         out.write_all(b"=")?;
-                        out.write_all(header.value.as_deref().unwrap_or(null))?;
+                        self.field(header.value.as_deref(), out)?;
                     }
                 }
             }
@@ -171,6 +180,7 @@ mod tests {
             format,
             template: &template,
             null_marker: "NULL",
+            is_terminal: false,
         };
         printer.print(3, record, &mut out).unwrap();
         out

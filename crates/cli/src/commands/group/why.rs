@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::commands::cluster::ask;
 use crate::commands::remote::{self, RemoteArgs};
+use crate::text::write_line;
 
 /// The command watches a group for at most this time.
 const MAX_WATCH: Duration = Duration::from_secs(80);
@@ -52,7 +53,6 @@ fn print(found: &Explanation) -> io::Result<()> {
         lines.push(format!("   Remedy: {}", cause.remedy));
     }
     let mut out = io::stdout().lock();
-    // Clients choose their names and keys, so control characters must not reach the terminal.
     let mut all = lines.iter().chain(&found.facts);
-    all.try_for_each(|line| writeln!(out, "{}", line.replace(char::is_control, "\u{fffd}")))
+    all.try_for_each(|line| write_line!(out, "{line}"))
 }

@@ -5,6 +5,8 @@ use std::fmt::Write;
 use dlog_storage::record::Header;
 use serde_json::{Map, Value};
 
+use crate::text::is_hidden;
+
 /// Longest key or value that a table shows, in bytes.
 const SHOWN_BYTES: usize = 120;
 
@@ -18,7 +20,7 @@ pub(super) fn text(bytes: Option<&[u8]>) -> String {
     let mut out = String::from("\"");
     for chunk in shown.utf8_chunks() {
         out.extend(chunk.valid().chars().flat_map(|c| {
-            let escape = c.is_control() || c == '"' || c == '\\';
+            let escape = is_hidden(c) || c == '"' || c == '\\';
             let (escaped, plain) = if escape {
                 (Some(c.escape_default()), None)
             } else {

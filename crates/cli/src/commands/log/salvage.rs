@@ -155,6 +155,7 @@ fn print(path: &Path, out: &mut impl Write) -> Result<()> {
         format: Format::Json,
         template: &Template::default(),
         null_marker: "",
+        is_terminal: false,
     };
     let mut failed = None;
     let mut in_transactions = 0;

@@ -14,6 +14,7 @@ use serde_json::json;
 use crate::commands::backup;
 use crate::commands::remote::{self, RemoteArgs};
 use crate::commands::store::access::{self, Progress};
+use crate::text::write_line;
 use crate::times;
 use crate::units::shown_bytes;
 
@@ -114,7 +115,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<(
         || shown_bytes(begun.size_bytes),
         |ms| format!("up to {}", times::shown(ms)),
     );
-    Ok(writeln!(
+    Ok(write_line!(
         io::stdout(),
         "{result} {new_name} from {from} ({extent})"
     )?)
