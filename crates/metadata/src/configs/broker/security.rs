@@ -29,6 +29,10 @@ settings! {
     /// without one are User:ANONYMOUS. With both, the gRPC and HTTP ports accept certificates, too.
     ssl_client_auth: String = ("ssl.client.auth", Some("none"), OneOf(&["none", "requested", "required"]), ReadOnly);
 
+    /// Versions of TLS on all ports, and on the connections to other nodes: TLSv1.2, TLSv1.3, or both. Older versions in the list have
+    /// no effect.
+    ssl_enabled_protocols: Vec<String> = ("ssl.enabled.protocols", Some("TLSv1.2,TLSv1.3"), By(check_tls_versions), ReadOnly);
+
     /// Rules that make the user name from the subject of a client's certificate: DEFAULT for the whole subject, or
     /// RULE:pattern/replacement/, where L or U may follow for small or capital letters. The first that matches counts.
     ssl_principal_mapping_rules: String = ("ssl.principal.mapping.rules", Some("DEFAULT"), By(check_certificate_rules), OnReload);
@@ -83,6 +87,16 @@ settings! {
 
     /// File with NAME:PASSWORD of one of the super.users. The server creates that user while none of them has a password.
     dlog_admin_file: Option<String> = ("dlog.admin.file", None, Path, OnReload);
+}
+
+fn check_tls_versions(value: &str) -> Result<(), String> {
+    let is_spoken = |name: &str| matches!(name, "TLSv1.2" | "TLSv1.3");
+    let is_known = |name: &str| is_spoken(name) || matches!(name, "TLSv1" | "TLSv1.1");
+    let names = || crate::configs::split_list(value);
+    if names().all(is_known) && names().any(is_spoken) {
+        return Ok(());
+    }
+    Err("the server speaks TLSv1.2 and TLSv1.3: name one of them, or both".to_owned())
 }
 
 fn check_certificate_rules(value: &str) -> Result<(), String> {
