@@ -226,6 +226,12 @@ impl Broker {
         let stop_on_failure = stop.clone().drop_guard();
         // Before the logs are recovered, which may take minutes: this node may be the controller, and others need one.
         let cluster = entered.cluster.clone();
+        let known = Arc::downgrade(&cluster);
+        tls.set_other_nodes(Box::new(move || {
+            known
+                .upgrade()
+                .map_or_else(Vec::new, |cluster| cluster.other_addresses())
+        }));
         tasks.spawn(supervisor::run(cluster.clone(), stop.clone()));
         tasks.spawn(supervisor::watch_leader(cluster.clone(), stop.clone()));
         tasks.spawn(supervisor::watch_majority(cluster, stop.clone()));
@@ -351,7 +357,7 @@ impl Broker {
         tokens::check(&*self.state.env.disk, &security)?;
         let reloaded = self.state.give_settings(settings);
         self.state.reload_token_keys();
-        self.tls.reload(&self.state.metrics, self.state.now_ms());
+        self.tls.check_now();
         let peer_security = self.state.settings().security.peer_security.clone();
         self.tls.change_peer_security(&peer_security);
         let plaintext = self.tls.plaintext_peers();

@@ -1,23 +1,29 @@
 //! The certificates of this node: for its clients, and for the other nodes.
 //!
 //! *New files are taken only as a whole: key, certificate and authorities must fit, and nothing may have expired. Otherwise the old
-//! ones stay in use.* So files can be replaced one after the other.
+//! ones stay in use.* So files can be replaced one after the other. The other nodes must fit, too: see [`rotation`], and
+//! [`PortTls::take_new`] for the one exception.
+
+mod rotation;
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dlog_env::tls::{
-    CertificateError, Certificates, ClientAuth, PlaintextPeers, TlsClient, TlsServer,
+    CertificateError, Certificates, ClientAuth, PlaintextPeers, TlsClient, TlsServer, TlsVersions,
 };
 use dlog_env::{Env, Net, spawn_blocking};
 use dlog_metadata::configs::broker::{BrokerValues, ServerValues};
+use dlog_storage::Threads;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{BrokerConfig, MIGRATE, Protocol, TLS_SCHEME};
 use crate::error::{BrokerError, Result};
 use crate::metrics::Metrics;
+use rotation::{Objection, Trial};
 
 /// Time between two comparisons of the files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -25,6 +31,25 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The certificates in use, and the ports that use them.
 pub struct NodeTls {
     ports: Vec<PortTls>,
+    /// Set when this node has entered its cluster.
+    other_nodes: OnceLock<OtherNodes>,
+    /// Ends the wait for the next comparison of the files.
+    check_now: Notify,
+}
+
+/// Lists the ids and peer addresses of the other nodes.
+type OtherNodes = Box<dyn Fn() -> Vec<(i32, String)> + Send + Sync>;
+
+/// Reads the files of a folder.
+type Read = fn(&Path) -> Result<Certificates, CertificateError>;
+
+/// The reason why changed files are not used.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error(transparent)]
+    Files(#[from] CertificateError),
+    #[error(transparent)]
+    OtherNode(Objection),
 }
 
 /// The certificates of one kind of port.
@@ -73,8 +98,27 @@ impl NodeTls {
     /// # Errors
     /// When they are missing, or cannot be used. An expired certificate is only logged.
     pub fn open(config: &BrokerConfig, now_ms: i64) -> Result<Self> {
+        // Files that started an earlier release start this one. The first comparison of the files logs their fault.
+        let unrepaired = || Self::ports(config, Certificates::read_unrepaired);
+        let ports = Self::ports(config, Certificates::read);
+        let ports = ports.or_else(|error| unrepaired().map_err(|_| error))?;
+        for port in &ports {
+            let mut current = port.current.lock();
+            warn_of_names(&port.hosts, &current.certificates);
+            port.warn_of_chain(&current.certificates);
+            current.warn_of_expiry(port.name, now_ms);
+        }
+        Ok(Self {
+            ports,
+            other_nodes: OnceLock::new(),
+            check_now: Notify::new(),
+        })
+    }
+
+    fn ports(config: &BrokerConfig, read: Read) -> Result<Vec<PortTls>> {
         let given = BrokerValues::given(&config.settings);
         let (values, other_port) = (given.security, other_port(&given.server));
+        let versions = TlsVersions::named(&values.ssl_enabled_protocols);
         let missing = |name, port: &str| BrokerError::Config {
             name,
             reason: format!(
@@ -92,42 +136,39 @@ impl NodeTls {
         if let Some(port) = port {
             let dir = values.tls_dir.as_ref();
             let dir = dir.ok_or_else(|| missing("tls.dir", &port))?;
-            let certificates = Certificates::read(Path::new(dir))?;
-            let hosts = advertised_hosts(config);
-            warn_of_names(&hosts, &certificates);
-            let server = TlsServer::new(&certificates, ClientAuth::None)?;
+            let certificates = read(Path::new(dir))?;
+            let asking = |asked| TlsServer::with_versions(&certificates, asked, versions);
+            let server = asking(ClientAuth::None)?;
             let client_auth = match &*values.ssl_client_auth {
                 "required" => Some(ClientAuth::Required),
                 "requested" => Some(ClientAuth::Requested),
                 _ => None,
             };
             let optional = (client_auth.is_some() && other_port.is_some())
-                .then(|| TlsServer::new(&certificates, ClientAuth::Requested));
+                .then(|| asking(ClientAuth::Requested));
             let client_auth =
                 client_auth.filter(|_| config.has_listener(|one| one == Protocol::Ssl));
-            let asking = client_auth.map(|asked| TlsServer::new(&certificates, asked));
+            let with_client_auth = client_auth.map(asking).transpose()?;
             ports.push(PortTls {
-                with_client_auth: asking.transpose()?,
+                with_client_auth,
                 with_optional_auth: optional.transpose()?,
-                hosts,
+                hosts: advertised_hosts(config),
                 ..PortTls::new(CLIENTS, server, None, certificates)
             });
         }
         if config.has_peer_tls() {
             let dir = values.peer_tls_dir.or(values.tls_dir);
             let dir = dir.ok_or_else(|| missing("tls.dir", "the peer port"))?;
-            let (certificates, name) = (Certificates::read(Path::new(&dir))?, values.peer_tls_name);
+            let (certificates, name) = (read(Path::new(&dir))?, values.peer_tls_name);
             certificates.check_for_nodes(&name)?;
             let plaintext = PlaintextPeers::new(values.peer_security == MIGRATE);
-            let client = TlsClient::of_node(&certificates, &name, plaintext)?;
-            let server = TlsServer::new(&certificates, ClientAuth::Named(name.clone()))?;
+            let client = TlsClient::of_node(&certificates, &name, versions, plaintext)?;
+            let of_nodes = ClientAuth::Named(name.clone());
+            let server = TlsServer::with_versions(&certificates, of_nodes, versions)?;
             let client = Some((client, name));
             ports.push(PortTls::new(PEERS, server, client, certificates));
         }
-        for port in &ports {
-            port.current.lock().warn_of_expiry(port.name, now_ms);
-        }
-        Ok(Self { ports })
+        Ok(ports)
     }
 
     fn port(&self, name: &str) -> Option<&PortTls> {
@@ -177,27 +218,41 @@ impl NodeTls {
         client.map_or(net, |(client, _)| Net::Tls(client.clone()))
     }
 
+    /// Names the other nodes, which must accept new certificates of the peer port.
+    pub(crate) fn set_other_nodes(&self, list: OtherNodes) {
+        // A node enters its cluster once.
+        let _ = self.other_nodes.set(list);
+    }
+
+    /// Makes [`NodeTls::watch`] compare the files now.
+    pub(crate) fn check_now(&self) {
+        self.check_now.notify_one();
+    }
+
     /// Takes files that have changed.
-    pub fn reload(&self, metrics: &Metrics, now_ms: i64) {
-        for port in &self.ports {
-            let mut current = port.current.lock();
-            let outcome = port.take_new(&mut current.certificates, now_ms);
-            let refused = outcome.err().map(|error| error.to_string());
-            if let Some(reason) = refused.as_ref().filter(|_| refused != current.refused) {
-                tracing::error!(
-                    event = "certificates_refused",
-                    port = port.name,
-                    reason,
-                    "changed certificates are not used: the old ones stay in use"
-                );
+    async fn reload(&self, metrics: &Metrics, threads: &Threads, now_ms: i64) {
+        let others = self.other_nodes.get().map(|list| list());
+        let (others, mut objected) = (others.unwrap_or_default(), None);
+        // The peer port is first. An objection of another node also holds for clients, if they have the same files.
+        for port in self.ports.iter().rev() {
+            let current = port.current.lock().certificates.clone();
+            let dir = current.dir.clone();
+            // Only a runtime that shuts down drops blocking work.
+            let Ok(read) = spawn_blocking(threads, move || Certificates::read(&dir)).await else {
+                return;
+            };
+            let outcome = match (read, &objected) {
+                (Err(error), _) => Err(error.into()),
+                (Ok(new), _) if new == current => Ok(()),
+                (Ok(new), Some((dir, objection))) if new.dir == *dir => {
+                    Err(Refusal::OtherNode(*objection))
+                }
+                (Ok(new), _) => port.take_new(&current, new, &others, now_ms).await,
+            };
+            if let Err(Refusal::OtherNode(objection)) = outcome {
+                objected = Some((current.dir, objection));
             }
-            metrics.certificates(
-                port.name,
-                current.certificates.expires_ms / 1000,
-                refused.is_some(),
-            );
-            current.refused = refused;
-            current.warn_of_expiry(port.name, now_ms);
+            port.report(outcome.err(), metrics, now_ms);
         }
     }
 
@@ -208,17 +263,13 @@ impl NodeTls {
         env: Env,
         stop: CancellationToken,
     ) {
-        while !self.ports.is_empty() {
-            let (tls, metrics, clock) = (self.clone(), metrics.clone(), env.clock.clone());
-            let reading = spawn_blocking(&env.threads, move || tls.reload(&metrics, clock()));
-            // Only a runtime that shuts down drops blocking work.
-            let _ = reading.await;
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+        let watching = async {
+            while !self.ports.is_empty() {
+                self.reload(&metrics, &env.threads, (env.clock)()).await;
+                let _ = tokio::time::timeout(CHECK_INTERVAL, self.check_now.notified()).await;
             }
-        }
+        };
+        stop.run_until_cancelled(watching).await;
     }
 }
 
@@ -244,41 +295,112 @@ impl PortTls {
         }
     }
 
-    /// Uses the files of the folder, if they have changed.
-    fn take_new(&self, current: &mut Certificates, now_ms: i64) -> Result<(), CertificateError> {
-        let new = Certificates::read(&current.dir)?;
-        if new == *current {
-            return Ok(());
-        }
-        if !(new.begins_ms..=new.expires_ms).contains(&now_ms) {
-            let reason = match new.expires_ms < now_ms {
-                true => "the new certificate has expired",
-                false => "the new certificate is not valid yet",
-            };
-            return Err(CertificateError::Unusable {
-                dir: new.dir,
-                reason: reason.to_owned(),
-            });
-        }
-        // First those that may refuse the files, so that all use the same ones.
-        if let Some((client, name)) = &self.client {
-            new.check_for_nodes(name)?;
-            client.replace(&new)?;
-        } else {
+    /// Uses changed files, unless they are unusable or another node objects.
+    ///
+    /// After an objection the port still takes the new `ca.crt` with its old certificate, if all nodes work with that. Otherwise nodes
+    /// that got both authorities and their new certificates in one step would wait for each other for ever.
+    async fn take_new(
+        &self,
+        current: &Certificates,
+        new: Certificates,
+        others: &[(i32, String)],
+        now_ms: i64,
+    ) -> Result<(), Refusal> {
+        check_dates(&new, now_ms)?;
+        let Some((client, name)) = &self.client else {
             new.check_replaces(current, self.hosts.iter().map(|(_, host)| &**host))?;
+            return Ok(self.replace(new)?);
+        };
+        new.check_for_nodes(name)?;
+        let trial = Trial {
+            client,
+            current,
+            name,
+            others,
+            now_ms,
+        };
+        let Some(objection) = trial.objection(&new).await? else {
+            return Ok(self.replace(new)?);
+        };
+        let interim = current.with_authorities_of(&new)?;
+        if ![current, &new].contains(&&interim)
+            && interim.check_for_nodes(name).is_ok()
+            && trial.objection(&interim).await?.is_none()
+        {
+            self.install(interim)?;
         }
-        for server in self.with_client_auth.iter().chain(&self.with_optional_auth) {
-            server.replace(&new)?;
-        }
-        self.server.replace(&new)?;
+        Err(Refusal::OtherNode(objection))
+    }
+
+    fn replace(&self, new: Certificates) -> Result<(), CertificateError> {
+        self.install(new)?;
+        self.warn_of_chain(&self.current.lock().certificates);
         tracing::info!(
             event = "certificates_replaced",
             port = self.name,
             "new connections use the new certificate"
         );
-        *current = new;
         Ok(())
     }
+
+    fn install(&self, new: Certificates) -> Result<(), CertificateError> {
+        // First those that may refuse the files, so that all use the same ones.
+        if let Some((client, _)) = &self.client {
+            client.replace(&new)?;
+        }
+        for server in self.with_client_auth.iter().chain(&self.with_optional_auth) {
+            server.replace(&new)?;
+        }
+        self.server.replace(&new)?;
+        self.current.lock().certificates = new;
+        Ok(())
+    }
+
+    /// Logs a new refusal, and updates the metrics.
+    fn report(&self, refusal: Option<Refusal>, metrics: &Metrics, now_ms: i64) {
+        let mut current = self.current.lock();
+        let refused = refusal.map(|refusal| refusal.to_string());
+        if let Some(reason) = refused.as_ref().filter(|_| refused != current.refused) {
+            tracing::error!(
+                event = "certificates_refused",
+                port = self.name,
+                reason,
+                "changed certificates are not used: the old ones stay in use"
+            );
+        }
+        let expires_s = current.certificates.expires_ms / 1000;
+        metrics.certificates(self.name, expires_s, refused.is_some());
+        current.refused = refused;
+        current.warn_of_expiry(self.name, now_ms);
+    }
+
+    /// Warns if clients may refuse the certificate, because its chain is incomplete. Nodes have `ca.crt`, which was checked.
+    fn warn_of_chain(&self, certificates: &Certificates) {
+        if self.name == CLIENTS
+            && let Some(issuer) = certificates.missing_intermediate()
+        {
+            tracing::warn!(
+                event = "certificate_lacks_intermediate",
+                dir = %certificates.dir.display(),
+                issuer,
+                "tls.crt lacks the certificate of its issuer: if that is an intermediate authority, append it to tls.crt, or clients that trust only the root refuse this server"
+            );
+        }
+    }
+}
+
+fn check_dates(new: &Certificates, now_ms: i64) -> Result<(), CertificateError> {
+    let reason = if new.expires_ms < now_ms {
+        "the new certificate has expired"
+    } else if now_ms < new.begins_ms {
+        "the new certificate is not valid yet"
+    } else {
+        return Ok(());
+    };
+    Err(CertificateError::Unusable {
+        dir: new.dir.clone(),
+        reason: reason.to_owned(),
+    })
 }
 
 /// The gRPC or HTTP port, if one of them speaks TLS.
@@ -372,8 +494,11 @@ mod tests {
         config.set("peer.security", "tls");
         let tls = NodeTls::open(&config, NOW_MS).unwrap();
         let metrics = Metrics::new(0, |_| true);
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
         let refused = || {
-            tls.reload(&metrics, NOW_MS);
+            runtime.block_on(tls.reload(&metrics, &Threads::System, NOW_MS));
             tls.ports[0].current.lock().refused.clone()
         };
         let is_refused = |text: &str| assert!(refused().unwrap().contains(text), "{:?}", refused());

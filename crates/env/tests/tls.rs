@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dlog_env::tls::{
-    Certificates, ClientAuth, Identity, Pem, PlaintextPeers, TlsClient, TlsServer, TrustedRoots,
-    failure,
+    Certificates, ClientAuth, Identity, PeerVerdict, Pem, PlaintextPeers, TlsClient, TlsServer,
+    TlsVersions, TrustedRoots, failure,
 };
 use dlog_env::{Listener, Net, Random, ReadHalf, Stream, WriteHalf};
 use rcgen::{
@@ -66,6 +66,10 @@ fn issued(issuer: &Issuer, names: &[&str]) -> Certificates {
 fn client_of(issuer: &Issuer, identity: Option<Identity>) -> TlsClient {
     let trusted = TrustedRoots::Text(Pem::of_setting("ca", &issuer.pem()));
     TlsClient::new(&trusted, identity, true).unwrap()
+}
+
+fn node_client(certificates: &Certificates, versions: TlsVersions) -> TlsClient {
+    TlsClient::of_node(certificates, NODE, versions, PlaintextPeers::new(false)).unwrap()
 }
 
 /// A listener on loopback, and its port.
@@ -301,9 +305,7 @@ async fn only_nodes_reach_the_peer_port() {
     let (ca, other) = (authority(), authority());
     let own = issued(&ca, &[NODE]);
     let server = TlsServer::new(&own, ClientAuth::Named(NODE.to_owned())).unwrap();
-    let node = |certificates: &Certificates| {
-        TlsClient::of_node(certificates, NODE, PlaintextPeers::new(false)).unwrap()
-    };
+    let node = |certificates: &Certificates| node_client(certificates, TlsVersions::Both);
     // The name counts, and not the address.
     called(node(&issued(&ca, &[NODE])), &server, "127.0.0.1")
         .await
@@ -337,8 +339,7 @@ async fn new_connections_use_replaced_certificates() {
         .unwrap();
 
     let server = TlsServer::new(&issued(&new, &[NODE]), ClientAuth::Named(NODE.to_owned()));
-    let node =
-        TlsClient::of_node(&issued(&old, &[NODE]), NODE, PlaintextPeers::new(false)).unwrap();
+    let node = node_client(&issued(&old, &[NODE]), TlsVersions::Both);
     let server = server.unwrap();
     called(node.clone(), &server, "localhost")
         .await
@@ -467,4 +468,123 @@ fn a_new_certificate_keeps_the_host_and_a_trusted_authority() {
         replaces(&same),
         "an authority of clients can always be removed"
     );
+}
+
+#[tokio::test]
+async fn nodes_speak_only_the_enabled_versions_also_after_a_renewal() {
+    use TlsVersions::{Both, Only12, Only13};
+    let own = issued(&authority(), &[NODE]);
+    for served in [Both, Only12, Only13] {
+        let server = TlsServer::with_versions(&own, ClientAuth::None, served).unwrap();
+        server.replace(&own).unwrap();
+        for offered in [Both, Only12, Only13] {
+            let client = node_client(&own, offered);
+            client.replace(&own).unwrap();
+            let is_served = called(client, &server, "127.0.0.1").await.is_ok();
+            let have_one = served == offered || served == Both || offered == Both;
+            assert_eq!(is_served, have_one, "{served:?}, {offered:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_trial_shows_which_node_refuses_the_other() {
+    let (old, new) = (issued(&authority(), &[NODE]), issued(&authority(), &[NODE]));
+    let server = TlsServer::new(&old, ClientAuth::Named(NODE.to_owned())).unwrap();
+    let cases = [
+        (old.clone(), PeerVerdict::Accepted),
+        (new.clone(), PeerVerdict::RefusedHere),
+        (
+            new.with_authorities_of(&old).unwrap(),
+            PeerVerdict::RefusedThere,
+        ),
+    ];
+    for (certificates, expected) in cases {
+        for versions in [TlsVersions::Only12, TlsVersions::Only13] {
+            let (listener, port) = listen();
+            let _serving = accept(listener, server.clone(), echo);
+            let (client, address) = (
+                node_client(&certificates, versions),
+                format!("127.0.0.1:{port}"),
+            );
+            assert_eq!(client.try_peer(&address).await, expected, "{versions:?}");
+        }
+    }
+}
+
+#[test]
+fn concatenated_files_keep_all_their_certificates() {
+    let dir = TempDir::new().unwrap();
+    let (first, second) = (authority(), authority());
+    issue(dir.path(), &first, &["localhost"]);
+    let authorities = |bytes: &[u8]| {
+        fs::write(dir.path().join("ca.crt"), bytes).unwrap();
+        Certificates::read(dir.path()).unwrap().authorities
+    };
+    let (one, two) = (first.pem(), second.pem());
+    let both = [first.der().clone(), second.der().clone()];
+    for joint in ["\n\u{feff}", "\r\n\u{feff}\u{feff}", "", " ", "\u{feff}"] {
+        let text = format!("\u{feff}{}{joint}{two}", one.trim_end());
+        assert_eq!(authorities(text.as_bytes()), both, "{joint:?}");
+    }
+    let wide = [&one, &two].map(|text| utf16(text, u16::to_le_bytes));
+    assert_eq!(authorities(&wide.concat()), both);
+    // An authority in a comment is not trusted.
+    let comment: String = two.lines().map(|line| format!("# {line}\n")).collect();
+    for joint in ["\n", ""] {
+        let text = format!("{}{joint}{comment}", one.trim_end());
+        assert_eq!(authorities(text.as_bytes()), both[..1]);
+    }
+    for empty in ["", "\n", "\u{feff} \r\n"] {
+        assert_eq!(authorities(empty.as_bytes()), []);
+    }
+}
+
+#[test]
+fn a_missing_intermediate_is_named() {
+    let root = authority();
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "middle");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let middle = CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &root).unwrap();
+    let (of_root, of_middle) = (root.der().clone(), middle.der().clone());
+    let missing = |issuer, appended: &[_], authorities: &[_]| {
+        let mut own = issued(issuer, &["localhost"]);
+        own.identity.chain.extend_from_slice(appended);
+        own.authorities = authorities.to_vec();
+        own.missing_intermediate()
+    };
+    let (both, named) = ([of_middle, of_root], Some("CN=middle".to_owned()));
+    assert_eq!(missing(&middle, &[], &both[1..]), named);
+    assert_eq!(
+        missing(&middle, &[], &both),
+        named,
+        "clients do not get ca.crt"
+    );
+    assert_eq!(missing(&middle, &both[..1], &both[1..]), None);
+    assert_eq!(missing(&middle, &both[..1], &[]), None);
+    assert_eq!(missing(&root, &[], &both[1..]), None);
+    assert_eq!(missing(&root, &[], &[]), None);
+}
+
+/// The library that issues the other certificates cannot make these keys. Their certificates are self-signed, from `openssl req`.
+#[test]
+fn unsupported_keys_are_named() {
+    let dir = TempDir::new().unwrap();
+    issue(dir.path(), &authority(), &["localhost"]);
+    let unknown = "-----BEGIN PRIVATE KEY-----\nMAA=\n-----END PRIVATE KEY-----\n";
+    fs::write(dir.path().join("tls.key"), unknown).unwrap();
+    let error = || Certificates::read(dir.path()).unwrap_err().to_string();
+    assert!(error().contains("tls.key has a key that is damaged or not supported"));
+    let samples = include_str!("unsupported_keys.txt").split("# ").skip(1);
+    let named = samples.map(|sample| {
+        let (kind, certificate) = sample.split_once('\n').unwrap();
+        fs::write(dir.path().join("tls.crt"), certificate).unwrap();
+        assert!(
+            error().contains(&format!("the type {kind},")),
+            "{}",
+            error()
+        );
+    });
+    assert_eq!(named.count(), 4);
 }

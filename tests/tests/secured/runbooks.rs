@@ -133,3 +133,96 @@ fn only_the_files_of_the_server_end_a_lockout() {
     run("config set log.retention.ms=1d").unwrap();
     run("config set super.users=User:other").unwrap_err();
 }
+
+#[test]
+fn a_node_keeps_its_files_while_new_ones_would_cut_it_off() {
+    let folder = TempDir::new().unwrap();
+    let (mut cluster, old, addresses) = cluster(&folder);
+    let hosts: Vec<_> = addresses.iter().map(|at| at.ip().to_string()).collect();
+    let new = Secured::create(&binary().unwrap(), &folder.path().join("new"), &hosts).unwrap();
+    let install = |node: usize, authorities: &[&Secured]| {
+        for file in ["tls.crt", "tls.key"] {
+            fs::copy(
+                new.certificates(node).join(file),
+                old.certificates(node).join(file),
+            )
+            .unwrap();
+        }
+        let authorities = authorities
+            .iter()
+            .flat_map(|one| fs::read(one.authority()).unwrap());
+        fs::write(
+            old.certificates(node).join("ca.crt"),
+            authorities.collect::<Vec<_>>(),
+        )
+        .unwrap();
+    };
+    install(0, &[&new]);
+    reload_until(
+        &mut cluster,
+        0,
+        "the new ca.crt rejects the certificate of node",
+    );
+    let log = cluster.log(0).unwrap();
+    assert!(
+        log.contains("in this order") && !log.contains("certificates_replaced"),
+        "{log}"
+    );
+    install(0, &[&old, &new]);
+    reload_until(&mut cluster, 0, "rejects the new tls.crt");
+    old.connect(addresses[0]).unwrap();
+
+    // The first two steps of the order at once: no node waits for the others for ever.
+    for node in 1..NODES {
+        install(node, &[&old, &new]);
+    }
+    let all_renewed = wait_for("the new certificates", || {
+        (0..NODES).for_each(|node| cluster.hang_up(node).unwrap());
+        thread::sleep(Duration::from_millis(100));
+        addresses
+            .iter()
+            .all(|at| new.connect(*at).is_ok())
+            .then_some(())
+    });
+    all_renewed.unwrap();
+
+    let on_peer_port = |cluster: &Cluster| {
+        let log = cluster.log(0).unwrap();
+        let replaced = log
+            .lines()
+            .filter(|line| line.contains("certificates_replaced"));
+        replaced.filter(|line| line.contains("peers")).count()
+    };
+    let before = on_peer_port(&cluster);
+    install(0, &[&new]);
+    cluster.hang_up(0).unwrap();
+    wait_for("the last step", || {
+        (on_peer_port(&cluster) > before).then_some(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn files_with_a_damaged_certificate_that_earlier_releases_skipped_start_a_node() {
+    let folder = TempDir::new().unwrap();
+    let hosts = ["127.0.0.1".to_owned()];
+    let secured = Secured::create(&binary().unwrap(), &folder.path().join("tls"), &hosts).unwrap();
+    let damaged = "\u{feff}-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    let authorities = fs::read_to_string(secured.authority()).unwrap() + damaged;
+    fs::write(secured.certificates(0).join("ca.crt"), authorities).unwrap();
+    let options = secured.server(
+        0,
+        "127.0.0.1:0",
+        ServerOptions::new(folder.path().join("data")),
+    );
+    let server = options.set("peer", "127.0.0.1:0").start().unwrap();
+    secured.connect(server.kafka).unwrap();
+    wait_for("a report of the damage", || {
+        server
+            .log()
+            .unwrap()
+            .contains("certificates_refused")
+            .then_some(())
+    })
+    .unwrap();
+}

@@ -20,7 +20,7 @@
 //!
 //! *When a client gets an answer, the node that it asked has the change in its metadata.*
 
-mod audit;
+pub(crate) mod audit;
 pub(crate) mod bootstrap;
 pub(crate) mod command;
 mod ends;
@@ -186,6 +186,16 @@ impl Cluster {
         };
         let refusal = leave.plan(&self.planner(&self.image())).err();
         refusal.map(|error| error.message)
+    }
+
+    /// The ids and peer addresses of the other registered nodes.
+    pub(crate) fn other_addresses(&self) -> Vec<(i32, String)> {
+        let image = self.image();
+        let nodes = image.brokers().map(|broker| broker.node_id);
+        let others = nodes.filter(|node| *node != self.identity.node_id);
+        others
+            .filter_map(|node| Some((node, address_in(&image, node)?)))
+            .collect()
     }
 
     /// The registered brokers that have not answered this controller since its election.

@@ -7,8 +7,11 @@ use rustls::CertificateError as Fault;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls_pki_types::UnixTime;
+use x509_parser::oid_registry::OID_PKIX_AUTHORITY_INFO_ACCESS;
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::files::{CertificateError, Certificates};
+use super::keys;
 use super::server::{roots, unusable};
 
 impl Certificates {
@@ -30,11 +33,12 @@ impl Certificates {
         let (Ok(of_clients), Some((own, chain))) =
             (of_clients.build(), self.identity.chain.split_first())
         else {
-            let reason = "ca.crt is missing, which has the authority of the nodes' certificates";
+            let reason =
+                "ca.crt is missing or empty: it must have the authority of the nodes' certificates";
             return Err(unusable(dir, reason));
         };
         let checked = of_clients.verify_client_cert(own, chain, self.last_valid_time());
-        checked.map_err(|error| unusable(dir, reason(&error)))?;
+        checked.map_err(|error| unusable(dir, self.reason(&error)))?;
         self.check_chain()
     }
 
@@ -70,24 +74,53 @@ impl Certificates {
         let checked = ParsedCertificate::try_from(own).and_then(|own| {
             verify_server_cert_signed_by_trust_anchor(&own, &roots, chain, time, algorithms)
         });
-        checked.map_err(|error| unusable(&self.dir, reason(&error)))
+        checked.map_err(|error| unusable(&self.dir, self.reason(&error)))
+    }
+
+    /// The issuer of the last certificate in `tls.crt`, if it seems to be an intermediate authority. Clients that trust only the root
+    /// refuse such a chain.
+    pub fn missing_intermediate(&self) -> Option<String> {
+        let (_, last) = X509Certificate::from_der(self.identity.chain.last()?).ok()?;
+        let is_root = |one: &X509Certificate<'_>| one.subject().as_raw() == one.issuer().as_raw();
+        let authorities = self.authorities.iter();
+        let issuers: Vec<_> = authorities
+            .filter_map(|der| Some(X509Certificate::from_der(der).ok()?.1))
+            .filter(|one| one.subject().as_raw() == last.issuer().as_raw())
+            .collect();
+        let is_missing = if is_root(&last) {
+            false
+        } else if issuers.is_empty() {
+            // A root seldom signs the certificate of a server, unless it is private. Without `ca.crt`, only a link to the issuer shows
+            // an authority that is not private.
+            let link = last.get_extension_unique(&OID_PKIX_AUTHORITY_INFO_ACCESS);
+            let has_link = matches!(link, Ok(Some(_)));
+            self.identity.chain.len() == 1 && (has_link || !self.authorities.is_empty())
+        } else {
+            !issuers.iter().any(is_root)
+        };
+        is_missing.then(|| last.issuer().to_string())
     }
 
     fn last_valid_time(&self) -> UnixTime {
         let last_ms = u64::try_from(self.expires_ms.max(self.begins_ms)).unwrap_or_default();
         UnixTime::since_unix_epoch(Duration::from_millis(last_ms))
     }
-}
 
-fn reason(error: &rustls::Error) -> String {
-    use rustls::Error::InvalidCertificate;
-    match error {
-        InvalidCertificate(Fault::UnknownIssuer | Fault::BadSignature) => {
-            "no authority in ca.crt has signed tls.crt: add its authority to ca.crt on all nodes first, or append the intermediate certificates to tls.crt".to_owned()
+    fn reason(&self, error: &rustls::Error) -> String {
+        use rustls::Error::InvalidCertificate;
+        let mut all = self.identity.chain.iter().chain(&self.authorities);
+        match (error, all.find_map(|der| keys::unsupported(der))) {
+            (InvalidCertificate(Fault::InvalidPurpose | Fault::InvalidPurposeContext { .. }), _) => {
+                "tls.crt needs both usages, serverAuth and clientAuth, because nodes connect to each other".to_owned()
+            }
+            (InvalidCertificate(Fault::UnknownIssuer), _) | (InvalidCertificate(Fault::BadSignature), None) => {
+                "no authority in ca.crt has signed tls.crt: add its authority to ca.crt on all nodes first, or append the intermediate certificates to tls.crt".to_owned()
+            }
+            (error, Some(kind)) => format!(
+                "others would refuse tls.crt, and an authority has a key of the type {kind}: use {} ({error})",
+                keys::SUPPORTED
+            ),
+            (error, None) => format!("others would refuse tls.crt: {error}"),
         }
-        InvalidCertificate(Fault::InvalidPurpose | Fault::InvalidPurposeContext { .. }) => {
-            "tls.crt needs both usages, serverAuth and clientAuth, because nodes connect to each other".to_owned()
-        }
-        error => format!("others would refuse tls.crt: {error}"),
     }
 }

@@ -20,6 +20,7 @@ use tokio_rustls::client::TlsStream;
 use super::files::{CertificateError, Certificates, Identity, Pem};
 use super::plaintext::{PlaintextPeers, has_no_tls};
 use super::server::{explain, roots, unusable};
+use super::versions::TlsVersions;
 use crate::net::{Halves, ReadHalf, Stream, WriteHalf, connect_tcp};
 
 /// The certificate authorities that a client trusts.
@@ -39,6 +40,7 @@ pub struct TlsClient {
     config: Arc<ArcSwap<ClientConfig>>,
     /// The name that the server's certificate must have, instead of the host that was connected to.
     name: Option<ServerName<'static>>,
+    versions: TlsVersions,
     plaintext: PlaintextPeers,
 }
 
@@ -82,10 +84,12 @@ impl TlsClient {
                 "there is no certificate authority: name a file with ssl.truststore.location (Java) or ssl.ca.location (librdkafka)",
             ));
         }
-        let config = config(&dir, store, identity, checks_host)?;
+        let versions = TlsVersions::Both;
+        let config = config(&dir, store, identity, checks_host, versions)?;
         Ok(Self {
             config: Arc::new(ArcSwap::from_pointee(config)),
             name: None,
+            versions,
             plaintext: PlaintextPeers::new(false),
         })
     }
@@ -97,14 +101,16 @@ impl TlsClient {
     pub fn of_node(
         certificates: &Certificates,
         name: &str,
+        versions: TlsVersions,
         plaintext: PlaintextPeers,
     ) -> Result<Self, CertificateError> {
         let dir = &certificates.dir;
         let name = ServerName::try_from(name.to_owned())
             .map_err(|_| unusable(dir, format!("{name} is not a DNS name")))?;
         Ok(Self {
-            config: Arc::new(ArcSwap::from_pointee(node_config(certificates)?)),
+            config: Arc::new(ArcSwap::from_pointee(node_config(certificates, versions)?)),
             name: Some(name),
+            versions,
             plaintext,
         })
     }
@@ -114,8 +120,21 @@ impl TlsClient {
     /// # Errors
     /// As [`TlsClient::of_node`]. The old certificates stay in use then.
     pub fn replace(&self, certificates: &Certificates) -> Result<(), CertificateError> {
-        self.config.store(Arc::new(node_config(certificates)?));
+        let config = node_config(certificates, self.versions)?;
+        self.config.store(Arc::new(config));
         Ok(())
+    }
+
+    /// A separate client of this node with other certificates. This client keeps its certificates.
+    ///
+    /// # Errors
+    /// As [`TlsClient::of_node`].
+    pub fn with_certificates(&self, certificates: &Certificates) -> Result<Self, CertificateError> {
+        let config = node_config(certificates, self.versions)?;
+        Ok(Self {
+            config: Arc::new(ArcSwap::from_pointee(config)),
+            ..self.clone()
+        })
     }
 
     /// Nodes that this one reaches without TLS.
@@ -167,10 +186,19 @@ fn encrypted(stream: TlsStream<TcpStream>) -> Halves {
     (ReadHalf::Tls(read), WriteHalf::Tls(write))
 }
 
-fn node_config(certificates: &Certificates) -> Result<ClientConfig, CertificateError> {
+fn node_config(
+    certificates: &Certificates,
+    versions: TlsVersions,
+) -> Result<ClientConfig, CertificateError> {
     let dir = &certificates.dir;
     let store = roots(dir, &certificates.authorities)?;
-    config(dir, store, Some(certificates.identity.clone()), true)
+    config(
+        dir,
+        store,
+        Some(certificates.identity.clone()),
+        true,
+        versions,
+    )
 }
 
 fn config(
@@ -178,10 +206,11 @@ fn config(
     roots: RootCertStore,
     identity: Option<Identity>,
     checks_host: bool,
+    versions: TlsVersions,
 ) -> Result<ClientConfig, CertificateError> {
     let provider = super::provider();
     let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(&versions.list())
         .map_err(|error| explain(dir, &error))?;
     let builder = match checks_host {
         true => builder.with_root_certificates(roots),

@@ -61,6 +61,11 @@ fn of_certificate(error: &CertificateError) -> String {
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
             "the server's certificate is not for servers: issue one with the usage serverAuth".to_owned()
         }
+        E::UnsupportedSignatureAlgorithmContext { .. }
+        | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
+            "the server's certificate has a signature that is not supported: its authorities need {}, and SHA-2",
+            super::keys::SUPPORTED
+        ),
         error if error.to_string().contains("CaUsedAsEndEntity") => {
             "the server's certificate is that of an authority: issue one with CA:FALSE for the server"
                 .to_owned()

@@ -11,6 +11,8 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
+use super::keys;
+
 /// The file with the certificate and those between it and its authority.
 const CERTIFICATE: &str = "tls.crt";
 /// The file with the private key.
@@ -26,6 +28,13 @@ const JAVA_KEY_STORE: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
 /// The first byte of a sequence in DER.
 const DER_SEQUENCE: u8 = 0x30;
+
+/// The byte-order mark of UTF-8.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// The beginnings of the first and the last line of a section in PEM.
+const BEGIN: &[u8] = b"-----BEGIN ";
+const END: &[u8] = b"-----END ";
 
 /// The reason why certificates cannot be used. Each one names the solution.
 #[derive(Debug, thiserror::Error)]
@@ -93,10 +102,25 @@ impl Identity {
                 fault: "is not X.509 version 3: issue it with an extension, for example with `openssl x509 -req -extfile FILE`".to_owned(),
             });
         }
-        Ok(Self {
-            chain,
-            key: key.private_key()?,
-        })
+        let private = key.private_key().and_then(|private| {
+            let loaded = super::provider()
+                .key_provider
+                .load_private_key(private.clone_key());
+            loaded.map(|_| private).map_err(|_| {
+                let supported = keys::SUPPORTED;
+                key.fault(format!(
+                    "has a key that is damaged or not supported: it must be {supported}"
+                ))
+            })
+        });
+        match (private, chain.first().and_then(|own| keys::unsupported(own))) {
+            (Ok(key), _) => Ok(Self { chain, key }),
+            (Err(_), Some(kind)) => Err(certificate.fault(format!(
+                "is for a key of the type {kind}, which is not supported: issue a certificate for {}",
+                keys::SUPPORTED
+            ))),
+            (Err(error), None) => Err(error),
+        }
     }
 }
 
@@ -126,20 +150,53 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Reads the files of a folder. An expired certificate is no error.
+    /// Reads the files of a folder. An expired certificate is no error. An empty `ca.crt` counts as missing.
     ///
     /// # Errors
     /// [`CertificateError`].
     pub fn read(dir: &Path) -> Result<Self, CertificateError> {
-        let identity = Identity::read(&dir.join(CERTIFICATE), &dir.join(KEY))?;
-        let authorities = match read_authorities(&dir.join(AUTHORITIES)) {
+        Self::read_with(dir, Pem::read)
+    }
+
+    /// As [`Certificates::read`], but skips each certificate that does not begin a line. Earlier releases read files in this way, so
+    /// a server may have run with a skipped certificate that is unusable.
+    ///
+    /// # Errors
+    /// [`CertificateError`].
+    pub fn read_unrepaired(dir: &Path) -> Result<Self, CertificateError> {
+        Self::read_with(dir, Pem::read_unrepaired)
+    }
+
+    fn read_with(
+        dir: &Path,
+        read: fn(&Path) -> Result<Pem, CertificateError>,
+    ) -> Result<Self, CertificateError> {
+        let identity = Identity::new(&read(&dir.join(CERTIFICATE))?, &read(&dir.join(KEY))?)?;
+        let authorities = match read(&dir.join(AUTHORITIES)) {
             Err(CertificateError::Read { source, .. })
                 if source.kind() == io::ErrorKind::NotFound =>
             {
                 Vec::new()
             }
-            read => read?,
+            Ok(pem) if pem.bytes.trim_ascii().is_empty() => Vec::new(),
+            pem => pem?.certificates()?,
         };
+        Self::new(dir, identity, authorities)
+    }
+
+    /// The certificate and key of `self` with the authorities of `other`.
+    ///
+    /// # Errors
+    /// As [`Certificates::read`].
+    pub fn with_authorities_of(&self, other: &Self) -> Result<Self, CertificateError> {
+        Self::new(&self.dir, self.identity.clone(), other.authorities.clone())
+    }
+
+    fn new(
+        dir: &Path,
+        identity: Identity,
+        authorities: Vec<CertificateDer<'static>>,
+    ) -> Result<Self, CertificateError> {
         let unusable = |reason: &str| CertificateError::Unusable {
             dir: dir.to_owned(),
             reason: reason.to_owned(),
@@ -205,8 +262,10 @@ pub(super) fn describe(der: &[u8]) -> Option<String> {
     let [subject, issuer] = [certificate.subject(), certificate.issuer()]
         .map(|name| name.to_string().chars().take(200).collect::<String>());
     let end = certificate.validity().not_after;
+    let key = keys::unsupported(der).map(|kind| format!("; its key has the type {kind}"));
     Some(format!(
-        "the certificate of {subject:?} was issued by {issuer:?}, and is valid until {end}"
+        "the certificate of {subject:?} was issued by {issuer:?}, and is valid until {end}{}",
+        key.unwrap_or_default()
     ))
 }
 
@@ -259,15 +318,21 @@ impl fmt::Debug for Pem {
 }
 
 impl Pem {
-    /// Reads a file.
+    /// Reads a file, which may be the concatenation of several files.
     ///
     /// # Errors
     /// When the file cannot be read or is too large.
+    pub fn read(path: &Path) -> Result<Self, CertificateError> {
+        let Self { name, bytes } = Self::read_unrepaired(path)?;
+        let bytes = repair_joints(&bytes);
+        Ok(Self { name, bytes })
+    }
+
     #[expect(
         clippy::disallowed_methods,
         reason = "this is the seam; simulations have no TLS"
     )]
-    pub fn read(path: &Path) -> Result<Self, CertificateError> {
+    fn read_unrepaired(path: &Path) -> Result<Self, CertificateError> {
         let failed = |source| CertificateError::Read {
             path: path.to_owned(),
             source,
@@ -321,7 +386,7 @@ impl Pem {
         self.refuse_binary("pkey", "-nocerts -nodes")?;
         let is_encrypted = ["ENCRYPTED PRIVATE KEY", "4,ENCRYPTED"]
             .iter()
-            .any(|sign| find(&self.bytes, sign.as_bytes()));
+            .any(|sign| find(&self.bytes, sign.as_bytes()).is_some());
         if is_encrypted {
             let name = self.name.display();
             return Err(self.fault(format!(
@@ -384,6 +449,32 @@ fn as_utf8(mut bytes: Vec<u8>) -> Vec<u8> {
     }
 }
 
+/// Repairs the places where files were concatenated: removes the byte-order mark before a line, and adds the line break that the
+/// earlier file lacks. The parser would skip the next section without an error. A section in a comment stays there.
+fn repair_joints(bytes: &[u8]) -> Vec<u8> {
+    let mut repaired = Vec::with_capacity(bytes.len());
+    for mut line in bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
+        while let Some(rest) = line.strip_prefix(BYTE_ORDER_MARK) {
+            line = rest;
+        }
+        if let Some(at) = line.starts_with(END).then(|| joint(line)).flatten() {
+            repaired.extend_from_slice(&line[..at]);
+            repaired.push(b'\n');
+            line = &line[at..];
+        }
+        repaired.extend_from_slice(line);
+    }
+    repaired
+}
+
+/// The position of a section that begins in the last line of another one, with nothing visible between them.
+fn joint(line: &[u8]) -> Option<usize> {
+    let at = find(line, BEGIN)?;
+    let is_invisible = |byte: &u8| byte.is_ascii_whitespace() || BYTE_ORDER_MARK.contains(byte);
+    let last = line[..at].iter().rfind(|byte| !is_invisible(byte));
+    (last == Some(&b'-')).then_some(at)
+}
+
 /// Whether this is a PKCS #12 key store: a sequence in DER that begins with the version 3. In certificates and keys, the first
 /// element is another one.
 fn is_pkcs12(bytes: &[u8]) -> bool {
@@ -396,6 +487,8 @@ fn is_pkcs12(bytes: &[u8]) -> bool {
     first.is_some_and(|first| first.starts_with(&[0x02, 0x01, 0x03]))
 }
 
-fn find(bytes: &[u8], wanted: &[u8]) -> bool {
-    bytes.windows(wanted.len()).any(|window| window == wanted)
+fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
+    bytes
+        .windows(wanted.len())
+        .position(|window| window == wanted)
 }

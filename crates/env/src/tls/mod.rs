@@ -5,6 +5,8 @@
 //! | [`Certificates`] | the files of a folder, read and checked |
 //! | [`TlsServer`] | the server's side of a handshake; its certificates can be replaced |
 //! | [`TlsClient`] | the client's side |
+//! | [`TlsVersions`] | the versions of TLS that a node speaks |
+//! | [`PeerVerdict`] | whether another node would work with other certificates of this node |
 //! | [`failure()`] | the reason of a failed connection, for the users of clients |
 //! | `relay` | copies bytes between a TLS connection and a socket pair, so that the server serves it like any other connection |
 //!
@@ -17,9 +19,12 @@ mod checks;
 mod client;
 mod failure;
 mod files;
+mod keys;
 mod plaintext;
 mod relay;
 mod server;
+mod trial;
+mod versions;
 
 use std::sync::Arc;
 
@@ -31,6 +36,8 @@ pub use files::{AUTHORITIES, CertificateError, Certificates, Identity, Pem, read
 pub use plaintext::{PlaintextConnection, PlaintextPeers};
 pub use relay::Relay;
 pub use server::{Accepted, ClientAuth, TlsServer};
+pub use trial::PeerVerdict;
+pub use versions::TlsVersions;
 
 /// The cryptography of all connections.
 #[expect(

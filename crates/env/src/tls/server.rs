@@ -21,6 +21,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::files::{CertificateError, Certificates, describe};
 use super::relay::Relay;
+use super::versions::TlsVersions;
 use crate::net::Stream;
 
 /// What a server asks of its clients during the handshake.
@@ -40,6 +41,7 @@ pub enum ClientAuth {
 #[derive(Clone)]
 pub struct TlsServer {
     client_auth: ClientAuth,
+    versions: TlsVersions,
     config: Arc<ArcSwap<ServerConfig>>,
     /// The name of HTTP/2 (ALPN), if the connections speak it.
     application_protocol: Option<&'static [u8]>,
@@ -64,7 +66,7 @@ pub struct Accepted {
 }
 
 impl TlsServer {
-    /// A server with these certificates.
+    /// A server with these certificates, which speaks TLS 1.2 and 1.3.
     ///
     /// # Errors
     /// When key, certificate and authorities do not fit.
@@ -72,9 +74,22 @@ impl TlsServer {
         certificates: &Certificates,
         client_auth: ClientAuth,
     ) -> Result<Self, CertificateError> {
-        let config = config(certificates, &client_auth)?;
+        Self::with_versions(certificates, client_auth, TlsVersions::Both)
+    }
+
+    /// A server with these certificates, which speaks only these versions.
+    ///
+    /// # Errors
+    /// As [`TlsServer::new`].
+    pub fn with_versions(
+        certificates: &Certificates,
+        client_auth: ClientAuth,
+        versions: TlsVersions,
+    ) -> Result<Self, CertificateError> {
+        let config = config(certificates, &client_auth, versions)?;
         Ok(Self {
             client_auth,
+            versions,
             config: Arc::new(ArcSwap::from_pointee(config)),
             application_protocol: None,
         })
@@ -92,7 +107,7 @@ impl TlsServer {
     /// # Errors
     /// As [`TlsServer::new`]. The old certificates stay in use then.
     pub fn replace(&self, certificates: &Certificates) -> Result<(), CertificateError> {
-        let config = config(certificates, &self.client_auth)?;
+        let config = config(certificates, &self.client_auth, self.versions)?;
         self.config.store(Arc::new(config));
         Ok(())
     }
@@ -167,11 +182,12 @@ pub(super) fn explain(dir: &Path, error: &rustls::Error) -> CertificateError {
 fn config(
     certificates: &Certificates,
     client_auth: &ClientAuth,
+    versions: TlsVersions,
 ) -> Result<ServerConfig, CertificateError> {
     let dir = &certificates.dir;
     let provider = super::provider();
     let builder = ServerConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(&versions.list())
         .map_err(|error| explain(dir, &error))?;
     let builder = match client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
@@ -179,7 +195,7 @@ fn config(
             if certificates.authorities.is_empty() {
                 return Err(unusable(
                     dir,
-                    "ca.crt is missing, which has the authorities of the clients' certificates",
+                    "ca.crt is missing or empty: it must have the authorities of the clients' certificates",
                 ));
             }
             let roots = Arc::new(roots(dir, &certificates.authorities)?);
