@@ -1,9 +1,10 @@
 //! The connections without a request in progress. When the port is full, the one that has been idle longest makes room, so that
-//! browsers cannot keep health checks out.
+//! browsers cannot keep other clients out. Only connections in regular places count: ending another one would make no room.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dlog_env::places::{NoPlace, Place};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -17,14 +18,14 @@ pub(crate) struct IdleConnections {
 
 #[derive(Debug, Default)]
 struct Queue {
-    next_place: u64,
+    next_position: u64,
     /// The token that closes each connection, in the order in which they became idle.
     idle: BTreeMap<u64, CancellationToken>,
 }
 
 impl IdleConnections {
     /// Closes the connection that has been idle longest. Waits if all have a request in progress.
-    pub(crate) async fn close_longest(&self) {
+    async fn close_longest(&self) {
         loop {
             let longest = self.queue.lock().idle.pop_first();
             match longest {
@@ -39,35 +40,52 @@ impl IdleConnections {
 #[derive(Debug)]
 pub(crate) struct Activity {
     connections: Arc<IdleConnections>,
-    place: Mutex<Option<u64>>,
+    place: Place,
+    /// Its key in the queue, while it is idle.
+    position: Mutex<Option<u64>>,
     close: CancellationToken,
 }
 
 impl Activity {
-    pub(crate) fn new(connections: &Arc<IdleConnections>) -> Self {
+    pub(crate) fn new(connections: &Arc<IdleConnections>, place: Place) -> Self {
         let activity = Self {
             connections: connections.clone(),
-            place: Mutex::new(None),
+            place,
+            position: Mutex::new(None),
             close: CancellationToken::new(),
         };
         activity.set_idle();
         activity
     }
 
+    /// The place of the connection.
+    pub(crate) fn place(&self) -> &Place {
+        &self.place
+    }
+
+    /// Takes a regular place, if necessary that of an idle connection.
+    pub(crate) async fn take_regular_place(&self) -> Result<(), NoPlace> {
+        let make_room = self.connections.close_longest();
+        self.place.make_regular(make_room).await
+    }
+
     /// A request has begun.
     pub(crate) fn set_busy(&self) {
-        if let Some(place) = self.place.lock().take() {
-            self.connections.queue.lock().idle.remove(&place);
+        if let Some(position) = self.position.lock().take() {
+            self.connections.queue.lock().idle.remove(&position);
         }
     }
 
     /// The answer is ready.
     pub(crate) fn set_idle(&self) {
-        let mut place = self.place.lock();
+        if !self.place.is_regular() {
+            return;
+        }
+        let mut position = self.position.lock();
         let mut queue = self.connections.queue.lock();
-        queue.next_place += 1;
-        let new = queue.next_place;
-        if let Some(old) = place.replace(new) {
+        queue.next_position += 1;
+        let new = queue.next_position;
+        if let Some(old) = position.replace(new) {
             queue.idle.remove(&old);
         }
         queue.idle.insert(new, self.close.clone());
@@ -76,7 +94,9 @@ impl Activity {
 
     /// Waits until the connection must make room.
     pub(crate) async fn until_closed(&self) {
-        self.close.cancelled().await;
+        self.close
+            .run_until_cancelled(self.place.until_lost())
+            .await;
     }
 }
 

@@ -36,14 +36,18 @@ const HELP: &str = "<!doctype html>
 </html>
 ";
 
+/// The paths of the health: whether the process runs, and whether it serves clients.
+pub(crate) const HEALTH_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
+
 /// All paths. Those of the health need no login.
 pub fn router(state: Arc<ConsoleState>) -> Router {
+    let [live_path, ready_path] = HEALTH_PATHS;
     let health = Router::new()
         .route(
-            "/health/live",
+            live_path,
             get(|| async { no_store(StatusCode::OK, "live\n") }),
         )
-        .route("/health/ready", get(ready));
+        .route(ready_path, get(ready));
     let others = Router::new()
         .route("/help", get(|| async { Html(HELP) }))
         .route("/metrics", get(metrics))

@@ -5,33 +5,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
 use dlog_env::Stream;
+use dlog_env::places::{NoPlace, Place, Places};
 use dlog_env::tls::TlsServer;
 use dlog_security::Secret;
 use dlog_security::http::HttpLogin;
 use hyper::Request;
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, HeaderMap};
+use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, HeaderValue, RETRY_AFTER};
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, join};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::health::ConsoleState;
 use crate::idle::{Activity, IdleConnections};
-use crate::routes::router;
+use crate::routes::{HEALTH_PATHS, router};
 
 /// Bounds of the port.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// Limit of open connections. A further one takes the place of the connection that has been idle longest.
     pub max_connections: usize,
+    /// Limit of open connections from one address. Checks of the health pass both limits.
+    pub max_connections_per_address: Option<usize>,
     /// Size limit of a request's head, at least 8 KiB.
     pub max_head_bytes: usize,
     /// Limit of header fields in a request.
@@ -48,6 +52,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             max_connections: 256,
+            max_connections_per_address: None,
             max_head_bytes: 16 << 10,
             max_headers: 64,
             head_timeout: Duration::from_secs(60),
@@ -98,7 +103,10 @@ impl ConsolePort {
             listener: self.listener,
             tls,
             router: router(state),
-            slots: Arc::new(Semaphore::new(limits.max_connections.max(1))),
+            places: Places::new(
+                limits.max_connections.max(1),
+                limits.max_connections_per_address,
+            ),
             idle: Arc::default(),
             limits,
             stop: stop.clone(),
@@ -163,7 +171,7 @@ struct Port {
     listener: TcpListener,
     tls: Option<TlsServer>,
     router: Router,
-    slots: Arc<Semaphore>,
+    places: Arc<Places>,
     idle: Arc<IdleConnections>,
     limits: Limits,
     stop: CancellationToken,
@@ -175,10 +183,11 @@ impl Port {
         loop {
             let accepted = tokio::select! {
                 () = self.stop.cancelled() => return,
-                accepted = self.accept_one() => accepted,
+                accepted = self.listener.accept() => accepted,
             };
             match accepted {
-                Ok((stream, host, slot)) => {
+                Ok((stream, address)) => {
+                    let (host, place) = (address.ip(), self.places.admit(address.ip()));
                     let connection = Connection {
                         peer: Peer {
                             host,
@@ -188,8 +197,7 @@ impl Port {
                         router: self.router.clone(),
                         limits: self.limits.clone(),
                         stop: self.stop.clone(),
-                        activity: Arc::new(Activity::new(&self.idle)),
-                        _slot: slot,
+                        activity: Arc::new(Activity::new(&self.idle, place)),
                     };
                     self.tasks.spawn(connection.run(stream, self.tls.clone()));
                 }
@@ -201,18 +209,6 @@ impl Port {
             }
         }
     }
-
-    async fn accept_one(&self) -> std::io::Result<(TcpStream, IpAddr, OwnedSemaphorePermit)> {
-        let (stream, address) = self.listener.accept().await?;
-        let free = || self.slots.clone().acquire_owned();
-        let slot = tokio::select! {
-            biased;
-            slot = free() => slot,
-            () = self.idle.close_longest() => free().await,
-        };
-        let slot = slot.expect("the semaphore is never closed");
-        Ok((stream, address.ip(), slot))
-    }
 }
 
 struct Connection {
@@ -221,8 +217,6 @@ struct Connection {
     limits: Limits,
     stop: CancellationToken,
     activity: Arc<Activity>,
-    /// Counts the connection towards the limit until it ends.
-    _slot: OwnedSemaphorePermit,
 }
 
 impl Connection {
@@ -268,9 +262,21 @@ impl Connection {
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(peer.clone());
             self.activity.set_busy();
-            let (answering, activity) = (router.call(request), self.activity.clone());
+            let (router, activity, host) = (router.clone(), self.activity.clone(), peer.host);
             async move {
-                let answer = answering.await;
+                let is_health_check = HEALTH_PATHS.contains(&request.uri().path());
+                if !is_health_check && let Err(limit) = activity.take_regular_place().await {
+                    return Ok(refuse(activity.place(), host, limit));
+                }
+                let mut answer = router.call(request).await;
+                if let Ok(answer) = answer.as_mut()
+                    && !activity.place().is_regular()
+                {
+                    // A client that kept the connection could lose it during its next check.
+                    answer
+                        .headers_mut()
+                        .insert(CONNECTION, HeaderValue::from_static("close"));
+                }
                 activity.set_idle();
                 answer
             }
@@ -302,4 +308,17 @@ impl Connection {
             tracing::debug!(%error, "HTTP connection ended");
         }
     }
+}
+
+/// The last answer of a connection above a limit.
+fn refuse(place: &Place, host: IpAddr, limit: NoPlace) -> Response {
+    if place.is_log_due() {
+        tracing::warn!(event = "connections_refused", peer = %host, %limit, "a connection to the HTTP port was refused");
+    }
+    let status = match limit {
+        NoPlace::OfAddress(_) => StatusCode::TOO_MANY_REQUESTS,
+        NoPlace::Total(_) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    let headers = [(CONNECTION, "close"), (RETRY_AFTER, "1")];
+    (status, headers, format!("{limit}\n")).into_response()
 }

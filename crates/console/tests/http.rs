@@ -253,3 +253,43 @@ async fn everything_but_the_health_needs_a_login() {
     );
     assert_eq!(status(&get(&console, "/health/live").await), "200");
 }
+
+/// The requests of such a port wait for their logins, so no connection is idle.
+#[tokio::test]
+async fn a_health_check_finds_room_on_a_port_that_is_full_of_requests() {
+    let state = ConsoleState::with_logins();
+    let (began, mut waiting) = tokio::sync::mpsc::unbounded_channel();
+    state.set_check_login(Box::new(move |_| {
+        began.send(()).unwrap();
+        Box::pin(std::future::pending())
+    }));
+    let limits = Limits {
+        max_connections: 1,
+        ..Limits::default()
+    };
+    let console = serve(state, limits).await;
+    let mut busy = TcpStream::connect(console.address()).await.unwrap();
+    busy.write_all(b"GET /help HTTP/1.1\r\nhost: here\r\n\r\n")
+        .await
+        .unwrap();
+    waiting.recv().await.unwrap();
+    let mut silent = Vec::new();
+    for _ in 0..100 {
+        silent.push(TcpStream::connect(console.address()).await.unwrap());
+    }
+    assert_eq!(status(&get(&console, "/health/live").await), "200");
+    assert_eq!(read_all(&mut silent[0]).await, "", "it has made room");
+}
+
+#[tokio::test]
+async fn a_request_takes_the_place_of_an_idle_connection() {
+    let limits = Limits {
+        max_connections: 1,
+        head_timeout: 2 * PATIENCE,
+        ..Limits::default()
+    };
+    let (console, _state) = start(limits).await;
+    let mut idle = TcpStream::connect(console.address()).await.unwrap();
+    assert_eq!(status(&get(&console, "/help").await), "200");
+    assert_eq!(read_all(&mut idle).await, "");
+}

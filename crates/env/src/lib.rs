@@ -20,6 +20,7 @@
 
 pub mod https;
 mod net;
+pub mod places;
 mod random;
 pub mod release;
 pub mod tls;

@@ -94,12 +94,18 @@ impl Backend {
         &*self.node
     }
 
-    /// Checks the login of a call.
+    /// Checks the limits of connections, and the login of a call.
     ///
     /// # Errors
-    /// A [`Status`] if the login is wrong or missing.
+    /// A [`Status`] if a limit is reached, or if the login is wrong or missing.
     pub async fn admit(&self, head: &Parts) -> Result<Caller, Status> {
         let (metadata, peer) = (&head.headers, head.extensions.get::<Peer>());
+        if let Some(peer) = peer {
+            peer.check_limits().await.map_err(|limit| {
+                let code = ResponseError::ThrottlingQuotaExceeded;
+                refused(code, &limit.to_string(), About::default())
+            })?;
+        }
         let authorization = metadata.get("authorization");
         let login = HttpLogin {
             authorization: authorization.map(|value| Secret::new(value.as_bytes().to_vec())),

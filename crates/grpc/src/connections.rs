@@ -8,20 +8,20 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use dlog_env::places::{NoPlace, Place, Places};
 use dlog_env::tls::TlsServer;
 use dlog_env::{ReadHalf, Stream, WriteHalf};
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Fuse, FusedFuture as _};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::{Instant, Sleep, timeout};
+use tokio::sync::mpsc;
+use tokio::time::{Sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected;
 
-/// Limit of open connections. Further connections wait to be accepted.
+/// Limit of open connections. Further connections can only check the health.
 const MAX_CONNECTIONS: usize = 1024;
-
-/// Shortest time between two log lines about this limit.
-const LIMIT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Length of the preface, which every HTTP/2 client sends first.
 const PREFACE_BYTES: usize = 24;
@@ -39,6 +39,32 @@ pub struct Peer {
     pub is_encrypted: bool,
     /// Its certificate in DER, if it showed one.
     pub certificate: Option<Arc<[u8]>>,
+    place: Arc<Place>,
+}
+
+impl Peer {
+    /// Checks that the connection is within the limits of the port. Health checks and reflection do not ask.
+    ///
+    /// # Errors
+    /// The limit that is reached.
+    pub async fn check_limits(&self) -> Result<(), NoPlace> {
+        let taken = self.place.make_regular(std::future::pending()).await;
+        if let Err(limit) = taken
+            && self.place.is_log_due()
+        {
+            let peer = self.address;
+            if matches!(limit, NoPlace::Total(_)) {
+                tracing::warn!(
+                    event = "connections_full",
+                    most = MAX_CONNECTIONS,
+                    "too many gRPC connections: calls on new ones are refused"
+                );
+            } else {
+                tracing::warn!(event = "connections_refused", %peer, %limit, "a call on the gRPC port was refused");
+            }
+        }
+        taken
+    }
 }
 
 /// A connection. It counts towards the limit until it is dropped.
@@ -48,7 +74,8 @@ pub struct Connection {
     peer: Peer,
     /// The missing part of the preface; `None` once the client has sent all of it.
     preface: Option<Preface>,
-    _place: OwnedSemaphorePermit,
+    /// Completes when the connection has lost its spare place.
+    lost: Fuse<BoxFuture<'static, ()>>,
 }
 
 struct Preface {
@@ -61,13 +88,15 @@ struct Preface {
 pub fn accept(
     listener: TcpListener,
     tls: Option<TlsServer>,
+    max_per_address: Option<usize>,
     patience: Duration,
 ) -> ReceiverStream<io::Result<Connection>> {
+    let places = Places::new(MAX_CONNECTIONS, max_per_address);
     let (opened, connections) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
             () = opened.closed() => {}
-            () = accept_all(listener, tls, patience, &opened) => {}
+            () = accept_all(listener, tls, &places, patience, &opened) => {}
         }
     });
     ReceiverStream::new(connections)
@@ -76,25 +105,11 @@ pub fn accept(
 async fn accept_all(
     listener: TcpListener,
     tls: Option<TlsServer>,
+    places: &Arc<Places>,
     patience: Duration,
     opened: &mpsc::Sender<io::Result<Connection>>,
 ) {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let mut logged_at = None::<Instant>;
     loop {
-        if places.available_permits() == 0
-            && logged_at.is_none_or(|logged_at| logged_at.elapsed() >= LIMIT_LOG_INTERVAL)
-        {
-            logged_at = Some(Instant::now());
-            tracing::warn!(
-                event = "connections_full",
-                most = MAX_CONNECTIONS,
-                "too many gRPC connections; new ones wait until others end"
-            );
-        }
-        let Ok(place) = places.clone().acquire_owned().await else {
-            return;
-        };
         let (stream, address) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -105,29 +120,26 @@ async fn accept_all(
             }
         };
         let (tls, opened) = (tls.clone(), opened.clone());
+        let place = Arc::new(places.admit(address.ip()));
         // A task of its own, because a slow handshake must not delay other clients.
         tokio::spawn(async move {
             let is_encrypted = tls.is_some();
-            match open(stream, tls, patience).await {
+            let handshake = tokio::select! {
+                handshake = open(stream, tls, patience) => handshake,
+                () = place.until_lost() => return,
+            };
+            match handshake {
                 Ok((stream, certificate)) => {
-                    let (read, write) = stream.into_split();
                     let peer = Peer {
                         address,
                         is_encrypted,
                         certificate,
-                    };
-                    let connection = Connection {
-                        read,
-                        write,
-                        peer,
-                        preface: Some(Preface {
-                            missing: PREFACE_BYTES,
-                            until: Box::pin(tokio::time::sleep(patience)),
-                        }),
-                        _place: place,
+                        place,
                     };
                     // Fails when the port is closed.
-                    let _ = opened.send(Ok(connection)).await;
+                    let _ = opened
+                        .send(Ok(Connection::new(stream, peer, patience)))
+                        .await;
                 }
                 Err(error) => tracing::debug!(%address, %error, "no TLS on a gRPC connection"),
             }
@@ -152,6 +164,32 @@ async fn open(
     Ok((accepted.stream, accepted.certificate.map(Arc::from)))
 }
 
+impl Connection {
+    fn new(stream: Stream, peer: Peer, patience: Duration) -> Self {
+        let ((read, write), place) = (stream.into_split(), peer.place.clone());
+        Self {
+            read,
+            write,
+            peer,
+            preface: Some(Preface {
+                missing: PREFACE_BYTES,
+                until: Box::pin(tokio::time::sleep(patience)),
+            }),
+            lost: async move { place.until_lost().await }.boxed().fuse(),
+        }
+    }
+
+    /// Fails once the connection has lost its spare place. Reads and writes both ask, because the server may wait for only one.
+    fn check_place(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        if !self.peer.place.is_regular()
+            && (self.lost.is_terminated() || self.lost.poll_unpin(context).is_ready())
+        {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
+        Ok(())
+    }
+}
+
 impl Connected for Connection {
     type ConnectInfo = Peer;
 
@@ -166,6 +204,7 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.check_place(context)?;
         let before = buffer.filled().len();
         let polled = Pin::new(&mut self.read).poll_read(context, buffer);
         if let Some(preface) = &mut self.preface {
@@ -187,6 +226,7 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.check_place(context)?;
         Pin::new(&mut self.write).poll_write(context, bytes)
     }
 
@@ -195,6 +235,7 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_place(context)?;
         Pin::new(&mut self.write).poll_write_vectored(context, slices)
     }
 
@@ -223,7 +264,7 @@ mod tests {
     async fn a_connection_that_says_nothing_ends() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut accepted = accept(listener, None, Duration::from_millis(1));
+        let mut accepted = accept(listener, None, None, Duration::from_millis(1));
         for said in [0, PREFACE_BYTES - 1] {
             let mut client = TcpStream::connect(address).await.unwrap();
             client.write_all(&[7; PREFACE_BYTES][..said]).await.unwrap();

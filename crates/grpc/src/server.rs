@@ -56,6 +56,7 @@ pub struct GrpcError {
 pub struct GrpcPort {
     listener: TcpListener,
     address: SocketAddr,
+    max_per_address: Option<usize>,
 }
 
 impl GrpcPort {
@@ -67,7 +68,18 @@ impl GrpcPort {
         let failed = |source| GrpcError { address, source };
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        Ok(Self { listener, address })
+        Ok(Self {
+            listener,
+            address,
+            max_per_address: None,
+        })
+    }
+
+    /// Limits the connections from one address. Checks of the health pass the limit.
+    #[must_use]
+    pub fn with_max_per_address(mut self, limit: Option<usize>) -> Self {
+        self.max_per_address = limit;
+        self
     }
 
     /// Starts to serve clients, with TLS if there is one.
@@ -119,7 +131,8 @@ impl GrpcPort {
                     .accept_compressed(CompressionEncoding::Gzip),
             ));
         let tls = tls.map(TlsServer::for_http2);
-        let incoming = connections::accept(self.listener, tls, PREFACE_TIMEOUT);
+        let incoming =
+            connections::accept(self.listener, tls, self.max_per_address, PREFACE_TIMEOUT);
         let stopped = stop.clone();
         let serving = tokio::spawn(async move {
             let stopped = stopped.cancelled_owned();

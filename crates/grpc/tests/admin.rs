@@ -148,3 +148,26 @@ async fn reflection_lists_the_services_and_health_works() {
         assert!(names.contains(&name), "{names:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_address_at_its_limit_can_still_check_the_health() {
+    let node = Node::start_with_limit(Some(1)).await;
+    let mut first = node.admin().await;
+    first.get_cluster(GetClusterRequest {}).await.unwrap();
+    let mut flood = Vec::new();
+    for _ in 0..100 {
+        flood.push(node.channel(0).await);
+    }
+    let mut health = HealthClient::new(node.channel(0).await);
+    health.check(HealthCheckRequest::default()).await.unwrap();
+    let mut second = node.admin().await;
+    let refused = second.get_cluster(GetClusterRequest {}).await.unwrap_err();
+    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
+    first.get_cluster(GetClusterRequest {}).await.unwrap();
+
+    drop((first, flood, health));
+    let served = async { while second.get_cluster(GetClusterRequest {}).await.is_err() {} };
+    tokio::time::timeout(crate::common::EVENT_TIMEOUT, served)
+        .await
+        .unwrap();
+}

@@ -67,6 +67,11 @@ impl dlog_grpc::Node for Open {
 
 impl Node {
     pub async fn start() -> Self {
+        Self::start_with_limit(None).await
+    }
+
+    /// A node that limits the connections of one address.
+    pub async fn start_with_limit(limit: Option<usize>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut config = BrokerConfig {
             data_dir: dir.path().join("data"),
@@ -82,7 +87,7 @@ impl Node {
                 broker: broker.state().clone(),
                 kafka: broker.kafka_addrs()[0].1.to_string(),
             });
-            ports.push(port.serve(backend, None).await);
+            ports.push(port.with_max_per_address(limit).serve(backend, None).await);
         }
         Self {
             broker,

@@ -90,11 +90,11 @@ async fn serve(
     if let Some(identity) = identity::read(&*Env::real().disk, &data_dir) {
         logging::set_broker_id(identity.node_id);
     }
-    let mut console = None;
+    let (mut console, limits) = (None, http::limits(&config.broker.settings));
     let starting = Broker::start_watched(config.broker, |metrics, tls| {
         state.set_metrics(metrics.registry(), metrics.details());
         state.set_start_progress(Box::new(metrics.start_progress()));
-        console = http::serve(http_port, &state, tls);
+        console = http::serve(http_port, &state, tls, limits);
     });
     let broker = tokio::select! {
         started = starting => started.map_err(|error| anyhow!("{error}{}", how_to_fix(&error, &data_dir)))?,

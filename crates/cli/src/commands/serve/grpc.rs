@@ -39,6 +39,13 @@ pub async fn serve(port: Option<(GrpcPort, PortAddress)>, broker: &Broker) -> Op
         true => Some(broker.tls()?),
         false => None,
     };
+    let limit = broker
+        .state()
+        .settings()
+        .clients
+        .grpc_max_connections_per_ip
+        .0;
+    let port = port.with_max_per_address(limit.map(|limit| limit as usize));
     Some(port.serve(backend, tls).await)
 }
 

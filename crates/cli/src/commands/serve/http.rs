@@ -7,6 +7,8 @@ use dlog_broker::BrokerState;
 use dlog_broker::access::PortLogins;
 use dlog_console::{Console, ConsolePort, ConsoleState, Limits};
 use dlog_env::tls::TlsServer;
+use dlog_metadata::configs::StaticConfigs;
+use dlog_metadata::configs::broker::BrokerValues;
 
 use super::another_address;
 use crate::config::PortAddress;
@@ -26,11 +28,24 @@ pub async fn bind(at: Option<PortAddress>) -> anyhow::Result<Option<(ConsolePort
     }
 }
 
+/// The limits of the port of a server with these settings.
+pub fn limits(settings: &StaticConfigs) -> Limits {
+    let per_address = BrokerValues::given(settings)
+        .clients
+        .http_max_connections_per_ip
+        .0;
+    Limits {
+        max_connections_per_address: per_address.map(|limit| limit as usize),
+        ..Limits::default()
+    }
+}
+
 /// Starts to answer requests. `tls` has the certificates of the server, if it has any.
 pub fn serve(
     port: Option<(ConsolePort, PortAddress)>,
     state: &Arc<ConsoleState>,
     tls: Option<TlsServer>,
+    limits: Limits,
 ) -> Option<Console> {
     let (port, at) = port?;
     // Without certificates a port with TLS stays closed.
@@ -38,7 +53,7 @@ pub fn serve(
         true => Some(tls?),
         false => None,
     };
-    Some(port.serve(state.clone(), tls, Limits::default()))
+    Some(port.serve(state.clone(), tls, limits))
 }
 
 /// Lets the port show the state of a server, to clients that may see it.

@@ -4,7 +4,7 @@ use super::setting;
 use crate::configs::Check::{AtLeast, Between, OneOf};
 use crate::configs::Section::Clients;
 use crate::configs::Update::{ClusterWide, ReadOnly};
-use crate::configs::typed::settings;
+use crate::configs::typed::{IfSet, settings};
 
 settings! {
     /// Settings of connections and requests.
@@ -19,8 +19,14 @@ settings! {
     /// Most connections at any time. The limit of open files may allow fewer.
     max_connections: u32 = ("max.connections", Some("100000"), AtLeast(0), ClusterWide);
 
-    /// Most connections from one address.
+    /// Most connections from one address to the listeners for Kafka clients.
     max_connections_per_ip: u32 = ("max.connections.per.ip", Some("2147483647"), AtLeast(0), ClusterWide);
+
+    /// Most connections from one address to the HTTP port; without it no limit. Further connections can only check the health.
+    http_max_connections_per_ip: IfSet<u32> = ("http.max.connections.per.ip", None, AtLeast(1), ReadOnly);
+
+    /// Most connections from one address to the gRPC port; without it no limit. Further connections can only check the health.
+    grpc_max_connections_per_ip: IfSet<u32> = ("grpc.max.connections.per.ip", None, AtLeast(1), ReadOnly);
 
     /// Connections without a request for this long are closed, in ms.
     connections_max_idle_ms: u64 = ("connections.max.idle.ms", Some("600000"), AtLeast(1), ReadOnly);
