@@ -523,7 +523,18 @@ pub fn newer(topic: &str) -> Vec<(ApiKey, i16, Vec<u8>)> {
     .concat();
     let log_dirs = [&[2][..], &text(topic), &[2, 0, 0, 0, 0, 0, 0]].concat();
     let delete_groups = [&[2][..], &text("no-such-group"), &[0]].concat();
+    let add_voter = [
+        &text("cluster")[..],
+        &[0; 8],
+        &id,
+        &[2],
+        &text("name"),
+        &text("host"),
+        &[0, 9, 0, 1, 0],
+    ]
+    .concat();
     let bodies = [
+        (ApiKey::AddRaftVoter, 1, add_voter),
         (
             ApiKey::WriteTxnMarkers,
             2,
@@ -550,8 +561,21 @@ pub fn newer(topic: &str) -> Vec<(ApiKey, i16, Vec<u8>)> {
 
 /// A flexible request around a body.
 fn frame_of(api: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
+    frame_with_key(api as i16, version, body)
+}
+
+/// The key of UnregisterController, which `ApiKey` lacks.
+pub const UNREGISTER_CONTROLLER: i16 = 94;
+
+/// The frame of an UnregisterController request.
+pub fn unregister_controller(id: i32) -> Vec<u8> {
+    let body = [&id.to_be_bytes()[..], &[0]].concat();
+    frame_with_key(UNREGISTER_CONTROLLER, 0, &body)
+}
+
+fn frame_with_key(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let header = [
-        &(api as i16).to_be_bytes()[..],
+        &key.to_be_bytes()[..],
         &version.to_be_bytes(),
         &7_i32.to_be_bytes(),
         b"\0\x0bsystem-test\0",

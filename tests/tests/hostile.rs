@@ -13,7 +13,7 @@ use dlog_system_tests::produce::{
     IdempotentProducer, create_topic, fetch_request, plain_batch, produce_request, produced_at,
     read_all,
 };
-use dlog_system_tests::requests::{newer, samples};
+use dlog_system_tests::requests::{UNREGISTER_CONTROLLER, newer, samples, unregister_controller};
 use dlog_system_tests::server::Server;
 use dlog_system_tests::wire::{Connection, api_versions_request, encode, encode_kind};
 use dlog_system_tests::{seed, skip, wait_for};
@@ -158,6 +158,10 @@ fn valid_requests(address: SocketAddr) -> Vec<Vec<u8>> {
     let (samples, newer) = (samples(HOSTILE), newer(HOSTILE));
     let (mut frames, mut missing) = (Vec::new(), Vec::new());
     for api in &served {
+        if api.api_key == UNREGISTER_CONTROLLER {
+            frames.push(unregister_controller(77));
+            continue;
+        }
         let key = ApiKey::try_from(api.api_key).unwrap();
         let of_api: Vec<_> = samples
             .iter()

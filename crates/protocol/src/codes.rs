@@ -43,6 +43,12 @@ error_codes! {
         let partitions = r.replica_election_results.iter().flat_map(|t| &t.partition_result);
         std::iter::once(r.error_code).chain(partitions.map(|p| p.error_code))
     };
+    AddRaftVoterResponse => |r| [r.error_code];
+    RemoveRaftVoterResponse => |r| [r.error_code];
+    CreateDelegationTokenResponse => |r| [r.error_code];
+    RenewDelegationTokenResponse => |r| [r.error_code];
+    ExpireDelegationTokenResponse => |r| [r.error_code];
+    DescribeDelegationTokenResponse => |r| [r.error_code];
     UnregisterBrokerResponse => |r| [r.error_code];
     UpdateFeaturesResponse => |r| {
         std::iter::once(r.error_code).chain(r.results.iter().map(|r| r.error_code))

@@ -8,7 +8,31 @@ use crate::produce::topic_name;
 pub(super) fn admin(topic: &str) -> Vec<(ApiKey, RequestKind)> {
     let mut samples = security();
     samples.extend(cluster_of_one(topic));
+    samples.extend(tokens_and_voters());
     samples
+}
+
+fn tokens_and_voters() -> Vec<(ApiKey, RequestKind)> {
+    let renewer = create_delegation_token_request::CreatableRenewers::default()
+        .with_principal_type(text("User"))
+        .with_principal_name(text("u"));
+    let created = CreateDelegationTokenRequest::default().with_renewers(vec![renewer]);
+    let renewed = RenewDelegationTokenRequest::default().with_hmac("h".into());
+    let expired = ExpireDelegationTokenRequest::default().with_hmac("h".into());
+    let described =
+        DescribeDelegationTokenRequest::default().with_owners(Some(vec![Default::default()]));
+    let added = AddRaftVoterRequest::default().with_listeners(vec![Default::default()]);
+    vec![
+        (ApiKey::CreateDelegationToken, created.into()),
+        (ApiKey::RenewDelegationToken, renewed.into()),
+        (ApiKey::ExpireDelegationToken, expired.into()),
+        (ApiKey::DescribeDelegationToken, described.into()),
+        (ApiKey::AddRaftVoter, added.into()),
+        (
+            ApiKey::RemoveRaftVoter,
+            RemoveRaftVoterRequest::default().into(),
+        ),
+    ]
 }
 
 fn security() -> Vec<(ApiKey, RequestKind)> {

@@ -10,7 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::Context;
 use super::served;
 use crate::net::reply::{Outcome, Reply};
-use dlog_protocol::newer::{self, ExpectedNode};
+use dlog_protocol::newer::{self, ExpectedNode, UnregisterController};
 use dlog_protocol::{ProtocolError, RawRequest, Served, encode_response};
 
 /// One feature: its name, the lowest and the highest supported level, and the level in use.
@@ -154,8 +154,15 @@ fn api_version(served: &Served) -> ApiVersion {
 }
 
 fn response(version: i16) -> ApiVersionsResponse {
-    let mut response = ApiVersionsResponse::default()
-        .with_api_keys(served::SERVED.iter().map(api_version).collect());
+    let without_codec = ApiVersion::default()
+        .with_api_key(UnregisterController::KEY)
+        .with_min_version(UnregisterController::VERSION)
+        .with_max_version(UnregisterController::VERSION);
+    let apis = served::SERVED
+        .iter()
+        .map(api_version)
+        .chain([without_codec]);
+    let mut response = ApiVersionsResponse::default().with_api_keys(apis.collect());
     if version >= 3 {
         response.finalized_features_epoch = 0;
         for feature in FEATURES {

@@ -14,6 +14,7 @@ mod configs;
 pub mod create_partitions;
 pub mod create_topics;
 mod current_leader;
+pub mod delegation_tokens;
 pub mod delete_records;
 pub mod delete_topics;
 pub mod describe_cluster;
@@ -42,6 +43,7 @@ pub mod served;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod update_features;
+pub mod voters;
 pub mod write_txn_markers;
 
 pub mod consumer_group_describe;
@@ -237,6 +239,12 @@ async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, ProtocolErro
         ApiKey::SaslHandshake => answer!(ctx, raw, sasl::handshake),
         ApiKey::SaslAuthenticate => answer!(ctx, raw, sasl::authenticate),
         ApiKey::UnregisterBroker => answer!(ctx, raw, unregister_broker::handle),
+        ApiKey::CreateDelegationToken => answer!(ctx, raw, delegation_tokens::create),
+        ApiKey::RenewDelegationToken => answer!(ctx, raw, delegation_tokens::renew),
+        ApiKey::ExpireDelegationToken => answer!(ctx, raw, delegation_tokens::expire),
+        ApiKey::DescribeDelegationToken => answer!(ctx, raw, delegation_tokens::describe),
+        ApiKey::AddRaftVoter => voters::add(ctx, raw),
+        ApiKey::RemoveRaftVoter => answer!(ctx, raw, voters::remove),
         ApiKey::OffsetCommit => Box::pin(offset_commit::handle(ctx, raw)).await,
         ApiKey::OffsetFetch => Box::pin(offset_fetch::handle(ctx, raw)).await,
         ApiKey::JoinGroup => answer!(ctx, raw, join_group::handle),

@@ -1,4 +1,5 @@
-//! The APIs and versions that this server answers. ApiVersions tells clients exactly this table.
+//! The APIs and versions that this server answers. ApiVersions lists this table, and UnregisterController: `ApiKey`
+//! lacks that API, so a connection answers it before it looks here.
 
 use dlog_protocol::Served;
 use kafka_protocol::messages::ApiKey;
@@ -43,6 +44,10 @@ pub static SERVED: &[Served] = &[
     served(ApiKey::DescribeLogDirs, 1, 5),
     served(ApiKey::SaslAuthenticate, 0, 2),
     served(ApiKey::CreatePartitions, 0, 3),
+    served(ApiKey::CreateDelegationToken, 1, 3),
+    served(ApiKey::RenewDelegationToken, 1, 2),
+    served(ApiKey::ExpireDelegationToken, 1, 2),
+    served(ApiKey::DescribeDelegationToken, 1, 3),
     served(ApiKey::DeleteGroups, 0, 3),
     served(ApiKey::ElectLeaders, 0, 2),
     served(ApiKey::IncrementalAlterConfigs, 0, 1),
@@ -68,6 +73,8 @@ pub static SERVED: &[Served] = &[
     served(ApiKey::ShareGroupDescribe, 1, 1),
     served(ApiKey::ShareFetch, 1, 2),
     served(ApiKey::ShareAcknowledge, 1, 2),
+    served(ApiKey::AddRaftVoter, 0, 1),
+    served(ApiKey::RemoveRaftVoter, 0, 0),
     served(ApiKey::InitializeShareGroupState, 0, 0),
     served(ApiKey::ReadShareGroupState, 0, 0),
     served(ApiKey::WriteShareGroupState, 0, 1),

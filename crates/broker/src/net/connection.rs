@@ -29,6 +29,7 @@ use crate::observe::admin;
 use crate::request_id;
 use crate::state::BrokerState;
 use dlog_protocol::frame::frame_prefix;
+use dlog_protocol::newer::UnregisterController;
 use dlog_protocol::{ProtocolError, RawRequest, RequestHead, parse_request};
 
 /// How long an empty receive buffer is kept. An active client sends its next request within this time and
@@ -217,14 +218,8 @@ impl Reading<'_> {
                 None => return Ok(()),
             },
         };
-        if let Some((correlation_id, question)) = admin::request_in(&frame) {
-            let timer = self.state.metrics.request(ApiKey::Envelope);
-            let context = Context::new(self.state.clone(), self.info.clone(), 0, None);
-            let answer = Box::pin(admin::answer(&context, question));
-            let answer = self.with_id(correlation_id, answer).await;
-            let reply = own_reply(correlation_id, &answer)?;
-            let queued = Queued::new(Outcome::Ready(reply), timer, self.backlog);
-            return replies.send(queued).await.map_err(|_| Ended::ByPeer);
+        if let Some(answered) = self.answer_without_codec(&frame).await? {
+            return replies.send(answered).await.map_err(|_| Ended::ByPeer);
         }
         let raw = match parse_request(frame, SERVED) {
             Ok(raw) => raw,
@@ -272,6 +267,30 @@ impl Reading<'_> {
                 Ok(())
             }
         }
+    }
+
+    /// Answers the APIs that `ApiKey` lacks: that of our own commands, and UnregisterController. `None` for all other frames.
+    async fn answer_without_codec(
+        &self,
+        frame: &bytes::Bytes,
+    ) -> Result<Option<Box<Queued>>, Ended> {
+        let begin = |client_id| {
+            let context = Context::new(self.state.clone(), self.info.clone(), 0, client_id);
+            (self.state.metrics.request(ApiKey::Envelope), context)
+        };
+        let (timer, outcome) = if let Some((correlation_id, question)) = admin::request_in(frame) {
+            let (timer, context) = begin(None);
+            let answer = Box::pin(admin::answer(&context, question));
+            let answer = self.with_id(correlation_id, answer).await;
+            (timer, Outcome::Ready(own_reply(correlation_id, &answer)?))
+        } else if let Some(request) = UnregisterController::parse(frame)? {
+            let (timer, context) = begin(request.client_id.clone());
+            let response = api::voters::unregister_controller(&context, &request)?;
+            (timer, Outcome::Ready(Reply::bytes(response)))
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(Queued::new(outcome, timer, self.backlog)))
     }
 
     async fn dispatch(&self, raw: &RawRequest) -> Result<Outcome, ProtocolError> {

@@ -8,6 +8,7 @@
 //! knows: see [`RawRequest::decode`].
 
 mod offsets;
+mod quorum;
 pub mod share;
 
 use kafka_protocol::messages::write_txn_markers_request::{
@@ -29,6 +30,7 @@ pub use offsets::{
     offset_commit_request, offset_fetch_reply, offset_fetch_request, txn_offset_commit_reply,
     txn_offset_commit_request,
 };
+pub use quorum::{UnregisterController, add_raft_voter_request};
 
 /// The versions of requests that the server answers although the decoder does not know them.
 pub const NEWER: &[(ApiKey, i16)] = &[
@@ -42,6 +44,7 @@ pub const NEWER: &[(ApiKey, i16)] = &[
     (ApiKey::DeleteGroups, 3),
     (ApiKey::ShareFetch, 2),
     (ApiKey::ShareAcknowledge, 2),
+    (ApiKey::AddRaftVoter, 1),
     (ApiKey::WriteShareGroupState, 1),
     (ApiKey::ReadShareGroupStateSummary, 1),
     (ApiKey::DescribeShareGroupOffsets, 1),

@@ -323,6 +323,7 @@ fn decode_newer(api: ApiKey, version: i16, body: &[u8]) -> bool {
         }
         ApiKey::WriteTxnMarkers => newer::write_txn_markers_request(&raw).is_ok(),
         ApiKey::TxnOffsetCommit => newer::txn_offset_commit_request(&raw).is_ok(),
+        ApiKey::AddRaftVoter => newer::add_raft_voter_request(&raw).is_ok(),
         other => panic!("{other:?} has no decoder"),
     }
 }

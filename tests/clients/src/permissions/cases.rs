@@ -163,8 +163,9 @@ impl fmt::Display for Case {
         } = self;
         write!(
             f,
-            "{:?} {version} ({}), a user {user}{half}",
-            row.api, row.action
+            "{} {version} ({}), a user {user}{half}",
+            row.api_name(),
+            row.action
         )
     }
 }

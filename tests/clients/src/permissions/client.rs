@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
-use bytes::Bytes;
-use kafka_protocol::messages::ApiKey;
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::{ApiKey, RequestKind};
 use uuid::Uuid;
 
 use super::cases::{Case, Outcome, User, Users};
@@ -30,6 +30,8 @@ pub struct Clients {
     names: Users,
     topic_ids: HashMap<String, Uuid>,
     connections: BTreeMap<User, Connection>,
+    /// Changes each request before it is sent.
+    pub adapt: fn(&mut RequestKind),
 }
 
 /// What came of a case.
@@ -58,6 +60,7 @@ impl Clients {
             names,
             topic_ids,
             connections: BTreeMap::new(),
+            adapt: |_| {},
         }
     }
 
@@ -123,12 +126,12 @@ impl Clients {
     /// ended.
     fn ask(&mut self, case: &Case, missing: Option<Resource>) -> Result<Option<Bytes>> {
         let row = case.row;
-        let requests = row.before.into_iter().chain([(row.api, row.request)]);
         let mut frames = Vec::new();
-        for (api, request) in requests {
+        if let Some((api, request)) = row.before {
             let body = self.body(case, api, request, missing)?;
             frames.push(frame_of(api, case.version, CORRELATION_ID, &body)?);
         }
+        frames.push(self.frame(case, missing)?);
         let answers = frames.len();
         if row.is_silent {
             // Its answer shows that the connection is still open.
@@ -151,6 +154,15 @@ impl Clients {
         Ok(last)
     }
 
+    /// The frame with the request of a case.
+    fn frame(&self, case: &Case, missing: Option<Resource>) -> Result<BytesMut> {
+        let row = case.row;
+        let body = self.body(case, row.api, row.request, missing)?;
+        let mut frame = frame_of(row.api, case.version, CORRELATION_ID, &body)?;
+        frame[4..6].copy_from_slice(&row.key().to_be_bytes());
+        Ok(frame)
+    }
+
     fn body(
         &self,
         case: &Case,
@@ -164,8 +176,9 @@ impl Clients {
             missing,
             topic_ids: &self.topic_ids,
         };
-        let version = case.version;
-        newer::encode(api, version, &request(version, &names), &names)
+        let mut request = request(case.version, &names);
+        (self.adapt)(&mut request);
+        newer::encode(api, case.version, &request, &names)
     }
 
     /// Sends the request of each case without a login, and behind a login with a wrong password.
@@ -179,8 +192,7 @@ impl Clients {
         // The server delays the answer to a wrong password, so all connections wait at the same time.
         let mut waiting = Vec::new();
         for case in cases {
-            let body = self.body(case, case.row.api, case.row.request, None)?;
-            let request = frame_of(case.row.api, case.version, CORRELATION_ID, &body)?;
+            let request = self.frame(case, None)?;
             let mut without_login = Exchange(Connection::connect(self.address)?);
             without_login.send(&request)?;
             let mut refused = Exchange(Connection::connect(self.address)?);

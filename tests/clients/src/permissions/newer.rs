@@ -48,6 +48,8 @@ fn change(body: &mut Vec<u8>, request: &RequestKind, names: &Names<'_>) {
     match request {
         // No cluster id and no node id are expected.
         RequestKind::ApiVersions(_) => insert(body, end - 1, &[0, 0xff, 0xff, 0xff, 0xff]),
+        // Whether the answer waits for the commit.
+        RequestKind::AddRaftVoter(_) => insert(body, end - 1, &[1]),
         // The version of the transaction, at the end of the marker.
         RequestKind::WriteTxnMarkers(_) => insert(body, end - 2, &[2]),
         // The acquire mode and the renewal, behind six numbers.

@@ -111,8 +111,7 @@ fn text() -> String {
     let mut actions: Vec<(&str, Vec<&Row>)> = Vec::new();
     let mut for_nodes = Vec::new();
     for row in rows() {
-        let is_for_nodes = |need: &Need| need.any_of.iter().all(|right| right.is_for_nodes());
-        if row.needs.iter().any(is_for_nodes) {
+        if row.is_for_nodes() {
             if !for_nodes.contains(&row.action) {
                 for_nodes.push(row.action);
             }
@@ -141,7 +140,7 @@ fn text() -> String {
 fn line(action: &str, rows: &[&Row]) -> String {
     let (mut apis, mut needs) = (Vec::new(), Vec::new());
     for row in rows {
-        let api = format!("{:?}", row.api);
+        let api = row.api_name();
         if !apis.contains(&api) {
             apis.push(api);
         }

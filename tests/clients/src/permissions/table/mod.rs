@@ -7,6 +7,7 @@ mod cluster;
 mod data;
 mod groups;
 mod names;
+mod refused;
 mod share;
 mod topics;
 mod transactions;
@@ -92,6 +93,8 @@ pub struct Row {
     pub effect: Effect,
     /// Whether the server sends no answer if all goes well.
     pub is_silent: bool,
+    /// Key and name of an API that `ApiKey` lacks. Its messages have the layout of `api`.
+    pub stands_for: Option<(i16, &'static str)>,
 }
 
 /// The types of resources whose names clients choose.
@@ -197,6 +200,23 @@ impl Need {
 }
 
 impl Row {
+    /// The key of the API.
+    pub fn key(&self) -> i16 {
+        self.stands_for.map_or(self.api as i16, |(key, _)| key)
+    }
+
+    /// The name of the API.
+    pub fn api_name(&self) -> String {
+        let name = self.stands_for.map(|(_, name)| name.to_owned());
+        name.unwrap_or_else(|| format!("{:?}", self.api))
+    }
+
+    /// Whether only nodes may send the request.
+    pub fn is_for_nodes(&self) -> bool {
+        let is_for_nodes = |need: &Need| need.any_of.iter().all(|right| right.is_for_nodes());
+        self.needs.iter().any(is_for_nodes)
+    }
+
     const fn new(
         api: ApiKey,
         action: &'static str,
@@ -212,6 +232,7 @@ impl Row {
             before: None,
             effect: Effect::Keeps,
             is_silent: false,
+            stands_for: None,
         }
     }
 
@@ -238,6 +259,11 @@ impl Row {
         self
     }
 
+    const fn standing_for(mut self, key: i16, name: &'static str) -> Self {
+        self.stands_for = Some((key, name));
+        self
+    }
+
     const fn silent(mut self) -> Self {
         self.is_silent = true;
         self
@@ -253,6 +279,7 @@ pub fn rows() -> impl Iterator<Item = &'static Row> {
         share::ROWS,
         transactions::ROWS,
         cluster::ROWS,
+        refused::ROWS,
     ];
     files.into_iter().flatten()
 }
