@@ -473,6 +473,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         connections: Arc::new(ConnectionCounts::new(folder.most_connections)),
         clients: Clients::default(),
         denials: Denials::default(),
+        commit_lines: crate::access::CommitLines::default(),
         quotas: Quotas::default(),
         passwords: Passwords::new(&folder.process),
         tokens: Tokens::default(),

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use crate::access::{Denials, Passwords, Quotas, Tokens};
+use crate::access::{CommitLines, Denials, Passwords, Quotas, Tokens};
 use crate::api::fetch::{FetchSessions, FollowerSessions};
 use crate::backup::Backups;
 use crate::coordinator::CoordinatorState;
@@ -33,6 +33,8 @@ pub struct BrokerState {
     pub clients: Clients,
     /// Requests that no ACL allowed.
     pub denials: Denials,
+    /// Bounds the audit log for commits without membership.
+    pub commit_lines: CommitLines,
     /// The bytes that clients with quotas have left.
     pub quotas: Quotas,
     /// Checks passwords that arrive as text.

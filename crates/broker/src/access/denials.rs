@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::api::Context;
 pub use crate::cluster::message::{Denial, DeniedRequests, Times};
-use crate::cluster::{PeerAnswer, PeerRequest};
+use crate::cluster::{PeerAnswer, PeerRequest, audit};
 use crate::state::BrokerState;
 
 /// Maximum number of kinds of denial that are kept. The one that is longest ago makes room for a new one, unless it happened
@@ -65,12 +65,8 @@ impl Kinds {
     }
 }
 
-/// The beginning of a long text, with a mark at its end.
 fn shortened(text: &str) -> String {
-    match text.len() > MAX_NAME_BYTES {
-        true => format!("{}…", &text[..text.floor_char_boundary(MAX_NAME_BYTES)]),
-        false => text.to_owned(),
-    }
+    audit::shortened(text, MAX_NAME_BYTES)
 }
 
 impl Denials {

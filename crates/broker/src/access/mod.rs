@@ -3,12 +3,14 @@
 //! A handler calls [`Context::may`] for one resource, or [`Context::rights`] for several. Both record denials, which `denials`
 //! keeps for operators. *The rules themselves are in [`dlog_security::decide`]; no handler reads ACLs.*
 //!
+//! * `audit`: logs changes with their callers.
 //! * `changes`: changes of users, ACLs, the access mode and quotas.
 //! * `passwords`: those that arrive as text. `ports`: the clients of the gRPC and HTTP ports. `port_clients`: how these ports
 //!   reach the cluster.
 //! * `tokens`: those of an identity provider.
 //! * `quotas`: pauses clients.
 
+pub(crate) mod audit;
 mod changes;
 mod denials;
 mod passwords;
@@ -32,6 +34,7 @@ use crate::partitions::TopicRef;
 use crate::settings::CurrentSettings;
 use crate::topics::TopicError;
 
+pub use audit::CommitLines;
 pub use denials::{Denial, Denials, DeniedRequests, Times, denied_requests};
 pub(crate) use passwords::Passwords;
 pub use port_clients::PortClients;

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use super::Context;
 use super::permission::check_group;
 use crate::access::Rights;
+use crate::cluster::audit::Subject;
 use crate::net::reply::Outcome;
 use dlog_protocol::{ProtocolError, RawRequest, newer};
 
@@ -43,6 +44,11 @@ async fn answer(ctx: &Context, request: DeleteGroupsRequest) -> DeleteGroupsResp
             .await
             .err()
             .map_or(0, GroupError::code);
+        ctx.audit(
+            Subject::Data,
+            &format!("deleted the group {}", group_id.0),
+            code,
+        );
         results.push(
             DeletableGroupResult::default()
                 .with_group_id(group_id)

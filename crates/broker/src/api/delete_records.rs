@@ -47,6 +47,10 @@ pub async fn handle(ctx: &Context, request: DeleteRecordsRequest) -> DeleteRecor
         request.topics.iter().map(of_topic).collect()
     });
     let mut topics: Vec<DeleteRecordsTopicResult> = deleting.await;
+    // Before the wait for the followers: the leader has deleted the records, whatever the answer is.
+    for topic in &topics {
+        audit(ctx, topic);
+    }
     // The timeout limits only the wait for the other replicas, as that of a produce.
     let deadline = Instant::now() + client_timeout.min(MAX_WAIT);
     for topic in &mut topics {
@@ -61,6 +65,20 @@ pub async fn handle(ctx: &Context, request: DeleteRecordsRequest) -> DeleteRecor
         }
     }
     DeleteRecordsResponse::default().with_topics(topics)
+}
+
+fn audit(ctx: &Context, topic: &DeleteRecordsTopicResult) {
+    let parts = topic.partitions.iter().map(|it| {
+        let part = format!(
+            "partition {} before {}",
+            it.partition_index, it.low_watermark
+        );
+        (part, it.error_code)
+    });
+    ctx.audit_parts(
+        &format!("deleted records of the topic {}", topic.name.0),
+        parts,
+    );
 }
 
 async fn until_deleted_everywhere(

@@ -1,7 +1,5 @@
 //! IncrementalAlterConfigs (key 44): sets, removes, appends to and subtracts from settings (KIP-339).
 
-use std::sync::Arc;
-
 use dlog_metadata::configs::group::GroupSettings;
 use dlog_metadata::configs::{self, ConfigKind, ConfigSource, split_list};
 use dlog_metadata::{ConfigResource, MetadataImage};
@@ -17,6 +15,7 @@ use super::configs::{
     BROKER_LOGGER, check, check_named_once, loggers, null_value, once_each, resource,
 };
 use super::{Context, text};
+use crate::cluster::audit::Subject;
 use crate::loggers::{LEVELS, ROOT};
 use crate::state::BrokerState;
 use crate::topics::TopicError;
@@ -43,7 +42,7 @@ pub async fn handle(
         let (kind, name) = named(asked);
         let allowed = allowed.and_then(|()| check(&rights, Operation::AlterConfigs, kind, &name));
         let changed = match allowed {
-            Ok(()) => alter(&ctx.state, asked, validate_only).await,
+            Ok(()) => alter(ctx, asked, validate_only).await,
             refused => refused,
         };
         responses.push(answer(asked, changed));
@@ -67,13 +66,14 @@ fn answer(
 }
 
 async fn alter(
-    state: &Arc<BrokerState>,
+    ctx: &Context,
     asked: &AlterConfigsResource,
     validate_only: bool,
 ) -> Result<(), TopicError> {
+    let state = &ctx.state;
     check_named_once(asked.configs.iter().map(|config| &*config.name))?;
     if asked.resource_type == BROKER_LOGGER {
-        return alter_loggers(state, asked, validate_only);
+        return alter_loggers(ctx, asked, validate_only);
     }
     let resource = resource(asked.resource_type, &asked.resource_name)?;
     let image = state.image();
@@ -91,11 +91,11 @@ async fn alter(
 
 /// Changes levels of loggers: all of them, or none.
 fn alter_loggers(
-    state: &BrokerState,
+    ctx: &Context,
     asked: &AlterConfigsResource,
     validate_only: bool,
 ) -> Result<(), TopicError> {
-    let known = loggers(state, &asked.resource_name)?;
+    let known = loggers(&ctx.state, &asked.resource_name)?;
     let levels = known
         .as_ref()
         .map(|known| known.levels())
@@ -145,6 +145,11 @@ fn alter_loggers(
         known
             .set(name, level)
             .map_err(|reason| TopicError::new(ResponseError::UnknownServerError, reason))?;
+        let change = format!(
+            "set the logger {name} to {}",
+            level.unwrap_or("its default")
+        );
+        ctx.audit(Subject::Cluster, &change, 0);
     }
     Ok(())
 }

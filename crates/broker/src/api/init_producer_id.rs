@@ -2,13 +2,16 @@
 //! with the same transactional id are fenced (KIP-98, KIP-360).
 
 use dlog_security::acl::{Operation, Resource};
-use dlog_transactions::{InitProducerId, Producer, Reply, TransactionApi, TransactionError};
+use dlog_transactions::{
+    InitProducerId, Producer, Reply, TransactionApi, TransactionError, TransactionState,
+};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
 use super::Context;
 use super::permission::check_transactional_id;
 use crate::access::Rights;
+use crate::cluster::audit::Subject;
 use crate::transactions::prepare_producer_ids;
 
 /// Answers InitProducerId.
@@ -83,13 +86,27 @@ async fn transactional(ctx: &Context, request: &InitProducerIdRequest) -> Result
     let shard = transactions.shard(&ctx.state, &init.transactional_id).await;
     let shard = shard.map_err(code_of)?;
     prepare_producer_ids(&ctx.state, &shard).await;
+    let mut was_open = false;
     let asked = shard.ask_briefly(&ctx.state, |machine, time, token, effects| {
+        let found = machine.describe_transaction(&init.transactional_id);
+        was_open = found.is_ok_and(|found| found.state == TransactionState::Ongoing);
         machine.init_producer_id(time, &init, token, effects);
     });
-    match asked.await.map_err(code_of)? {
-        Reply::InitProducerId(result) => result.map_err(code_of),
-        _ => Err(code_of(TransactionError::UnknownServerError)),
+    let result = asked.await.and_then(|reply| match reply {
+        Reply::InitProducerId(result) => result,
+        _ => Err(TransactionError::UnknownServerError),
+    });
+    // A producer that names its id and epoch aborts its own transaction.
+    if was_open && init.expected.is_none() {
+        let code = match result {
+            // The abort has begun, and the client repeats its request until the end.
+            Ok(_) | Err(TransactionError::ConcurrentTransactions) => 0,
+            Err(error) => error.code(),
+        };
+        let change = format!("aborted the transaction of {}", init.transactional_id);
+        ctx.audit(Subject::Data, &change, code);
     }
+    result.map_err(code_of)
 }
 
 fn answer(code: i16, producer: Producer) -> InitProducerIdResponse {

@@ -11,6 +11,9 @@ use super::{Context, text};
 /// Several members leave in one request from this version on.
 const SEVERAL: i16 = 3;
 
+/// The reason that Kafka's admin client sends by default.
+const BY_ADMIN: &str = "member was removed by an admin";
+
 /// Answers LeaveGroup.
 pub async fn handle(ctx: &Context, request: LeaveGroupRequest) -> LeaveGroupResponse {
     let code = |error: Option<GroupError>| error.map_or(0, GroupError::code);
@@ -50,11 +53,34 @@ async fn leave(ctx: &Context, request: LeaveGroupRequest) -> Result<Vec<LeftMemb
             reason: None,
         }]
     };
+    let is_removal = is_removal(&members);
     let leave = LeaveGroup {
         group_id: request.group_id.to_string(),
         members,
     };
-    shard.step(&ctx.state, |groups, time, effects| {
+    let left = shard.step(&ctx.state, |groups, time, effects| {
         groups.leave_group(time, leave, effects)
-    })
+    })?;
+    if is_removal {
+        let parts = left.iter().map(|member| {
+            let name = member
+                .group_instance_id
+                .as_ref()
+                .unwrap_or(&member.member_id);
+            (name, member.error.map_or(0, GroupError::code))
+        });
+        ctx.audit_parts(
+            &format!("removed members of the group {}", request.group_id.0),
+            parts,
+        );
+    }
+    Ok(left)
+}
+
+/// Whether a tool removes members. A member that leaves names only itself, by its member id.
+fn is_removal(members: &[LeavingMember]) -> bool {
+    match members {
+        [one] => one.member_id.is_empty() || one.reason.as_deref() == Some(BY_ADMIN),
+        _ => true,
+    }
 }

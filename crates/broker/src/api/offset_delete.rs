@@ -12,20 +12,35 @@ use super::offsets_of_groups::open_partitions;
 use super::permission::check_group;
 use super::{Context, text};
 use crate::access::Rights;
+use crate::cluster::audit::Subject;
 
 /// Partitions whose offsets are not deleted, with the reason.
 type Refused = (Vec<i32>, ResponseError);
 
 /// Answers OffsetDelete.
 pub async fn handle(ctx: &Context, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    let change = format!("deleted offsets of the group {}", request.group_id.0);
     match delete(ctx, request).await {
         Ok(results) => {
             let topics = results
                 .into_iter()
                 .map(|(result, refused)| answer(result, refused));
-            OffsetDeleteResponse::default().with_topics(topics.collect())
+            let response = OffsetDeleteResponse::default().with_topics(topics.collect());
+            for topic in &response.topics {
+                let parts = topic.partitions.iter().map(|it| {
+                    (
+                        format!("{}-{}", topic.name.0, it.partition_index),
+                        it.error_code,
+                    )
+                });
+                ctx.audit_parts(&change, parts);
+            }
+            response
         }
-        Err(error) => OffsetDeleteResponse::default().with_error_code(error.code()),
+        Err(error) => {
+            ctx.audit(Subject::Data, &change, error.code());
+            OffsetDeleteResponse::default().with_error_code(error.code())
+        }
     }
 }
 

@@ -109,6 +109,20 @@ async fn answer(
         commit(ctx, request, topics).await
     };
     codes.take_in(committed);
+    if request.generation_id < 0 {
+        let offsets = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|it| {
+                let code = codes.of(&topic.name, it.partition_index);
+                (
+                    topic.name.as_str(),
+                    it.partition_index,
+                    it.committed_offset,
+                    code,
+                )
+            })
+        });
+        ctx.audit_commit(&request.group_id, offsets);
+    }
     let answers = request
         .topics
         .iter()

@@ -9,6 +9,7 @@ use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use super::api_versions::feature;
 use super::{Context, text};
+use crate::cluster::audit::Subject;
 
 /// One error is for the whole request from this version on.
 const WHOLE: i16 = 2;
@@ -67,6 +68,18 @@ pub async fn handle(ctx: &Context, request: UpdateFeaturesRequest) -> UpdateFeat
             None => (update, check_update(node, update)),
         })
         .collect();
+    let accepted = judged.iter().filter(|(_, judged)| judged.is_ok());
+    let is_refused = ctx.version >= WHOLE && accepted.clone().count() < judged.len();
+    if !request.validate_only && !is_refused {
+        for (update, _) in accepted {
+            let (name, level) = (&update.feature, update.max_version_level);
+            ctx.audit(
+                Subject::Cluster,
+                &format!("asked for level {level} of the feature {name}"),
+                0,
+            );
+        }
+    }
     let response = response.with_error_message(None);
     if ctx.version >= WHOLE {
         return match judged.iter().find_map(|(_, judged)| judged.as_ref().err()) {

@@ -57,7 +57,34 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
     let all = acknowledge(ctx, &mut response, waits);
     // Partitions without a result by then keep the time-out error that they were given at the start.
     drop(tokio::time::timeout(TIMEOUT, all).await);
+    if !ctx.is_from_node() {
+        audit(ctx, &request, &response);
+    }
     Ok(raw.reply(&response)?.into())
+}
+
+/// Logs the markers of an operator.
+fn audit(ctx: &Context, request: &WriteTxnMarkersRequest, response: &WriteTxnMarkersResponse) {
+    for (marker, result) in request.markers.iter().zip(&response.markers) {
+        let end = if marker.transaction_result {
+            "committed"
+        } else {
+            "aborted"
+        };
+        let change = format!(
+            "{end} the transaction of the producer {}",
+            marker.producer_id.0
+        );
+        for topic in &result.topics {
+            let parts = topic.partitions.iter().map(|it| {
+                (
+                    format!("{}-{}", topic.name.0, it.partition_index),
+                    it.error_code,
+                )
+            });
+            ctx.audit_parts(&change, parts);
+        }
+    }
 }
 
 /// The answer to a caller that may not write markers.

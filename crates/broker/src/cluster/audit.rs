@@ -1,76 +1,184 @@
-//! The lines of the audit log for changes of the metadata that callers have asked for.
+//! The lines of the audit log: each change, with its caller.
+//!
+//! Each change of the metadata passes [`Cluster::submit`](super::Cluster::submit), which logs it. Handlers log all other changes
+//! through `access::audit`. *A refused change has no line, and no line has the value of a setting, which may be secret.*
+
+use std::fmt::Display;
 
 use dlog_metadata::MetadataImage;
-use dlog_security::{AccessMode, Caller};
+use dlog_security::Caller;
 use kafka_protocol::ResponseError;
 
 use super::plan::TopicError;
 use super::{Answer, Command};
 use crate::request_id;
 
-/// A change that is logged when its result is known.
+/// Most bytes of the text of one change. A request may name many partitions, and names of 32 KiB.
+const MAX_CHANGE_BYTES: usize = 4_000;
+
+/// The kind of a change. Each one has its event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// Users, ACLs, the access mode and quotas.
+    Security,
+    /// Topics, settings, replicas and nodes.
+    Cluster,
+    /// Records, groups, their offsets, and transactions.
+    Data,
+    /// Backups and restores.
+    Store,
+}
+
+/// The result of a change that was not refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    Done,
+    /// The caller got a timeout, and the change may have been made all the same.
+    Unknown,
+}
+
+impl Effect {
+    /// The effect of a request with this result; `None` if it was refused.
+    pub(crate) fn of<T>(result: &Result<T, TopicError>) -> Option<Self> {
+        Self::of_code(
+            result
+                .as_ref()
+                .map_or_else(|error| error.code.code(), |_| 0),
+        )
+    }
+
+    /// As [`Effect::of`], for an error code of an answer.
+    pub(crate) fn of_code(code: i16) -> Option<Self> {
+        match ResponseError::try_from_code(code) {
+            None => Some(Self::Done),
+            // The last two: the change is in a log, but too few replicas have acknowledged it so far.
+            Some(
+                ResponseError::RequestTimedOut
+                | ResponseError::NotEnoughReplicasAfterAppend
+                | ResponseError::CoordinatorNotAvailable,
+            ) => Some(Self::Unknown),
+            Some(_) => None,
+        }
+    }
+}
+
+/// Writes one line.
+pub(crate) fn log(caller: &Caller, subject: Subject, change: &str, effect: Effect) {
+    let result = match effect {
+        Effect::Done => "done",
+        Effect::Unknown => "unknown",
+    };
+    let (principal, host) = (caller.principal().to_string(), caller.host());
+    let change = shortened(change, MAX_CHANGE_BYTES);
+    let (principal, change) = (principal.escape_debug(), change.escape_debug());
+    match subject {
+        Subject::Security => {
+            tracing::info!(target: "audit", event = "security_changed", %principal, %host, %change, result, "users, ACLs, the access mode or quotas were changed");
+        }
+        Subject::Cluster => {
+            tracing::info!(target: "audit", event = "cluster_changed", %principal, %host, %change, result, "topics, settings or nodes were changed");
+        }
+        Subject::Data => {
+            tracing::info!(target: "audit", event = "data_changed", %principal, %host, %change, result, "records, groups, offsets or transactions were changed");
+        }
+        Subject::Store => {
+            tracing::info!(target: "audit", event = "store_changed", %principal, %host, %change, result, "a task in the object store was carried out");
+        }
+    }
+}
+
+/// The beginning of a long text, with a mark at its end.
+pub(crate) fn shortened(text: &str, max_bytes: usize) -> String {
+    if text.len() <= max_bytes {
+        return text.to_owned();
+    }
+    format!("{}…", &text[..text.floor_char_boundary(max_bytes)])
+}
+
+/// The elements with commas between them.
+pub(crate) fn listed(elements: impl IntoIterator<Item = impl Display>) -> String {
+    let texts: Vec<_> = elements.into_iter().map(|one| one.to_string()).collect();
+    texts.join(", ")
+}
+
+/// A change of the metadata, which is logged when its result is known.
 pub(super) struct Audited {
     caller: Caller,
-    is_of_security: bool,
+    subject: Subject,
     parts: Vec<String>,
 }
 
 impl Audited {
-    /// `None` for the cluster's own commands. In the access mode `off`, only changes of security are logged.
+    /// `None` for the cluster's own commands.
     pub(super) fn of(command: &Command, image: &MetadataImage) -> Option<Self> {
         let caller = request_id::caller()?;
-        let (is_of_security, parts) = match command {
-            Command::ChangeSecurity(change) => (true, change.parts()),
-            _ if image.security().mode == AccessMode::Off => return None,
-            _ => (false, vec![describe(command, image)?]),
+        let subject = match command {
+            Command::ChangeSecurity(_) => Subject::Security,
+            _ => Subject::Cluster,
         };
         Some(Self {
             caller,
-            is_of_security,
-            parts,
+            subject,
+            parts: describe(command, image),
         })
     }
 
-    /// Logs the change, unless it was refused.
+    /// Logs the parts of the change that were not refused.
     pub(super) fn log(self, result: &Result<Answer, TopicError>) {
-        let result = match result {
-            Ok(_) => "done",
-            // The controller may have carried it out all the same.
-            Err(error) if error.code == ResponseError::RequestTimedOut => "unknown",
-            Err(_) => return,
+        let Some(effect) = Effect::of(result) else {
+            return;
         };
-        let principal = self.caller.principal().to_string();
-        let (principal, host) = (principal.escape_debug(), self.caller.host());
-        for change in self.parts.iter().map(|part| part.escape_debug()) {
-            if self.is_of_security {
-                tracing::info!(target: "audit", event = "security_changed", %principal, %host, %change, result, "users, ACLs, the access mode or quotas were changed");
-            } else {
-                tracing::info!(target: "audit", event = "cluster_changed", %principal, %host, %change, result, "topics, settings or nodes were changed");
+        for (at, part) in self.parts.iter().enumerate() {
+            if !matches!(result, Ok(Answer::Each(each)) if each.get(at).is_some_and(Result::is_err))
+            {
+                log(&self.caller, self.subject, part, effect);
             }
         }
     }
 }
 
-/// The text for a change. It has no values of settings, because they may be secret.
-fn describe(command: &Command, image: &MetadataImage) -> Option<String> {
-    Some(match command {
+/// The texts for a command: one for each result, if its answer is [`Answer::Each`].
+fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
+    vec![match command {
+        Command::ChangeSecurity(change) => return change.parts(),
         Command::CreateTopic { new, .. } => format!("created the topic {}", new.name),
         Command::AddPartitions { topic, total, .. } => {
             format!("gave the topic {topic} {total} partitions")
         }
-        Command::DeleteTopic { id } => {
-            format!("deleted the topic {}", image.topic_by_id(*id)?.name)
-        }
+        Command::DeleteTopic { id } => match image.topic_by_id(*id) {
+            Some(topic) => format!("deleted the topic {}", topic.name),
+            None => format!("deleted the topic with the id {id}"),
+        },
         Command::Configure {
             resource, changes, ..
         } => {
-            let names: Vec<_> = changes.iter().map(|(name, _)| name.as_str()).collect();
-            format!("changed {} of {resource:?}", names.join(", "))
+            let names = listed(changes.iter().map(|(name, _)| name));
+            format!("changed {names} of {resource:?}")
         }
         Command::Reassign { partitions, .. } => {
-            format!("reassigned {} partitions", partitions.len())
+            let moves = partitions.iter().map(|(name, replicas)| {
+                let (topic, index) = (&name.topic, name.index);
+                match replicas {
+                    Some(nodes) => format!("reassigned {topic}-{index} to {nodes:?}"),
+                    None => format!("cancelled the move of {topic}-{index}"),
+                }
+            });
+            return moves.collect();
         }
-        Command::Elect { election, .. } => format!("elected leaders ({election:?})"),
+        Command::Elect {
+            election,
+            partitions,
+        } => {
+            let names = partitions.as_ref().map(|names| {
+                listed(
+                    names
+                        .iter()
+                        .map(|name| format!("{}-{}", name.topic, name.index)),
+                )
+            });
+            let names = names.as_deref().unwrap_or("all partitions");
+            format!("elected leaders ({election:?}) for {names}")
+        }
         Command::Rebalance => "rebalanced the replicas".to_owned(),
         Command::Leave {
             node,
@@ -78,6 +186,6 @@ fn describe(command: &Command, image: &MetadataImage) -> Option<String> {
         } => format!("began to remove node {node}"),
         Command::Leave { node, .. } => format!("cancelled the removal of node {node}"),
         Command::Unregister { node } => format!("unregistered node {node}"),
-        _ => return None,
-    })
+        _ => return Vec::new(),
+    }]
 }

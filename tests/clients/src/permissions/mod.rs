@@ -2,9 +2,11 @@
 //!
 //! * `table`: the rows. `cases` derives from them what is tried, and what should come of it.
 //! * `brokers`, `prepare`, `client`: a broker with users, and the requests. `answer` and `newer` read the answers.
+//! * [`audit`]: each row that changes something has a line in the audit log.
 //! * `report`: the result, and `docs/PERMISSIONS.md`. `differences` has what Kafka does otherwise.
 
 mod answer;
+pub mod audit;
 mod brokers;
 mod cases;
 mod client;
@@ -102,7 +104,7 @@ fn known(served: &[Served]) -> Result<Vec<(ApiKey, RangeInclusive<i16>)>> {
         };
         for version in *oldest..=*newest {
             let has_row =
-                table::rows().any(|row| row.api == api && row.versions.contains(&version));
+                table::rows().any(|row| row.key() == api as i16 && row.versions.contains(&version));
             ensure!(has_row, "the table has no row for {name} {version}");
         }
         known.push((api, *oldest..=*newest));
@@ -144,7 +146,7 @@ fn compare<'a>(broker: &Broker, users: &Users, cases: &'a [Case]) -> Result<Vec<
 fn strangers<'a>(clients: &Clients, cases: &'a [Case]) -> Result<Vec<Finding<'a>>> {
     let mut newest: BTreeMap<i16, &Case> = BTreeMap::new();
     for case in cases {
-        let known = newest.entry(case.row.api as i16).or_insert(case);
+        let known = newest.entry(case.row.key()).or_insert(case);
         if known.version < case.version {
             *known = case;
         }

@@ -16,6 +16,7 @@ use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOff
 use crate::api::permission::check_group;
 use crate::api::share_group_state::code_of;
 use crate::api::{Context, text};
+use crate::cluster::audit::Subject;
 use crate::groups::shard_of;
 use crate::share::setup;
 
@@ -25,11 +26,31 @@ pub async fn handle(
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
     let response = AlterShareGroupOffsetsResponse::default();
+    let change = format!("set offsets of the share group {}", request.group_id.0);
     match alter(ctx, &request).await {
-        Ok(topics) => response.with_responses(topics),
-        Err(error) => response
-            .with_error_code(error.code())
-            .with_error_message(Some(text(super::words(error)))),
+        Ok(topics) => {
+            for (asked, topic) in request.topics.iter().zip(&topics) {
+                let parts = asked
+                    .partitions
+                    .iter()
+                    .zip(&topic.partitions)
+                    .map(|(asked, it)| {
+                        let (name, offset) = (&topic.topic_name.0, asked.start_offset);
+                        (
+                            format!("{name}-{} to {offset}", it.partition_index),
+                            it.error_code,
+                        )
+                    });
+                ctx.audit_parts(&change, parts);
+            }
+            response.with_responses(topics)
+        }
+        Err(error) => {
+            ctx.audit(Subject::Data, &change, error.code());
+            response
+                .with_error_code(error.code())
+                .with_error_message(Some(text(super::words(error))))
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use uuid::Uuid;
 use crate::api::permission::check_group;
 use crate::api::share_group_state::code_of;
 use crate::api::{Context, named_once, text};
+use crate::cluster::audit::Subject;
 use crate::groups::shard_of;
 use crate::share::setup;
 
@@ -23,11 +24,19 @@ pub async fn handle(
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
     let response = DeleteShareGroupOffsetsResponse::default();
+    let change = format!("deleted offsets of the share group {}", request.group_id.0);
     match delete(ctx, &request).await {
-        Ok(topics) => response.with_responses(topics),
-        Err(error) => response
-            .with_error_code(error.code())
-            .with_error_message(Some(text(super::words(error)))),
+        Ok(topics) => {
+            let parts = topics.iter().map(|it| (&it.topic_name.0, it.error_code));
+            ctx.audit_parts(&change, parts);
+            response.with_responses(topics)
+        }
+        Err(error) => {
+            ctx.audit(Subject::Data, &change, error.code());
+            response
+                .with_error_code(error.code())
+                .with_error_message(Some(text(super::words(error))))
+        }
     }
 }
 

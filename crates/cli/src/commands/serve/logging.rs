@@ -24,6 +24,9 @@ const LOGGERS: &[&str] = &[
     "dlog_transactions",
 ];
 
+/// The target of the audit log. Tools cannot change its level.
+const AUDIT: &str = "audit";
+
 /// The filter for these directives. Raft is off unless they name it: it logs each of its steps, and the controller logs the
 /// important ones.
 fn filter(directives: &str) -> Result<EnvFilter, ParseError> {
@@ -192,6 +195,10 @@ fn directives(base: &str, changed: &BTreeMap<String, String>) -> String {
         let level = if level == "FATAL" { "ERROR" } else { level };
         if logger == ROOT {
             all = format!("{all},{level}");
+            // A client must not be able to turn the audit log off.
+            if level_of(base, changed, AUDIT).is_none() {
+                all = format!("{all},{AUDIT}=info");
+            }
         } else {
             all = format!("{all},{logger}={level}");
         }
@@ -238,7 +245,10 @@ mod tests {
         changed.insert(ROOT.to_owned(), "WARN".to_owned());
         assert_eq!(level(&changed, "dlog_storage").as_deref(), Some("FATAL"));
         let all = directives(base, &changed);
-        assert_eq!(all, "info,dlog_storage=debug,dlog_storage=ERROR,WARN");
+        assert_eq!(
+            all,
+            "info,dlog_storage=debug,dlog_storage=ERROR,WARN,audit=info"
+        );
         EnvFilter::builder().parse(all).expect("tracing reads it");
     }
 }
