@@ -178,6 +178,7 @@ fn begin(
     let outcome = Arc::new(SetOnce::new());
     tasks.insert(id, (task.clone(), outcome.clone()));
     let (state, own) = (state.clone(), outcome.clone());
+    let audit = crate::access::audit::of_store_task(&task);
     tokio::spawn(async move {
         let stopped = || {
             Err(TopicError::new(
@@ -185,13 +186,10 @@ fn begin(
                 "this node is stopping: ask another node",
             ))
         };
-        let _ = own.set(
-            state
-                .stopping
-                .run_until_cancelled(run(&state, id, task))
-                .await
-                .unwrap_or_else(stopped),
-        );
+        let running = state.stopping.run_until_cancelled(run(&state, id, task));
+        let ended = running.await.unwrap_or_else(stopped);
+        audit(&ended);
+        let _ = own.set(ended);
     });
     Ok(outcome)
 }

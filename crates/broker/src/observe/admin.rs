@@ -294,6 +294,11 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
             from,
         } => {
             let verified = cluster.verify(state, &topic, partition, from).await;
+            // A partition is compared in pieces. The first one has the line.
+            if from <= 0 && verified.is_ok() {
+                let change = format!("began to verify and repair {topic}-{partition}");
+                ctx.audit(crate::cluster::audit::Subject::Cluster, &change, 0);
+            }
             return verified.map_or_else(refused, Reply::Verified);
         }
         Question::AclCheck(question) => {
