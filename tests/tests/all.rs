@@ -4,6 +4,7 @@
 //! `embedded` is a separate program, because it starts itself again.
 #![allow(missing_docs, clippy::unwrap_used)] // A test program has no readers, and fails by panics.
 
+mod audit;
 mod backups;
 mod cli;
 mod cli_failures;
@@ -28,6 +29,7 @@ mod lost_copies;
 mod node_changes;
 mod open_files;
 mod permissions;
+mod refused_apis;
 mod released;
 mod restored;
 mod salvage;

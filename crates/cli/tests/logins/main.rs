@@ -2,10 +2,12 @@
 #![allow(missing_docs, clippy::unwrap_used)] // A test that cannot go on has failed.
 
 mod audit;
+mod changes;
 #[path = "../common/mod.rs"]
 mod common;
 mod console;
 mod matrix;
+mod port_limits;
 mod provider_url;
 mod secrets;
 mod sessions;
