@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -53,7 +54,14 @@ pub struct Listed {
 }
 
 /// A kind of store. Names have parts that `/` separates. A folder is the beginning of names, without a last `/`.
+///
+/// Each request fails by itself when it makes no progress.
 pub trait Backend: Debug + Send + Sync {
+    /// The shortest time between two writes of one name that the store may demand.
+    fn write_interval(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Writes an object if it has the version `replaces`; without a version, if it does not exist.
     fn put(
         self: Arc<Self>,

@@ -1,4 +1,6 @@
 //! Tries all operations of a store on one small object, and whether the store refuses what it must refuse.
+//!
+//! GCS and R2 take one write of a name in a second. So the check of a bucket pauses between its writes, and takes four seconds.
 
 use bytes::Bytes;
 use dlog_storage::Clock;
@@ -100,11 +102,13 @@ impl Checked {
 pub async fn check(store: &Store, name: &str, clock: &Clock) -> Checked {
     let mut checked = Checked::default();
     let began_ms = clock();
-    let Some(first) = checked.require("create", store.create(name, text("first")).await) else {
+    let Some(first) = checked.require("create", write(store, name, "first", None).await) else {
         return checked;
     };
     let created = began_ms..=clock();
-    if let Some(written_ms) = try_object(store, name, first, &mut checked).await {
+    let written_ms = try_object(store, name, first, &mut checked).await;
+    store.until_rewritable().await;
+    if let Some(written_ms) = written_ms {
         // Stores round their times to seconds. A time within the request counts as right.
         checked.store_ahead_ms =
             written_ms - written_ms.clamp(*created.start(), *created.end().max(created.start()));
@@ -123,6 +127,26 @@ pub async fn check(store: &Store, name: &str, clock: &Clock) -> Checked {
 
 fn text(text: &'static str) -> Bytes {
     Bytes::from_static(text.as_bytes())
+}
+
+/// Makes a write that must succeed. If its answer is lost, its repetition meets a conflict with the write itself.
+async fn write(
+    store: &Store,
+    name: &str,
+    content: &'static str,
+    replaces: Option<Version>,
+) -> Result<Version, StoreError> {
+    let written = match replaces {
+        Some(version) => store.replace(name, text(content), version).await,
+        None => store.create(name, text(content)).await,
+    };
+    match written {
+        Err(error) if error.kind == ErrorKind::Conflict => {
+            let own = (store.read(name).await?).filter(|found| found.bytes == content);
+            own.map(|found| found.version).ok_or(error)
+        }
+        written => written,
+    }
 }
 
 /// Returns the time at which the store created the object.
@@ -152,13 +176,14 @@ async fn try_object(
     });
     checked.require("list", listed)?;
 
+    store.until_rewritable().await;
     let again = store.create(name, text("second")).await;
     checked.ignores_conditions = again.is_ok();
     checked.require("refuse a second create", refused(again))?;
-    checked.require(
-        "replace",
-        store.replace(name, text("third"), first.clone()).await,
-    )?;
+    store.until_rewritable().await;
+    let replaced = write(store, name, "third", Some(first.clone())).await;
+    checked.require("replace", replaced)?;
+    store.until_rewritable().await;
     let stale = store.replace(name, text("fourth"), first).await;
     checked.ignores_conditions = stale.is_ok();
     checked.require("refuse a stale replace", refused(stale))?;

@@ -23,9 +23,20 @@ pub enum ErrorKind {
     Unavailable,
     /// A folder cannot be used.
     Disk,
+    /// The store has no room, or a quota is used up.
+    Full,
+    /// The store can be read, but not changed.
+    ReadOnly,
+    /// The TLS certificate of the store is not trusted.
+    Certificate,
 }
 
 impl ErrorKind {
+    /// Whether the store works, and refuses the request until an operator changes something there.
+    pub fn is_refusal(self) -> bool {
+        matches!(self, Self::Denied | Self::Full | Self::ReadOnly)
+    }
+
     fn way_out(self) -> &'static str {
         match self {
             Self::NotFound | Self::Conflict | Self::NoKeys => "",
@@ -40,6 +51,11 @@ impl ErrorKind {
             }
             Self::Disk => {
                 "; check that the folder is mounted, has room, and belongs to the user of the server"
+            }
+            Self::Full => "; make room in the store, or raise its quota",
+            Self::ReadOnly => "; let the server write and delete there, or use another store",
+            Self::Certificate => {
+                "; the certificate must be valid for the host of `endpoint`, and SSL_CERT_FILE must name a private certificate authority"
             }
         }
     }

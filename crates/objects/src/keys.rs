@@ -9,7 +9,7 @@ use std::path::Path;
 use dlog_storage::disk::{RealDisk, read_file};
 
 use crate::error::{ErrorKind, Failure};
-use crate::location::Credentials;
+use crate::location::{Credentials, Location, Provider};
 
 /// Largest file with keys.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -17,23 +17,54 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The name under which a JSON file is kept.
 pub(crate) const GOOGLE_KEY: &str = "GOOGLE_SERVICE_ACCOUNT_KEY";
 
+/// The variables with the region of S3. In each such list, the first that has a value counts.
+pub(crate) const AWS_REGION: &[&str] = &["AWS_REGION", "AWS_DEFAULT_REGION"];
+/// The variables with the endpoint of S3.
+pub(crate) const AWS_ENDPOINT: &[&str] =
+    &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
+/// The variables with the storage account in Azure.
+pub(crate) const AZURE_ACCOUNT: &[&str] = &["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT"];
+/// The variables with the endpoint of Azure.
+pub(crate) const AZURE_ENDPOINT: &[&str] = &["AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"];
+
 /// Values by their names in capitals.
-#[derive(Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Keys(BTreeMap<String, String>);
 
 impl Keys {
     /// Reads the current keys. Waits for the disk.
-    pub(crate) fn load(credentials: &Credentials) -> Result<Self, Failure> {
+    pub(crate) fn load(location: &Location) -> Result<Self, Failure> {
+        let credentials = &location.options.credentials;
         let mut keys = match credentials {
             Credentials::File(path) => Self::parse(&read(path)?),
             Credentials::Environment | Credentials::Instance => Self::of_environment(),
         };
-        let path = keys.get("GOOGLE_APPLICATION_CREDENTIALS").map(Path::new);
-        if let Some(Ok(json)) = path.map(read) {
-            keys.0.entry(GOOGLE_KEY.to_owned()).or_insert(json);
-        }
         keys.check(credentials)?;
+        if let Credentials::File(_) = credentials {
+            keys = keys.with_address_of(&Self::of_environment());
+            keys.check(&Credentials::Environment)?;
+        }
+        if location.provider == Provider::Gcs
+            && keys.get(GOOGLE_KEY).is_none()
+            && let Some(path) = keys.get("GOOGLE_APPLICATION_CREDENTIALS")
+        {
+            let json = read(Path::new(path))?;
+            keys.0.insert(GOOGLE_KEY.to_owned(), json);
+        }
         Ok(keys)
+    }
+
+    /// Adds the parts of the store's address that are missing here. Keys never come from two sources.
+    pub(crate) fn with_address_of(mut self, environment: &Self) -> Self {
+        for names in [AWS_REGION, AWS_ENDPOINT, AZURE_ACCOUNT, AZURE_ENDPOINT] {
+            if self.first(names).is_none() {
+                let values = names.iter().filter_map(|name| {
+                    Some(((*name).to_owned(), environment.get(name)?.to_owned()))
+                });
+                self.0.extend(values);
+            }
+        }
+        self
     }
 
     /// The library panics at a value that cannot be a header.
@@ -63,6 +94,11 @@ impl Keys {
             .filter(|value| !value.is_empty())
     }
 
+    /// The value of the first name that has one.
+    pub(crate) fn first(&self, names: &[&str]) -> Option<&str> {
+        names.iter().find_map(|name| self.get(name))
+    }
+
     fn of_environment() -> Self {
         let all = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.to_str()?.trim().to_owned()))
@@ -76,7 +112,7 @@ impl Keys {
     }
 
     /// Of a file with several profiles, only `[default]` counts.
-    fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         let text = text.trim_start_matches('\u{feff}').trim();
         if text.starts_with('{') {
             return Self([(GOOGLE_KEY.to_owned(), text.to_owned())].into());
@@ -118,11 +154,19 @@ mod tests {
     fn a_control_character_is_refused_with_its_place() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "AWS_ACCESS_KEY_ID=a\u{1}b\n").unwrap();
-        let failure = Keys::load(&Credentials::File(file.path().to_owned()))
+        let options = format!("credentials={}", file.path().display());
+        let failure = Keys::load(&Location::parse("s3://bucket", &options).unwrap())
             .err()
             .unwrap();
         let place = format!("AWS_ACCESS_KEY_ID in {}", file.path().display());
         assert!(failure.detail.starts_with(&place), "{failure:?}");
+    }
+
+    #[test]
+    fn a_file_takes_no_keys_from_the_environment() {
+        let environment = Keys::parse("AWS_SESSION_TOKEN=other\nAWS_REGION=here");
+        let keys = Keys::parse("AWS_ACCESS_KEY_ID=own").with_address_of(&environment);
+        assert!(keys == Keys::parse("AWS_ACCESS_KEY_ID=own\nAWS_REGION=here"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! | part | job |
 //! |---|---|
-//! | [`Store`] | the operations, with deadlines, counters and a limit of parallel requests |
+//! | [`Store`] | the operations, with counters and a limit of parallel requests |
 //! | [`Location`] | the URL and the options of a store |
 //! | [`Stores`] | opens a location: S3, GCS, Azure or a [`Folder`]; in a simulation [`SimObjects`] |
 //! | [`check`] | tries all operations, and whether the store refuses what it must refuse |
@@ -10,6 +10,8 @@
 //! Invariants:
 //! - *create* and *replace* are conditional. No operation overwrites an object that its caller has not seen.
 //! - A write that fails may have been made, or may be made later. Only a read tells.
+//! - An object is absent only if the store itself says so. A page of a proxy, a missing bucket or a vanished folder is an error.
+//! - A request times out only without progress.
 //! - No request goes to the metadata address of a cloud, unless the options have `credentials=instance`.
 //! - No error contains a key.
 
@@ -22,6 +24,8 @@ mod folder;
 mod keys;
 mod limiter;
 mod location;
+mod privacy;
+mod progress;
 mod sim;
 mod store;
 

@@ -3,7 +3,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use crate::cloud::endpoint_in_use;
 use crate::error::LocationError;
+use crate::keys::Keys;
 
 /// The operator of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +118,23 @@ impl Location {
         (self.provider == Provider::Folder).then(|| Path::new(&self.prefix))
     }
 
+    /// The address that gets the requests, for people. It may come from the file with the keys, so this waits for the disk.
+    pub fn endpoint(&self) -> String {
+        match (self.provider, &self.options.endpoint) {
+            (Provider::Folder, _) => self.url.clone(),
+            (_, Some(option)) => option.clone(),
+            _ => Keys::load(self)
+                .and_then(|keys| endpoint_in_use(self, &keys))
+                .unwrap_or_else(|failure| format!("unknown, because {}", failure.detail)),
+        }
+    }
+
+    /// Whether the options ask for an encryption that this kind of store does not have.
+    pub fn ignores_encryption(&self) -> bool {
+        let options = &self.options;
+        self.provider != Provider::S3 && (options.encryption.is_some() || options.kms_key.is_some())
+    }
+
     /// Whether the store is a folder in the same file system as `other`. Waits for the disk.
     pub fn shares_disk_with(&self, other: &Path) -> bool {
         let device = |path: &Path| {
@@ -219,7 +238,8 @@ impl Options {
     }
 }
 
-fn endpoint(url: &str) -> Result<String, LocationError> {
+/// Checks an endpoint, and returns it without a last `/`.
+pub(crate) fn endpoint(url: &str) -> Result<String, LocationError> {
     let parsed = reqwest::Url::parse(url).ok();
     let Some(parsed) = parsed.filter(|url| matches!(url.scheme(), "http" | "https")) else {
         return refuse("endpoint has the form https://HOST:PORT, or http://HOST:PORT without TLS");
@@ -281,6 +301,13 @@ mod tests {
                 "{error}"
             );
         }
+    }
+
+    #[test]
+    fn only_s3_has_the_options_for_encryption() {
+        let ignores = |url, options| Location::parse(url, options).unwrap().ignores_encryption();
+        assert!(ignores("gs://b", "kms_key=k") && ignores("/folder", "encryption=AES256"));
+        assert!(!ignores("s3://b", "kms_key=k") && !ignores("gs://b", ""));
     }
 
     #[test]

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use crate::backend::{Backend, Listed, Object, Pending, Version};
 use crate::error::{ErrorKind, Failure};
+use crate::progress::{IDLE_LIMIT, within};
 
 /// Longest delay of a delayed write, in ms.
 const MAX_DELAY_MS: u64 = 5_000;
@@ -183,7 +184,7 @@ impl SimObjects {
         self: Arc<Self>,
         act: impl FnOnce(&mut State, i64) -> Result<T, Failure> + Send + 'static,
     ) -> Pending<T> {
-        async move {
+        let answer = async move {
             if self.is_cut() {
                 while self.is_cut() {
                     tokio::time::sleep(CUT_CHECK_INTERVAL).await;
@@ -205,8 +206,8 @@ impl SimObjects {
             };
             self.travel().await;
             answer
-        }
-        .boxed()
+        };
+        within(IDLE_LIMIT, answer).boxed()
     }
 }
 

@@ -1,8 +1,7 @@
-//! The five operations, with deadlines, counters and a limit of parallel requests.
+//! The five operations, with counters and a limit of parallel requests.
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -11,15 +10,6 @@ use crate::backend::{Backend, Listed, Object, Pending, Version};
 use crate::counters::{Counts, Operation};
 use crate::error::{ErrorKind, Failure, StoreError};
 use crate::limiter::{Limiter, MAX_PARALLEL};
-
-/// Time limit of a request without bytes. Each MiB adds a second.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The size for which a read of a whole object has time.
-const WHOLE_READ_BYTES: u64 = 30 << 20;
-
-/// Time limit of a list, which takes a request for each thousand objects.
-const LIST_TIMEOUT: Duration = Duration::from_secs(3600);
 
 type Result<T> = std::result::Result<T, StoreError>;
 
@@ -30,10 +20,6 @@ pub struct Store {
     backend: Arc<dyn Backend>,
     limiter: Arc<Limiter>,
     counts: Arc<Mutex<Counts>>,
-}
-
-fn time_limit(bytes: u64) -> Duration {
-    REQUEST_TIMEOUT + Duration::from_secs(bytes >> 20)
 }
 
 impl Store {
@@ -68,6 +54,14 @@ impl Store {
         format!("{}/{name}", self.url)
     }
 
+    /// Waits until an object that was just written may be written again.
+    pub(crate) async fn until_rewritable(&self) {
+        let interval = self.backend.write_interval();
+        if !interval.is_zero() {
+            tokio::time::sleep(interval).await;
+        }
+    }
+
     /// The requests so far.
     pub fn counts(&self) -> Counts {
         *self.counts.lock()
@@ -100,9 +94,7 @@ impl Store {
     ) -> Result<Version> {
         let size_bytes = bytes.len() as u64;
         let put = |backend: Arc<dyn Backend>| backend.put(name.to_owned(), bytes, replaces);
-        let version = self
-            .send(operation, name, time_limit(size_bytes), put)
-            .await?;
+        let version = self.send(operation, name, put).await?;
         self.counts.lock().uploaded_bytes += size_bytes;
         Ok(version)
     }
@@ -124,14 +116,8 @@ impl Store {
     }
 
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Object>> {
-        let size_bytes = range.as_ref().map_or(WHOLE_READ_BYTES, |range| {
-            range.end.saturating_sub(range.start)
-        });
         let get = |backend: Arc<dyn Backend>| backend.get(name.to_owned(), range);
-        match self
-            .send(Operation::Read, name, time_limit(size_bytes), get)
-            .await
-        {
+        match self.send(Operation::Read, name, get).await {
             Ok(object) => {
                 self.counts.lock().downloaded_bytes += object.bytes.len() as u64;
                 Ok(Some(object))
@@ -147,9 +133,7 @@ impl Store {
     /// When the store fails.
     pub async fn list(&self, folder: &str) -> Result<Vec<Listed>> {
         let list = |backend: Arc<dyn Backend>| backend.list(folder.to_owned());
-        let mut listed = self
-            .send(Operation::List, folder, LIST_TIMEOUT, list)
-            .await?;
+        let mut listed = self.send(Operation::List, folder, list).await?;
         listed.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         Ok(listed)
     }
@@ -160,9 +144,7 @@ impl Store {
     /// When the store fails.
     pub async fn folders(&self, folder: &str) -> Result<Vec<String>> {
         let list = |backend: Arc<dyn Backend>| backend.folders(folder.to_owned());
-        let mut folders = self
-            .send(Operation::List, folder, 2 * REQUEST_TIMEOUT, list)
-            .await?;
+        let mut folders = self.send(Operation::List, folder, list).await?;
         folders.sort_unstable();
         Ok(folders)
     }
@@ -173,10 +155,7 @@ impl Store {
     /// When the store fails.
     pub async fn delete(&self, name: &str) -> Result<()> {
         let delete = |backend: Arc<dyn Backend>| backend.delete(name.to_owned());
-        match self
-            .send(Operation::Delete, name, REQUEST_TIMEOUT, delete)
-            .await
-        {
+        match self.send(Operation::Delete, name, delete).await {
             Err(error) if error.kind != ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
@@ -186,15 +165,10 @@ impl Store {
         &self,
         operation: Operation,
         name: &str,
-        time_limit: Duration,
         request: impl FnOnce(Arc<dyn Backend>) -> Pending<T>,
     ) -> Result<T> {
         let _turn = self.limiter.turn().await;
-        let answer = tokio::time::timeout(time_limit, request(self.backend.clone())).await;
-        let answer = answer.unwrap_or_else(|_| {
-            let detail = format!("there was no answer for {} s", time_limit.as_secs());
-            Err(Failure::new(ErrorKind::Unavailable, detail))
-        });
+        let answer = request(self.backend.clone()).await;
         let kind = answer.as_ref().err().map(|failure| failure.kind);
         let has_failed = !matches!(kind, None | Some(ErrorKind::NotFound | ErrorKind::Conflict));
         if kind == Some(ErrorKind::SlowDown) {

@@ -1,6 +1,8 @@
 //! The operations on a folder and on the simulated store. `cargo xtask backup` tries the stores of clouds.
 #![allow(clippy::unwrap_used)] // A test that cannot go on has failed.
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -139,4 +141,67 @@ async fn a_check_names_each_fault() {
     assert!(checked.worst().unwrap().problem.contains("90 s ahead of"));
     let creates = store.counts().of(Operation::Create);
     assert_eq!((creates.requests, creates.failed), (2, 0));
+}
+
+#[tokio::test]
+async fn objects_of_a_vanished_folder_are_not_absent() {
+    let dir = tempfile::tempdir().unwrap();
+    let (root, away) = (dir.path().join("store"), dir.path().join("away"));
+    let (writer, reader) = (folder(&root), folder(&root));
+    assert!(writer.read("a/1").await.unwrap().is_none());
+    writer.create("a/1", "1".into()).await.unwrap();
+    assert!(reader.read("a/2").await.unwrap().is_none());
+    fs::rename(&root, &away).unwrap();
+    for has_mount_point in [false, true] {
+        if has_mount_point {
+            fs::create_dir(&root).unwrap();
+        }
+        for store in [&writer, &reader] {
+            for error in [
+                store.read("a/1").await.unwrap_err(),
+                store.list("a").await.unwrap_err(),
+                store.folders("").await.unwrap_err(),
+                store.delete("a/1").await.unwrap_err(),
+                store.create("a/2", "2".into()).await.unwrap_err(),
+            ] {
+                assert!(error.to_string().contains("has vanished"), "{error}");
+            }
+        }
+    }
+    fs::rename(&away, &root).unwrap();
+    assert_eq!(reader.read("a/1").await.unwrap().unwrap().bytes, "1");
+}
+
+#[tokio::test]
+async fn a_write_closes_the_folder_of_its_cluster_to_readers() {
+    let dir = tempfile::tempdir().unwrap();
+    let mode = |name: &str| fs::metadata(dir.path().join(name)).unwrap().mode() & 0o7777;
+    for (name, mode) in [
+        ("", 0o755),
+        (".work", 0o755),
+        ("old", 0o755),
+        ("shared", 0o2775),
+        ("foreign", 0o755),
+    ] {
+        fs::create_dir_all(dir.path().join(name)).unwrap();
+        fs::set_permissions(dir.path().join(name), Permissions::from_mode(mode)).unwrap();
+    }
+    for name in ["old/a/1", "shared/a/1", "new/a/1"] {
+        folder(dir.path()).create(name, "1".into()).await.unwrap();
+    }
+    assert_eq!(
+        ["", ".work", "old", "shared", "foreign"].map(mode),
+        [0o755, 0o700, 0o700, 0o2770, 0o755]
+    );
+    // The umask decides whether the group may write to a new folder.
+    assert!(matches!(mode("new"), 0o700 | 0o770), "{:o}", mode("new"));
+}
+
+#[tokio::test]
+async fn a_large_object_in_a_folder_is_written_and_read_in_parts() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, bytes) = (folder(dir.path()), b"0123456".repeat(700_000));
+    store.create("a/1", bytes.clone().into()).await.unwrap();
+    let found = store.read_range("a/1", 3..9_000_000).await.unwrap();
+    assert!(found.unwrap().bytes == bytes[3..]);
 }

@@ -5,36 +5,36 @@
 
 use std::sync::Arc;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::RetryConfig;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
-use object_store::{Certificate, ClientOptions, RetryConfig};
 
-use super::Client;
+use super::transport::Connector;
+use super::{Client, address};
 use crate::error::{ErrorKind, Failure};
 use crate::keys::{GOOGLE_KEY, Keys};
 use crate::location::{Credentials, Location, Provider};
-use crate::store::REQUEST_TIMEOUT;
+use crate::progress::IDLE_LIMIT;
 
 /// Repetitions of a request by the library. Callers repeat whole steps, with longer pauses.
 const RETRIES: usize = 2;
 
-#[expect(
-    deprecated,
-    reason = "ring, as for the ports of the server: the other provider builds 617 files of C"
-)]
-pub(super) fn build(location: &Location, keys: &Keys) -> Result<Client, Failure> {
-    // This fails if a provider is installed already, which is as good.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+/// `sends_checksums` applies to the uploads of S3.
+pub(super) fn build(
+    location: &Location,
+    keys: &Keys,
+    sends_checksums: bool,
+) -> Result<Client, Failure> {
     match location.provider {
-        Provider::S3 => s3(location, keys),
+        Provider::S3 => s3(location, keys, sends_checksums),
         Provider::Gcs => gcs(location, keys),
         Provider::Azure => azure(location, keys),
         Provider::Folder => Err(Failure::new(ErrorKind::Disk, "a folder is no bucket")),
     }
 }
 
-fn s3(location: &Location, keys: &Keys) -> Result<Client, Failure> {
+fn s3(location: &Location, keys: &Keys, sends_checksums: bool) -> Result<Client, Failure> {
     let options = &location.options;
     let mut builder = match (
         keys.get("AWS_ACCESS_KEY_ID"),
@@ -51,13 +51,13 @@ fn s3(location: &Location, keys: &Keys) -> Result<Client, Failure> {
             ));
         }
     };
-    let region = options.region.as_deref().or(keys.get("AWS_REGION"));
-    let endpoint = options.endpoint.as_deref().or(keys.get("AWS_ENDPOINT_URL"));
+    let endpoint = address::named_endpoint(location, keys)?;
     let values = [
-        ("region", region.or(keys.get("AWS_DEFAULT_REGION"))),
-        ("endpoint", endpoint),
+        ("region", Some(address::region(location, keys))),
+        // This name outranks all variables that `from_env` has read.
+        ("aws_endpoint_url_s3", endpoint.as_deref()),
         ("token", keys.get("AWS_SESSION_TOKEN")),
-        ("server_side_encryption", options.encryption.as_deref()),
+        ("server_side_encryption", encryption(location, keys)),
         ("sse_kms_key_id", options.kms_key.as_deref()),
     ];
     for (name, value) in values {
@@ -65,14 +65,31 @@ fn s3(location: &Location, keys: &Keys) -> Result<Client, Failure> {
             builder = builder.with_config(name.parse().map_err(unusable)?, value);
         }
     }
+    if sends_checksums {
+        // The signature needs the same hash, so it costs nothing.
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
+    let connector = Connector::new(endpoint.as_deref());
     let builder = builder
         .with_bucket_name(&location.bucket)
         .with_virtual_hosted_style_request(options.is_virtual_hosted)
         // Not all stores with the interface of S3 have DeleteObjects.
         .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true")
-        .with_client_options(client_options(endpoint))
+        .with_client_options(connector.options())
+        .with_http_connector(connector)
         .with_retry(retries());
     Ok(Arc::new(builder.build().map_err(unusable)?))
+}
+
+/// The encryption by S3. A key alone would encrypt nothing, so it implies one.
+fn encryption<'a>(location: &'a Location, keys: &'a Keys) -> Option<&'a str> {
+    let options = &location.options;
+    let of_instance = match options.credentials {
+        Credentials::Instance => keys.get("AWS_SERVER_SIDE_ENCRYPTION"),
+        _ => None,
+    };
+    let implied = options.kms_key.as_ref().map(|_| "aws:kms");
+    options.encryption.as_deref().or(of_instance).or(implied)
 }
 
 fn gcs(location: &Location, keys: &Keys) -> Result<Client, Failure> {
@@ -87,20 +104,22 @@ fn gcs(location: &Location, keys: &Keys) -> Result<Client, Failure> {
             ));
         }
     };
-    if let Some(endpoint) = &options.endpoint {
+    let endpoint = address::named_endpoint(location, keys)?;
+    let connector = Connector::new(endpoint.as_deref());
+    if let Some(endpoint) = endpoint {
         builder = builder.with_config(GoogleConfigKey::BaseUrl, endpoint);
     }
     let builder = builder
         .with_bucket_name(&location.bucket)
-        .with_client_options(client_options(options.endpoint.as_deref()))
+        .with_client_options(connector.options())
+        .with_http_connector(connector)
         .with_retry(retries());
     Ok(Arc::new(builder.build().map_err(unusable)?))
 }
 
 fn azure(location: &Location, keys: &Keys) -> Result<Client, Failure> {
     let options = &location.options;
-    let either = |one, other| keys.get(one).or(keys.get(other));
-    let key = either("AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_KEY");
+    let key = keys.first(&["AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_KEY"]);
     let client =
         ["AZURE_CLIENT_ID", "AZURE_CLIENT_SECRET", "AZURE_TENANT_ID"].map(|name| keys.get(name));
     let plain = MicrosoftAzureBuilder::new();
@@ -118,47 +137,24 @@ fn azure(location: &Location, keys: &Keys) -> Result<Client, Failure> {
             ));
         }
     };
-    let account = options.account.as_deref().or(either(
-        "AZURE_STORAGE_ACCOUNT_NAME",
-        "AZURE_STORAGE_ACCOUNT",
-    ));
-    let account = account.ok_or_else(|| {
-        Failure::new(
-            ErrorKind::NoKeys,
-            "the storage account is unknown: add account=NAME to dlog.remote.options",
-        )
-    })?;
-    if let Some(endpoint) = &options.endpoint {
-        builder = builder.with_endpoint(endpoint.clone());
+    let endpoint = address::named_endpoint(location, keys)?;
+    let connector = Connector::new(endpoint.as_deref());
+    if let Some(endpoint) = endpoint {
+        builder = builder.with_endpoint(endpoint);
     }
     let builder = builder
-        .with_account(account)
+        .with_account(address::account(location, keys)?)
         .with_container_name(&location.bucket)
-        .with_client_options(client_options(options.endpoint.as_deref()))
+        .with_client_options(connector.options())
+        .with_http_connector(connector)
         .with_retry(retries());
     Ok(Arc::new(builder.build().map_err(unusable)?))
-}
-
-/// The time limit of the library ignores the size of a request. [`Store`](crate::Store) has one that does not.
-fn client_options(endpoint: Option<&str>) -> ClientOptions {
-    let options = ClientOptions::new()
-        .with_timeout_disabled()
-        .with_allow_http(endpoint.is_some_and(|url| url.starts_with("http://")));
-    if !rustls_native_certs::load_native_certs().certs.is_empty() {
-        return options;
-    }
-    // Small containers have no certificate authorities, and no client can be built without one.
-    let built_in = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
-    built_in
-        .filter_map(|authority| Certificate::from_der(authority).ok())
-        .fold(options, ClientOptions::with_root_certificate)
-        .with_no_system_certificates(true)
 }
 
 fn retries() -> RetryConfig {
     RetryConfig {
         max_retries: RETRIES,
-        retry_timeout: REQUEST_TIMEOUT,
+        retry_timeout: IDLE_LIMIT,
         ..RetryConfig::default()
     }
 }
@@ -189,7 +185,9 @@ mod tests {
     fn no_client_is_built_without_keys() {
         for url in ["s3://bucket", "gs://bucket", "az://container"] {
             let location = Location::parse(url, "account=a").unwrap();
-            let failure = build(&location, &Keys::default()).map(drop).unwrap_err();
+            let failure = build(&location, &Keys::default(), true)
+                .map(drop)
+                .unwrap_err();
             assert!(
                 failure.detail.starts_with("there are no keys"),
                 "{failure:?}"

@@ -13,17 +13,48 @@ const MAX_MESSAGE_CHARS: usize = 200;
 /// The text before the status in errors of the library.
 const BEFORE_STATUS: &str = "status code: ";
 
+/// The text of rustls for a certificate that it refuses.
+const BAD_CERTIFICATE: &str = "invalid peer certificate";
+
+/// The failure of a read or a list. It is `NotFound` only if the store itself says that the object does not exist.
 pub(super) fn failure(error: &object_store::Error) -> Failure {
-    match error {
-        object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. } => {
-            Failure::conflict()
+    of_answer(&error.to_string()).unwrap_or_else(|| {
+        let cause = without_queries(&root_cause(error));
+        if cause.contains(BAD_CERTIFICATE) {
+            Failure::new(ErrorKind::Certificate, cause)
+        } else {
+            Failure::new(ErrorKind::Unavailable, cause)
         }
-        _ => match of_answer(&error.to_string()) {
-            Some(failure) => failure,
-            None if matches!(error, object_store::Error::NotFound { .. }) => Failure::not_found(),
-            None => Failure::new(ErrorKind::Unavailable, without_queries(&root_cause(error))),
-        },
+    })
+}
+
+/// The failure of a *create*, or of a *replace*.
+pub(super) fn write_failure(error: &object_store::Error, is_replace: bool) -> Failure {
+    let failure = failure(error);
+    match (failure.kind, status(&error.to_string())) {
+        (ErrorKind::NotFound, _) if is_replace => Failure::conflict(),
+        (ErrorKind::NotFound, _) => Failure::new(ErrorKind::Unavailable, failure.detail),
+        (ErrorKind::Unavailable, Some(304 | 409 | 412)) => Failure::conflict(),
+        _ => failure,
     }
+}
+
+/// The failure of a deletion. Azure answers it within a batch, of whose parts the library keeps only the status line.
+pub(super) fn delete_failure(error: &object_store::Error) -> Failure {
+    let text = error.to_string();
+    match (error, status(&text)) {
+        (object_store::Error::NotFound { .. }, None) if text.contains("container does not") => {
+            Failure::new(ErrorKind::NoBucket, "the container does not exist")
+        }
+        (object_store::Error::NotFound { .. }, None) => Failure::not_found(),
+        _ => failure(error),
+    }
+}
+
+/// Whether a header may be the reason why the store has refused a request.
+pub(super) fn is_bad_request(error: &object_store::Error) -> bool {
+    matches!(status(&error.to_string()), Some(400 | 501))
+        && failure(error).kind == ErrorKind::Unavailable
 }
 
 /// Whether a range begins behind the end of its object.
@@ -43,15 +74,23 @@ fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 /// The failure in an answer of the store.
 fn of_answer(text: &str) -> Option<Failure> {
     let (status, code) = (status(text)?, element(text, "Code").unwrap_or_default());
+    let said = [code, element(text, "Message").unwrap_or_default()].join(" ");
     let kind = match (status, code) {
         (_, "NoSuchBucket" | "ContainerNotFound") => ErrorKind::NoBucket,
         (_, "RequestTimeTooSkewed") => ErrorKind::WrongClock,
-        (404, _) => return Some(Failure::not_found()),
-        (401 | 403, _) | (_, "ExpiredToken" | "InvalidToken") => ErrorKind::Denied,
+        (404, "NoSuchKey" | "BlobNotFound") => ErrorKind::NotFound,
+        (404, "") => {
+            let detail =
+                "the answer is a 404 without the error code of a store, perhaps from a proxy";
+            return Some(Failure::new(ErrorKind::Unavailable, detail));
+        }
         (429 | 503, _) => ErrorKind::SlowDown,
+        _ if status == 507 || is_about_room(&said) => ErrorKind::Full,
+        (_, "BlobImmutableDueToPolicy" | "BlobImmutableDueToLegalHold") => ErrorKind::ReadOnly,
+        (405, _) if !text.contains("performing GET") => ErrorKind::ReadOnly,
+        (401 | 403, _) | (_, "ExpiredToken" | "InvalidToken") => ErrorKind::Denied,
         _ => ErrorKind::Unavailable,
     };
-    let said = [code, element(text, "Message").unwrap_or_default()].join(" ");
     let said: String = said
         .chars()
         .filter(|letter| !letter.is_control())
@@ -59,6 +98,12 @@ fn of_answer(text: &str) -> Option<Failure> {
         .collect();
     let detail = format!("the store answers {status} {said}");
     Some(Failure::new(kind, detail.trim_end_matches(['.', ' '])))
+}
+
+/// S3 itself has no quotas, so each store has its own code: `QuotaExceeded` in Ceph, `XMinioAdminBucketQuotaExceeded` in MinIO.
+fn is_about_room(said: &str) -> bool {
+    let said = said.to_ascii_lowercase();
+    said.contains("quota") || said.contains("storagefull")
 }
 
 fn root_cause(mut error: &dyn Error) -> String {

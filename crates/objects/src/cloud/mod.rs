@@ -2,31 +2,43 @@
 //!
 //! Requests run on threads of their own. Signing and encrypting 32 MiB takes long enough to delay clients.
 
+mod address;
 mod client;
+mod download;
 mod failure;
+#[cfg(test)]
+mod tests;
+mod transport;
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, UpdateVersion};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use self::failure::{failure, is_beyond_end};
+pub(crate) use self::address::endpoint_in_use;
+use self::download::Download;
+use self::failure::{delete_failure, failure, is_bad_request, write_failure};
+use self::transport::Upload;
 use crate::backend::{Backend, Listed, Object, Pending, Version};
 use crate::error::{ErrorKind, Failure};
 use crate::keys::Keys;
-use crate::location::Location;
-use crate::store::REQUEST_TIMEOUT;
+use crate::location::{Location, Provider};
+use crate::progress::{IDLE_LIMIT, Progress, drain_time, within};
 
 /// Time after which the keys are read again.
 const KEYS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// GCS and R2 take one write of a name in this time.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Largest number of threads for requests.
 const MAX_THREADS: usize = 4;
@@ -52,8 +64,19 @@ type Client = Arc<dyn ObjectStore>;
 /// A bucket.
 pub(crate) struct Cloud {
     location: Location,
-    /// The client, its keys, and the time at which they were read.
-    client: Mutex<Option<(Client, Keys, Instant)>>,
+    idle_limit: Duration,
+    access: Mutex<Option<Access>>,
+    /// Whether uploads to S3 have a checksum header. A bucket with Object Lock needs it, and some other stores refuse it.
+    sends_checksums: AtomicBool,
+}
+
+/// The keys, and all that depends on them.
+struct Access {
+    keys: Keys,
+    read_at: Instant,
+    endpoint: String,
+    /// The clients without and with checksums. Each is built at its first use.
+    clients: [Option<Client>; 2],
 }
 
 impl fmt::Debug for Cloud {
@@ -66,32 +89,90 @@ impl Cloud {
     pub(crate) fn new(location: Location) -> Self {
         Self {
             location,
-            client: Mutex::default(),
+            idle_limit: IDLE_LIMIT,
+            access: Mutex::default(),
+            sends_checksums: AtomicBool::new(true),
         }
     }
 
     /// The client with the current keys. Waits for the disk.
     fn client(&self) -> Result<Client, Failure> {
-        let mut known = self.client.lock();
-        if let Some((client, _, read_at)) = &*known
-            && read_at.elapsed() < KEYS_INTERVAL
-        {
-            return Ok(client.clone());
-        }
-        let keys = Keys::load(&self.location.options.credentials)?;
-        let client = match known.take() {
-            Some((client, before, _)) if before == keys => client,
-            _ => client::build(&self.location, &keys)?,
+        self.client_with(self.sends_checksums.load(Ordering::Relaxed))
+    }
+
+    fn client_with(&self, sends_checksums: bool) -> Result<Client, Failure> {
+        let mut known = self.access.lock();
+        let access = match &mut *known {
+            Some(access) if access.read_at.elapsed() < KEYS_INTERVAL => access,
+            known => {
+                let keys = Keys::load(&self.location)?;
+                let before = known.take().filter(|before| before.keys == keys);
+                known.insert(Access {
+                    endpoint: endpoint_in_use(&self.location, &keys)?,
+                    keys,
+                    read_at: Instant::now(),
+                    clients: before.map(|before| before.clients).unwrap_or_default(),
+                })
+            }
         };
-        *known = Some((client.clone(), keys, Instant::now()));
-        Ok(client)
+        match &mut access.clients[usize::from(sends_checksums)] {
+            Some(client) => Ok(client.clone()),
+            missing => {
+                let client = client::build(&self.location, &access.keys, sends_checksums)?;
+                Ok(missing.insert(client).clone())
+            }
+        }
+    }
+
+    /// Names the endpoint in a failure whose cause may be a wrong one.
+    fn with_endpoint(&self, mut failure: Failure) -> Failure {
+        use ErrorKind::{Certificate, Denied, NoBucket, Unavailable};
+        if matches!(failure.kind, Certificate | Denied | NoBucket | Unavailable)
+            && let Some(access) = &*self.access.lock()
+        {
+            failure.detail = format!("{} (endpoint {})", failure.detail, access.endpoint);
+        }
+        failure
+    }
+
+    /// Uploads an object. If S3 refuses the form of the request, this tries the other form, and keeps the one that works.
+    async fn upload(&self, path: &Path, bytes: Bytes, mode: PutMode) -> Result<Version, Failure> {
+        let is_replace = matches!(mode, PutMode::Update(_));
+        let send = async |sends_checksums| {
+            let client = self.client_with(sends_checksums)?;
+            let (mut options, progress) = (PutOptions::from(mode.clone()), Progress::default());
+            options.extensions.insert(Upload {
+                bytes: bytes.clone(),
+                progress: progress.clone(),
+            });
+            let sent = client.put_opts(path, bytes.clone().into(), options);
+            let limit = self.idle_limit + drain_time(bytes.len());
+            progress.watch(limit, sent.map(Ok)).await
+        };
+        let sends_checksums = self.sends_checksums.load(Ordering::Relaxed);
+        let mut answer = send(sends_checksums).await?;
+        if self.location.provider == Provider::S3 && answer.as_ref().is_err_and(is_bad_request) {
+            let other = send(!sends_checksums).await?;
+            if other.is_ok() {
+                self.sends_checksums
+                    .store(!sends_checksums, Ordering::Relaxed);
+            }
+            if !other.as_ref().is_err_and(is_bad_request) {
+                answer = other;
+            }
+        }
+        let written = answer.map_err(|error| write_failure(&error, is_replace))?;
+        Ok(Version {
+            tag: written.e_tag,
+            generation: written.version,
+        })
     }
 
     /// Runs a request on the threads for stores. It ends when the result is dropped.
     fn run<T: Send + 'static, F: Future<Output = Result<T, Failure>> + Send>(
         self: Arc<Self>,
         name: &str,
-        request: impl FnOnce(Client, Path) -> F + Send + 'static,
+        request: impl FnOnce(Arc<Self>, Path) -> F + Send + 'static,
     ) -> Pending<T> {
         let unavailable = |detail: String| Failure::new(ErrorKind::Unavailable, detail);
         let path = Path::parse(format!("{}/{name}", self.location.prefix));
@@ -102,7 +183,10 @@ impl Cloud {
                 .map_err(|error| unavailable(format!("no thread can be started: {error}")))?;
             let mut task = JoinSet::new();
             task.spawn_on(
-                async move { request(self.client()?, path).await },
+                async move {
+                    let answer = request(self.clone(), path).await;
+                    answer.map_err(|failure| self.with_endpoint(failure))
+                },
                 threads.handle(),
             );
             match task.join_next().await {
@@ -117,6 +201,10 @@ impl Cloud {
 }
 
 impl Backend for Cloud {
+    fn write_interval(&self) -> Duration {
+        WRITE_INTERVAL
+    }
+
     fn put(
         self: Arc<Self>,
         name: String,
@@ -129,61 +217,32 @@ impl Backend for Cloud {
                 version: version.generation,
             })
         });
-        self.run(&name, async move |client, path| {
-            let written = client.put_opts(&path, bytes.into(), mode.into()).await;
-            let written = written.map_err(|error| match failure(&error) {
-                gone if gone.kind == ErrorKind::NotFound => Failure::conflict(),
-                other => other,
-            })?;
-            Ok(Version {
-                tag: written.e_tag,
-                generation: written.version,
-            })
+        self.run(&name, async move |cloud, path| {
+            cloud.upload(&path, bytes, mode).await
         })
     }
 
     fn get(self: Arc<Self>, name: String, range: Option<Range<u64>>) -> Pending<Object> {
-        self.run(&name, async move |client, path| {
-            let options = GetOptions {
-                range: range.map(Into::into),
-                ..GetOptions::default()
+        self.run(&name, async move |cloud, path| {
+            let client = cloud.client()?;
+            let download = Download {
+                client: &*client,
+                path: &path,
+                idle_limit: cloud.idle_limit,
             };
-            let found = match client.get_opts(&path, options).await {
-                Err(error) if is_beyond_end(&error) => {
-                    return Ok(Object {
-                        bytes: Bytes::new(),
-                        version: Version::default(),
-                        written_ms: 0,
-                    });
-                }
-                found => found.map_err(|error| failure(&error))?,
-            };
-            let meta = found.meta.clone();
-            Ok(Object {
-                bytes: found.bytes().await.map_err(|error| failure(&error))?,
-                version: Version {
-                    tag: meta.e_tag,
-                    generation: meta.version,
-                },
-                written_ms: meta.last_modified.timestamp_millis(),
-            })
+            download.run(range).await
         })
     }
 
     fn list(self: Arc<Self>, folder: String) -> Pending<Vec<Listed>> {
-        let prefix = self.location.prefix.clone();
-        self.run(&folder, async move |client, path| {
-            let (mut objects, mut listed) = (client.list(Some(&path)), Vec::new());
-            let silent = |_| Failure::new(ErrorKind::Unavailable, "the store does not answer");
-            while let Some(meta) = tokio::time::timeout(REQUEST_TIMEOUT, objects.next())
-                .await
-                .map_err(silent)?
-            {
+        self.run(&folder, async move |cloud, path| {
+            let (mut objects, mut listed) = (cloud.client()?.list(Some(&path)), Vec::new());
+            while let Some(meta) = within(cloud.idle_limit, objects.next().map(Ok)).await? {
                 let meta = meta.map_err(|error| failure(&error))?;
                 let name = meta
                     .location
                     .as_ref()
-                    .strip_prefix(&prefix)
+                    .strip_prefix(&cloud.location.prefix)
                     .unwrap_or_default();
                 listed.push(Listed {
                     name: name.trim_start_matches('/').to_owned(),
@@ -196,8 +255,11 @@ impl Backend for Cloud {
     }
 
     fn folders(self: Arc<Self>, folder: String) -> Pending<Vec<String>> {
-        self.run(&folder, async move |client, path| {
-            let listed = client.list_with_delimiter(Some(&path)).await;
+        self.run(&folder, async move |cloud, path| {
+            let client = cloud.client()?;
+            let listed = client.list_with_delimiter(Some(&path));
+            // This takes a request for each thousand folders.
+            let listed = within(2 * cloud.idle_limit, listed.map(Ok)).await?;
             let folders = listed.map_err(|error| failure(&error))?.common_prefixes;
             Ok(folders
                 .iter()
@@ -208,8 +270,10 @@ impl Backend for Cloud {
     }
 
     fn delete(self: Arc<Self>, name: String) -> Pending<()> {
-        self.run(&name, async move |client, path| {
-            client.delete(&path).await.map_err(|error| failure(&error))
+        self.run(&name, async move |cloud, path| {
+            let client = cloud.client()?;
+            let deleted = within(cloud.idle_limit, client.delete(&path).map(Ok)).await?;
+            deleted.map_err(|error| delete_failure(&error))
         })
     }
 }
