@@ -96,11 +96,7 @@ impl Session {
 
     /// Never returns.
     pub(super) async fn run(self: &Arc<Self>, state: &Arc<HostState>) {
-        tracing::info!(
-            event = "remote_started",
-            url = self.location.url(),
-            "topics are copied to object storage"
-        );
+        self.log_start(state).await;
         tokio::select! {
             biased;
             () = self.watch_mark(state) => {}
@@ -108,6 +104,24 @@ impl Session {
             () = scan::run(state, self) => {}
             () = tails::run(state, self) => {}
             () = marks::send(state, self) => {}
+        }
+    }
+
+    async fn log_start(&self, state: &HostState) {
+        let (url, location) = (self.location.url(), self.location.clone());
+        let endpoint = state.spawn_blocking(move || location.endpoint()).await;
+        tracing::info!(
+            event = "remote_started",
+            url,
+            endpoint = endpoint.ok(),
+            "topics are copied to object storage"
+        );
+        if self.location.ignores_encryption() {
+            tracing::warn!(
+                event = "remote_option_ignored",
+                url,
+                "`encryption` and `kms_key` apply only to s3:// stores: remove them from dlog.remote.options, and turn encryption on in the store"
+            );
         }
     }
 
