@@ -5,6 +5,7 @@
 //! [`PROBE_TOPIC`], which is made when it is needed.
 //!
 //! *It runs only while the metrics are scraped regularly: a server without monitoring gets no topic, and its disk may sleep.*
+//! It does not run in a read-only cluster, which refuses all records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,9 +75,10 @@ pub(crate) async fn run(state: Arc<BrokerState>, net: Net, address: String) {
         loop {
             state.metrics.watched.until_regular().await;
             let every_ms = state.settings().upkeep.dlog_probe_interval_ms;
-            let partition = match every_ms {
-                0 => None,
-                _ => own_partition(&state).await,
+            let partition = if every_ms == 0 || state.settings().remote.dlog_read_only {
+                None
+            } else {
+                own_partition(&state).await
             };
             let Some(partition) = partition else {
                 sleep(IDLE_PAUSE).await;
