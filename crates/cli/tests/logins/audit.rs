@@ -17,14 +17,6 @@ const READING: [&str; 3] = [
     "POST /group/offsets/plan",
 ];
 
-/// Routes whose requests on the Kafka port have no line yet.
-const UNAUDITED: [&str; 4] = [
-    "POST /topics/{topic}/trim",
-    "POST /group/offsets",
-    "DELETE /group",
-    "POST /transaction/abort",
-];
-
 /// Sends changes as the administrator, and finds the routes without a line.
 struct Auditor<'a> {
     /// The first one gets the requests.
@@ -208,9 +200,6 @@ async fn each_changing_route_writes_a_line_with_its_user() {
     );
     auditor.change(&delete, Value::Null).await;
     auditor.change("DELETE /session", Value::Null).await;
-    auditor
-        .silent
-        .retain(|route| !UNAUDITED.contains(&&**route));
     assert_eq!(auditor.silent, BTreeSet::new());
 }
 
