@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dlog_metadata::MetadataImage;
 use dlog_metadata::restore::{PlannedEnd, Restore};
-use dlog_objects::{ErrorKind, StoreError};
 use dlog_remote::{Backup, PartitionCopy, PartitionId, RecoveredMark};
 use uuid::Uuid;
 
@@ -352,15 +351,10 @@ impl Recovery {
             .await
         {
             // A store that is nearly full has room for the mark, and none for the plan.
-            Err(Error::Store(error)) if is_refusal(&error) => Ok(None),
+            Err(Error::Store(error)) if error.kind.is_refusal() => Ok(None),
             written => Ok(Some(written?.name)),
         }
     }
-}
-
-/// Whether a write has failed because the store is full or read-only, so that another attempt does not help.
-pub fn is_refusal(error: &StoreError) -> bool {
-    matches!(error.kind, ErrorKind::Denied | ErrorKind::Disk)
 }
 
 /// The records of the newest state, in ascending order of their partitions. They are those of the plan as long as no object changes.

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::clusters;
-use dlog_backup::recovery::{self, Recovery, Request};
+use dlog_backup::recovery::{Recovery, Request};
 use dlog_backup::refound::{is_left_out, is_recovered};
 use dlog_backup::streams::{self, Streams};
 use dlog_broker::BrokerConfig;
@@ -22,6 +22,7 @@ use uuid::Uuid;
 use super::serve::{self, ServeArgs};
 use super::store::access::store_time_ms;
 use super::{backup, remote};
+use crate::text::Escaped;
 use crate::times::shown;
 use crate::units::shown_bytes;
 
@@ -152,7 +153,7 @@ async fn try_store(store: &Store, is_drill: bool) -> Result<(i64, bool)> {
     };
     let name = Names::check(Uuid::new_v4());
     match store.create(&name, "check".into()).await {
-        Err(error) if recovery::is_refusal(&error) => {
+        Err(error) if error.kind.is_refusal() => {
             remote::note(&error.to_string());
             Ok((remote::now_ms(), true))
         }
@@ -319,7 +320,7 @@ fn describe_streams(streams: &Streams) -> Result<String> {
         writeln!(
             text,
             "              the group {} looks like one",
-            group.escape_debug()
+            Escaped(group)
         )?;
     }
     for topic in &streams.other_topics {
@@ -340,8 +341,8 @@ fn describe_doubts(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
         writeln!(
             text,
             "              {} ({})",
-            transaction.id.escape_debug(),
-            transaction.topics.join(", ").escape_debug()
+            Escaped(&transaction.id),
+            Escaped(transaction.topics.join(", "))
         )?;
     }
     Ok(())
