@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: format, clippy and rustdoc with warnings denied, dependencies.
+//! `cargo xtask lint`: format, clippy and rustdoc with warnings denied, the fuzz targets, dependencies.
 
 use std::fs;
 use std::path::Path;
@@ -25,6 +25,7 @@ pub fn run(steps: &mut Steps) {
         ];
         cargo(root, &arguments, &[])
     });
+    steps.step("fuzz targets", check_fuzz_targets);
     steps.step("rustdoc", |root| {
         let arguments = ["doc", "--workspace", "--no-deps", "--locked"];
         cargo(root, &arguments, &[("RUSTDOCFLAGS", "-D warnings")])
@@ -34,6 +35,19 @@ pub fn run(steps: &mut Steps) {
     steps.step("layers of the broker", layers::check);
     steps.step("test files", no_test_is_forgotten);
     deny::run(steps);
+}
+
+/// Checks that the fuzz targets compile. They are a workspace of their own, which shares the target folder here.
+fn check_fuzz_targets(root: &Path) -> Result<()> {
+    let arguments = [
+        "check",
+        "--manifest-path",
+        "fuzz/Cargo.toml",
+        "--bins",
+        "--locked",
+    ];
+    let target = std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned());
+    cargo(root, &arguments, &[("CARGO_TARGET_DIR", &target)])
 }
 
 /// Checks that `tests/all.rs` names each test file, in crates whose tests are one program. A file that it does not name would
