@@ -119,16 +119,17 @@ pub async fn choose(
             "{url} has no cluster: give the dlog.remote.url of the cluster, without the cluster id at its end; a folder must be mounted"
         ))),
         _ => {
-            let mut lines = String::new();
+            let mut described = Vec::new();
             for one in &found {
-                lines += &format!("\n  {}", describe(one, &shown).await?);
+                described.push(describe(one, &shown).await?);
             }
+            let clusters = described.join(", ");
             Err(match id {
                 Some(id) => Error::NotFound(format!(
-                    "{url} has no cluster {id}; choose one with --cluster ID:{lines}"
+                    "{url} has no cluster {id}; choose one with --cluster ID: {clusters}"
                 )),
                 None => Error::Refused(format!(
-                    "{url} has several clusters; choose one with --cluster ID:{lines}"
+                    "{url} has several clusters; choose one with --cluster ID: {clusters}"
                 )),
             })
         }
@@ -145,7 +146,7 @@ async fn describe(found: &Found, shown: impl Fn(i64) -> String) -> Result<String
         .as_ref()
         .map(|new| format!(", recovered as {new}"));
     Ok(format!(
-        "{id}  last write {}, {megabytes:.1} MB{}",
+        "{id} (last write {}, {megabytes:.1} MB{})",
         shown(last_ms),
         recovered.unwrap_or_default()
     ))
