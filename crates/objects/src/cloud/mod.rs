@@ -22,7 +22,9 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, UpdateVersion};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 pub(crate) use self::address::endpoint_in_use;
 use self::download::Download;
@@ -181,14 +183,24 @@ impl Cloud {
             let threads = THREADS
                 .as_ref()
                 .map_err(|error| unavailable(format!("no thread can be started: {error}")))?;
-            let mut task = JoinSet::new();
+            let (mut task, (has_keys, until_keys)) = (JoinSet::new(), oneshot::channel::<()>());
             task.spawn_on(
                 async move {
+                    self.client()?;
+                    drop(has_keys);
                     let answer = request(self.clone(), path).await;
                     answer.map_err(|failure| self.with_endpoint(failure))
                 },
                 threads.handle(),
             );
+            // A disk that hangs blocks the threads for stores, together with their timers.
+            if timeout(IDLE_LIMIT, until_keys).await.is_err() {
+                let detail = format!(
+                    "the keys were not read within {} s: check the disk of their file",
+                    IDLE_LIMIT.as_secs()
+                );
+                return Err(Failure::new(ErrorKind::NoKeys, detail));
+            }
             match task.join_next().await {
                 Some(Ok(result)) => result,
                 _ => Err(unavailable(
