@@ -6,11 +6,13 @@
 mod access;
 mod crashes;
 mod ledger;
+mod link;
 mod load;
 mod many;
 mod providers;
 mod proxy;
 mod recovery;
+mod servers;
 mod site;
 mod slow;
 mod stores;
@@ -49,6 +51,10 @@ pub enum Scenario {
     Backup,
     /// Recoveries through the clients of Azure and GCS, and the refusal of unfit stores.
     Stores,
+    /// Checks, recoveries and a drill with MinIO and SeaweedFS. It needs micromamba, and the right to create network namespaces.
+    Servers,
+    /// A backup and a recovery through a link of 64 KiB a second.
+    Link,
     /// A store that is slow, fails or is silent.
     Slow,
     /// SIGKILL in each step of a copy, a backup, a restore and a recovery.
@@ -59,6 +65,16 @@ pub enum Scenario {
     Many,
     /// Measures uploads, requests, memory and the time of a recovery.
     Targets,
+}
+
+impl Scenario {
+    /// The reason why this machine cannot run the step.
+    fn missing(self) -> Option<&'static str> {
+        match self {
+            Self::Servers => servers::missing(),
+            _ => None,
+        }
+    }
 }
 
 /// The programs and the folder of a step.
@@ -86,7 +102,10 @@ pub fn run(steps: &mut Steps, options: &BackupOptions) {
         |scenario: &&Scenario| options.only.is_empty() || options.only.contains(scenario);
     for scenario in Scenario::value_variants().iter().filter(is_chosen) {
         let name = format!("{scenario:?}").to_lowercase();
-        steps.step(&format!("backup: {name}"), |root| {
+        steps.record(&format!("backup: {name}"), |root| {
+            if let Some(missing) = scenario.missing() {
+                return Ok(Outcome::Skipped(missing.to_owned()));
+            }
             let bench = Bench {
                 root,
                 programs: &programs,
@@ -96,7 +115,7 @@ pub fn run(steps: &mut Steps, options: &BackupOptions) {
                 },
                 folder: root.join("target/compat/backup").join(&name),
             };
-            bench.run(*scenario)
+            bench.run(*scenario).map(|()| Outcome::Passed)
         });
     }
 }
@@ -112,6 +131,8 @@ impl Bench<'_> {
             Scenario::Lost => recovery::newest_state(self),
             Scenario::Backup => recovery::from_backup(self),
             Scenario::Stores => providers::run(self),
+            Scenario::Servers => servers::run(self),
+            Scenario::Link => link::run(self),
             Scenario::Slow => slow::run(self),
             Scenario::Crashes => crashes::run(self),
             Scenario::Access => access::run(self),

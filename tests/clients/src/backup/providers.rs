@@ -38,7 +38,7 @@ pub fn run(bench: &Bench<'_>) -> Result<()> {
 }
 
 /// Recovers a cluster from segments and tails.
-fn recover(bench: &Bench<'_>, name: &str, store: &Store, options: &str) -> Result<()> {
+pub fn recover(bench: &Bench<'_>, name: &str, store: &Store, options: &str) -> Result<()> {
     let mut site = Site::start(bench, Nodes::Three, store.url(), options, &[])?;
     site.run("remote check")?;
     load::create_topics(&site.cluster)?;
@@ -55,7 +55,7 @@ fn recover(bench: &Bench<'_>, name: &str, store: &Store, options: &str) -> Resul
 }
 
 /// Checks that `dlog remote check` fails, and names the cause.
-fn refused(bench: &Bench<'_>, store: &Store, options: &str, cause: &str) -> Result<()> {
+pub fn refused(bench: &Bench<'_>, store: &Store, options: &str, cause: &str) -> Result<()> {
     let mut command = Command::new(&bench.programs.dlog);
     command.args(["remote", "check", "--url", &store.url()]);
     let output = command.args(["--options", options]).output()?;

@@ -13,6 +13,8 @@ use crate::CONDITION_TIMEOUT;
 
 /// Delay of each request in [`Mode::Slow`].
 const DELAY: Duration = Duration::from_secs(3);
+/// Bytes a second of all requests and answers together in [`Mode::Narrow`].
+const NARROW_RATE: usize = 64 << 10;
 const UNAVAILABLE: &str =
     "HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 /// The answer of S3 to keys that have expired.
@@ -28,6 +30,8 @@ pub enum Mode {
     Healthy,
     /// The store gets each request late.
     Slow,
+    /// Bodies move slowly, in both directions.
+    Narrow,
     /// The proxy answers with an error.
     Failing,
     /// The store executes each request, but the proxy answers with an error.
@@ -44,6 +48,17 @@ pub enum Mode {
     Unconditional,
     /// The proxy plays GCS before a store with the interface of S3: the tags of objects are their generations.
     Google,
+}
+
+impl Mode {
+    /// Waits for the link, and for the time that so many bytes take on it.
+    fn pass(self, bytes: usize) {
+        static LINK: Mutex<()> = Mutex::new(());
+        if self == Self::Narrow {
+            let _link = LINK.lock();
+            thread::sleep(Duration::from_secs_f64(bytes as f64 / NARROW_RATE as f64));
+        }
+    }
 }
 
 /// Chooses requests by their method and their path with the query.
@@ -143,8 +158,8 @@ impl Drop for Proxy {
 
 impl Shared {
     fn serve(&self, mut client: &TcpStream) -> io::Result<()> {
-        let mut request = Request::read(client)?;
         let mode = *self.mode.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut request = Request::read(client, mode)?;
         self.requests.fetch_add(1, Ordering::Relaxed);
         let (method, path) = request.target();
         let answer = match mode {
@@ -166,7 +181,10 @@ impl Shared {
             _ => self.ask(&request)?,
         };
         self.catch(&request, client.peer_addr()?);
-        client.write_all(&answer)
+        answer.chunks(NARROW_RATE).try_for_each(|part| {
+            mode.pass(part.len());
+            client.write_all(part)
+        })
     }
 
     /// Waits while the trap holds this request.
@@ -218,7 +236,7 @@ impl Shared {
 
 impl Request {
     /// The client of `dlog` writes the names of headers in lower case.
-    fn read(client: &TcpStream) -> io::Result<Self> {
+    fn read(client: &TcpStream, mode: Mode) -> io::Result<Self> {
         let (mut reader, mut head, mut body) = (BufReader::new(client), Vec::new(), Vec::new());
         for line in reader.by_ref().lines() {
             let line = line?;
@@ -233,7 +251,10 @@ impl Request {
         if head.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        reader.read_exact(&mut body)?;
+        for part in body.chunks_mut(NARROW_RATE) {
+            mode.pass(part.len());
+            reader.read_exact(part)?;
+        }
         Ok(Self { head, body })
     }
 

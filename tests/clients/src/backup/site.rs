@@ -52,12 +52,18 @@ pub struct NodeStatus {
 #[derive(Debug, Deserialize)]
 struct Requests {
     requests: u64,
+    failed: u64,
 }
 
 impl NodeStatus {
     /// The number of requests of all kinds.
     pub fn requests(&self) -> u64 {
         self.requests.values().map(|kind| kind.requests).sum()
+    }
+
+    /// The number of those that have failed.
+    pub fn failed_requests(&self) -> u64 {
+        self.requests.values().map(|kind| kind.failed).sum()
     }
 }
 

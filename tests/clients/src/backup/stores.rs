@@ -19,13 +19,45 @@ const MOTO: &str = "5.2.7";
 const GOFAKES3: &str = "1.4.0";
 const AZURITE: &str = "3.37.0";
 const FAKE_GCS_SERVER: &str = "1.56.1";
+const MINIO: &str = "2025.01.20.14.49.07";
+const SEAWEEDFS: &str = "4.18";
+const RCLONE: &str = "1.73.3";
 
 const BUCKET: &str = "copies";
 /// The id of the first access key.
 pub const FIRST_KEY: &str = "first";
+/// MinIO needs eight characters.
+const SECRET: &str = "test-secret";
 const AZURE_ACCOUNT: &str = "test";
 /// As long as a block of SHA-256, so that HMAC takes it as it is.
 const AZURE_KEY: [u8; 64] = [7; 64];
+
+/// The programs of real stores, from conda-forge.
+pub struct Servers {
+    minio: PathBuf,
+    weed: PathBuf,
+    rclone: PathBuf,
+}
+
+impl Servers {
+    /// This needs `micromamba` and the network.
+    pub fn install(bench: &Bench<'_>) -> Result<Self> {
+        let program = |package: &str, version: &str, name: &str| {
+            let folder = installed(bench, &format!("{package}-{version}"), |folder| {
+                let mut micromamba = Command::new("micromamba");
+                micromamba.args(["create", "--yes", "--quiet", "--channel", "conda-forge"]);
+                micromamba.arg("--prefix").arg(folder.join("env"));
+                must(micromamba.arg(format!("{package}={version}")))
+            });
+            folder.map(|folder| folder.join("env/bin").join(name))
+        };
+        Ok(Self {
+            minio: program("minio-server", MINIO, "minio")?,
+            weed: program("seaweedfs", SEAWEEDFS, "weed")?,
+            rclone: program("rclone", RCLONE, "rclone")?,
+        })
+    }
+}
 
 /// A running store. Dropping it kills the process.
 pub struct Store {
@@ -104,6 +136,99 @@ impl Store {
         Self::new(process, address, "gs", &log, "")?.for_google(address)
     }
 
+    /// Call it inside a network namespace.
+    pub fn minio(bench: &Bench<'_>, programs: &Servers) -> Result<Self> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
+        let mut command = Command::new(&programs.minio);
+        command
+            .args(["server", "minio", "--address", &address.to_string()])
+            .envs([
+                ("MINIO_ROOT_USER", FIRST_KEY),
+                ("MINIO_ROOT_PASSWORD", SECRET),
+            ])
+            .envs(
+                ["MINIO_UPDATE", "MINIO_CALLHOME_ENABLE", "MINIO_BROWSER"]
+                    .map(|name| (name, "off")),
+            );
+        Self::with_login(bench, "minio", &mut command, address)
+    }
+
+    /// Call it inside a network namespace: its other parts have fixed ports.
+    pub fn seaweedfs(bench: &Bench<'_>, programs: &Servers) -> Result<Self> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
+        fs::create_dir_all(bench.folder.join("seaweedfs"))?;
+        let mut command = Command::new(&programs.weed);
+        command
+            .args([
+                "server",
+                "-dir=seaweedfs",
+                "-ip=127.0.0.1",
+                "-master.telemetry=false",
+            ])
+            .args(["-master.volumeSizeLimitMB=64", "-volume.max=32", "-s3"])
+            .arg(format!("-s3.port={}", address.port()))
+            .envs([
+                ("AWS_ACCESS_KEY_ID", FIRST_KEY),
+                ("AWS_SECRET_ACCESS_KEY", SECRET),
+            ]);
+        Self::with_login(bench, "seaweedfs", &mut command, address)
+    }
+
+    /// Call it inside a network namespace.
+    pub fn rclone(bench: &Bench<'_>, programs: &Servers) -> Result<Self> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
+        fs::create_dir_all(bench.folder.join("rclone"))?;
+        let mut command = Command::new(&programs.rclone);
+        command
+            .args(["serve", "s3", "rclone", "--addr", &address.to_string()])
+            .args(["--auth-key", &format!("{FIRST_KEY},{SECRET}")]);
+        Self::with_login(bench, "rclone", &mut command, address)
+    }
+
+    /// Starts a store with the interface of S3 that checks signatures.
+    fn with_login(
+        bench: &Bench<'_>,
+        name: &str,
+        command: &mut Command,
+        address: SocketAddr,
+    ) -> Result<Self> {
+        let (process, log) = spawn(bench, name, command.env("HOME", &bench.folder))?;
+        let store = Self::new(process, address, "s3", &log, &s3_keys(FIRST_KEY))?;
+        retry("the bucket", || store.signed_put(BUCKET, &[]))?;
+        Ok(store)
+    }
+
+    /// Creates another bucket whose objects are locked for a day. Returns a value for `dlog.remote.url`.
+    pub fn locked_bucket(&self) -> Result<String> {
+        const RULE: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+            <DefaultRetention><Mode>GOVERNANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+        self.signed_put(
+            "locked",
+            &["--header", "x-amz-bucket-object-lock-enabled: true"],
+        )?;
+        self.signed_put("locked?object-lock=", &["--data-binary", RULE])?;
+        Ok("s3://locked/dlog".to_owned())
+    }
+
+    fn signed_put(&self, path: &str, arguments: &[&str]) -> Result<String> {
+        let mut curl = Command::new("curl");
+        curl.args([
+            "--silent",
+            "--fail-with-body",
+            "--noproxy",
+            "*",
+            "--request",
+            "PUT",
+        ])
+        .args(["--aws-sigv4", "aws:amz:us-east-1:s3"])
+        .args(["--user", &format!("{FIRST_KEY}:{SECRET}")])
+        .args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+        must(
+            curl.args(arguments)
+                .arg(format!("http://{}/{path}", self.address)),
+        )
+    }
+
     /// The same store for a client of GCS, which sends its requests to this address without a login.
     pub fn for_google(mut self, address: SocketAddr) -> Result<Self> {
         let account = serde_json::json!({
@@ -169,12 +294,14 @@ impl Store {
         self.options_through(self.address)
     }
 
+    /// The option that names the file with the keys.
+    pub fn credentials(&self) -> String {
+        format!("credentials={}", self.keys.display())
+    }
+
     /// As [`Self::options`], with the address of a proxy.
     pub fn options_through(&self, address: SocketAddr) -> String {
-        let common = format!(
-            "credentials={},endpoint=http://{address}",
-            self.keys.display()
-        );
+        let common = format!("{},endpoint=http://{address}", self.credentials());
         match self.scheme {
             "az" => format!("{common}/{AZURE_ACCOUNT},account={AZURE_ACCOUNT}"),
             _ => common,
@@ -183,7 +310,7 @@ impl Store {
 }
 
 fn s3_keys(id: &str) -> String {
-    format!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY=test\n")
+    format!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={SECRET}\n")
 }
 
 /// The folder of a store's program. Calls `install` unless an earlier call has succeeded.
