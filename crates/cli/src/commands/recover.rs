@@ -104,6 +104,13 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
     if is_resumed(arguments, &folder, &location, &config.data_dir)? {
         return Ok(());
     }
+    if location.folder().is_none() {
+        remote::note(&format!(
+            "the endpoint of {} is {}",
+            location.url(),
+            location.endpoint()
+        ));
+    }
     let (store, begun) = (env.stores.open(&location), folder.begun());
     let id = arguments
         .old_cluster
