@@ -24,8 +24,8 @@ pub(crate) const AWS_ENDPOINT: &[&str] =
     &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
 /// The variables with the storage account in Azure.
 pub(crate) const AZURE_ACCOUNT: &[&str] = &["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT"];
-/// The variables with the endpoint of Azure.
-pub(crate) const AZURE_ENDPOINT: &[&str] = &["AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"];
+/// The variable with the endpoint of Azure. `AZURE_ENDPOINT` often names another service, and counts only with `instance`.
+pub(crate) const AZURE_ENDPOINT: &[&str] = &["AZURE_STORAGE_ENDPOINT"];
 
 /// Values by their names in capitals.
 #[derive(Clone, Default, PartialEq, Eq)]
