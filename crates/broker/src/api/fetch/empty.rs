@@ -65,16 +65,16 @@ fn is_empty(header: &BatchHeader) -> bool {
     header.total_bytes() == BATCH_HEADER_BYTES
 }
 
-/// The last of the empty batches that follow each other from an offset on.
+/// The last of the empty batches that follow each other from an offset on. `last` is the result of an earlier search.
 ///
 /// # Errors
 /// Those of [`Log::read_range`].
 pub(super) fn last_empty(
     log: &Log,
     offset: i64,
+    mut last: Option<BatchHeader>,
     up_to: ReadLimit,
 ) -> Result<Option<BatchHeader>, StorageError> {
-    let mut last: Option<BatchHeader> = None;
     for _ in 0..MAX_CHUNKS {
         let slice = log.read_range(
             last.map_or(offset, |it| it.next_offset()),

@@ -1,8 +1,9 @@
 //! Reads what each partition of a fetch has at the moment.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use dlog_replication::NodeId;
+use dlog_storage::record::BatchHeader;
 use dlog_storage::{
     AbortedTransaction, Committed, Log, LogSlice, ReadLimit, SliceBytes, StorageError,
 };
@@ -41,6 +42,8 @@ pub(super) struct Target {
     preferred: Option<NodeId>,
     /// Whether the client may fail on two empty batches in a row.
     is_strict: bool,
+    /// The last of the empty batches at the offset. A waiting fetch reads these only once.
+    last_empty: OnceLock<BatchHeader>,
 }
 
 impl Target {
@@ -66,6 +69,7 @@ impl Target {
             served_by: ServedBy::Leader,
             preferred: None,
             is_strict: false,
+            last_empty: OnceLock::new(),
         }
     }
 
@@ -233,8 +237,10 @@ impl Target {
         let offset = self.wanted.offset;
         let mut read = read_from(log, offset, limit, up_to)?;
         if empty::begins_empty(&read.records)
-            && let Some(last) = empty::last_empty(log, offset, up_to)?
+            && let Some(last) =
+                empty::last_empty(log, offset, self.last_empty.get().copied(), up_to)?
         {
+            self.last_empty.get_or_init(|| last);
             read = read_from(log, last.next_offset(), limit, up_to)?;
             if read.records.is_empty() || empty::begins_empty(&read.records) {
                 *is_placeholder = true;
