@@ -178,7 +178,7 @@ fn a_cluster_is_recovered_from_a_store_that_refuses_writes() {
     let Some(mount) = Mount::new("a read-only store", "16m").unwrap() else {
         return;
     };
-    let mut site = Site::with_store(Some(&mount.path));
+    let mut site = Site::with(Some(&mount.path), &[]);
     site.write("t", 0..50);
     site.cli.run(&["backup", "create", "b"]).unwrap();
     site.write("t", 50..100);

@@ -6,9 +6,10 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::command::Cli;
-use dlog_system_tests::server::{Server, ServerOptions};
-use dlog_system_tests::wait_for;
+use dlog_system_tests::server::{Server, ServerOptions, binary};
+use dlog_system_tests::{retry, wait_for};
 
 /// A node with the topic `t`, and a folder as its store.
 pub struct Site {
@@ -35,23 +36,25 @@ pub fn files_in(dir: &Path) -> Vec<PathBuf> {
 
 impl Site {
     pub fn new() -> Self {
-        Self::with_store(None)
+        Self::with(None, &[])
     }
 
     /// Without a folder, the store is beside the data folder.
-    pub fn with_store(store: Option<&Path>) -> Self {
+    pub fn with(store: Option<&Path>, settings: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let store = store
             .unwrap_or(dir.path())
             .join("store")
             .display()
             .to_string();
-        let server = ServerOptions::new(dir.path().join("old"))
+        let options = ServerOptions::new(dir.path().join("old"))
             .set("dlog.remote.url", &store)
             .set("dlog.remote.tail.ms", 100)
-            .set("dlog.backup.interval.ms", 0)
-            .start()
-            .unwrap();
+            .set("dlog.backup.interval.ms", 0);
+        let options = settings
+            .iter()
+            .fold(options, |options, (name, value)| options.set(name, value));
+        let server = options.start().unwrap();
         let cli = Cli::new(server.kafka);
         Self {
             dir,
@@ -131,6 +134,17 @@ impl Site {
             "{plan}"
         );
         assert!(!plan.contains("have all records"), "{plan}");
+    }
+
+    /// Waits until the node has written so many further tails.
+    fn until_tails(&self, count: usize) {
+        let (tails, earlier) = (self.folder("tails"), files_in(&self.folder("tails")));
+        let later = || {
+            files_in(&tails)
+                .into_iter()
+                .filter(|tail| !earlier.contains(tail))
+        };
+        wait_for("later tails", || (later().count() >= count).then_some(())).unwrap();
     }
 
     /// Writes 50 records more, and returns the tails from the first one that has some of them.
@@ -216,11 +230,7 @@ fn a_later_tail_without_records_proves_the_loss_of_the_last_records() {
     let mut site = Site::new();
     site.write("t", 0..50);
     let later = site.write_second_half();
-    let count = files_in(&site.folder("tails")).len();
-    wait_for("a sign of life", || {
-        (files_in(&site.folder("tails")).len() > count).then_some(())
-    })
-    .unwrap();
+    site.until_tails(1);
     site.kill();
     later.iter().for_each(|tail| fs::remove_file(tail).unwrap());
     site.assert_loss("t-0 at offset 50 of at least 100: a tail is missing");
@@ -275,11 +285,6 @@ fn lost_metadata_are_a_loss() {
     site.cli.run(&["backup", "create", "b"]).unwrap();
     let earlier = files_in(&site.folder("metadata"));
     site.write("later", 0..50);
-    let count = files_in(&site.folder("tails")).len();
-    wait_for("four signs of life", || {
-        (files_in(&site.folder("tails")).len() > count + 3).then_some(())
-    })
-    .unwrap();
     site.kill();
     let metadata = site.folder("metadata");
     let later = files_in(&metadata)
@@ -288,10 +293,113 @@ fn lost_metadata_are_a_loss() {
     later.for_each(|file| fs::remove_file(file).unwrap());
     site.assert_loss("later-0 at offset 0 of at least 50: the object with its metadata is missing");
 
+    // Without these two folders the store resembles one with only copies of backups.
+    fs::remove_dir_all(site.folder("tails")).unwrap();
     fs::remove_dir_all(metadata).unwrap();
     let plan = site.plan(&["--yes"]);
     assert!(
         plan.contains("lost its metadata") && plan.contains("--accept-data-loss"),
         "{plan}"
     );
+}
+
+#[test]
+fn a_backup_writes_lost_metadata_again() {
+    let site = Site::new();
+    site.write("t", 0..50);
+    site.until_tails(1);
+    files_in(&site.folder("metadata"))
+        .iter()
+        .for_each(|file| fs::remove_file(file).unwrap());
+    site.cli.run(&["backup", "create", "b"]).unwrap();
+    assert_eq!(site.verify(&[]).0, Some(0));
+}
+
+#[test]
+fn a_sign_of_life_proves_the_loss_of_a_topic_that_only_segments_had() {
+    let mut site = Site::with(None, &[("dlog.remote.copy.max.age.ms", "3000")]);
+    site.write("t", 0..50);
+    site.cli.run(&["backup", "create", "b"]).unwrap();
+    site.cli.run(&["backup", "delete", "b", "--yes"]).unwrap();
+    site.until_tails(1);
+    let earlier = files_in(&site.folder("tails"));
+    site.until_tails(1);
+    site.kill();
+    // The controller deletes such tails, too.
+    earlier.iter().for_each(|tail| drop(fs::remove_file(tail)));
+    fs::remove_dir_all(site.folder("topics")).unwrap();
+    site.assert_loss("t-0 at offset 0 of at least 50: its manifest is missing");
+}
+
+#[test]
+fn a_listed_segment_proves_that_a_manifest_went_back() {
+    let mut site = Site::new();
+    site.write("t", 0..50);
+    site.cli.run(&["backup", "create", "a"]).unwrap();
+    let manifest = files_in(&site.folder("topics")).pop().unwrap();
+    let earlier = fs::read(&manifest).unwrap();
+    site.write("t", 50..100);
+    site.cli.run(&["backup", "create", "b"]).unwrap();
+    site.until_tails(1);
+    let tails = files_in(&site.folder("tails"));
+    site.until_tails(3);
+    site.kill();
+    fs::write(manifest, earlier).unwrap();
+    tails.iter().for_each(|tail| fs::remove_file(tail).unwrap());
+    fs::remove_dir_all(site.folder("backups")).unwrap();
+    site.assert_loss("t-0 at offset 50 of at least 51: the newest version of its manifest");
+}
+
+#[test]
+fn the_loss_of_a_deleted_topic_is_named_and_its_restore_ends_with_1() {
+    let site = Site::new();
+    site.write("t", 0..50);
+    let later = site.write_second_half();
+    site.until_tails(1);
+    site.cli.run(&["topic", "delete", "t"]).unwrap();
+    later.iter().for_each(|tail| fs::remove_file(tail).unwrap());
+    let loss = "a restore of a deleted topic would end t-0 at offset 50 of at least 100";
+    wait_for("the deletion to reach the store", || {
+        site.verify(&[]).1.contains(loss).then_some(())
+    })
+    .unwrap();
+    let restored = site.cli.output(&["topic", "restore", "t"]).unwrap();
+    assert_eq!(restored.status.code(), Some(1), "{restored:?}");
+    assert_eq!(
+        site.cli
+            .run(&["consume", "t", "--from", "beginning"])
+            .unwrap()
+            .lines()
+            .count(),
+        50
+    );
+}
+
+#[test]
+fn leaders_that_stop_before_the_last_node_are_no_loss() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = dir.path().join("store").display().to_string();
+    let settings = [
+        ("dlog.remote.url", &*store),
+        ("dlog.remote.tail.ms", "100"),
+        ("dlog.probe.interval.ms", "0"),
+    ];
+    let mut cluster = Cluster::start_here(&binary().unwrap(), dir.path(), 3, &settings).unwrap();
+    let operator = cluster.operator();
+    operator.create_topic("t", 3).unwrap();
+    for partition in 0..3 {
+        operator
+            .produce(&format!("t --partition {partition}"), "one")
+            .unwrap();
+    }
+    operator.run("backup create b").unwrap();
+    retry("sound copies", || operator.run("remote verify")).unwrap();
+    for node in [1, 2] {
+        cluster.kill(node).unwrap();
+    }
+    let count = || files_in(Path::new(&store)).len();
+    let before = count();
+    wait_for("later tails", || (count() > before + 4).then_some(())).unwrap();
+    let verify = ["remote", "verify", "--url", &store];
+    Cli::new(cluster.address(0)).run(&verify).unwrap();
 }

@@ -251,16 +251,16 @@ pub async fn deletable(
     }
     if let Some(mark) = archive.recovered_mark().await?.filter(|_| needs_successor) {
         let (new, lacking) = (mark.cluster, mark.lacking_partitions);
-        if lacking > 0 {
-            return Err(Error::Refused(format!(
-                "the cluster {new} was recovered from {id} with a loss in {lacking} partitions, whose records may still be here: `dlog recover --read-only --cluster {id}` serves a backup. If they are not needed, add --without-successor"
-            )));
-        }
         let successor = Archive::new(archive.store.clone(), &new)?;
         let backups = successor.list_backups().await?.backups;
         if backups.iter().all(|backup| backup.lacking_partitions > 0) {
             return Err(Error::Refused(format!(
                 "the cluster {new} was recovered from {id}, and has no backup with all its records in this store: wait until `dlog backup list` shows one. If its backups are elsewhere, or it is not needed, add --without-successor"
+            )));
+        }
+        if lacking > 0 {
+            return Err(Error::Refused(format!(
+                "the cluster {new} was recovered from {id} with a loss in {lacking} partitions, whose records may still be here: `dlog recover --read-only --cluster {id}` serves a backup. If they are not needed, add --without-successor"
             )));
         }
     }

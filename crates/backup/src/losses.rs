@@ -3,7 +3,7 @@
 //! A lost cluster always lacks its last seconds. A *loss* is more than that: a tail, a backup, the list of objects or a running leader
 //! proves that the store had more, or should have had more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use dlog_metadata::MetadataImage;
@@ -56,7 +56,10 @@ impl fmt::Display for Cause {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoManifest => write!(out, "its manifest is missing; {NO_MANIFEST}"),
-            Self::OldManifest => out.write_str("its manifest was replaced by an earlier version"),
+            Self::OldManifest => write!(
+                out,
+                "the newest version of its manifest is missing; {NO_TAIL}"
+            ),
             Self::FirstCopy => write!(out, "its first copy has not ended; {NOT_COPIED}"),
             Self::NoTail => write!(out, "a tail is missing; {NO_TAIL}"),
             Self::SilentLeader(node) => {
@@ -65,7 +68,10 @@ impl fmt::Display for Cause {
                     "the last tail of its leader, node {node}, is missing; {NO_TAIL}"
                 )
             }
-            Self::NoMetadata => write!(out, "the object with its metadata is missing; {NO_TAIL}"),
+            Self::NoMetadata => write!(
+                out,
+                "the object with its metadata is missing; {NO_METADATA}"
+            ),
             Self::Unrestored => {
                 out.write_str("its restore from another store or cluster had not ended")
             }
@@ -79,8 +85,11 @@ impl fmt::Display for Cause {
 /// The end of the text about a missing manifest.
 pub const NO_MANIFEST: &str = "it was deleted, or the first copy of the partition is under way";
 
-/// The end of the text about a missing tail, or missing metadata.
+/// The end of the text about a missing tail, or a missing version of a manifest.
 pub const NO_TAIL: &str = "it was deleted, or its upload was interrupted";
+
+/// The end of the text about missing metadata.
+pub const NO_METADATA: &str = "it was deleted, or the partition is only some seconds old";
 
 /// The end of the text about a first copy.
 pub const NOT_COPIED: &str = "the leader needs more time, or has stopped";
@@ -102,12 +111,22 @@ pub(crate) fn topic_name(image: &MetadataImage, id: PartitionId) -> String {
     topic.map_or_else(|| id.topic.to_string(), |topic| topic.name.to_string())
 }
 
+fn name_in(manifest: &Manifest) -> Option<String> {
+    Some(manifest.origin.topic.name.clone()).filter(|name| !name.is_empty())
+}
+
+pub(crate) fn has_partition(image: &MetadataImage, id: PartitionId) -> bool {
+    let topic = image.topic_by_id(id.topic);
+    topic.is_some_and(|topic| topic.partition(id.partition).is_some())
+}
+
 /// The objects in the folder of a partition. Times are those of the store, in Unix ms.
 #[derive(Clone, Copy, Debug, Default)]
 struct Folder {
     first_ms: Option<i64>,
     manifest_ms: Option<i64>,
-    has_segments: bool,
+    /// The base offset and the time of the segment that was uploaded last.
+    last_segment: Option<(i64, i64)>,
     /// Whether a leader has dropped records that the store had.
     has_lost_manifest: bool,
 }
@@ -117,6 +136,7 @@ struct Folder {
 pub(crate) struct BackupEnds {
     /// The name of the backup.
     pub(crate) name: Option<String>,
+    created_ms: Option<i64>,
     ends: BTreeMap<PartitionId, i64>,
 }
 
@@ -147,6 +167,7 @@ impl Archive {
             let with_records = copies.iter().filter(|copy| !copy.pieces.is_empty());
             return Ok(BackupEnds {
                 name: Some(backup.name.clone()),
+                created_ms: Some(backup.created_ms),
                 ends: with_records
                     .map(|copy| (copy.id, copy.offsets.end))
                     .collect(),
@@ -172,7 +193,12 @@ impl Evidence {
             );
             let first_ms = folder.first_ms.unwrap_or(i64::MAX);
             folder.first_ms = Some(first_ms.min(object.written_ms));
-            folder.has_segments |= names::parse_segment(name).is_some();
+            let segment = names::parse_segment(name).map(|it| (it.base_offset, object.written_ms));
+            folder.last_segment = folder
+                .last_segment
+                .into_iter()
+                .chain(segment)
+                .max_by_key(|(offset, ms)| (*ms, *offset));
             folder.has_lost_manifest |= name.starts_with(names::LOST);
             if name == names::MANIFEST {
                 folder.manifest_ms = Some(object.written_ms);
@@ -216,11 +242,11 @@ impl Evidence {
             let manifest = manifests.get(&copy.id)?;
             let stated = newest.stated.get(&copy.id).copied().unwrap_or_default();
             let (cause, known_end) = self
-                .proven_loss(copy, manifest, stated)
+                .proven_loss(copy, manifest, stated, topic.is_some())
                 .or_else(|| Some((self.silent_leader(image, copy.id, manifest)?, 0)))?;
             Some(Loss {
                 id: copy.id,
-                topic: topic_name(image, copy.id),
+                topic: name_in(manifest).unwrap_or_else(|| topic_name(image, copy.id)),
                 end: copy.offsets.end,
                 known_end: (known_end > copy.offsets.end).then_some(known_end),
                 cause,
@@ -229,12 +255,13 @@ impl Evidence {
         losses.collect()
     }
 
-    /// The cause of a loss, and the offset that the partition is known to have reached.
+    /// The cause of a loss, and the offset that the partition is known to have reached. `exists` is false for a deleted topic.
     fn proven_loss(
         &self,
         copy: &PartitionCopy,
         manifest: &Manifest,
         stated: Stated,
+        exists: bool,
     ) -> Option<(Cause, i64)> {
         let folder = self.folders.get(&copy.id).copied().unwrap_or_default();
         let in_backup = self
@@ -248,18 +275,27 @@ impl Evidence {
         if !manifest.exists() {
             let had_objects = match folder.manifest_ms {
                 Some(ms) => Some(ms) < self.activity.last_write_ms,
-                None => folder.has_segments,
+                None => folder.last_segment.is_some(),
             };
             return (had_objects || listed_end > 0).then_some((Cause::NoManifest, listed_end));
         }
         if listed_end > end {
             return Some((Cause::OldManifest, listed_end));
         }
+        // A segment is uploaded just before the manifest that lists it.
+        if let Some((base_offset, ms)) = folder.last_segment
+            && base_offset >= end
+            && self.is_long_ago(ms)
+            && !folder.has_lost_manifest
+        {
+            return Some((Cause::OldManifest, base_offset + 1));
+        }
         // A manifest gets its lineage when the segments have caught up with the log for the first time.
         if manifest.origin.lineage == 0 && log_end > end {
             return Some((Cause::FirstCopy, log_end));
         }
-        let is_old = folder.manifest_ms.is_some_and(|ms| self.is_long_ago(ms));
+        // The last records of a deleted topic are never copied.
+        let is_old = exists && folder.manifest_ms.is_some_and(|ms| self.is_long_ago(ms));
         let required_end = stated.end.max(if is_old { log_end } else { 0 });
         (required_end > end).then_some((Cause::NoTail, required_end))
     }
@@ -275,13 +311,22 @@ impl Evidence {
         let has_tails =
             manifest.origin.lineage != 0 && manifest.leader_epoch() == leader.leader_epoch;
         let leader = leader.leader.filter(|_| has_tails)?;
-        let last_tail_ms = self.activity.last_tail_ms(leader);
-        last_tail_ms
-            .is_none_or(|ms| self.is_long_ago(ms))
-            .then_some(Cause::SilentLeader(leader))
+        let Some(last_tail_ms) = self.activity.last_tail_ms(leader) else {
+            return Some(Cause::SilentLeader(leader));
+        };
+        // A leader that has failed stays in the metadata only while the cluster has no majority.
+        let is_later =
+            |ms: Option<i64>| ms > Some(last_tail_ms.saturating_add(self.activity.silence_ms()));
+        let nodes = image.brokers().map(|broker| broker.node_id);
+        let later_nodes = nodes.filter(|node| is_later(self.activity.last_tail_ms(*node)));
+        let has_led_later = 2 * later_nodes.count() > image.brokers().count()
+            || is_later(self.activity.metadata_ms)
+            || is_later(self.backup.created_ms)
+            || is_later(self.folders.get(&id).and_then(|folder| folder.manifest_ms));
+        has_led_later.then_some(Cause::SilentLeader(leader))
     }
 
-    /// The partitions that the metadata lack, although their first object came after the metadata and long before the last write.
+    /// The partitions that the metadata lack, although their first object or a backup of them came later than the metadata.
     /// `objects` are those of [`Evidence::new`].
     pub(crate) async fn unknown_partitions(
         &self,
@@ -289,29 +334,39 @@ impl Evidence {
         image: &MetadataImage,
         objects: &[Listed],
     ) -> Result<Vec<Loss>> {
+        let Some(metadata_ms) = self.activity.metadata_ms else {
+            return Ok(Vec::new());
+        };
         let is_deleted = |id: &PartitionId| {
             let mark = archive.names.deleted(id.topic);
             objects.binary_search_by(|one| one.name.cmp(&mark)).is_ok()
         };
-        let unknown = self.folders.iter().filter(|(id, folder)| {
-            let topic = image.topic_by_id(id.topic);
-            topic.is_none_or(|topic| topic.partition(id.partition).is_none())
-                && folder.first_ms > self.activity.metadata_ms
-                && folder.first_ms.is_some_and(|ms| self.is_long_ago(ms))
-                && !is_deleted(id)
-        });
+        let listed = self
+            .folders
+            .iter()
+            .filter(|(_, folder)| folder.first_ms > Some(metadata_ms));
+        let in_backup = self
+            .backup
+            .ends
+            .keys()
+            .filter(|_| self.backup.created_ms > Some(metadata_ms));
+        let later: BTreeSet<_> = listed.map(|(id, _)| id).chain(in_backup).collect();
+        let unknown = later
+            .into_iter()
+            .filter(|id| !has_partition(image, **id) && !is_deleted(id));
         let mut losses = Vec::new();
-        for (id, _) in unknown {
+        for id in unknown {
             let manifest = match archive.read_manifest(*id).await {
                 Err(error) if error.is_damage() => Manifest::default(),
                 manifest => manifest?,
             };
-            let name = Some(manifest.origin.topic.name.clone()).filter(|name| !name.is_empty());
             losses.push(Loss {
                 id: *id,
-                topic: name.unwrap_or_else(|| topic_name(image, *id)),
+                topic: name_in(&manifest).unwrap_or_else(|| topic_name(image, *id)),
                 end: 0,
-                known_end: Some(manifest.origin.log_end).filter(|end| *end > 0),
+                known_end: Some(manifest.origin.log_end)
+                    .max(self.backup.ends.get(id).copied())
+                    .filter(|end| *end > 0),
                 cause: Cause::NoMetadata,
             });
         }

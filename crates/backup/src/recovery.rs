@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dlog_metadata::MetadataImage;
 use dlog_metadata::restore::{PlannedEnd, Restore};
-use dlog_remote::{Backup, PartitionCopy, PartitionId, RecoveredMark};
+use dlog_remote::{Backup, BackupKind, PartitionCopy, PartitionId, RecoveredMark};
 use uuid::Uuid;
 
 use crate::archive::{Archive, all};
@@ -73,7 +73,7 @@ pub struct Recovery {
 
 const OR_OLDER_METADATA: &str = "recover a backup with --backup NAME, or delete this object to recover with the metadata before it: the topics and settings of the time in between are then lost";
 
-const OR_A_BACKUP: &str = "recover a backup with --backup NAME, or delete this object to recover without its records: a manifest has all records of its partition";
+const OR_A_BACKUP: &str = "recover a backup with --backup NAME, or delete this object and add --accept-data-loss: without a manifest its partition is empty, and without a tail its partitions end early";
 
 pub(crate) fn partitions_of(image: &MetadataImage) -> Vec<PartitionId> {
     image
@@ -151,9 +151,13 @@ impl Recovery {
                     .map_err(|error| error.or_else(OR_A_BACKUP))?;
             }
             (None, Ok(image)) => {
-                recovery.lacks_metadata =
-                    image.is_none() && recovery.activity.last_write_ms.is_some();
                 recovery.read_newest_backup().await?;
+                // A store with only copies of backups never had metadata.
+                let is_copy = recovery
+                    .backup
+                    .as_ref()
+                    .is_some_and(|it| it.kind == BackupKind::Copy);
+                recovery.lacks_metadata = image.is_none() && !is_copy;
             }
         }
         let Self {
@@ -268,9 +272,12 @@ impl Recovery {
         if count == 0 || self.request.accepts_loss || self.request.is_read_only {
             return Ok(());
         }
-        let backup = self.backup_with_more.as_deref().unwrap_or("NAME");
+        let backup = match (&self.backup, &self.backup_with_more) {
+            (Some(_), _) => "choose another backup".to_owned(),
+            (None, name) => format!("try --backup {}", name.as_deref().unwrap_or("NAME")),
+        };
         Err(Error::Refused(format!(
-            "{count} partitions lack records, so nothing was changed. Put the missing objects back, or try --backup {backup}. To recover without these records, add --accept-data-loss"
+            "{count} partitions lack records, so nothing was changed. Put the missing objects back, or {backup}. To recover without these records, add --accept-data-loss"
         )))
     }
 

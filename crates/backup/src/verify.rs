@@ -16,7 +16,7 @@ use crate::archive::{Archive, all};
 use crate::backups::{PARALLEL_OBJECTS, objects_of};
 use crate::clusters::{self, Activity};
 use crate::error::{Error, Result};
-use crate::losses::{BackupEnds, Evidence};
+use crate::losses::{BackupEnds, Cause, Evidence, has_partition};
 use crate::newest::Manifests;
 use crate::recovery::partitions_of;
 
@@ -219,9 +219,13 @@ impl Archive {
         (backup, activity): (BackupEnds, Activity),
         verified: &mut Verified,
     ) -> Result<Vec<PartitionCopy>> {
-        let mut manifests = self
-            .verify_manifests(partitions_of(image), verified)
-            .await?;
+        // Deleted topics count too: they can be restored.
+        let stored = self.store.list(&self.names.topics()).await?;
+        let stored = stored
+            .iter()
+            .filter_map(|one| names::parse_partition(&one.name));
+        let ids: BTreeSet<_> = stored.chain(partitions_of(image)).collect();
+        let manifests = self.verify_manifests(ids, verified).await?;
         let mut newest = match self.with_tails(&manifests, tails).await {
             Err(error @ Error::Store(_)) => return Err(error),
             // A tail that cannot be read is named later.
@@ -230,22 +234,22 @@ impl Archive {
         ends.iter().for_each(|end| newest.note(end, &manifests));
         let objects = self.store.list(&self.names.topics()).await?;
         let evidence = Evidence::new(backup, activity, &objects);
-        let mut losses = evidence.losses(image, &manifests, &newest);
-        if image.topic_count() > 0 {
-            losses.extend(evidence.unknown_partitions(self, image, &objects).await?);
-        }
-        let problems = losses
+        let unknown = evidence.unknown_partitions(self, image, &objects).await?;
+        let (known, deleted): (Vec<_>, Vec<_>) = evidence
+            .losses(image, &manifests, &newest)
+            .into_iter()
+            .partition(|loss| has_partition(image, loss.id));
+        let problems = known
             .iter()
+            .chain(&unknown)
             .map(|loss| format!("a recovery would end {loss}"));
         verified.problems.extend(problems);
-
-        let mut others = Self::with_manifests(&objects);
-        others.retain(|id| {
-            image
-                .topic_by_id(id.topic)
-                .is_none_or(|it| it.partition(id.partition).is_none())
-        });
-        manifests.extend(self.verify_manifests(others, verified).await?);
+        // The first copy of a deleted topic may have ended early, and its cleaning deletes the manifests first.
+        let deleted = deleted
+            .iter()
+            .filter(|loss| loss.known_end.is_some() && loss.cause != Cause::FirstCopy);
+        let problems = deleted.map(|loss| format!("a restore of a deleted topic would end {loss}"));
+        verified.problems.extend(problems);
         let copies = manifests
             .iter()
             .map(|(id, manifest)| PartitionCopy::of_manifest(&self.names, *id, manifest));
@@ -255,7 +259,7 @@ impl Archive {
     /// The manifests that can be read; the default one for a partition that has none.
     async fn verify_manifests(
         &self,
-        ids: Vec<PartitionId>,
+        ids: BTreeSet<PartitionId>,
         verified: &mut Verified,
     ) -> Result<Manifests> {
         let reads = ids

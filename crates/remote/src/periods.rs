@@ -33,6 +33,11 @@ impl Periods {
         self.tail_ms * 6
     }
 
+    /// Time between two tails that have the ends of all partitions: 5 minutes. The store keeps each tail for much longer.
+    pub fn all_ends_ms(&self) -> i64 {
+        self.max_age_ms / 12
+    }
+
     /// Time for which a backup waits for a partition that has no leader, or whose copying fails: 30 s.
     pub fn backup_patience_ms(&self) -> i64 {
         self.tail_ms.saturating_mul(3).clamp(5_000, 30_000)

@@ -24,7 +24,7 @@ pub struct Tail {
     pub next_within_ms: i64,
     /// The batches in the body.
     pub entries: Vec<TailEntry>,
-    /// The tail ends that earlier tails have reached beyond the segments. They show the loss of those tails.
+    /// The tail ends that lie beyond the segments, and now and then all. They show the loss of earlier tails and of manifests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<TailEnd>,
 }

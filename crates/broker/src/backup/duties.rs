@@ -5,14 +5,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dlog_backup::Error;
 use dlog_backup::clean::{self, Owner};
-use dlog_backup::{Archive, Error};
 use dlog_metadata::MetadataImage;
 use dlog_remote::{Backup, BackupKind, Periods};
 use uuid::Uuid;
 
 use super::make::{is_recovering, make};
-use crate::remote::{Session, blocking, periods, sleep_ms};
+use super::{applied_metadata, write_metadata};
+use crate::remote::{Session, periods, sleep_ms};
 use crate::state::BrokerState;
 
 /// The names of the problems of the controller.
@@ -63,11 +64,7 @@ impl Owner for Duties<'_> {
                 "the controller cannot reach a majority of the voters".to_owned(),
             ));
         }
-        let state = self.state.cluster.controller.state();
-        Ok((
-            state.image.clone(),
-            state.last_applied.map_or(0, |last| last.index),
-        ))
+        Ok(applied_metadata(self.state))
     }
 
     fn periods(&self) -> Periods {
@@ -130,10 +127,9 @@ impl Duties<'_> {
         }
     }
 
-    async fn upload_metadata(&self, cleans: bool) -> Result<u64, crate::remote::Failed> {
+    async fn upload_metadata(&self, cleans: bool) -> Result<u64, Error> {
         let (archive, (image, index)) = (&self.session.background, self.newest_metadata().await?);
-        let object = blocking(self.state, move || Ok(Archive::metadata_object(&image)?)).await?;
-        archive.write_metadata(index, object).await?;
+        write_metadata(self.state, archive, image, index).await?;
         if cleans {
             // The hourly cleaning reports a failure.
             let _ = clean::metadata(archive, self).await;

@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::steps::MARKERS_TIMEOUT;
-use super::{ask, ask_all};
+use super::{applied_metadata, ask, ask_all, write_metadata};
 use crate::cluster::Purpose;
 use crate::cluster::message::remote::{CopyState, NotedEnd, RemoteAnswer, RemoteRequest};
 use crate::coordinator::CoordinatorState;
@@ -77,6 +77,11 @@ pub(super) async fn make(
             .extend(find_and_repair_damage(state, archive, &partitions).await?);
         for copy in &mut partitions {
             copy.lacks_records = noted.lacking.contains(&copy.id);
+        }
+        // So the newest state is never older than a backup, also after the store has lost its metadata.
+        if session.is_writable(state) {
+            let (image, index) = applied_metadata(state);
+            write_metadata(state, archive, image, index).await?;
         }
         let expires_ms = Some(noted.at_ms + periods(state).backup_life_ms());
         let new = NewBackup {

@@ -15,7 +15,8 @@ mod tasks;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_backup::Error;
+use dlog_backup::{Archive, Error};
+use dlog_metadata::MetadataImage;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
@@ -57,6 +58,29 @@ fn session(state: &CoordinatorState) -> Result<Arc<Session>, Error> {
             ),
         })
     })
+}
+
+/// The metadata of this node, and the index of their last entry.
+fn applied_metadata(state: &CoordinatorState) -> (Arc<MetadataImage>, u64) {
+    let applied = state.cluster.controller.state();
+    (
+        applied.image.clone(),
+        applied.last_applied.map_or(0, |last| last.index),
+    )
+}
+
+/// Writes the metadata as of an entry. Each node may do that: an index always stands for the same content.
+async fn write_metadata(
+    state: &CoordinatorState,
+    archive: &Archive,
+    image: Arc<MetadataImage>,
+    index: u64,
+) -> Result<(), Error> {
+    let object = state
+        .spawn_blocking(move || Archive::metadata_object(&image))
+        .await;
+    let object = object.map_err(|error| Error::Refused(error.to_string()))??;
+    archive.write_metadata(index, object).await
 }
 
 /// The answer of a node, which may be this one. `None` if it is not there or does not answer in time.

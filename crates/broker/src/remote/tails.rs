@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use dlog_remote::{Periods, Tail, TailEntry, object};
+use dlog_remote::{Periods, Tail, TailEnd, TailEntry, object};
 use dlog_storage::planted::{Fault, is_planted};
 use futures_util::{StreamExt, stream};
 
@@ -41,6 +41,7 @@ struct Filled {
 /// Never returns.
 pub(super) async fn run(state: &Arc<HostState>, session: &Session) {
     let (mut tried_ms, mut written_ms) = (None::<i64>, None::<i64>);
+    let mut all_ends_ms = state.monotonic_ms();
     loop {
         let (periods, now_ms) = (periods(state), state.monotonic_ms());
         let wait_ms = tried_ms.map_or(0, |ms| ms + periods.tail_ms - now_ms);
@@ -62,8 +63,17 @@ pub(super) async fn run(state: &Arc<HostState>, session: &Session) {
         if waiting.is_empty() && answered && !is_silent {
             continue;
         }
-        let written = write(state, session, &periods, waiting, complete_ms).await;
+        let has_all_ends = now_ms - all_ends_ms >= periods.all_ends_ms();
+        let ends = if has_all_ends {
+            session.tail_ends()
+        } else {
+            session.tail_ends_beyond_segments()
+        };
+        let written = write(state, session, &periods, (waiting, ends), complete_ms).await;
         let answers = state.remote.note(WORK, written).is_some();
+        if answers && has_all_ends {
+            all_ends_ms = now_ms;
+        }
         // A tail that promises nothing is soon followed by another one.
         written_ms = (answers && complete_ms.is_some()).then_some(now_ms);
         session.answers.store(answers, Ordering::Release);
@@ -87,8 +97,9 @@ pub(super) async fn write_last(state: &Arc<HostState>, session: &Session) {
     );
     if !waiting.is_empty() {
         let complete_ms = session.completeness.lock().update(state, session);
+        let ends = session.tail_ends_beyond_segments();
         // The records are in the logs, and the next leader copies them.
-        let _ = write(state, session, &periods, waiting, complete_ms).await;
+        let _ = write(state, session, &periods, (waiting, ends), complete_ms).await;
     }
 }
 
@@ -115,7 +126,7 @@ async fn write(
     state: &Arc<HostState>,
     session: &Session,
     periods: &Periods,
-    waiting: VecDeque<Waiting>,
+    (waiting, ends): (VecDeque<Waiting>, Vec<TailEnd>),
     complete_ms: Option<i64>,
 ) -> Result<(), Failed> {
     let store_ahead_ms = session.now_ms(state) - state.monotonic_ms();
@@ -129,8 +140,7 @@ async fn write(
         Some((filled.0, Some(filled.1).filter(|rest| !rest.is_empty())))
     });
     // Only the first object of a round has the ends.
-    let ends =
-        stream::iter([session.tail_ends_beyond_segments()]).chain(stream::repeat(Vec::new()));
+    let ends = stream::iter([ends]).chain(stream::repeat(Vec::new()));
     let uploads = filled
         .zip(ends)
         .boxed()

@@ -228,9 +228,7 @@ fn describe(recovery: &Recovery, arguments: &RecoverArgs) -> Result<String> {
             backup.name,
             shown(backup.created_ms)
         ),
-        (None, _) if recovery.lacking_partitions() > 0 => {
-            "the newest; it lacks old records, too".to_owned()
-        }
+        (None, _) if recovery.lacking_partitions() > 0 => "the newest; it is INCOMPLETE".to_owned(),
         (None, Some(ms)) => format!(
             "the newest; its topics have all records up to {}, and may lack later ones",
             shown(ms)

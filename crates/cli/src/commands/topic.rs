@@ -176,7 +176,7 @@ pub fn run(arguments: TopicArgs) -> Result<ExitCode> {
                 remote::each(&names, create, |what, name| done(&remote, what, name)).await?;
             }
             TopicCommand::List(arguments) => list(&remote, &arguments).await?,
-            TopicCommand::Restore(arguments) => restore::run(&remote, arguments).await?,
+            TopicCommand::Restore(arguments) => return restore::run(&remote, arguments).await,
             TopicCommand::DeleteRecords {
                 topic,
                 before,

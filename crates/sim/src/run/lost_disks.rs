@@ -218,7 +218,12 @@ impl<'a> LostDisks<'a> {
         let mut problems = self.bucket.inspect(verifying)?.problems;
         if cluster != self.ledger.cluster {
             // The loss may have interrupted uploads. The judge finds objects that are missing for longer.
-            let causes = [losses::NO_MANIFEST, losses::NO_TAIL, losses::NOT_COPIED];
+            let causes = [
+                losses::NO_MANIFEST,
+                losses::NO_TAIL,
+                losses::NO_METADATA,
+                losses::NOT_COPIED,
+            ];
             problems.retain(|problem| !causes.iter().any(|cause| problem.ends_with(cause)));
         }
         ensure!(problems.is_empty(), "the store has damage: {problems:?}");

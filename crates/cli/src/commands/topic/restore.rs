@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -51,7 +52,7 @@ pub(super) struct RestoreArgs {
     no_wait: bool,
 }
 
-pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<()> {
+pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<ExitCode> {
     let RestoreArgs {
         name,
         backup,
@@ -99,10 +100,13 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<(
         wait(&client, &new_name, begun.size_bytes).await?;
     }
     let result = if no_wait { "restoring" } else { "restored" };
+    let lacks_records = !(begun.without_manifests.is_empty() && begun.with_gaps.is_empty());
+    let code = ExitCode::from(u8::from(lacks_records));
     if remote.json {
-        return remote::print_json(
+        remote::print_json(
             &json!({ "topic": new_name, "result": result, "size_bytes": begun.size_bytes }),
-        );
+        )?;
+        return Ok(code);
     }
     let from = match source {
         Source::Backup(backup) => format!("{name} in the backup {backup}"),
@@ -115,10 +119,8 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<(
         || shown_bytes(begun.size_bytes),
         |ms| format!("up to {}", times::shown(ms)),
     );
-    Ok(write_line!(
-        io::stdout(),
-        "{result} {new_name} from {from} ({extent})"
-    )?)
+    write_line!(io::stdout(), "{result} {new_name} from {from} ({extent})")?;
+    Ok(code)
 }
 
 /// Waits until all partitions serve. The cluster repeats what fails, so problems are shown once and end nothing.
