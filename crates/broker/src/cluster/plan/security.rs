@@ -11,6 +11,7 @@ use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataImage, MetadataRecord, session_keys};
 use dlog_security::acl::Acl;
 use dlog_security::quota::QuotaEntity;
+use dlog_security::sasl::Mechanism;
 use dlog_security::scram::{Credential, ScramMechanism};
 use dlog_security::session::SessionKey;
 use dlog_security::{AccessMode, Secret, SuperUsers, UserName, Users};
@@ -239,7 +240,7 @@ impl SecurityChange {
                 .collect()
             }
             Self::AddSessionKey { key, now_ms } => session_keys::add(planner.image, key, *now_ms),
-            Self::EndSessions { login_secret } => end_sessions(planner.image, login_secret),
+            Self::EndSessions { login_secret } => end_sessions(planner, login_secret),
         };
         if records.len() > MAX_RECORDS {
             return Err(TopicError::new(
@@ -341,14 +342,21 @@ fn change_credentials(
     secret.into_iter().chain(changed).collect()
 }
 
-fn end_sessions(image: &MetadataImage, login_secret: &Secret) -> Vec<MetadataRecord> {
-    if image.security().users.login_secret() == login_secret {
+/// A cluster without logins gets no record, because `LoginSecretSet` closes the way back to releases without users. With tokens a
+/// session may exist although the metadata have neither a secret nor its key.
+fn end_sessions(planner: &Planner<'_>, login_secret: &Secret) -> Vec<MetadataRecord> {
+    let (image, security) = (planner.image, planner.image.security());
+    if security.users.login_secret() == login_secret {
         return Vec::new();
     }
     let mut records = session_keys::remove_all(image);
-    records.push(MetadataRecord::LoginSecretSet {
-        secret: login_secret.clone(),
-    });
+    let mut mechanisms = planner.settings.security.sasl_enabled_mechanisms.iter();
+    let has_tokens = mechanisms.any(|name| name == Mechanism::OAuthBearer.name());
+    if has_tokens || !records.is_empty() || *security != SecurityImage::default() {
+        records.push(MetadataRecord::LoginSecretSet {
+            secret: login_secret.clone(),
+        });
+    }
     records
 }
 
@@ -385,7 +393,15 @@ mod tests {
 
     /// Carries out a change on node 1, and returns the number of its records.
     fn carry_out(image: &mut MetadataImage, change: &SecurityChange) -> Result<usize, TopicError> {
-        let given = [("super.users".to_owned(), "User:a;User:b".to_owned())];
+        carry_out_with(("super.users", "User:a;User:b"), image, change)
+    }
+
+    fn carry_out_with(
+        (name, value): (&str, &str),
+        image: &mut MetadataImage,
+        change: &SecurityChange,
+    ) -> Result<usize, TopicError> {
+        let given = [(name.to_owned(), value.to_owned())];
         let settings = Settings::new(image, 1, given.into(), []);
         let planner = Planner {
             image,
@@ -531,5 +547,28 @@ mod tests {
         apply(&mut image, [reachable]);
         let error = carry_out(&mut image, &SecurityChange::SetMode(AccessMode::On)).unwrap_err();
         assert!(error.message.contains("set tls on all nodes"), "{error}");
+    }
+
+    #[test]
+    fn the_end_of_sessions_writes_only_where_sessions_can_exist() {
+        let (mut image, random) = (one_node(), Random::seeded(1));
+        let end = || SecurityChange::end_sessions(&random);
+        assert_eq!(carry_out(&mut image, &end()), Ok(0));
+        assert_eq!(check_reader(&image, SECURITY_VERSION - 1), Ok(()));
+
+        let tokens = ("sasl.enabled.mechanisms", "OAUTHBEARER");
+        assert_eq!(carry_out_with(tokens, &mut one_node(), &end()), Ok(1));
+
+        let key = SessionKey {
+            public: "key".to_owned(),
+            expires_ms: 1,
+        };
+        carry_out(
+            &mut image,
+            &SecurityChange::AddSessionKey { key, now_ms: 0 },
+        )
+        .unwrap();
+        assert_eq!(carry_out(&mut image, &end()), Ok(2));
+        assert_eq!(carry_out(&mut image, &end()), Ok(1));
     }
 }
