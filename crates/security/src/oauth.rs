@@ -172,8 +172,14 @@ pub enum TokenKeysError {
 }
 
 #[derive(Deserialize)]
-struct KeySet {
-    keys: Vec<WebKey>,
+struct KeySet<K> {
+    keys: Vec<K>,
+}
+
+impl<K: DeserializeOwned> KeySet<K> {
+    fn read(json: &[u8]) -> Result<Self, TokenKeysError> {
+        serde_json::from_slice(json).map_err(|error| TokenKeysError::Form(error.to_string()))
+    }
 }
 
 #[derive(Deserialize)]
@@ -195,27 +201,36 @@ impl TokenKeys {
     /// # Errors
     /// [`TokenKeysError`].
     pub fn read(json: &[u8]) -> Result<Self, TokenKeysError> {
-        let set: KeySet = serde_json::from_slice(json)
-            .map_err(|error| TokenKeysError::Form(error.to_string()))?;
         let mut keys: Vec<Key> = Vec::new();
-        for key in set.keys {
-            let Some(material) = key.material()? else {
+        for web_key in KeySet::<WebKey>::read(json)?.keys {
+            let Some(key) = web_key.key()? else {
                 continue;
             };
-            if keys.iter().any(|other| other.id == key.kid) {
-                return Err(TokenKeysError::Twice(key.name()));
+            if keys.iter().any(|other| other.id == key.id) {
+                return Err(TokenKeysError::Twice(web_key.name()));
             }
-            keys.push(Key {
-                fingerprint: key.fingerprint(),
-                id: key.kid,
-                algorithm: key.alg,
-                material,
-            });
+            keys.push(key);
         }
         match keys.is_empty() {
             true => Err(TokenKeysError::Empty),
             false => Ok(Self(keys)),
         }
+    }
+
+    /// Reads a set that its reader cannot correct, such as a download. Damaged keys are skipped, so that they do not keep revoked
+    /// keys in use. Keys may share an id, and the set may be empty. Also returns the number of skipped keys.
+    ///
+    /// # Errors
+    /// [`TokenKeysError::Form`].
+    pub fn read_usable(json: &[u8]) -> Result<(Self, usize), TokenKeysError> {
+        let (mut keys, mut skipped) = (Vec::new(), 0);
+        for value in KeySet::<Value>::read(json)?.keys {
+            match serde_json::from_value::<WebKey>(value).map(|key| key.key()) {
+                Ok(Ok(key)) => keys.extend(key),
+                _ => skipped += 1,
+            }
+        }
+        Ok((Self(keys), skipped))
     }
 
     /// The number of keys.
@@ -234,6 +249,16 @@ impl TokenKeys {
 impl WebKey {
     fn name(&self) -> String {
         self.kid.clone().unwrap_or_else(|| "(none)".to_owned())
+    }
+
+    /// As [`Self::material`], with the names of the key.
+    fn key(&self) -> Result<Option<Key>, TokenKeysError> {
+        Ok(self.material()?.map(|material| Key {
+            id: self.kid.clone(),
+            fingerprint: self.fingerprint(),
+            algorithm: self.alg.clone(),
+            material,
+        }))
     }
 
     fn fingerprint(&self) -> KeyFingerprint {
@@ -361,13 +386,17 @@ fn check_signature<'a>(
     if header.crit.is_some() {
         return Err(TokenError::Form);
     }
-    let key = keys.0.iter().find(|key| key.id == header.kid);
-    let key =
-        key.ok_or_else(|| TokenError::UnknownKey(Quoted::new(&header.kid.unwrap_or_default())))?;
-    let proof = URL_SAFE_NO_PAD.decode(proof);
-    let proof = proof.map_err(|_| TokenError::Form)?;
-    key.verify(&header.alg, signed.as_bytes(), &proof)?;
-    Ok((claims, key.fingerprint))
+    let mut refusal =
+        TokenError::UnknownKey(Quoted::new(header.kid.as_deref().unwrap_or_default()));
+    for key in keys.0.iter().filter(|key| key.id == header.kid) {
+        let proof = URL_SAFE_NO_PAD.decode(proof);
+        let proof = proof.map_err(|_| TokenError::Form)?;
+        match key.verify(&header.alg, signed.as_bytes(), &proof) {
+            Ok(()) => return Ok((claims, key.fingerprint)),
+            Err(error) => refusal = error,
+        }
+    }
+    Err(refusal)
 }
 
 fn decode<T: DeserializeOwned>(part: &str) -> Result<T, TokenError> {

@@ -3,6 +3,7 @@
 //!
 //! # Invariants
 //! - A source that cannot be read, or that has no key set, changes nothing: the last keys stay in use.
+//! - Only keys from the configured source are in use. A change of the setting drops the others.
 //! - Clients cause at most one download in [`DEMAND_INTERVAL`].
 
 use std::path::Path;
@@ -17,7 +18,7 @@ use dlog_security::{Login, Proof, Users};
 use dlog_storage::disk::{self, Disk};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{BrokerError, Result};
@@ -48,10 +49,14 @@ pub(crate) struct Tokens {
     downloading: tokio::sync::Mutex<()>,
     /// Wakes [`watch`] when the server has read its settings.
     reloaded: Notify,
+    /// Wakes [`watch`] when a download that a login caused has failed.
+    failed: Notify,
 }
 
 #[derive(Default)]
 struct Current {
+    /// The configured source.
+    url: Option<String>,
     /// The key set from which the keys come.
     json: Vec<u8>,
     keys: Arc<TokenKeys>,
@@ -80,7 +85,7 @@ pub(crate) fn check(disk: &dyn Disk, values: &SecurityValues) -> Result<()> {
     }
     let checked = match source(values).ok_or_else(|| missing(SOURCE))? {
         KeySource::File(path) => read_file(disk, path).and_then(|json| {
-            let keys = TokenKeys::read(&json);
+            let keys = parse(KeySource::File(path), &json);
             keys.map(drop).map_err(|error| format!("{path} {error}"))
         }),
         KeySource::Https(url) => prepare(url, values).map(drop),
@@ -114,14 +119,23 @@ fn prepare(url: &str, values: &SecurityValues) -> Result<Download, String> {
         .map_err(|error| format!("cannot download {url}: {error}"))
 }
 
+/// The keys of a set, and the number of skipped ones. A file can be corrected, so it may have no damaged key. A set without keys
+/// revokes all of them.
+fn parse(source: KeySource<'_>, json: &[u8]) -> Result<(TokenKeys, usize), TokenKeysError> {
+    match source {
+        KeySource::Https(_) => TokenKeys::read_usable(json),
+        KeySource::File(_) => match TokenKeys::read(json) {
+            Err(TokenKeysError::Empty) => Ok(Default::default()),
+            read => Ok((read?, 0)),
+        },
+    }
+}
+
 impl Current {
-    /// Takes the keys of a key set. A set without keys revokes all of them.
-    fn replace(&mut self, url: &str, json: Vec<u8>) -> Result<(), String> {
-        let keys = match TokenKeys::read(&json) {
-            Ok(keys) => keys,
-            Err(TokenKeysError::Empty) => TokenKeys::default(),
-            Err(error) => return Err(format!("{url} {error}")),
-        };
+    /// Takes the keys of a key set.
+    fn replace(&mut self, source: KeySource<'_>, json: Vec<u8>) -> Result<(), String> {
+        let url = self.url.as_deref().unwrap_or_default();
+        let (keys, skipped) = parse(source, &json).map_err(|error| format!("{url} {error}"))?;
         if json != self.json || self.problem.is_some() {
             tracing::info!(
                 event = "token_keys_read",
@@ -129,28 +143,77 @@ impl Current {
                 keys = keys.count(),
                 "tokens are checked with the keys from this source"
             );
+            let lack = match keys.count() {
+                0 => Some("the key set has no key for signatures: all tokens are refused"),
+                _ => (skipped > 0)
+                    .then_some("the key set has damaged keys: their tokens are refused"),
+            };
+            if let Some(lack) = lack {
+                tracing::warn!(event = "token_keys_incomplete", url, skipped, "{lack}");
+            }
         }
         (self.json, self.keys) = (json, Arc::new(keys));
         Ok(())
     }
-}
 
-impl Tokens {
-    /// Takes the result of an attempt to read the keys. Each new problem is logged once.
-    fn update(&self, url: &str, read: Result<Vec<u8>, String>) {
-        let mut current = self.current.lock();
-        let problem = read.and_then(|json| current.replace(url, json)).err();
+    /// Takes the result of an attempt to read the keys, unless its settings name an earlier source. Each new problem is logged once.
+    fn update(&mut self, values: &SecurityValues, read: Result<Vec<u8>, String>) {
+        let is_current = self.url == values.sasl_oauthbearer_jwks_endpoint_url;
+        let Some(source) = source(values).filter(|_| is_current) else {
+            return;
+        };
+        let problem = read.and_then(|json| self.replace(source, json)).err();
         if let Some(reason) = &problem
-            && problem != current.problem
+            && problem != self.problem
         {
             tracing::error!(
                 event = "token_keys_refused",
                 reason = %reason.escape_debug(),
-                keys = current.keys.count(),
-                "the keys for tokens cannot be renewed: the last keys stay in use"
+                keys = self.keys.count(),
+                "the keys for tokens cannot be renewed: the last keys of this source stay in use"
             );
         }
-        current.problem = problem;
+        self.problem = problem;
+    }
+}
+
+impl Tokens {
+    /// Applies new settings, with the content of their file if they name one.
+    fn reload(&self, values: &SecurityValues, file: Option<Result<Vec<u8>, String>>) {
+        let mut current = self.current.lock();
+        let url = &values.sasl_oauthbearer_jwks_endpoint_url;
+        if current.url != *url {
+            *current = Current {
+                url: url.clone(),
+                ..Current::default()
+            };
+            // The next login may wait for the new source.
+            *self.demanded.lock() = None;
+        }
+        if let Some(read) = file {
+            current.update(values, read);
+        }
+        self.reloaded.notify_one();
+    }
+
+    /// Waits until the source must be read again. Returns whether a reload of the settings is the reason.
+    async fn until_due(&self, values: &SecurityValues) -> bool {
+        loop {
+            let pause = self.pause(values);
+            tokio::select! {
+                biased;
+                () = self.reloaded.notified() => return true,
+                () = self.failed.notified() => {}
+                () = sleep(pause) => return false,
+            }
+        }
+    }
+
+    /// Shortens the pause of [`Self::until_due`] if the download that a login caused has failed.
+    fn end_demand(&self) {
+        if self.current.lock().problem.is_some() {
+            self.failed.notify_one();
+        }
     }
 
     fn keys(&self) -> Arc<TokenKeys> {
@@ -172,10 +235,8 @@ impl Tokens {
 pub(crate) async fn watch(state: Arc<BrokerState>) {
     let watching = async {
         loop {
-            let pause = state.tokens.pause(&state.settings().security);
-            let is_reloaded = timeout(pause, state.tokens.reloaded.notified())
-                .await
-                .is_ok();
+            let settings = state.settings().clone();
+            let is_reloaded = state.tokens.until_due(&settings.security).await;
             let settings = state.settings().clone();
             if is_reloaded
                 && let Some(gap) = shared_names(&settings.security, &state.image().security().users)
@@ -218,16 +279,24 @@ fn shared_names(values: &SecurityValues, users: &Users) -> Option<String> {
 impl BrokerState {
     /// Applies the settings for tokens. A file is read at once, and a download follows in the background.
     pub(crate) fn reload_token_keys(&self) {
-        self.read_token_keys();
-        self.tokens.reloaded.notify_one();
+        let settings = self.settings().clone();
+        let file = self.key_file(&settings.security);
+        self.tokens.reload(&settings.security, file);
     }
 
     /// Takes the keys of the file, if the settings name one.
     fn read_token_keys(&self) {
         let settings = self.settings().clone();
-        if let Some(KeySource::File(path)) = source(&settings.security) {
-            let read = read_file(&*self.env.disk, path);
-            self.tokens.update(&format!("file://{path}"), read);
+        if let Some(read) = self.key_file(&settings.security) {
+            self.tokens.current.lock().update(&settings.security, read);
+        }
+    }
+
+    /// The content of the file, if the settings name one.
+    fn key_file(&self, values: &SecurityValues) -> Option<Result<Vec<u8>, String>> {
+        match source(values)? {
+            KeySource::File(path) => Some(read_file(&*self.env.disk, path)),
+            KeySource::Https(_) => None,
         }
     }
 
@@ -249,9 +318,7 @@ impl BrokerState {
             // The runtime shuts down.
             Err(_) => return,
         };
-        if source(&self.settings().security) == Some(KeySource::Https(url)) {
-            self.tokens.update(url, read);
-        }
+        self.tokens.current.lock().update(&settings.security, read);
     }
 
     /// The keys for a login. If they lack its key, the provider may have a new one, so the login waits for a download.
@@ -280,6 +347,7 @@ impl BrokerState {
             let _guard = guard;
             let downloading = state.download_token_keys();
             state.stopping.run_until_cancelled(downloading).await;
+            state.tokens.end_demand();
         });
         ended
     }
@@ -292,7 +360,19 @@ impl BrokerState {
         self: &Arc<Self>,
         message: &TokenMessage,
     ) -> Result<Login, Failure> {
+        let known = self.tokens.keys();
+        let refusal = match self.check_token_with(message, &known) {
+            Ok(login) => return Ok(login),
+            Err(refusal) => refusal,
+        };
         let keys = self.token_keys(|keys| message.lacks_signer(keys)).await;
+        match Arc::ptr_eq(&keys, &known) {
+            true => Err(refusal),
+            false => self.check_token_with(message, &keys),
+        }
+    }
+
+    fn check_token_with(&self, message: &TokenMessage, keys: &TokenKeys) -> Result<Login, Failure> {
         let settings = self.settings();
         let values = &settings.security;
         let issuer = values.sasl_oauthbearer_expected_issuer.as_deref();
@@ -311,7 +391,7 @@ impl BrokerState {
             user_prefix: &values.dlog_oauthbearer_user_prefix,
             clock_skew_s: values.sasl_oauthbearer_clock_skew_seconds,
         };
-        message.check(&keys, &expected, self.now_ms())
+        message.check(keys, &expected, self.now_ms())
     }
 
     /// Whether the token of an earlier login still counts: the provider has its key, and its user has the current prefix. `true`
@@ -362,5 +442,49 @@ mod tests {
                 (found, _) => assert_eq!(found.as_deref(), warning, "{mechanism} {prefix}"),
             }
         }
+    }
+
+    const KEYS: &[u8] = br#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"AQ"}]}"#;
+
+    fn with_source(url: &str) -> SecurityValues {
+        let mut values = BrokerValues::default().security;
+        values.sasl_enabled_mechanisms = vec!["OAUTHBEARER".to_owned()];
+        values.sasl_oauthbearer_jwks_endpoint_url = Some(url.to_owned());
+        values
+    }
+
+    #[test]
+    fn the_keys_of_an_earlier_source_are_dropped() {
+        let tokens = Tokens::default();
+        let (old, new) = (
+            with_source("file:///keys"),
+            with_source("https://id.example"),
+        );
+        tokens.reload(&old, Some(Ok(KEYS.to_vec())));
+        tokens.reload(&old, Some(Err("unreadable".to_owned())));
+        assert_eq!(tokens.keys().count(), 1);
+        tokens.reload(&new, None);
+        assert_eq!(tokens.keys().count(), 0);
+        // A read that began before the change.
+        tokens.current.lock().update(&old, Ok(KEYS.to_vec()));
+        assert_eq!(tokens.keys().count(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_download_for_a_login_is_repeated_soon() {
+        let (tokens, values) = (Tokens::default(), with_source("https://id.example"));
+        tokens.reload(&values, None);
+        assert!(tokens.until_due(&values).await);
+        let start = Instant::now();
+        let failing = async {
+            sleep(Duration::from_secs(1)).await;
+            tokens
+                .current
+                .lock()
+                .update(&values, Err("down".to_owned()));
+            tokens.end_demand();
+        };
+        tokio::join!(biased; tokens.until_due(&values), failing);
+        assert_eq!(start.elapsed().as_secs(), 1 + CHECK_INTERVAL.as_secs());
     }
 }

@@ -160,6 +160,31 @@ async fn the_last_keys_outlast_wrong_answers_but_not_their_removal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn odd_keys_in_a_download_do_not_block_a_revocation() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    write_secrets(dir, &[HOST]);
+    let [old, new] = ["old", "new"].map(|id| Provider::new(Some(id)));
+    let endpoint = Endpoint::start(dir, &[&old]).await;
+    let node = endpoint.node(dir, dir, "1h");
+    node.until_logged(&["token_keys_read"]).await;
+
+    let usable: serde_json::Value = Provider::key_set(&[&new]).parse().unwrap();
+    let keys = json!({ "keys": [
+        { "kty": "RSA", "kid": "padded", "n": "AQ==", "e": "AQAB" },
+        { "kty": "EC", "kid": "short", "crv": "P-256", "x": "AQ", "y": "AQ" },
+        { "kid": 1 },
+        { "kty": "RSA", "kid": "new", "n": "AQ", "e": "AQAB" },
+        usable["keys"][0],
+    ]});
+    endpoint.answer("200 OK", &keys.to_string());
+    assert!(accepts(&node, &new).await);
+    assert!(!accepts(&node, &old).await);
+    node.until_logged(&["token_keys_incomplete", r#""skipped":3"#])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_starts_without_the_keys_of_a_server_that_it_does_not_trust() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (dir, other) = (dir.path(), other.path());
@@ -173,6 +198,20 @@ async fn a_node_starts_without_the_keys_of_a_server_that_it_does_not_trust() {
         .await;
     assert!(!accepts(&node, &provider).await);
     node.log_in(ADMIN).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_starts_with_a_file_without_keys() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    write_secrets(dir, &[HOST]);
+    let mut command = serve(dir, "data", HOST);
+    let provider = Provider::of(&mut command, dir);
+    fs::write(dir.join("keys"), Provider::key_set(&[])).unwrap();
+    let node = Node::start(dir, command);
+    node.until_logged(&["token_keys_incomplete", "all tokens are refused"])
+        .await;
+    assert!(!accepts(&node, &provider).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
