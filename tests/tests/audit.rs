@@ -1,5 +1,7 @@
 //! The audit log: each change has a line with its user.
 
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::process::Command;
 
 use dlog_system_tests::process::must;
@@ -7,6 +9,7 @@ use dlog_system_tests::produce::create_topic;
 use dlog_system_tests::server::{Server, ServerOptions, binary};
 use dlog_system_tests::transactions::{Protocol, Step, Transaction};
 use dlog_system_tests::users::{self, ADMIN, PASSWORD, log_in};
+use dlog_system_tests::wire::Connection;
 use dlog_system_tests::{log, wait_for};
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::offset_commit_request::{
@@ -158,4 +161,57 @@ fn only_the_abort_of_a_foreign_transaction_has_a_line() {
         "set offsets of the group pay: orders-0 to 5",
     ];
     assert_eq!(changes(&server, "data_changed"), expected);
+}
+
+#[test]
+fn each_reset_by_a_command_has_a_line_for_each_topic() {
+    let folder = TempDir::new().unwrap();
+    let server = ServerOptions::new(folder.path().join("data"))
+        .start()
+        .unwrap();
+    let run = |words: &str| {
+        let mut command = Command::new(binary().unwrap());
+        command.args(words.split(' '));
+        must(command.args(["-b", &server.kafka.to_string()])).unwrap();
+    };
+    run("topic create a --partitions 1");
+    run("topic create b --partitions 1");
+    for _ in 0..12 {
+        run("group reset-offsets g --topic a --topic b --to-earliest --execute");
+    }
+    let log = server.log().unwrap();
+    for topic in ["a", "b"] {
+        let change = format!("\"set offsets of the group g: {topic}-0 to 0\"");
+        assert_eq!(log.matches(&change).count(), 12, "{log}");
+    }
+}
+
+#[test]
+fn records_through_the_rest_api_have_a_line_without_logins() {
+    let folder = TempDir::new().unwrap();
+    let server = ServerOptions::new(folder.path().join("data"))
+        .start()
+        .unwrap();
+    create_topic(
+        &mut Connection::connect(server.kafka).unwrap(),
+        TOPIC,
+        1,
+        &[],
+    )
+    .unwrap();
+    let body = r#"{"records":[{"value":"a"}]}"#;
+    let request = format!(
+        "POST /api/v1/topics/{TOPIC}/records HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let mut stream = TcpStream::connect(server.http.unwrap()).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
+    let answer = std::io::read_to_string(stream).unwrap();
+    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let lines = log::lines(&server.log().unwrap()).unwrap();
+    let written = lines
+        .iter()
+        .find(|line| line.text("event") == "records_written");
+    assert_eq!(written.unwrap().text("principal"), "User:ANONYMOUS");
 }

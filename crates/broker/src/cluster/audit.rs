@@ -6,9 +6,11 @@
 use std::fmt::Display;
 
 use dlog_metadata::MetadataImage;
+use dlog_metadata::record::ConfigResource;
 use dlog_security::Caller;
 use kafka_protocol::ResponseError;
 
+use super::moves::Election;
 use super::plan::TopicError;
 use super::{Answer, Command};
 use crate::request_id;
@@ -137,6 +139,16 @@ impl Audited {
     }
 }
 
+fn resource_text(resource: &ConfigResource) -> String {
+    match resource {
+        ConfigResource::Topic(name) => format!("the topic {name}"),
+        ConfigResource::Broker(Some(node)) => format!("node {node}"),
+        ConfigResource::Broker(None) => "all nodes".to_owned(),
+        ConfigResource::Group(id) => format!("the group {id}"),
+        ConfigResource::ClientMetrics(name) => format!("the client metrics subscription {name}"),
+    }
+}
+
 /// The texts for a command: one for each result, if its answer is [`Answer::Each`].
 fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
     vec![match command {
@@ -153,7 +165,7 @@ fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
             resource, changes, ..
         } => {
             let names = listed(changes.iter().map(|(name, _)| name));
-            format!("changed {names} of {resource:?}")
+            format!("changed {names} of {}", resource_text(resource))
         }
         Command::Reassign { partitions, .. } => {
             let moves = partitions.iter().map(|(name, replicas)| {
@@ -177,7 +189,12 @@ fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
                 )
             });
             let names = names.as_deref().unwrap_or("all partitions");
-            format!("elected leaders ({election:?}) for {names}")
+            let kind = match election {
+                Election::Preferred => "preferred",
+                Election::Unclean => "unclean",
+                Election::UncleanWhereAllowed => "unclean where allowed",
+            };
+            format!("elected leaders ({kind}) for {names}")
         }
         Command::Rebalance => "rebalanced the replicas".to_owned(),
         Command::Leave {

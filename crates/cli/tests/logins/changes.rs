@@ -74,7 +74,7 @@ async fn changes_through_both_ports_name_their_user() {
     changes.retain(|change| !change.contains("__consumer_offsets"));
     let expected = [
         "created the topic bills",
-        r#"changed retention.ms of Topic(\"bills\")"#,
+        "changed retention.ms of the topic bills",
         "set offsets of the group bills: bills-0 to 1",
         "set offsets of the group bills: bills-0 to 0",
         "deleted records of the topic bills: partition 0 before 1",

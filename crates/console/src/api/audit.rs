@@ -11,6 +11,9 @@ use crate::node::Node;
 /// Most characters of a path or a method in a line.
 const MAX_LOGGED_CHARS: usize = 300;
 
+/// The principal of a request without a login.
+const ANONYMOUS: &str = "User:ANONYMOUS";
+
 /// A request, as the audit log names it.
 pub(super) struct Audited {
     host: IpAddr,
@@ -41,7 +44,7 @@ impl Audited {
             let cut = |text: &str| text.chars().take(MAX_LOGGED_CHARS).collect::<String>();
             let (method, path) = (cut(self.method.as_str()), cut(self.uri.path()));
             let request = format!("{method} /api/v1{path}");
-            let principal = principal.unwrap_or("User:ANONYMOUS").escape_debug();
+            let principal = principal.unwrap_or(ANONYMOUS).escape_debug();
             tracing::warn!(target: "audit", event = "request_refused", %principal, host = %self.host, request = %request.escape_debug(), reason = error.code(), "the REST API refused a request");
         }
         error
@@ -50,7 +53,7 @@ impl Audited {
     /// Logs that a user wrote records, unless they were refused.
     pub(super) fn log_records<T>(
         &self,
-        principal: &str,
+        principal: Option<&str>,
         (topic, records): (&str, usize),
         result: &Result<T>,
     ) {
@@ -59,7 +62,8 @@ impl Audited {
             Err(error) if error.is_refusal() => return,
             Err(_) => "unknown",
         };
-        let (principal, topic) = (principal.escape_debug(), topic.escape_debug());
+        let principal = principal.unwrap_or(ANONYMOUS).escape_debug();
+        let topic = topic.escape_debug();
         tracing::info!(target: "audit", event = "records_written", %principal, host = %self.host, %topic, records, result, "records were written through the REST API");
     }
 }

@@ -250,12 +250,10 @@ impl<S: Sync> FromRequestParts<S> for Changer {
 }
 
 impl Changer {
-    /// Logs the result of writing records to a topic. A server without logins logs none.
+    /// Logs the result of writing records to a topic.
     pub(super) fn log_records<T>(&self, topic: &str, records: usize, result: &Result<T>) {
-        if let Some(principal) = self.principal() {
-            self.audited
-                .log_records(principal, (topic, records), result);
-        }
+        self.audited
+            .log_records(self.principal(), (topic, records), result);
     }
 
     /// Waits for other changes with expected values on this node, so that only one of them finds these values. Afterwards
