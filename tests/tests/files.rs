@@ -171,8 +171,14 @@ fn lines_may_end_with_cr_alone() {
         std::fs::write(&path, text).unwrap();
         path.display().to_string()
     };
-    cli.run(&["produce", "t", &file("lines", "a\r\rb\r")])
+    let produced = cli
+        .output(&["produce", "t", &file("lines", "a\r\rb\r")])
         .unwrap();
+    let note = String::from_utf8_lossy(&produced.stderr);
+    assert!(
+        produced.status.success() && note.contains("--input whole"),
+        "{note}"
+    );
     let consume = ["consume", "t", "--from", "beginning"];
     assert_eq!(cli.run(&consume).unwrap(), "a\n\nb\n");
 

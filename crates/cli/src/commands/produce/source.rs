@@ -14,6 +14,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
 use super::input::{Input, JSON_FORM, Parsed, Parser, WrongField};
 use super::splitter::Splitter;
+use crate::commands::remote::note;
 use crate::text::{self, FromUtf16, Utf16};
 
 /// Longest record in the input, in bytes: Kafka's brokers take no larger request.
@@ -153,6 +154,10 @@ impl<'a> Source<'a> {
         self.lines += 1;
         let mut read = self.read_to_line_end().await;
         if self.lines == 1 && read.is_ok() && self.has_cr_line_ends() {
+            note(&format!(
+                "{} has no LF, so each CR ends a line (to send it as one record, use --input whole)",
+                self.name
+            ));
             self.line_end = b'\r';
             self.put_back_text();
             read = self.read_to_line_end().await;
@@ -170,10 +175,12 @@ impl<'a> Source<'a> {
         limited.read_until(self.line_end, &mut self.text).await
     }
 
-    /// Whether lines end with CR alone, as on old Macs: `text`, the beginning of the input, has CR and no LF. The exception is an
-    /// HL7 message, which is one value with CR between its segments.
+    /// Whether lines end with CR alone, as on old Macs: `text`, the beginning of the input, has CR and no LF. A value may contain CR,
+    /// so [`Input::Text`] must also look like a text file. An HL7 message is one value with CR between its segments.
     fn has_cr_line_ends(&self) -> bool {
-        if self.text.ends_with(b"\n") {
+        if self.text.ends_with(b"\n")
+            || (self.parser.input == Input::Text && !is_text_with_cr(&self.text))
+        {
             return false;
         }
         let first_end = self.text.iter().position(|byte| *byte == b'\r');
@@ -277,7 +284,6 @@ async fn unmarked_utf16(
     head: &[u8],
     input: &mut (impl AsyncBufRead + Unpin),
 ) -> std::io::Result<Option<&'static str>> {
-    let is_control = |byte: &u8| *byte < b' ' && !matches!(byte, b'\t' | b'\r' | b'\n');
     if !head.iter().any(is_control) && std::str::from_utf8(head).is_ok() {
         return Ok(None);
     }
@@ -289,6 +295,22 @@ async fn unmarked_utf16(
         }
     }
     Ok(text::unmarked_utf16(&head))
+}
+
+fn is_control(byte: &u8) -> bool {
+    *byte < b' ' && !matches!(byte, b'\t' | b'\r' | b'\n')
+}
+
+/// Whether the bytes are UTF-8 without control characters, and end with CR or have several.
+fn is_text_with_cr(bytes: &[u8]) -> bool {
+    // The limit of a record may have cut a character.
+    let is_cut = bytes.len() as u64 > MAX_RECORD_BYTES;
+    let mut line_ends = bytes.iter().filter(|byte| **byte == b'\r');
+    (bytes.ends_with(b"\r") || line_ends.nth(1).is_some())
+        && !bytes.iter().any(is_control)
+        && str::from_utf8(bytes)
+            .err()
+            .is_none_or(|error| is_cut && error.error_len().is_none())
 }
 
 fn check_length(bytes: usize) -> Result<()> {
@@ -386,7 +408,7 @@ mod tests {
                 utf16(&text.replace('\n', "\r\n")),
                 text.trim_end().as_bytes().to_vec(),
                 text.replace('\n', "\r").into_bytes(),
-                utf16(&text.trim_end().replace('\n', "\r")),
+                utf16(&text.replace('\n', "\r")),
             ] {
                 let found = read(input, separator, &saved).await;
                 let expected = vec!["a=1".to_owned(), "b=ü".to_owned()];
@@ -438,6 +460,21 @@ mod tests {
         ] {
             let found = read(Input::Text, separator, bytes.as_bytes()).await;
             assert_eq!(found, (vec![expected.to_owned()], String::new()));
+        }
+    }
+
+    #[tokio::test]
+    async fn only_text_files_are_split_at_cr() {
+        for (bytes, records) in [
+            (&b"\x08\x0d\x12\x03abc"[..], 1),
+            (b"\x08\x0d\x10\x0d", 1),
+            (b"a\xff\rb\r", 1),
+            (b"{\"a\":1,\r\"b\":2}", 1),
+            (b"a\tb\rc\r", 2),
+            (b"a\rb\rc", 3),
+        ] {
+            let (found, error) = read(Input::Text, None, bytes).await;
+            assert_eq!((found.len(), &*error), (records, ""), "{bytes:?}");
         }
     }
 
