@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncBufRead, AsyncRead, ReadBuf};
 
 pub(crate) use escape::write_line;
-pub use escape::{Escaped, is_hidden, write_escaped};
+pub use escape::{Escaped, is_hidden, visible_json, write_escaped};
 
 /// An encoding that a byte-order mark stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -186,7 +186,8 @@ fn print(print: &PrintArgs) -> anyhow::Result<()> {
         },
     };
     let text = if print.json {
-        serde_json::to_string_pretty(&print::rows(resolved.as_ref()))? + "\n"
+        let json = serde_json::to_string_pretty(&print::rows(resolved.as_ref()))?;
+        crate::text::visible_json(&json) + "\n"
     } else {
         print::toml(resolved.as_ref())
     };

@@ -150,8 +150,7 @@ pub fn run(arguments: &DoctorArgs) -> Result<ExitCode> {
     let mut out = io::stdout().lock();
     for finding in &findings {
         if arguments.json {
-            serde_json::to_writer(&mut out, finding)?;
-            writeln!(out)?;
+            super::remote::print_json(finding)?;
             continue;
         }
         let word = match finding.level {

@@ -16,7 +16,7 @@ use kafka_protocol::ResponseError;
 use serde::Serialize;
 
 use crate::config::resolve::{closest, default_of_topics};
-use crate::text::{Escaped, write_line};
+use crate::text::{Escaped, visible_json, write_line};
 use crate::{times, units};
 
 /// Exit codes of the commands that talk to a broker, shown by their `--help`.
@@ -237,9 +237,8 @@ fn exit_code(error: &ClientError) -> u8 {
 
 /// Prints a value as one line of JSON.
 pub fn print_json(value: &impl Serialize) -> Result<()> {
-    let mut out = io::stdout().lock();
-    serde_json::to_writer(&mut out, value)?;
-    writeln!(out)?;
+    let json = visible_json(&serde_json::to_string(value)?);
+    writeln!(io::stdout().lock(), "{json}")?;
     Ok(())
 }
 

@@ -37,6 +37,20 @@ macro_rules! write_line {
 }
 pub(crate) use write_line;
 
+/// JSON with its hidden letters as `\u202e`. Parsers get the same text.
+pub fn visible_json(json: &str) -> String {
+    let mut visible = String::with_capacity(json.len());
+    for letter in json.chars() {
+        // JSON has the letters below the space only between its values. Each hidden letter has four digits.
+        if letter >= ' ' && is_hidden(letter) {
+            let _ = write!(visible, "\\u{:04x}", u32::from(letter));
+        } else {
+            visible.push(letter);
+        }
+    }
+    visible
+}
+
 /// Writes a part of a record to a terminal. Line feeds, tabs and the joiners of scripts and emoji stay.
 ///
 /// # Errors
@@ -76,5 +90,16 @@ mod tests {
         let mut out = Vec::new();
         write_escaped(&mut out, b"a\n\tb\x1b]0;x\x07\r\x9b").unwrap();
         assert_eq!(out, b"a\n\tb\\u{1b}]0;x\\u{7}\\r\\x9b");
+    }
+
+    #[test]
+    fn json_has_no_hidden_letters_and_keeps_its_meaning() {
+        let names = ["ü\\\u{9b}\u{202e}\x7f\n"];
+        let json = visible_json(&serde_json::to_string_pretty(&names).unwrap());
+        assert_eq!(
+            json,
+            concat!("[\n  ", r#""ü\\\u009b\u202e\u007f\n""#, "\n]")
+        );
+        assert_eq!(serde_json::from_str::<Vec<String>>(&json).unwrap(), names);
     }
 }
