@@ -328,6 +328,10 @@ impl PortTls {
             && trial.objection(&interim).await?.is_none()
         {
             self.install(interim)?;
+            tracing::warn!(
+                event = "peer_authorities_replaced",
+                "the peer port trusts the new ca.crt from now on, and keeps its old tls.crt and tls.key"
+            );
         }
         Err(Refusal::OtherNode(objection))
     }
@@ -365,7 +369,7 @@ impl PortTls {
                 event = "certificates_refused",
                 port = self.name,
                 reason,
-                "changed certificates are not used: the old ones stay in use"
+                "changed certificates are not used: the old tls.crt and tls.key stay in use"
             );
         }
         let expires_s = current.certificates.expires_ms / 1000;

@@ -170,6 +170,12 @@ fn a_node_keeps_its_files_while_new_ones_would_cut_it_off() {
     );
     install(0, &[&old, &new]);
     reload_until(&mut cluster, 0, "rejects the new tls.crt");
+    assert!(
+        cluster
+            .log(0)
+            .unwrap()
+            .contains("peer_authorities_replaced")
+    );
     old.connect(addresses[0]).unwrap();
 
     // The first two steps of the order at once: no node waits for the others for ever.
