@@ -130,7 +130,8 @@ async fn open_ports(broker: &Broker, console: &Arc<ConsoleState>) -> Result<Vec<
     ];
     for has_tls in [false, true] {
         let bound = http::bind(Some(port(FREE_PORT, has_tls))).await?;
-        let server = http::serve(bound, console, broker.tls()).context("no HTTP port")?;
+        let limits = http::limits(&broker.state().config.settings);
+        let server = http::serve(bound, console, broker.tls(), limits).context("no HTTP port")?;
         ports.push(port(server.address(), has_tls));
         std::mem::forget(server);
     }
