@@ -8,7 +8,7 @@ use dlog_storage::record::Record;
 use serde_json::{Map, Value};
 
 use crate::commands::log::render;
-use crate::text::{escaped, write_escaped};
+use crate::text::{escaped, visible_json, write_escaped};
 
 /// How a record is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -113,6 +113,10 @@ impl Printer<'_> {
                 writeln!(out, "{} {}", hex(key), hex(value))?;
             }
             Format::Text => self.text(partition, record, out)?,
+            Format::Json if self.is_terminal => {
+                let json = self.json(partition, record).to_string();
+                writeln!(out, "{}", visible_json(&json))?;
+            }
             Format::Json => writeln!(out, "{}", self.json(partition, record))?,
         }
         Ok(())
@@ -216,6 +220,25 @@ mod tests {
             "value_hex": "76ff", "headers": [{"key": "a", "value": "1"}, {"key": "b", "value": null}],
         });
         assert_eq!(json, expected);
+    }
+
+    #[test]
+    fn json_on_a_terminal_has_no_hidden_letters() {
+        let (mut out, template) = (Vec::new(), Template::default());
+        let printer = Printer {
+            topic: "t",
+            format: Format::Json,
+            template: &template,
+            null_marker: "",
+            is_terminal: true,
+        };
+        let record = Record {
+            key: Some("a\u{202e}b".into()),
+            ..record()
+        };
+        printer.print(3, &record, &mut out).unwrap();
+        let text = String::from_utf8(out).unwrap();
+        assert!(text.contains(r#""key":"a\u202eb""#), "{text}");
     }
 
     #[test]
