@@ -1,5 +1,8 @@
-//! Gives the program its name in `DLOG_BUILD_NAME`: the version, and `+COMMIT` if git or `SOURCE_COMMIT` names the commit.
+//! Writes the name of the program into the file `build-name`: the version, and `+COMMIT` if git or `SOURCE_COMMIT` names the commit.
+//!
+//! `cargo run` would pass a variable of this script on to the server, which refuses unknown ones that begin with `DLOG_`.
 
+use std::error::Error;
 use std::path::Path;
 use std::process::Command;
 
@@ -27,7 +30,7 @@ fn commit_of_clone() -> Option<String> {
     git(&["rev-parse", "HEAD"])
 }
 
-fn main() {
+fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let given = std::env::var("SOURCE_COMMIT")
         .ok()
@@ -37,5 +40,6 @@ fn main() {
     let digits: String = digits.take(COMMIT_DIGITS).collect();
     let plus = if digits.is_empty() { "" } else { "+" };
     let version = env!("CARGO_PKG_VERSION");
-    println!("cargo::rustc-env=DLOG_BUILD_NAME={version}{plus}{digits}");
+    let path = Path::new(&std::env::var("OUT_DIR")?).join("build-name");
+    Ok(std::fs::write(path, format!("{version}{plus}{digits}"))?)
 }

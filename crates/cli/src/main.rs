@@ -23,7 +23,7 @@ use commands::remote;
 use commands::serve::ServeArgs;
 
 /// The version and the commit, from `build.rs`.
-const BUILD_NAME: &str = env!("DLOG_BUILD_NAME");
+const BUILD_NAME: &str = include_str!(concat!(env!("OUT_DIR"), "/build-name"));
 
 const EXIT_CODES: &str = "Exit codes: 0 done; 1 failed, with one line on standard error that says why; 2 wrong \
 usage. Commands that talk to a broker have more: see their --help.";
