@@ -160,7 +160,7 @@ impl Cli<'_> {
     }
 }
 
-/// The super user, who logs in at `bootstrap`.
+/// Returns an operator that logs in as the super user at `bootstrap`.
 fn administrator(program: &Path, bootstrap: String, folder: &Path) -> Result<Operator> {
     let login = folder.join("admin.conf");
     let text = format!(
