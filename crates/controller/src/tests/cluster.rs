@@ -264,7 +264,7 @@ fn assert_purged(disk: &SimDisk, id: VoterId) {
     assert!(!voter.contains(r#""purged":null"#), "{voter}");
 }
 
-/// ThreeVoters voters with their disks. The first one leads.
+/// Three voters with their disks. The first one leads, and all have the same entries.
 struct ThreeVoters {
     net: Net,
     ids: [VoterId; 3],
@@ -287,10 +287,14 @@ async fn three_voters() -> ThreeVoters {
         let node = BasicNode::new(id.to_string());
         first.add_learner(*id, node, true).await.unwrap();
     }
-    first
-        .change_membership(BTreeSet::from(ids), false)
-        .await
-        .unwrap();
+    let changed = first.change_membership(BTreeSet::from(ids), false).await;
+    // A majority has committed the change. A voter without it could not win an election.
+    let last = Some(changed.unwrap().log_id.index);
+    for controller in &controllers {
+        let wait = controller.raft().wait(Some(TEST_TIMEOUT));
+        let applied = wait.applied_index_at_least(last, "the new membership");
+        applied.await.unwrap();
+    }
     ThreeVoters {
         net,
         ids,
@@ -387,10 +391,15 @@ async fn a_voter_that_rejected_before_it_noticed_the_loss_is_asked_again() {
             tokio::task::yield_now().await;
         }
         controllers[2].mark_leader_dead(ids[0]);
+        std::future::pending::<()>().await;
     };
+    // On a busy machine the lease of the old leader ends first, and the first election succeeds.
     let electing = async {
-        let elected = controllers[1].elect_successor(ids[0], ELECTION_WAIT);
-        tokio::join!(elected, noticing)
+        tokio::select! {
+            biased;
+            () = controllers[1].elect_successor(ids[0], ELECTION_WAIT) => {}
+            () = noticing => {}
+        }
     };
     tokio::time::timeout(TEST_TIMEOUT, electing).await.unwrap();
     assert_eq!(controllers[1].leader(), Some(ids[1]));
