@@ -15,6 +15,7 @@
 //! truncating <1 while a truncation to the recovery point is under way, else 0>
 //! manifest <1 when the manifest lists all segments before that one>
 //! deleted_before <compaction removed tombstones or end markers before this offset>
+//! stream <16 hex digits: the id of the log's entries in the journal; the line is missing if it has none>
 //! crc <CRC32C of all above, 8 hex digits>
 //! ```
 //!
@@ -34,15 +35,15 @@
 //! truncation writes a checkpoint with `truncating 1` before it removes the first byte, and one with
 //! `truncating 0` before anything is appended; the log start is raised durably before anything below it is
 //! removed; `holes_before` and `deleted_before` are raised durably before compaction replaces a segment. Files of older
-//! versions lack the last five lines, and older versions ignore them.
+//! versions lack up to six of the last lines, and older versions ignore them.
 
 use std::fmt::Write;
 use std::io::IoSlice;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{Disk, OpenMode, read_file, replace_file_named};
-use crate::error::{IoContext, Result};
+use crate::disk::{Disk, OpenMode, parent_of, read_file, replace_file_named};
+use crate::error::{IoContext, Result, StorageError};
 use crate::record::crc32c;
 
 pub(crate) const FILE_NAME: &str = "checkpoint";
@@ -121,9 +122,36 @@ pub(crate) fn path(dir: &Path) -> PathBuf {
     dir.join(FILE_NAME)
 }
 
-/// Writes the checkpoint durably.
+/// Writes the checkpoint durably, without a stream id.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, checkpoint: &Checkpoint) -> Result<()> {
-    replace_file_named(disk, &path(dir), encode(checkpoint).as_bytes())
+    write_with_stream(disk, dir, checkpoint, None)
+}
+
+/// Writes the checkpoint durably. Entries of the journal count only while it has their stream id.
+pub(crate) fn write_with_stream(
+    disk: &dyn Disk,
+    dir: &Path,
+    checkpoint: &Checkpoint,
+    stream: Option<u64>,
+) -> Result<()> {
+    replace_file_named(disk, &path(dir), encode(checkpoint, stream).as_bytes())
+}
+
+/// Removes the stream id from the checkpoint, if it has one. The entries of the stream must be replayed or given up.
+pub(crate) fn remove_stream(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    match read_with_stream(disk, dir)? {
+        (Found::Whole(checkpoint), Some(_)) => write(disk, dir, &checkpoint),
+        _ => Ok(()),
+    }
+}
+
+/// The error for a log that is opened or changed without its journal, although its checkpoint has a stream id.
+pub(crate) fn needs_journal(dir: &Path) -> StorageError {
+    let reason = format!(
+        "its newest records may be only in the journal of its data folder: run `dlog log replay {}`, or use `Journal::open_log`",
+        parent_of(dir).display()
+    );
+    StorageError::io("open", dir, std::io::Error::other(reason))
 }
 
 /// Moves the recovery point to the start of its segment, if that is replaced by one with other byte positions.
@@ -155,23 +183,30 @@ pub(crate) fn write_lazily(disk: &dyn Disk, dir: &Path, checkpoint: &Checkpoint)
     let file = disk
         .open(&path, OpenMode::Create)
         .context("create", &path)?;
-    let text = encode(checkpoint);
+    let text = encode(checkpoint, None);
     file.write_all_at(&mut [IoSlice::new(text.as_bytes())], 0)
         .context("write", &path)
 }
 
 /// Reads the checkpoint.
 pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Found> {
+    Ok(read_with_stream(disk, dir)?.0)
+}
+
+/// Reads the checkpoint and its stream id.
+pub(crate) fn read_with_stream(disk: &dyn Disk, dir: &Path) -> Result<(Found, Option<u64>)> {
+    use std::io::ErrorKind::{FileTooLarge, NotFound};
     let path = path(dir);
-    match read_file(disk, &path, 4096) {
-        Ok(bytes) => Ok(decode(&bytes).map_or(Found::Unreadable, Found::Whole)),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Found::Missing),
-        Err(error) if error.kind() == std::io::ErrorKind::FileTooLarge => Ok(Found::Unreadable),
+    match read_file(disk, &path, 4096).map(|bytes| decode(&bytes)) {
+        Ok(Some((checkpoint, stream))) => Ok((Found::Whole(checkpoint), stream)),
+        Ok(None) => Ok((Found::Unreadable, None)),
+        Err(error) if error.kind() == NotFound => Ok((Found::Missing, None)),
+        Err(error) if error.kind() == FileTooLarge => Ok((Found::Unreadable, None)),
         Err(error) => Err(error).context("read", &path),
     }
 }
 
-fn encode(checkpoint: &Checkpoint) -> String {
+fn encode(checkpoint: &Checkpoint, stream: Option<u64>) -> String {
     let Checkpoint {
         recovery_point,
         segment,
@@ -192,21 +227,30 @@ fn encode(checkpoint: &Checkpoint) -> String {
         u8::from(*truncating),
         u8::from(*has_manifest)
     );
-    let crc = crc32c(text.as_bytes());
-    // Writing to a String cannot fail.
-    let _ = writeln!(text, "crc {crc:08x}");
-    text
+    if let Some(stream) = stream {
+        // Writing to a String cannot fail.
+        let _ = writeln!(text, "stream {stream:016x}");
+    }
+    with_checksum(text)
 }
 
-fn decode(bytes: &[u8]) -> Option<Checkpoint> {
+/// Adds the line with the checksum to the lines of a small file.
+pub(crate) fn with_checksum(text: String) -> String {
+    let crc = crc32c(text.as_bytes());
+    text + &format!("crc {crc:08x}\n")
+}
+
+/// The lines of a small file before its checksum, if that is right.
+pub(crate) fn without_checksum(bytes: &[u8]) -> Option<&str> {
     let text = str::from_utf8(bytes).ok()?;
     let body = text.len().checked_sub("crc 00000000\n".len())?;
     let (body, crc) = text.split_at_checked(body)?;
     let crc = u32::from_str_radix(crc.strip_prefix("crc ")?.strip_suffix('\n')?, 16).ok()?;
-    if crc != crc32c(body.as_bytes()) {
-        return None;
-    }
-    let mut lines = body.lines();
+    (crc == crc32c(body.as_bytes())).then_some(body)
+}
+
+fn decode(bytes: &[u8]) -> Option<(Checkpoint, Option<u64>)> {
+    let mut lines = without_checksum(bytes)?.lines();
     if lines.next()? != MAGIC {
         return None;
     }
@@ -231,11 +275,15 @@ fn decode(bytes: &[u8]) -> Option<Checkpoint> {
         has_manifest: field("manifest") == Some(1),
         deleted_before: field("deleted_before").unwrap_or(0),
     };
+    let stream = match lines.next().and_then(|line| line.strip_prefix("stream ")) {
+        Some(digits) => Some(u64::from_str_radix(digits, 16).ok()?),
+        None => None,
+    };
     // If there are bytes before the recovery point, they contain at least the segment's first offset.
     let least = checkpoint
         .segment
         .saturating_add(i64::from(checkpoint.position > 0));
-    (checkpoint.recovery_point >= least).then_some(checkpoint)
+    (checkpoint.recovery_point >= least).then_some((checkpoint, stream))
 }
 
 #[cfg(test)]
@@ -257,8 +305,9 @@ mod tests {
             has_manifest: true,
             deleted_before: 6,
         };
-        let text = encode(&checkpoint);
-        assert_eq!(decode(text.as_bytes()), Some(checkpoint));
+        let text = encode(&checkpoint, Some(0x51d));
+        let whole = Some((checkpoint, Some(0x51d)));
+        assert_eq!(decode(text.as_bytes()), whole);
         for i in 0..text.len() {
             assert_eq!(decode(&text.as_bytes()[..i]), None, "cut at {i}");
             for bit in 0..8 {
@@ -266,7 +315,7 @@ mod tests {
                 bytes[i] ^= 1 << bit;
                 let decoded = decode(&bytes);
                 assert!(
-                    decoded.is_none() || decoded == Some(checkpoint),
+                    decoded.is_none() || decoded == whole,
                     "bit {bit} of byte {i}"
                 );
             }

@@ -41,6 +41,8 @@ pub(crate) enum Work {
     Acknowledge,
     /// Sync, then move the recovery point.
     Checkpoint,
+    /// Write a stream id into the checkpoint, so that the log can use the journal.
+    Enroll,
 }
 
 /// A log as the flusher sees it.
@@ -55,6 +57,8 @@ pub struct Flusher {
 }
 
 struct Shared {
+    /// The threads have this name, with a number.
+    name: &'static str,
     threads: Threads,
     queue: Mutex<Queue>,
     wake: Condvar,
@@ -96,8 +100,13 @@ impl Flusher {
 
     /// As [`Flusher::new`]; in a simulation each flush takes simulated time.
     pub fn on(threads: Threads, max_threads: usize) -> Self {
+        Self::named("dlog-flush", threads, max_threads)
+    }
+
+    pub(crate) fn named(name: &'static str, threads: Threads, max_threads: usize) -> Self {
         Self {
             shared: Arc::new(Shared {
+                name,
                 cores: threads.parallelism().max(2),
                 threads,
                 queue: Mutex::new(Queue::default()),
@@ -188,7 +197,7 @@ impl Shared {
             return;
         }
         let shared = self.clone();
-        let name = format!("dlog-flush-{}", queue.threads);
+        let name = format!("{}-{}", self.name, queue.threads);
         let spawned = self.threads.spawn(&name, move || shared.run());
         match spawned {
             Ok(_) => queue.threads += 1,
@@ -274,11 +283,80 @@ impl Shared {
     }
 }
 
+/// Whether a background flush of the log is queued or under way, so that it is queued at most once and
+/// no second thread ever waits for the first.
+#[derive(Debug, Default)]
+pub(crate) struct FlushQueue(Mutex<Flushing>);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Flushing {
+    #[default]
+    Idle,
+    /// Queued: it will cover everything appended before it starts.
+    Queued,
+    /// A thread is flushing. It may not cover what is appended now.
+    Running,
+    /// A thread is flushing, and must queue the log again when it is done.
+    RunningAndWanted,
+}
+
+impl FlushQueue {
+    /// Asks for a flush of everything appended so far; true when the caller has to queue it.
+    pub(crate) fn request(&self) -> bool {
+        let mut state = self.0.lock();
+        let was = *state;
+        *state = match was {
+            Flushing::Idle | Flushing::Queued => Flushing::Queued,
+            Flushing::Running | Flushing::RunningAndWanted => Flushing::RunningAndWanted,
+        };
+        was == Flushing::Idle
+    }
+
+    /// Starts a flush; false when another thread is flushing, which then queues the log again.
+    pub(crate) fn begin(&self) -> bool {
+        let mut state = self.0.lock();
+        let running = matches!(*state, Flushing::Running | Flushing::RunningAndWanted);
+        *state = if running {
+            Flushing::RunningAndWanted
+        } else {
+            Flushing::Running
+        };
+        !running
+    }
+
+    /// The thread is done; true when the log has to be queued again.
+    pub(crate) fn end(&self) -> bool {
+        let mut state = self.0.lock();
+        let wanted = *state == Flushing::RunningAndWanted;
+        *state = if wanted {
+            Flushing::Queued
+        } else {
+            Flushing::Idle
+        };
+        wanted
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::sync::Barrier;
     use std::thread;
+
+    #[test]
+    fn a_flush_is_queued_once_and_again_for_what_came_while_it_ran() {
+        let queue = FlushQueue::default();
+        assert!(queue.request());
+        assert!(!queue.request(), "the queued flush covers it");
+        assert!(queue.begin());
+        assert!(!queue.request(), "no second thread");
+        assert!(!queue.begin(), "a due timer finds the flush under way");
+        assert!(queue.end(), "what came meanwhile needs another flush");
+        assert!(!queue.request(), "which is queued");
+        assert!(queue.begin());
+        assert!(!queue.end());
+        assert!(queue.request());
+    }
 
     struct Meets(Barrier);
 

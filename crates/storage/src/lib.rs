@@ -20,7 +20,7 @@
 //! ```
 //!
 //! [`FlushPolicy`] determines when a record is acknowledged. [`record`] describes the formats of records, [`index`] and
-//! [`checkpoint`] the files of a folder.
+//! [`checkpoint`] the files of a folder. A program with many logs can give them a [`Journal`], so that they share their syncs.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -31,6 +31,7 @@ pub mod disk;
 mod error;
 mod flush;
 pub mod index;
+mod journal;
 mod leader_epoch;
 mod log;
 mod manifest;
@@ -55,6 +56,9 @@ pub use config::{CleanupPolicy, FlushPolicy, Format, LogConfig};
 pub use error::{Result, StorageError};
 pub use flush::{FlushObserver, Flusher};
 pub use index::AbortedTransaction;
+pub use journal::{
+    DeferredCommit, Journal, JournalFigures, JournalOptions, LastUse, ReplayReport, WriteGuard,
+};
 pub use log::{
     Acknowledged, AppendMode, Appended, BatchSpan, Clock, Committed, CommittedAppend, Cut, History,
     Listener, Log, LogCore, LogEnv, LogEvent, LogSlice, NewRecord, NoteFirstFlush, ReadLimit,

@@ -244,6 +244,9 @@ pub trait DiskFile: Send + Sync + Debug {
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
     /// Tells the operating system how a range will be used. It may ignore this.
     fn advise(&self, _use: ExpectedUse, _position: u64, _len: u64) {}
+    /// Starts writing the dirty pages of a range, without waiting for them. This makes nothing durable, and leaves write errors
+    /// to the next sync.
+    fn start_write_back(&self, _position: u64, _len: u64) {}
     /// Whether the file has no bytes.
     ///
     /// # Errors
@@ -312,7 +315,11 @@ fn create_missing_dirs(
 }
 
 /// Writes zeros from a position up to another.
-fn write_zeros<F: DiskFile + ?Sized>(file: &F, mut position: u64, end: u64) -> io::Result<()> {
+pub(crate) fn write_zeros<F: DiskFile + ?Sized>(
+    file: &F,
+    mut position: u64,
+    end: u64,
+) -> io::Result<()> {
     while position < end {
         let part = (end - position).min(ZEROS.len() as u64) as usize;
         file.write_all_at(&mut [IoSlice::new(&ZEROS[..part])], position)?;

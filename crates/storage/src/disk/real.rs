@@ -258,6 +258,19 @@ impl DiskFile for RealFile {
         // Ignored advice only costs memory.
         let _ = fadvise(&self.file, position, std::num::NonZeroU64::new(len), advice);
     }
+
+    #[cfg(target_os = "linux")]
+    #[expect(unsafe_code, reason = "no safe wrapper has this call")]
+    fn start_write_back(&self, position: u64, len: u64) {
+        use std::os::fd::AsRawFd;
+        let (Ok(position), Ok(len)) = (position.try_into(), len.try_into()) else {
+            return;
+        };
+        // The flags that wait would consume write errors, which the next sync has to report.
+        let flags = libc::SYNC_FILE_RANGE_WRITE;
+        // SAFETY: the call takes no pointer, and `self.file` keeps the descriptor open.
+        unsafe { libc::sync_file_range(self.file.as_raw_fd(), position, len, flags) };
+    }
 }
 
 #[cfg(test)]

@@ -160,6 +160,16 @@ impl SimDisk {
             .ok_or_else(|| io::ErrorKind::IsADirectory.into())
     }
 
+    /// Flips one bit of a file durably, as a failing disk does.
+    ///
+    /// # Panics
+    /// When the file is missing or too short.
+    pub fn flip_bit(&self, path: &Path, bit: usize) {
+        let mut bytes = self.content(path).expect("the file is there");
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        self.set_content(path, bytes);
+    }
+
     /// Replaces the content of a file durably, for tests that damage it.
     ///
     /// # Panics

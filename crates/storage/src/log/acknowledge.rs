@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
 
 use parking_lot::{Condvar, Mutex};
 
@@ -12,6 +13,7 @@ use super::sync::SHORTAGE_PAUSE;
 use super::{Appended, LogCore};
 use crate::error::{Result, StorageError};
 use crate::planted::{Fault, is_planted};
+use crate::threads::Threads;
 
 /// How many truncations are remembered one by one.
 const MAX_TRUNCATIONS: usize = 16;
@@ -225,6 +227,10 @@ impl LogCore {
     /// Blocks until acknowledged (group commit): one of the waiting threads flushes for all appends so far,
     /// while the others sleep.
     pub(super) fn wait_acknowledged(&self, last_offset: i64, truncations: u64) -> Result<()> {
+        // The only thread of a simulation cannot wait for the writer of the journal.
+        if matches!(self.env.threads, Threads::System) && self.request_entry_at_once() {
+            return block_on(self.wait_for(last_offset, truncations));
+        }
         let mut busy = self.group.busy.lock();
         while !self.is_acknowledged(last_offset) {
             self.check_not_truncated(last_offset, truncations)?;
@@ -253,6 +259,25 @@ impl LogCore {
         }
         drop(busy);
         self.check_not_truncated(last_offset, truncations)
+    }
+}
+
+/// Parks this thread until the append is acknowledged.
+fn block_on(mut acknowledged: Acknowledged) -> Result<()> {
+    struct Unpark(Thread);
+
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    loop {
+        match Pin::new(&mut acknowledged).poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(result) => return result,
+            Poll::Pending => thread::park(),
+        }
     }
 }
 

@@ -259,7 +259,9 @@ impl LogCore {
         if most > 0 && writer.producers.evict(most) > 0 {
             tracing::debug!(dir = %self.dir.display(), most, "forgot the longest idle producers");
         }
-        self.move_end_past(writer, &completed.unwrap_or_default());
+        let is_buffered = config.flush == FlushPolicy::Always;
+        let buffered = if is_buffered { frames } else { &[] };
+        self.move_end_past(writer, &completed.unwrap_or_default(), buffered);
     }
 
     /// Adds an aborted transaction to the index of the segment that its marker was written to.
@@ -273,11 +275,12 @@ impl LogCore {
 
     /// Moves the log end offset to where the writer is.
     pub(super) fn move_end(&self, writer: &WriterState) {
-        self.move_end_past(writer, &[]);
+        self.move_end_past(writer, &[], &[]);
     }
 
-    fn move_end_past(&self, writer: &WriterState, completed: &[Completed]) {
+    fn move_end_past(&self, writer: &WriterState, completed: &[Completed], buffered: &[Outgoing]) {
         let mut ends = self.ends.lock();
+        ends.buffer(buffered);
         // Note the markers before `first_open` moves on. Otherwise the last stable offset could pass these
         // transactions before their markers are durable.
         for ended in completed {
@@ -298,6 +301,7 @@ impl LogCore {
     /// Removes frames that were written before a later one of the same append failed. No reader has seen
     /// them. If they cannot be removed, the log goes offline.
     fn undo_groups(&self, writer: &mut WriterState, undo_point: UndoPoint) {
+        self.ends.lock().require_sync();
         let active = undo_point.segments.last().clone();
         let now = self.segments.load_full();
         let later: Vec<_> = now.iter_from(undo_point.segments.len()).collect();
@@ -402,23 +406,20 @@ impl LogCore {
         let _open = active.file()?;
         let start = active.size();
         let len: u64 = group.iter().map(Outgoing::len).sum();
-        let mut zeros = if self.env.shared.saves_space.load(Ordering::Relaxed) {
+        let saves_space = self.env.shared.saves_space.load(Ordering::Relaxed);
+        let mut zeros = if saves_space || self.expects_journal(config.flush) {
             0
         } else {
             let unflushed = self.unflushed_bytes(start);
             zeros_ahead(config, writer.written_ahead, start, len, unflushed)
         };
-        let mut slices = Vec::with_capacity(group.len() * 2 + 1);
-        group
-            .iter()
-            .for_each(|frame| frame.push_slices(&mut slices));
-        let mut written = write_with_zeros(&active, &slices, zeros);
+        let mut written = write_with_zeros(&active, group, zeros);
         if zeros > 0 && written.as_ref().is_err_and(StorageError::is_disk_full) {
             // Zeros only save time. On a full disk, write the frames without them.
             self.undo_write(writer);
             self.check_online()?;
             zeros = 0;
-            written = write_with_zeros(&active, &slices, 0);
+            written = write_with_zeros(&active, group, 0);
         }
         if let Err(error) = written {
             self.undo_write(writer);
@@ -471,6 +472,7 @@ impl LogCore {
     /// Truncates the file after a failed write. Otherwise recovery could take the remains of the write for
     /// a batch that follows a later, shorter append. If truncating fails, the log goes offline.
     fn undo_write(&self, writer: &mut WriterState) {
+        self.ends.lock().require_sync();
         let active = &writer.active;
         let cut = active.file().and_then(|file| {
             file.set_len(active.size())
@@ -538,10 +540,10 @@ impl LogCore {
     }
 }
 
-/// Writes the frames in `slices` at the end of a segment, with zeros behind them.
-fn write_with_zeros(active: &Segment, slices: &[IoSlice<'_>], zeros: usize) -> Result<()> {
-    // Copied, because the write advances its slices and the caller may have to write them again.
-    let mut parts = slices.to_vec();
+/// Writes frames at the end of a segment, with zeros behind them.
+fn write_with_zeros(active: &Segment, frames: &[Outgoing], zeros: usize) -> Result<()> {
+    let mut parts = Vec::with_capacity(frames.len() * 2 + 1);
+    parts.extend(frames.iter().flat_map(Outgoing::parts).map(IoSlice::new));
     if zeros > 0 {
         parts.push(IoSlice::new(&ZEROS[..zeros]));
     }

@@ -3,7 +3,8 @@
 //! [`Log`] is the type that a program embeds and that the broker drives. Its methods are in the files
 //! beside this one: `open` (recovery), `append`, `acknowledge`, `read`, `sync` (flush, checkpoint, close),
 //! `trim` (retention, delete-records), `truncate`, `compact`, `transactions` (last stable offset, end markers),
-//! `role` (which leader epoch may append), `commit` (high watermark), `gaps` (long ranges without records).
+//! `role` (which leader epoch may append), `commit` (high watermark), `gaps` (long ranges without records),
+//! `journaled` (flushes through a shared journal).
 //!
 //! # Locks
 //!
@@ -18,14 +19,15 @@
 //! | `flushing` | one flush at a time: it syncs its segments, or puts them back on the list, before the next begins | yes |
 //! | `writer` | [`WriterState`], and replacing the segment list | only by a roll, an undo and a truncation |
 //! | `syncing` | one sync of segments at a time: Linux reports a write error only to one of two concurrent syncs | yes |
-//! | `ends` | log end offset, durable end, and the transactions that hold the last stable offset back | no |
+//! | `reporting` | the order of the reports of the durable end, which flushes and the journal's writer make | no |
+//! | `ends` | log end offset, durable end, the transactions that hold the last stable offset back, and the buffer for the journal | no |
 //! | a segment's indexes and open file, the waiters, the flush queue, the list of [open files](crate::disk::KeptOpen) | themselves | no |
 //!
 //! `group` is not part of this order: a thread releases it before it flushes.
 //!
 //! Invariants:
 //! - one writer at a time holds [`WriterState`]; readers never take its lock;
-//! - `log_start ≤ durable end ≤ log end`; all bytes before the durable end were synced;
+//! - `log_start ≤ durable end ≤ log end`; all bytes before the durable end were synced, in their segment or in the journal;
 //! - a segment that begins at or before `holes_before` is created only after all earlier ones are durable;
 //! - the segment list is replaced, never changed, so that readers keep a consistent view;
 //! - after a failed sync, or another I/O error after which the files may not hold what memory says, the log
@@ -38,6 +40,7 @@ mod compact;
 mod embedded;
 mod gaps;
 mod history;
+mod journaled;
 mod listing;
 mod open;
 mod outgoing;
@@ -77,13 +80,14 @@ pub use timeline::UnpackedTimes;
 pub use transactions::Committed;
 pub use trim::RetentionReport;
 
+pub(crate) use journaled::TakenEntry;
 pub(crate) use snapshots::read_snapshot;
 
 use crate::checkpoint::Checkpoint;
 use crate::config::{FlushPolicy, LogConfig};
 use crate::disk::{BoundedDisk, DirLock, Disk, RealDisk};
 use crate::error::{IoContext, Result, StorageError};
-use crate::flush::Flusher;
+use crate::flush::{FlushQueue, Flusher};
 use crate::leader_epoch::LeaderEpochs;
 use crate::manifest::Manifest;
 use crate::producer_state::{ProducerStates, ProducerSummary};
@@ -92,8 +96,9 @@ use crate::threads::Threads;
 use acknowledge::{FlushGroup, Truncations, Waiters};
 use commit::CommitMark;
 use history::FirstFlush;
+use journaled::{Enrolled, JournalLink};
 use snapshots::Snapshots;
-use sync::{FlushQueue, Synced};
+use sync::Synced;
 use transactions::PendingMarker;
 
 /// Returns the time of day, in Unix ms.
@@ -205,6 +210,12 @@ pub(crate) struct LogPosition {
 pub(crate) struct LogEnds {
     pub(crate) end: LogPosition,
     pub(crate) durable: LogPosition,
+    /// The end of the bytes that are synced in their segments, at most `durable`. `None` from an undone write to the next sync.
+    synced: Option<LogPosition>,
+    /// Number of undone writes so far.
+    undos: u64,
+    /// The buffer for the journal, while the log uses a stream id.
+    enrolled: Option<Box<Enrolled>>,
     /// Number of truncations so far.
     pub(crate) truncations: u64,
     recent_truncations: Truncations,
@@ -220,7 +231,7 @@ impl LogEnds {
     /// Ends the log at `end`, after a truncation removed all records from `first_cut` on. Everything before
     /// `end` is durable.
     fn truncate(&mut self, end: LogPosition, first_cut: i64, first_open: Option<LogPosition>) {
-        (self.end, self.durable) = (end, end);
+        (self.end, self.durable, self.synced) = (end, end, Some(end));
         self.truncations += 1;
         self.recent_truncations.note(self.truncations, first_cut);
         self.first_open = first_open;
@@ -315,6 +326,8 @@ pub struct LogCore {
     flushing: Mutex<()>,
     /// One sync of segments at a time, by a flush or by a roll.
     syncing: Mutex<()>,
+    /// One report of the durable end at a time.
+    reporting: Mutex<()>,
     /// In a simulation: what was synced, but not acknowledged yet.
     synced: Mutex<Option<Synced>>,
     /// Threads that wait for a flush; one of them does it for all.
@@ -327,6 +340,7 @@ pub struct LogCore {
     /// The tail that recovery removed when this log was opened.
     recovery_cut: Option<Box<Truncation>>,
     first_flush: FirstFlush,
+    journal: Option<JournalLink>,
     /// The manifest as it was last written; locked only while `checkpoint` is held.
     manifest: Mutex<Manifest>,
     offline: OnceLock<String>,
@@ -642,6 +656,7 @@ impl LogCore {
             return;
         }
         self.abandoned.store(true, Ordering::Release);
+        self.withdraw_stream();
         let _compacting = self.compacting.lock();
         // Wait for all work on the folder by taking its locks. Work that takes them later sees that the log
         // is closed.
@@ -652,6 +667,7 @@ impl LogCore {
         for segment in self.segments.load().iter() {
             segment.mark_replaced();
         }
+        self.leave_journal();
         self.wake_all_waiters();
         *self.lock.lock() = None;
     }

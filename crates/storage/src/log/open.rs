@@ -11,10 +11,11 @@ use parking_lot::Mutex;
 
 use super::acknowledge::{FlushGroup, Truncations, Waiters};
 use super::history::FirstFlush;
+use super::journaled::JournalLink;
 use super::report::{RecoveryReport, Truncation, log_report};
 use super::restore::locate_open_transactions;
 use super::snapshots::{self, Snapshots};
-use super::sync::{FlushQueue, snapshot_of};
+use super::sync::snapshot_of;
 use super::transactions::position_of;
 use super::truncate;
 use super::{
@@ -25,6 +26,8 @@ use crate::compaction::swap;
 use crate::config::{Format, LogConfig};
 use crate::disk::{self, DirEntry, Disk, OpenMode, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
+use crate::flush::FlushQueue;
+use crate::journal::JournalCore;
 use crate::manifest::{Listed, Manifest};
 use crate::producer_state::AbortedFacts;
 use crate::recovery::{self, FoundSegment, Plan, Scanned};
@@ -73,6 +76,17 @@ impl Log {
         config: LogConfig,
         history: &History,
     ) -> Result<(Arc<Self>, RecoveryReport)> {
+        Self::open_in(env, dir, config, history, None)
+    }
+
+    /// As [`Log::open_known`], with the journal that the log uses.
+    pub(crate) fn open_in(
+        env: &LogEnv,
+        dir: &Path,
+        config: LogConfig,
+        history: &History,
+        journal: Option<&Arc<JournalCore>>,
+    ) -> Result<(Arc<Self>, RecoveryReport)> {
         config.validate()?;
         let disk = &env.disk;
         match history {
@@ -86,6 +100,7 @@ impl Log {
         } else {
             None
         };
+        let found = replay_journal(&**disk, dir, history, journal)?;
         let recovered = Recovery {
             disk,
             dir,
@@ -94,7 +109,7 @@ impl Log {
             history,
             listed: RefCell::default(),
         }
-        .run()?;
+        .run(found)?;
         let report = recovered.report.clone();
         let core = Arc::new_cyclic(|this| LogCore {
             dir: dir.to_path_buf(),
@@ -105,6 +120,9 @@ impl Log {
             ends: Mutex::new(LogEnds {
                 end: recovered.end,
                 durable: recovered.end,
+                synced: Some(recovered.end),
+                undos: 0,
+                enrolled: None,
                 truncations: 0,
                 recent_truncations: Truncations::default(),
                 first_open: recovered.first_open,
@@ -123,6 +141,7 @@ impl Log {
             commit_waiters: Waiters::default(),
             flushing: Mutex::new(()),
             syncing: Mutex::new(()),
+            reporting: Mutex::new(()),
             synced: Mutex::default(),
             group: FlushGroup::default(),
             flush_queue: FlushQueue::default(),
@@ -131,6 +150,7 @@ impl Log {
             snapshots: Snapshots::new(recovered.snapshots),
             recovery_cut: report.truncation.clone().map(Box::new),
             first_flush: FirstFlush::new(history),
+            journal: journal.map(JournalLink::new),
             manifest: Mutex::new(recovered.manifest),
             offline: OnceLock::new(),
             closed: AtomicBool::new(false),
@@ -178,6 +198,26 @@ impl Log {
     }
 }
 
+/// Completes the segments from the journal, and removes the stream id: recovery may cut the log, and other records then get the
+/// positions of its entries. Returns the checkpoint.
+fn replay_journal(
+    disk: &dyn Disk,
+    dir: &Path,
+    history: &History,
+    journal: Option<&Arc<JournalCore>>,
+) -> Result<Found> {
+    if let Some(journal) = journal {
+        journal.replay_log(journal.expect_folder_name(dir)?, history)?;
+    }
+    let (found, stream) = checkpoint::read_with_stream(disk, dir)?;
+    if let (Found::Whole(stored), Some(_)) = (found, stream) {
+        let journal = journal.ok_or_else(|| checkpoint::needs_journal(dir))?;
+        journal.check_has_state()?;
+        checkpoint::write(disk, dir, &stored)?;
+    }
+    Ok(found)
+}
+
 const NO_SUCCESSOR: &str = "the next segment does not begin where this one ends";
 
 /// The recovery of one folder.
@@ -192,8 +232,7 @@ pub(super) struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn run(&self) -> Result<Recovered> {
-        let mut found = checkpoint::read(&**self.disk, self.dir)?;
+    fn run(&self, mut found: Found) -> Result<Recovered> {
         let mut files = match self.disk.list(self.dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Err(self.lost()),
             listed => listed.context("list", self.dir)?,

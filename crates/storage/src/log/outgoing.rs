@@ -3,7 +3,6 @@
 //! Record bytes stay in the receive buffer; only the 61 bytes of the batch header are copied.
 
 use std::cell::Cell;
-use std::io::IoSlice;
 
 use bytes::Bytes;
 
@@ -112,12 +111,11 @@ impl Outgoing {
         }
     }
 
-    pub(super) fn push_slices<'a>(&'a self, slices: &mut Vec<IoSlice<'a>>) {
-        if self.header.is_some() {
-            slices.push(IoSlice::new(&self.head));
-            slices.push(IoSlice::new(&self.bytes[BATCH_HEADER_BYTES..]));
-        } else {
-            slices.push(IoSlice::new(&self.bytes));
+    /// The bytes that are written, in two parts.
+    pub(super) fn parts(&self) -> [&[u8]; 2] {
+        match self.header {
+            Some(_) => [&self.head, &self.bytes[BATCH_HEADER_BYTES..]],
+            None => [&[], &self.bytes],
         }
     }
 }

@@ -8,14 +8,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 
-use super::{LogCore, LogEvent, LogPosition, WriterState, snapshots};
-use crate::checkpoint::{self, Checkpoint};
+use super::journaled::BufferId;
+use super::{LogCore, LogEnds, LogEvent, LogPosition, WriterState, snapshots};
+use crate::checkpoint::Checkpoint;
 use crate::config::FlushPolicy;
 use crate::disk::{self, DirHandle, DiskFile, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
 use crate::flush::{Flushable, Work};
+use crate::journal::{self, JournalFault};
 use crate::leader_epoch::LeaderEpochs;
 use crate::planted::{Fault, is_planted};
 use crate::producer_state::{AbortedFacts, ProducerStates, Snapshot};
@@ -31,6 +33,11 @@ struct FlushTarget {
     /// The active segment is the last.
     segments: Vec<Arc<Segment>>,
     sync_dir: bool,
+    /// Number of undone writes before it.
+    undos: u64,
+    /// Whether the journal could have served this flush.
+    is_small: bool,
+    buffer: Option<BufferId>,
 }
 
 /// The data that the first half of a flush has synced.
@@ -39,6 +46,9 @@ pub(super) struct Synced {
     end: LogPosition,
     /// Number of truncations before it.
     truncations: u64,
+    undos: u64,
+    is_small: bool,
+    buffer: Option<BufferId>,
 }
 
 /// The open files that one flush syncs.
@@ -58,8 +68,20 @@ struct CheckpointWork {
     epochs: Option<LeaderEpochs>,
 }
 
+impl LogEnds {
+    /// Moves the durable end to `end`, unless the journal has moved it further meanwhile.
+    pub(super) fn raise_durable(&mut self, end: LogPosition) {
+        if end.offset >= self.durable.offset {
+            self.durable = end;
+            if self.commit.is_none() {
+                self.forget_markers_before(end.offset);
+            }
+        }
+    }
+}
+
 impl LogCore {
-    /// Makes all that was appended durable.
+    /// Makes all that was appended durable. It syncs the segments, also in a log that uses a journal.
     ///
     /// # Errors
     /// [`crate::StorageError::Io`] when the flush fails, after which the log is offline for good. The
@@ -88,8 +110,7 @@ impl LogCore {
         }
         let truncations = self.truncations();
         let target = self.flush_target();
-        if target.end.offset == self.durable_end() && target.segments.len() == 1 && !target.sync_dir
-        {
+        if self.is_synced(target.end.offset) && target.segments.len() == 1 && !target.sync_dir {
             return Ok(None);
         }
         let open = match self.open_target(&target) {
@@ -123,28 +144,53 @@ impl LogCore {
         Ok(Some(Synced {
             end: target.end,
             truncations,
+            undos: target.undos,
+            is_small: target.is_small,
+            buffer: target.buffer,
         }))
+    }
+
+    /// Whether the records before `offset` are synced in their segments, and acknowledged as durable.
+    pub(super) fn is_synced(&self, offset: i64) -> bool {
+        let ends = self.ends.lock();
+        if journal::is_planted(JournalFault::CheckpointWithoutSync) {
+            return ends.durable.offset >= offset;
+        }
+        ends.synced.is_some_and(|synced| synced.offset >= offset)
     }
 
     /// The second half of a flush: acknowledges what the first half synced.
     fn acknowledge_synced(&self, synced: Synced) {
         let mut end = synced.end;
-        let is_replicated = {
+        let is_enrolled = {
             let mut ends = self.ends.lock();
             if is_planted(Fault::OverstatedFlush) {
                 end = ends.end;
             }
-            ends.durable = end;
-            if ends.commit.is_none() {
-                ends.forget_markers_before(end.offset);
+            ends.raise_durable(end);
+            if ends.undos == synced.undos && ends.synced.is_none_or(|it| it.offset <= end.offset) {
+                ends.synced = Some(end);
             }
-            ends.commit.is_some()
+            ends.anchor(synced.buffer, synced.end);
+            ends.enrolled.is_some()
         };
-        self.waiters.wake(end.offset);
+        self.report_durable(&self.reporting.lock());
+        if synced.is_small {
+            self.after_small_flush(is_enrolled);
+        }
+    }
+
+    /// Wakes the appends that the durable end has passed, and informs the listener.
+    pub(super) fn report_durable(&self, _reporting: &MutexGuard<'_, ()>) {
+        let (durable_end, is_replicated) = {
+            let ends = self.ends.lock();
+            (ends.durable.offset, ends.commit.is_some())
+        };
+        self.waiters.wake(durable_end);
         if is_replicated {
-            self.tell(LogEvent::Durable(end.offset));
+            self.tell(LogEvent::Durable(durable_end));
         } else if self.config.load().flush == FlushPolicy::Always {
-            self.tell(LogEvent::HighWatermark(end.offset));
+            self.tell(LogEvent::HighWatermark(durable_end));
         }
     }
 
@@ -165,8 +211,7 @@ impl LogCore {
             if synced.truncations != self.truncations() {
                 // Other records may have the offsets that were synced, so sync again.
                 self.flush_queue.request();
-            } else if synced.end.offset >= self.durable_end() {
-                // Otherwise a checkpoint flushed more in the meantime, and the durable end must not go back.
+            } else {
                 self.acknowledge_synced(synced);
             }
         }
@@ -178,10 +223,15 @@ impl LogCore {
         let mut segments = std::mem::take(&mut writer.unsynced);
         segments.push(writer.active.clone());
         let sync_dir = std::mem::take(&mut writer.dir_changed);
+        let mut ends = self.ends.lock();
+        let is_small = self.is_small_flush(&ends);
         FlushTarget {
-            end: self.ends.lock().end,
+            end: ends.end,
             segments,
             sync_dir,
+            undos: ends.undos,
+            is_small,
+            buffer: self.begin_direct_flush(&mut ends, is_small),
         }
     }
 
@@ -212,6 +262,9 @@ impl LogCore {
             end: self.ends.lock().end,
             segments: vec![writer.active.clone()],
             sync_dir: true,
+            undos: 0,
+            is_small: false,
+            buffer: None,
         };
         self.sync_target(&target, &self.open_target(&target)?)
     }
@@ -238,8 +291,14 @@ impl LogCore {
         }
     }
 
-    /// Has a flusher thread flush soon. One flush serves all requests made before it starts.
+    /// Has a background thread make all appends durable soon. One flush serves all requests made before it starts.
     pub fn request_flush(&self) {
+        if !self.request_entry() {
+            self.request_direct_flush();
+        }
+    }
+
+    pub(super) fn request_direct_flush(&self) {
         if self.flush_queue.request() {
             self.env.flusher.submit(self.this.clone(), Work::Flush);
         }
@@ -349,18 +408,16 @@ impl LogCore {
         self.list_sealed(sealed, current)
     }
 
-    /// Replaces the checkpoint on disk, then in memory.
+    /// Replaces the checkpoint on disk, then in memory. It keeps its stream id, except for a truncation or a close: these have
+    /// withdrawn the id, and synced the bytes that stay.
     pub(super) fn write_checkpoint(
         &self,
         current: &mut Checkpoint,
         next: Checkpoint,
     ) -> Result<()> {
-        if *current != next {
-            self.note_first_flush()?;
-            checkpoint::write(&*self.env.disk, &self.dir, &next)?;
-            *current = next;
-        }
-        Ok(())
+        let is_last = next.clean || next.truncating;
+        let stream = if is_last { None } else { self.stored_stream() };
+        self.store_checkpoint(current, next, stream)
     }
 
     pub(super) fn snapshot_path(&self, offset: i64) -> std::path::PathBuf {
@@ -379,10 +436,12 @@ impl LogCore {
         }
         // Wait for a running compaction, which ends soon because `closed` is set.
         let _compacting = self.compacting.lock();
+        self.withdraw_stream();
         let result = match self.offline.get() {
             Some(_) => Ok(()),
             None => self.close_in_order(),
         };
+        self.leave_journal();
         self.wake_all_waiters();
         *self.lock.lock() = None;
         result
@@ -444,7 +503,10 @@ impl Flushable for LogCore {
                 if !self.flush_queue.begin() {
                     return None;
                 }
-                if matches!(self.env.threads, Threads::Simulated(_)) {
+                if self.request_entry() {
+                    // The previous direct flush has anchored the buffer.
+                    (Ok(()), self.flush_queue.end().then_some(Work::Flush))
+                } else if matches!(self.env.threads, Threads::Simulated(_)) {
                     self.flush_in_halves()
                 } else {
                     let result = self.flush();
@@ -453,6 +515,7 @@ impl Flushable for LogCore {
             }
             Work::Acknowledge => (Ok(()), self.second_half()),
             Work::Checkpoint => (self.checkpoint(), None),
+            Work::Enroll => (self.enroll(), None),
         };
         match result {
             // Appends go on waiting for the flush. The disk layer logs the shortage, at a limited rate.
@@ -466,79 +529,5 @@ impl Flushable for LogCore {
             Ok(()) => {}
         }
         next
-    }
-}
-
-/// Whether a background flush of the log is queued or under way, so that it is queued at most once and
-/// no second thread ever waits for the first.
-#[derive(Debug, Default)]
-pub(super) struct FlushQueue(Mutex<Flushing>);
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Flushing {
-    #[default]
-    Idle,
-    /// Queued: it will cover everything appended before it starts.
-    Queued,
-    /// A thread is flushing. It may not cover what is appended now.
-    Running,
-    /// A thread is flushing, and must queue the log again when it is done.
-    RunningAndWanted,
-}
-
-impl FlushQueue {
-    /// Asks for a flush of everything appended so far; true when the caller has to queue it.
-    fn request(&self) -> bool {
-        let mut state = self.0.lock();
-        let was = *state;
-        *state = match was {
-            Flushing::Idle | Flushing::Queued => Flushing::Queued,
-            Flushing::Running | Flushing::RunningAndWanted => Flushing::RunningAndWanted,
-        };
-        was == Flushing::Idle
-    }
-
-    /// Starts a flush; false when another thread is flushing, which then queues the log again.
-    fn begin(&self) -> bool {
-        let mut state = self.0.lock();
-        let running = matches!(*state, Flushing::Running | Flushing::RunningAndWanted);
-        *state = if running {
-            Flushing::RunningAndWanted
-        } else {
-            Flushing::Running
-        };
-        !running
-    }
-
-    /// The thread is done; true when the log has to be queued again.
-    fn end(&self) -> bool {
-        let mut state = self.0.lock();
-        let wanted = *state == Flushing::RunningAndWanted;
-        *state = if wanted {
-            Flushing::Queued
-        } else {
-            Flushing::Idle
-        };
-        wanted
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::FlushQueue;
-
-    #[test]
-    fn a_flush_is_queued_once_and_again_for_what_came_while_it_ran() {
-        let queue = FlushQueue::default();
-        assert!(queue.request());
-        assert!(!queue.request(), "the queued flush covers it");
-        assert!(queue.begin());
-        assert!(!queue.request(), "no second thread");
-        assert!(!queue.begin(), "a due timer finds the flush under way");
-        assert!(queue.end(), "what came meanwhile needs another flush");
-        assert!(!queue.request(), "which is queued");
-        assert!(queue.begin());
-        assert!(!queue.end());
-        assert!(queue.request());
     }
 }

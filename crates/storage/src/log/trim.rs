@@ -171,7 +171,7 @@ impl LogCore {
         checkpoint: &mut MutexGuard<'_, Checkpoint>,
     ) -> Result<RetentionReport> {
         let offset = offset.max(self.log_start_offset());
-        if offset > self.durable_end() {
+        if !self.is_synced(offset) {
             // Or a power loss could leave an end that lies before the start.
             self.flush()?;
         }

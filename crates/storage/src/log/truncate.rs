@@ -5,7 +5,7 @@
 //! | step | on the disk | a crash after it leaves |
 //! |---|---|---|
 //! | 1 | the part that stays is synced, with its indexes, leader epochs, and a producer snapshot at the new end | the old end |
-//! | 2 | the checkpoint has the new end as recovery point, and the mark `truncating` | **the new end**: the next open goes on with step 3 |
+//! | 2 | the checkpoint has the new end as recovery point, the mark `truncating`, and no stream id | **the new end**: the next open goes on with step 3 |
 //! | 3 | later segments are removed, the last one is truncated, the folder is synced | the same |
 //! | 4 | the checkpoint loses the mark `truncating` | the new end |
 //!
@@ -30,6 +30,7 @@ use crate::checkpoint::{self, Checkpoint};
 use crate::disk::{self, DirEntry, Disk, OpenMode, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
 use crate::index::{AbortedTransaction, facts_with};
+use crate::journal::{JournalFault, is_planted};
 use crate::leader_epoch::{self, LeaderEpochs};
 use crate::manifest::Manifest;
 use crate::producer_state::{AbortedFacts, ProducerStates, Snapshot};
@@ -109,6 +110,7 @@ impl LogCore {
         let end = target.end;
         // A flush from here on could acknowledge records that are about to be removed.
         let _flushing = self.flushing.lock();
+        self.withdraw_stream();
         self.check_online()?;
         self.store_kept_part(&target, checkpoint)?;
         let snapshot = self.store_snapshot(&target)?;
@@ -126,11 +128,15 @@ impl LogCore {
             truncating: true,
             has_manifest: true,
         };
+        let stream = self.stored_stream();
         self.write_checkpoint(checkpoint, decided)?;
         let mut writer = self.writer.lock();
         let before = self.segments.load_full();
         self.publish_target(&mut writer, target);
         self.finish_truncation(checkpoint, &before)?;
+        if is_planted(JournalFault::IdKeptAfterTruncation) {
+            self.store_checkpoint(checkpoint, *checkpoint, stream)?;
+        }
         Ok(end)
     }
 
@@ -261,6 +267,7 @@ impl LogCore {
 
     fn reset_at(&self, offset: i64, checkpoint: &mut Checkpoint) -> Result<()> {
         let _flushing = self.flushing.lock();
+        self.withdraw_stream();
         self.check_online()?;
         let decided = Checkpoint {
             recovery_point: offset,

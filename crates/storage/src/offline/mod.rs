@@ -107,6 +107,19 @@ pub fn is_log(dir: &Path) -> Result<bool> {
     Ok(names.any(|name| name.ends_with(".log") || name == checkpoint::FILE_NAME))
 }
 
+/// Whether the checkpoint of a log has a stream id. Then its newest records may be only in the [journal](crate::Journal), and the
+/// tools that change the log refuse it until [`Journal::detach_log`](crate::Journal::detach_log).
+///
+/// # Errors
+/// An I/O error.
+pub fn needs_journal(dir: &Path) -> Result<bool> {
+    needs_journal_on(&RealDisk, dir)
+}
+
+fn needs_journal_on(disk: &dyn Disk, dir: &Path) -> Result<bool> {
+    Ok(checkpoint::read_with_stream(disk, dir)?.1.is_some())
+}
+
 /// The segment files of a log's folder, ascending; or one file, if `path` is that of a segment.
 fn segments_of(disk: &Arc<dyn Disk>, path: &Path) -> Result<Vec<Segment>> {
     let (dir, only) = match path.extension() {
@@ -391,6 +404,9 @@ fn lock_log(disk: &dyn Disk, dir: &Path) -> Result<Vec<Box<dyn DirLock>>> {
         locks.push(taken.ok_or_else(|| StorageError::Locked {
             dir: dir.to_path_buf(),
         })?);
+    }
+    if needs_journal_on(disk, dir)? {
+        return Err(checkpoint::needs_journal(dir));
     }
     Ok(locks)
 }

@@ -148,6 +148,10 @@ impl DiskFile for KeptFile {
     fn advise(&self, expected: ExpectedUse, position: u64, len: u64) {
         self.file.advise(expected, position, len);
     }
+
+    fn start_write_back(&self, position: u64, len: u64) {
+        self.file.start_write_back(position, len);
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,74 @@
+//! Limits that all logs of a journal share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// An amount that logs take parts of.
+#[derive(Debug)]
+pub(super) struct Budget {
+    limit: usize,
+    used: AtomicUsize,
+}
+
+impl Budget {
+    pub(super) fn new(limit: usize) -> Arc<Self> {
+        Arc::new(Self {
+            limit,
+            used: AtomicUsize::new(0),
+        })
+    }
+
+    /// An empty share.
+    pub(super) fn share(self: &Arc<Self>) -> Share {
+        Share {
+            budget: self.clone(),
+            amount: 0,
+        }
+    }
+}
+
+/// A log's part of a budget. Dropping it gives the part back.
+#[derive(Debug)]
+pub(crate) struct Share {
+    budget: Arc<Budget>,
+    amount: usize,
+}
+
+impl Share {
+    /// Changes the part to `amount`. Returns `false`, and changes nothing, if the budget has too little left.
+    pub(crate) fn resize(&mut self, amount: usize) -> bool {
+        let Budget { limit, used } = &*self.budget;
+        if amount < self.amount {
+            used.fetch_sub(self.amount - amount, Ordering::Relaxed);
+        } else if amount > self.amount {
+            let more = amount - self.amount;
+            if used.fetch_add(more, Ordering::Relaxed) + more > *limit {
+                used.fetch_sub(more, Ordering::Relaxed);
+                return false;
+            }
+        }
+        self.amount = amount;
+        true
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Budget;
+
+    #[test]
+    fn shares_stay_within_the_limit_and_come_back() {
+        let budget = Budget::new(10);
+        let (mut one, mut other) = (budget.share(), budget.share());
+        assert!(one.resize(7) && !other.resize(4) && other.resize(3));
+        assert!(one.resize(5) && other.resize(5) && !other.resize(6));
+        drop(one);
+        assert!(other.resize(10));
+    }
+}

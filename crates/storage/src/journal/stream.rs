@@ -1,0 +1,45 @@
+//! A stream: the entries of one log under one stream id.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use crate::log::LogCore;
+
+/// The entries of one log under one stream id. A file of the journal stays live until each stream in it is synced or released.
+#[derive(Debug)]
+pub(crate) struct Stream {
+    /// The id in the log's checkpoint; 0 for entries of an earlier run, whose id replay reads from the checkpoint.
+    pub(crate) id: u64,
+    /// Name of the log's folder.
+    pub(crate) folder: String,
+    pub(super) log: Weak<LogCore>,
+    is_released: AtomicBool,
+    /// Salt of the last file that lists this stream.
+    last_file: AtomicU64,
+}
+
+impl Stream {
+    pub(super) fn new(id: u64, folder: String, log: Weak<LogCore>) -> Arc<Self> {
+        Arc::new(Self {
+            id,
+            folder,
+            log,
+            is_released: AtomicBool::new(false),
+            last_file: AtomicU64::new(0),
+        })
+    }
+
+    /// Notes that no replay needs the entries: the checkpoint has lost the id, or the log is deleted.
+    pub(crate) fn release(&self) {
+        self.is_released.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_released(&self) -> bool {
+        self.is_released.load(Ordering::Acquire)
+    }
+
+    /// Notes an entry in the file with this salt. Returns whether it is the first one there.
+    pub(super) fn enter(&self, salt: u64) -> bool {
+        self.last_file.swap(salt, Ordering::Relaxed) != salt
+    }
+}

@@ -1,0 +1,281 @@
+//! The background work on the files of a journal: preparing them, and freeing them in passes.
+//!
+//! Invariants: a file is filled with zeros and has a durable name before the state lists it; its salt is durable before its
+//! first frame; the guard is written after an empty state, and before the state lists a file.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use super::faults::{JournalFault, is_planted};
+use super::files::{Need, Plan};
+use super::state::{self, Listed};
+use super::stream::Stream;
+use super::{JournalCore, Mode, State, WriteGuard};
+use crate::disk::{self, OpenMode, write_zeros};
+use crate::error::{IoContext, Result};
+use crate::log::LogCore;
+use crate::segment::remove_if_there;
+
+/// Number of logs that a pass syncs at a time. More would delay the syncs of the writer.
+const PASS_THREADS: usize = 4;
+
+/// A new file is synced after this many zeros, so that no sync of the writer waits behind all of them.
+const ZEROS_PER_SYNC: u64 = 4 << 20;
+
+/// What is known of the journal's folder. Its lock is held while the state or the set of files changes.
+pub(super) struct FolderState {
+    /// Whether a readable state is on the disk.
+    pub(super) has_state: bool,
+    /// Writes the guard; `None` once this run has written it.
+    pub(super) write_guard: Option<WriteGuard>,
+}
+
+impl FolderState {
+    fn write_guard(&mut self) -> Result<()> {
+        if let Some(write) = &self.write_guard {
+            write()?;
+            self.write_guard = None;
+        }
+        Ok(())
+    }
+}
+
+/// A range of a segment whose write-back is to begin.
+pub(super) struct WriteBack {
+    log: Weak<LogCore>,
+    segment: i64,
+    range: Range<u64>,
+}
+
+impl JournalCore {
+    /// Counts a direct flush that an entry could have served.
+    pub(crate) fn note_small_flush(&self) {
+        if self.sizes.max_files == 0 {
+            return;
+        }
+        let mut state = self.state.lock();
+        state.counts.bypassed_flushes += u64::from(self.mode() == Mode::Full);
+        if state.demand.count(1, self.env.threads.now()) {
+            self.jobs.prepare.request();
+        }
+    }
+
+    /// Brings the files and the state in line with the need, and wakes the writer.
+    pub(super) fn prepare(&self) {
+        let mut folder = self.folder_state.lock();
+        if self.state.lock().is_stopped {
+            return;
+        }
+        let prepared = self.apply_plans(&mut folder);
+        match &prepared {
+            Ok(()) => {}
+            Err(error) if error.is_failed_sync() => self.fail(error),
+            Err(error) => {
+                tracing::warn!(event = "journal_not_prepared", %error, "a file of the journal cannot be prepared or freed: the next pass tries again");
+            }
+        }
+        self.refresh(&mut self.state.lock());
+    }
+
+    /// Sets the mode after a change of the files, and starts the work that follows from it.
+    fn refresh(&self, state: &mut State) {
+        let is_wanted = self.need(state) != Need::Nothing;
+        let has_files = !state.files.is_empty();
+        self.set_mode(match (is_wanted && has_files, state.files.has_room()) {
+            (true, true) => Mode::Open,
+            (true, false) => Mode::Full,
+            (false, _) => Mode::Off,
+        });
+        if self.mode() == Mode::Full && state.files.has_closed() {
+            self.jobs.pass.request();
+        }
+        if (is_wanted || has_files) && !std::mem::replace(&mut state.is_tick_due, true) {
+            self.jobs.tick.request_after(self.options.pass_interval);
+        }
+        if std::mem::take(&mut state.is_writer_waiting) {
+            self.wake_writer();
+        }
+    }
+
+    fn need(&self, state: &State) -> Need {
+        let is_over = state.is_stopped || state.failure.is_some();
+        if is_over || !state.demand.is_wanted(self.env.threads.now()) {
+            Need::Nothing
+        } else if self.env.shared.saves_space.load(Ordering::Relaxed) {
+            Need::RoomWithoutGrowth
+        } else {
+            Need::Room
+        }
+    }
+
+    /// Carries out plans until there is nothing left to do.
+    pub(super) fn apply_plans(&self, folder: &mut FolderState) -> Result<()> {
+        loop {
+            let plan = {
+                let mut state = self.state.lock();
+                let need = self.need(&state);
+                state.files.plan(need, self.env.threads.now())
+            };
+            let Some(mut plan) = plan else { return Ok(()) };
+            if let Err(error) = self.apply(&mut plan, folder) {
+                let files = plan.next.into_iter().chain(plan.deleted);
+                self.state.lock().files.put_back(files);
+                return Err(error);
+            }
+        }
+    }
+
+    /// Carries out a plan, and takes the files that it has finished out of it.
+    fn apply(&self, plan: &mut Plan, folder: &mut FolderState) -> Result<()> {
+        let disk = &*self.env.disk;
+        let next = plan.next.map(|file| Listed {
+            number: file.number,
+            salt: self.new_salt(file.number),
+            size: self.sizes.file_bytes,
+            synced_bytes: 0,
+        });
+        if let Some(next) = next {
+            self.create_state(folder)?;
+            if !is_planted(JournalFault::LateGuard) {
+                folder.write_guard()?;
+            }
+            if plan.creates {
+                self.create_file(next)?;
+            }
+        }
+        plan.listed.extend(next);
+        state::write(disk, &self.folder, &plan.listed)?;
+        folder.has_state = true;
+        if let Some((listed, file)) = next.zip(plan.next.take()) {
+            if is_planted(JournalFault::LateGuard) {
+                folder.write_guard()?;
+            }
+            let mut state = self.state.lock();
+            state.files.add_ready(listed, file);
+            self.refresh(&mut state);
+        }
+        while let Some(file) = plan.deleted.last() {
+            remove_if_there(disk, &state::file_path(&self.folder, file.number))?;
+            plan.deleted.pop();
+        }
+        Ok(())
+    }
+
+    fn new_salt(&self, number: u64) -> u64 {
+        if is_planted(JournalFault::ReusedSalt) {
+            return number + 1;
+        }
+        self.random_id()
+    }
+
+    /// Creates the folder and an empty state, unless there is a state.
+    pub(super) fn create_state(&self, folder: &mut FolderState) -> Result<()> {
+        if !folder.has_state {
+            let disk = &*self.env.disk;
+            disk.create_dir_all(&self.folder)
+                .context("create", &self.folder)?;
+            // An earlier process may have created the folder and ended before its name was durable.
+            disk::sync_dir(disk, &self.data_dir)?;
+            state::write(disk, &self.folder, &[])?;
+            folder.has_state = true;
+        }
+        Ok(())
+    }
+
+    /// Writes zeros, because `fallocate` leaves work on the file's metadata to the first write of each block.
+    fn create_file(&self, listed: Listed) -> Result<()> {
+        let path = state::file_path(&self.folder, listed.number);
+        let file = self.env.disk.open(&path, OpenMode::Create);
+        let file = file.context("create", &path)?;
+        for start in (0..listed.size).step_by(ZEROS_PER_SYNC as usize) {
+            let end = listed.size.min(start + ZEROS_PER_SYNC);
+            write_zeros(&*file, start, end).context("write", &path)?;
+            file.sync_data().context("sync", &path)?;
+        }
+        disk::sync_dir(&*self.env.disk, &self.folder)
+    }
+
+    /// Closes the current file and begins a pass, so that no entry stays live for long.
+    pub(super) fn tick(&self) {
+        self.state.lock().is_tick_due = false;
+        self.close_file(&mut self.writer.lock());
+        self.jobs.pass.request();
+    }
+
+    /// Syncs the logs of the closed files, and has the files freed.
+    pub(super) fn pass(&self) {
+        self.sync_logs();
+        self.jobs.prepare.request();
+        if self.state.lock().files.needs_pass() {
+            self.jobs.pass.request();
+        }
+    }
+
+    /// Syncs the logs of the closed and the held files. Files whose logs are all synced become free.
+    pub(super) fn sync_logs(&self) {
+        let _passing = self.passing.lock();
+        let streams = {
+            let mut state = self.state.lock();
+            // The files are the proof of the damage until the owner has accepted the loss.
+            if state.damage.is_some() {
+                return;
+            }
+            state.files.begin_pass()
+        };
+        let (next, failed) = (AtomicUsize::new(0), Mutex::new(BTreeSet::new()));
+        let sync_next = || {
+            while let Some(stream) = streams.get(next.fetch_add(1, Ordering::Relaxed)) {
+                if !sync(stream) {
+                    failed.lock().insert(Arc::as_ptr(stream).addr());
+                }
+            }
+        };
+        let threads = streams.len().min(PASS_THREADS);
+        self.env
+            .threads
+            .side_by_side(threads, "dlog-pass", sync_next);
+        let failed = failed.into_inner();
+        let has_failed = |stream: &Arc<Stream>| failed.contains(&Arc::as_ptr(stream).addr());
+        self.state.lock().files.end_pass(has_failed);
+    }
+
+    /// Has the write-back of a range begin in the background, so that the next pass causes no burst.
+    pub(super) fn write_back(&self, log: &Arc<LogCore>, segment: i64, range: Range<u64>) {
+        self.write_backs.lock().push(WriteBack {
+            log: Arc::downgrade(log),
+            segment,
+            range,
+        });
+        self.jobs.write_back.request();
+    }
+
+    pub(super) fn start_write_backs(&self) {
+        let wanted = std::mem::take(&mut *self.write_backs.lock());
+        for WriteBack {
+            log,
+            segment,
+            range,
+        } in wanted
+        {
+            if let Some(log) = log.upgrade() {
+                log.start_write_back(segment, range);
+            }
+        }
+    }
+}
+
+/// Syncs the segments of a stream. Returns whether its entries are no longer needed.
+fn sync(stream: &Stream) -> bool {
+    if stream.is_released() || is_planted(JournalFault::FreedBeforeSync) {
+        return true;
+    }
+    let is_synced = stream
+        .log
+        .upgrade()
+        .is_some_and(|log| log.sync_journaled().is_ok());
+    is_synced || is_planted(JournalFault::FreedForOfflineLog)
+}
