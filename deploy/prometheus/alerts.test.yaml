@@ -191,6 +191,43 @@ tests:
               runbook: docs/ALERTS.md#dlogdamagefound
       - { eval_time: 80m, alertname: DlogDamageFound }
 
+  # The journal of `b` is full only during one burst.
+  - interval: 1m
+    input_series:
+      - series: dlog_journal_damaged{job="dlog", instance="a"}
+        values: 0 1x3 0x30
+      - series: dlog_journal_failed{job="dlog", instance="a"}
+        values: 0 1x3 0x30
+      - series: dlog_journal_bypassed_flushes_total{job="dlog", instance="a"}
+        values: 0+500x30
+      - series: dlog_journal_bypassed_flushes_total{job="dlog", instance="b"}
+        values: 0x16 500x14
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: DlogJournalDamaged
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dlog, instance: a }
+            exp_annotations:
+              summary: "The journal of a was damaged: acknowledged records may be missing"
+              runbook: docs/ALERTS.md#dlogjournaldamaged
+      - { eval_time: 10m, alertname: DlogJournalDamaged }
+      - eval_time: 2m
+        alertname: DlogJournalFailed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, instance: a }
+            exp_annotations:
+              summary: "a cannot write its journal: check its disk, and restart it"
+              runbook: docs/ALERTS.md#dlogjournalfailed
+      - { eval_time: 10m, alertname: DlogJournalFailed }
+      - { eval_time: 10m, alertname: DlogJournalFull }
+      - eval_time: 20m
+        alertname: DlogJournalFull
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, instance: a }
+            exp_annotations:
+              summary: "The journal of a is full: producers are slower"
+              runbook: docs/ALERTS.md#dlogjournalfull
+
   # Two replicas of a topic are one alert.
   - interval: 1m
     input_series:

@@ -110,6 +110,28 @@ groups:
           summary: "A flush failed on {{ $labels.instance }}: see to its disk"
           runbook: docs/ALERTS.md#dlogflushfailed
 
+      - alert: DlogJournalDamaged
+        expr: dlog_journal_damaged > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The journal of {{ $labels.instance }} was damaged: acknowledged records may be missing"
+          runbook: docs/ALERTS.md#dlogjournaldamaged
+
+      - alert: DlogJournalFailed
+        expr: dlog_journal_failed > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its journal: check its disk, and restart it"
+          runbook: docs/ALERTS.md#dlogjournalfailed
+
+      - alert: DlogJournalFull
+        expr: increase(dlog_journal_bypassed_flushes_total[5m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The journal of {{ $labels.instance }} is full: producers are slower"
+          runbook: docs/ALERTS.md#dlogjournalfull
+
       - alert: DlogDamageFound
         expr: increase(dlog_checksum_errors_total{source="disk"}[1h]) > 0
         labels: { severity: warning }

@@ -23,6 +23,7 @@ mod history_crash;
 mod history_generated;
 mod history_planted;
 mod hostile;
+mod journal;
 mod lag;
 mod log_command;
 mod lost_copies;

@@ -415,11 +415,8 @@ impl Broker {
                 upkeep.stop();
             }
             state.expiry_clock.close(&state);
-            let closed = opening::close(&state);
-            if closed.is_ok() {
-                opening::mark_stopped(&state);
-            }
-            closed
+            opening::close(&state)?;
+            opening::journal::stop(&state.journal, &*state.env.disk, &state.config.data_dir)
         });
         let closed = closing.await.map_err(|error| BrokerError::Io {
             operation: "close",

@@ -57,6 +57,14 @@ pub enum BrokerError {
         /// Folder of one of the partitions.
         partition: PathBuf,
     },
+    /// An offline tool has found the journal damaged.
+    #[error(
+        "the journal is damaged: {damage}. Start the server once, so that its cluster learns of the loss, and stop it in order"
+    )]
+    JournalDamaged {
+        /// The first damage.
+        damage: String,
+    },
     /// A file or folder of the data folder cannot be read or written.
     #[error("cannot {operation} {path}: {source}")]
     Io {

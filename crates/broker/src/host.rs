@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 
 use dlog_metadata::configs::group::GroupValues;
 use dlog_metadata::{MetadataImage, TopicImage};
-use dlog_storage::LogEnv;
+use dlog_storage::{Journal, LogEnv};
 use kafka_protocol::ResponseError;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -49,6 +49,8 @@ pub struct HostState {
     pub remote: Remote,
     /// The partitions whose folders must exist.
     pub flushed: Arc<FlushedPartitions>,
+    /// Makes small appends to many partitions durable with one sync.
+    pub journal: Arc<Journal>,
     /// Folders of deleted topics that wait to be removed.
     pub deletions: Deletions,
     /// Notified when users have lost a password: their connections end.
@@ -74,7 +76,7 @@ impl HostState {
         metrics: Arc<Metrics>,
         runtime: Handle,
         upkeep: mpsc::Sender<UpkeepWork>,
-        flushed: FlushedPartitions,
+        (flushed, journal): (FlushedPartitions, Arc<Journal>),
     ) -> (Arc<Self>, AlertReceivers) {
         let (replication, alerts, receivers) = Replication::new();
         let started = Reading {
@@ -101,6 +103,7 @@ impl HostState {
             compaction: Compaction::new(&node.random),
             remote: Remote::new(cluster.stores.clone()),
             flushed: Arc::new(flushed),
+            journal,
             deletions: Deletions::default(),
             users_removed: Notify::new(),
             observer: OnceLock::new(),
@@ -131,6 +134,7 @@ impl HostState {
             data_dir: &self.config.data_dir,
             metrics: &self.metrics,
             flushed: &self.flushed,
+            journal: &self.journal,
             agendas: &self.partitions.agendas,
             alerts: &self.partitions.alerts,
             image,

@@ -74,5 +74,6 @@ pub mod view;
 pub use broker::Broker;
 pub use config::{BrokerConfig, ListenerConfig};
 pub use error::{BrokerError, Result};
+pub use opening::journal::OfflineJournal;
 pub use settings::Reloaded;
 pub use state::BrokerState;

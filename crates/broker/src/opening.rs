@@ -1,7 +1,7 @@
 //! The start of a server, from the data folder to the first client.
 //!
-//! 1. Lock the data folder and read the identity of the node. A node with an empty folder founds a cluster or joins
-//!    one.
+//! 1. Lock the data folder, read the identity of the node, and replay the journal. A node with an empty folder founds a
+//!    cluster or joins one.
 //! 2. Detect a folder that was restored from a backup, and do not use its votes (`rejoin`).
 //! 3. Take part in the metadata quorum and register. Partitions that this node led before get another leader, or this
 //!    node again in a leader epoch that began after the registration.
@@ -12,9 +12,11 @@ mod admin_file;
 mod empty_folder;
 mod entrance;
 mod folder;
+pub(crate) mod journal;
 pub(crate) mod port;
 mod rejoin;
 mod renewal;
+mod running;
 pub(crate) mod security;
 mod waiting;
 
@@ -67,7 +69,7 @@ use crate::upkeep::{self, Upkeep};
 use crate::view::{self, View};
 pub(crate) use admin_file::create_first_user;
 use folder::Owner;
-pub(crate) use folder::{Folder, found_cluster, mark_stopped};
+pub(crate) use folder::{Folder, found_cluster};
 use port::PeerPort;
 use rejoin::{History, Returned, Returning};
 pub(crate) use rejoin::{finish as finish_rejoining, newer as newer_metadata};
@@ -239,8 +241,12 @@ pub(crate) async fn enter(
         return Ok(None);
     };
     if lost != LostData::Nothing {
-        let (logs, dir, boot) = (folder.logs.clone(), dir.clone(), process.boot.clone());
-        blocking(process, move || folder::mark_running(&logs, &dir, &boot)).await?;
+        let (disk, dir, boot) = (logs.disk.clone(), dir.clone(), process.boot.clone());
+        let journal = folder.journal.clone();
+        blocking(process, move || {
+            journal::loss_is_known(&journal, &*disk, &dir, &boot)
+        })
+        .await?;
     }
     if !is_compared && let Some(controller) = cluster.find_contradiction().await? {
         let own = cluster.controller.end_offset();
@@ -449,6 +455,13 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         || folders::partitions_found(&*env.disk, dir, &image, node_id),
     );
     let flushed = flushed.map_err(io("read the list of partitions in", dir))?;
+    let has_records = |name: &str| {
+        let partition = folders::partition_of(&image, name);
+        partition.is_some_and(|(id, index)| flushed.contains(id, index))
+    };
+    if let Err(error) = folder.journal.free_replayed(has_records) {
+        tracing::warn!(event = "journal_not_prepared", %error, "the replayed files of the journal cannot be freed: the next pass tries again");
+    }
     let (work, folders) = mpsc::channel();
     let (host, receivers) = HostState::new(
         cluster.clone(),
@@ -457,7 +470,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         metrics.clone(),
         runtime,
         work.clone(),
-        flushed,
+        (flushed, folder.journal.clone()),
     );
     let state = Arc::new(BrokerState {
         coordinators: CoordinatorState::new(host),

@@ -164,7 +164,7 @@ fn close_partition(
     topic: &Arc<TopicImage>,
     partition: &Arc<Partition>,
 ) -> bool {
-    partition.leave();
+    partition.leave(&state.journal);
     state.partitions.forget(partition);
     let is_retired = retire_partition(state, topic, partition.index);
     notify_coordinator(state, partition);
@@ -283,7 +283,7 @@ fn remove(state: &Arc<HostState>, image: &MetadataImage, id: Uuid) {
         state.metrics.forget_topic(&hosted.name);
         state.flushed.forget(id, hosted.partitions().len());
         for partition in hosted.partitions() {
-            partition.leave();
+            partition.leave(&state.journal);
         }
     }
     if let (Some(topic), Some(observer)) = (image.deleted_topic(id), state.observer.get()) {

@@ -11,6 +11,7 @@ use dlog_controller::{Controller, Start, Transport, VoterId};
 use dlog_env::Env;
 use dlog_metadata::record::{BrokerLife, ENCODING_VERSION, PartitionState};
 use dlog_metadata::{MetadataImage, MetadataRecord};
+use dlog_storage::{Journal, JournalOptions};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use uuid::Uuid;
@@ -155,6 +156,7 @@ pub(crate) async fn coordinators(config: BrokerConfig) -> Arc<CoordinatorState> 
     let logs = env.for_logs(1);
     let flushed =
         FlushedPartitions::open(&logs.disk, &config.data_dir, |_, _| true, || Ok(Vec::new()));
+    let (journal, _) = Journal::open(&logs, &config.data_dir, JournalOptions::default()).unwrap();
     let metrics = Metrics::new((env.clock)(), |_| true);
     let (host, _) = HostState::new(
         cluster,
@@ -163,7 +165,7 @@ pub(crate) async fn coordinators(config: BrokerConfig) -> Arc<CoordinatorState> 
         Arc::new(metrics),
         Handle::current(),
         mpsc::channel().0,
-        flushed.unwrap(),
+        (flushed.unwrap(), Arc::new(journal)),
     );
     CoordinatorState::new(host)
 }

@@ -47,6 +47,12 @@ const SECURED: &[(&str, &str)] = &[
     ("super.users", "User:admin"),
 ];
 
+/// Sizes of the journal, of which each start chooses one. Small ones fill up within a run, and have small limits for an entry.
+const JOURNAL_BYTES: [u64; 5] = [0, 32 << 10, 128 << 10, 512 << 10, 2 << 20];
+
+/// Rates of flushes from which on a journal is used.
+const JOURNAL_FLUSHES_PER_SECOND: [u64; 3] = [0, 0, 20];
+
 /// The port that clients connect to.
 const PORT: u16 = 9092;
 
@@ -180,7 +186,17 @@ impl Machine {
             stores: self.bucket.as_ref().map_or(Stores::Real, |it| it.stores()),
             boot: self.boots.to_string().into(),
         };
-        let (config, recover) = (self.config(), self.recover.clone());
+        let (mut config, recover) = (self.config(), self.recover.clone());
+        for (name, values) in [
+            ("dlog.journal.bytes", &JOURNAL_BYTES[..]),
+            (
+                "dlog.journal.min.flushes.per.second",
+                &JOURNAL_FLUSHES_PER_SECOND,
+            ),
+        ] {
+            let value = values[self.random.index(values.len())];
+            config.settings.insert(name.to_owned(), value.to_string());
+        }
         let process = Process::begin(self.now_ms())?;
         let server: Arc<Mutex<Option<Result<Broker, String>>>> = Arc::default();
         let place = Arc::clone(&server);

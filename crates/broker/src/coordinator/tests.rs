@@ -135,7 +135,7 @@ async fn a_deposed_coordinator_writes_nothing_and_the_next_one_knows_what_it_ack
 async fn a_partition_that_moves_away_takes_its_coordinator_along() {
     let server = Server::start().await;
     let shard = server.shard().await;
-    server.partition.leave();
+    server.partition.leave(&server.state.journal);
     super::partition_changed(server.state(), &server.partition);
     assert!(server.state().groups.here().is_empty(), "it is over");
     assert_eq!(committed(&shard), Err(GroupError::NotCoordinator));

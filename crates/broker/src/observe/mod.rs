@@ -14,6 +14,7 @@ mod cluster;
 mod coordinators;
 mod copies;
 mod details;
+mod journal;
 pub mod lag;
 mod node;
 pub mod offline;

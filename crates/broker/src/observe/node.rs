@@ -197,6 +197,7 @@ impl Collector for NodeCollector {
         encode_clients(encoder, &state)?;
         self.coordinators.encode(encoder, &state)?;
         encode_disk(encoder, &state)?;
+        super::journal::encode(encoder, &state.journal.figures())?;
         super::copies::encode(encoder, &state)?;
         self.cluster.encode(encoder, &state)
     }

@@ -1,4 +1,4 @@
-//! The data folder: its lock, its owner, and the mark of a running server.
+//! The data folder: its lock, its owner, and its journal.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,22 +8,17 @@ use dlog_controller::{Start, VoterId};
 use dlog_env::Env;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_metadata::{MetadataImage, MetadataRecord, before_raft};
-use dlog_storage::disk::{self, DirLock};
-use dlog_storage::{LogEnv, lock_dir};
+use dlog_storage::disk::DirLock;
+use dlog_storage::{Journal, LogEnv, lock_dir};
 
 use super::security::first_image;
-use super::{empty_folder, io, log_limits, rejoin};
+use super::{empty_folder, io, journal, log_limits, rejoin};
 use crate::config::BrokerConfig;
 use crate::error::{BrokerError, Result};
 use crate::guard;
 use crate::identity::{self, Identity};
 use crate::metrics::Metrics;
 use crate::partitions::folders;
-use crate::state::BrokerState;
-
-/// File that exists while a server runs, and after a stop that was not in order. It names the boot of the machine, so
-/// the next start can tell whether the power was lost since.
-const RUNNING_FILE: &str = "running";
 
 /// A locked data folder with its owner.
 pub(crate) struct Folder {
@@ -33,6 +28,7 @@ pub(crate) struct Folder {
     /// The largest number of connections that the limit of open files allows.
     pub(super) most_connections: u32,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) journal: Arc<Journal>,
     pub(super) lost: LostData,
     pub(super) lock: Box<dyn DirLock>,
     pub(super) owner: Owner,
@@ -47,7 +43,7 @@ pub(super) enum Owner {
 }
 
 impl Folder {
-    /// Locks the data folder, and determines its owner. Waits for the disk.
+    /// Locks the data folder, determines its owner, and replays its journal. Waits for the disk.
     pub(crate) fn open(
         process: &Env,
         config: BrokerConfig,
@@ -67,13 +63,14 @@ impl Folder {
         logs.flusher.observe(flush_metrics);
         let peer = peer.unwrap_or_default();
         let owner = find_owner(process, &logs, &config, peer, may_be_unmounted)?;
-        let lost = mark_started(process, &logs, &dir)?;
+        let (journal, lost) = journal::start(&logs, &dir, &process.boot, &values.upkeep)?;
         Ok(Self {
             process: process.clone(),
             logs,
             config,
             most_connections,
             metrics,
+            journal: Arc::new(journal),
             lost,
             lock,
             owner,
@@ -165,73 +162,4 @@ pub(crate) fn found_cluster(
     Ok(dlog_controller::found_quorum(
         logs, raft, voter, address, &image, None,
     )?)
-}
-
-/// Marks the folder as in use, and returns the loss that the last server may have had. After a loss the old mark stays
-/// until the cluster knows of the loss ([`mark_running`]), so that an interrupted start does not hide it from the next one.
-fn mark_started(process: &Env, logs: &LogEnv, dir: &Path) -> Result<LostData> {
-    let path = dir.join(RUNNING_FILE);
-    let before = match disk::read_file(&*logs.disk, &path, 1 << 10) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-        read => Some(read.map_err(io("read", &path))?),
-    };
-    let boot = process.boot.as_bytes();
-    if before.as_deref() == Some(boot) {
-        return Ok(LostData::Nothing);
-    }
-    if before.is_some() {
-        return Ok(LostData::Unflushed);
-    }
-    mark_running(logs, dir, &process.boot)?;
-    Ok(LostData::Nothing)
-}
-
-/// Notes that the server runs on this boot of the machine.
-pub(super) fn mark_running(logs: &LogEnv, dir: &Path, boot: &str) -> Result<()> {
-    let path = dir.join(RUNNING_FILE);
-    disk::replace_file(&*logs.disk, &path, boot.as_bytes()).map_err(io("write", &path))
-}
-
-/// Removes the mark after a stop in order: all acknowledged records are on the disk.
-pub(crate) fn mark_stopped(state: &BrokerState) {
-    let path = state.config.data_dir.join(RUNNING_FILE);
-    if let Err(error) = state.env.disk.remove_file(&path) {
-        tracing::debug!(%error, "the mark of a running server cannot be removed: the next start treats this stop as a crash");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may fail that way")]
-
-    use dlog_storage::disk::SimDisk;
-
-    use super::*;
-
-    #[test]
-    fn lost_power_is_not_forgotten_before_the_cluster_knows_of_it() {
-        let dir = Path::new("/data");
-        let disk = SimDisk::new();
-        let start = |boot: &str| {
-            let process = Env {
-                boot: boot.into(),
-                disk: Arc::new(disk.clone()),
-                ..Env::real()
-            };
-            let logs = process.for_logs(1);
-            logs.disk.create_dir_all(dir).unwrap();
-            (mark_started(&process, &logs, dir).unwrap(), logs)
-        };
-        assert_eq!(start("first").0, LostData::Nothing);
-        assert_eq!(start("first").0, LostData::Nothing, "it was only killed");
-        assert_eq!(start("second").0, LostData::Unflushed);
-        let (lost, logs) = start("second");
-        assert_eq!(
-            lost,
-            LostData::Unflushed,
-            "the cluster does not know of it yet"
-        );
-        mark_running(&logs, dir, "second").unwrap();
-        assert_eq!(start("second").0, LostData::Nothing);
-    }
 }

@@ -37,6 +37,12 @@ fn parse_folder_name(name: &str) -> Option<(&str, i32)> {
     Some((topic, index))
 }
 
+/// The topic id and the index of the partition that a folder is named after.
+pub(crate) fn partition_of(image: &MetadataImage, folder: &str) -> Option<(Uuid, i32)> {
+    let (topic, index) = parse_folder_name(folder)?;
+    Some((image.topic(topic)?.id, index))
+}
+
 /// Name of a folder that is no longer used: `<topic>-<index>.<topic id>-<ending>`.
 fn retired_name(topic: &str, index: i32, id: Uuid, ending: &str) -> String {
     let kept: String = topic.chars().take(MAX_KEPT_NAME).collect();

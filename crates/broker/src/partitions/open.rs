@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_storage::disk::{self, OpenMode};
-use dlog_storage::{History, Log, LogConfig, LogEnv, NoteFirstFlush, StorageError};
+use dlog_storage::{History, Journal, Log, LogConfig, LogEnv, NoteFirstFlush, StorageError};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -45,6 +45,7 @@ pub(crate) struct Opener<'a> {
     pub(crate) data_dir: &'a Path,
     pub(crate) metrics: &'a Metrics,
     pub(crate) flushed: &'a Arc<FlushedPartitions>,
+    pub(crate) journal: &'a Journal,
     pub(crate) agendas: &'a Arc<Agendas>,
     pub(crate) alerts: &'a PartitionAlerts,
     /// The metadata, which tell the owner of a folder that is in the way.
@@ -98,7 +99,7 @@ impl Opener<'_> {
     ) -> Result<Arc<Log>, Unopened> {
         let history = self.claim_folder(dir, topic, index)?;
         // The storage engine logs the result of the recovery.
-        let (log, _) = Log::open_known(self.env, dir, config, &history)?;
+        let (log, _) = self.journal.open_log(dir, config, &history)?;
         Ok(log)
     }
 

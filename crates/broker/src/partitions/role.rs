@@ -16,7 +16,7 @@ use arc_swap::{ArcSwap, Guard};
 use dlog_metadata::MetadataImage;
 use dlog_replication::{IsrChange, Leadership, NodeId, PartitionState, ReplicaRole};
 use dlog_storage::record::RecordError;
-use dlog_storage::{FlushPolicy, Log, Role, StorageError};
+use dlog_storage::{FlushPolicy, Journal, Log, Role, StorageError};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
@@ -349,7 +349,7 @@ impl Partition {
     }
 
     /// Closes a partition that this node no longer has. Its records are not needed, so nothing is flushed.
-    pub(crate) fn leave(&self) {
+    pub(crate) fn leave(&self, journal: &Journal) {
         let _changing = self.roles.changing.lock();
         self.change_role_state(RoleState::Nothing);
         // Otherwise its coordinator would continue.
@@ -358,6 +358,7 @@ impl Partition {
         if let Ok(log) = self.log() {
             log.abandon();
         }
+        journal.discard_log(&self.dir);
         self.roles.followers.wake(self.key());
         self.wake();
     }

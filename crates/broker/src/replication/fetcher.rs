@@ -412,17 +412,35 @@ impl Fetcher {
         self.pause = FIRST_RETRY_PAUSE;
         let next = self.session.1.checked_add(1).unwrap_or(1);
         self.session = (response.session_id, next);
-        let mut bytes = 0;
+        let mut partitions = Vec::new();
         for topic in response.responses {
-            for data in topic.partitions {
-                bytes += data.records.as_ref().map_or(0, |records| records.len());
-                self.handle_partition((topic.topic_id, data.partition_index), data);
-                if bytes >= BYTES_BEFORE_YIELD {
-                    bytes = 0;
-                    tokio::task::yield_now().await;
-                }
-            }
+            partitions.extend(
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(|data| (topic.topic_id, data)),
+            );
         }
+        let mut partitions = partitions.into_iter();
+        while self.handle_some(&mut partitions) {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Handles partitions of an answer; their appends share a frame of the journal. Returns whether it has stopped to let other
+    /// tasks run.
+    fn handle_some(
+        &mut self,
+        partitions: &mut impl Iterator<Item = (Uuid, PartitionData)>,
+    ) -> bool {
+        let journal = self.state.journal.clone();
+        let _deferred = journal.defer_commit();
+        let mut bytes = 0;
+        partitions.any(|(topic_id, data)| {
+            bytes += data.records.as_ref().map_or(0, |records| records.len());
+            self.handle_partition((topic_id, data.partition_index), data);
+            bytes >= BYTES_BEFORE_YIELD
+        })
     }
 
     fn handle_partition(&mut self, key: PartitionKey, mut data: PartitionData) {

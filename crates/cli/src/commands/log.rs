@@ -4,6 +4,7 @@
 //! that a process has open. Exit code 1 means that damage was found.
 
 mod dump;
+mod journal;
 mod maintain;
 pub(super) mod render;
 mod salvage;
@@ -43,6 +44,8 @@ enum LogCommand {
     RepairIndex(RepairIndexArgs),
     /// Rewrite the segments of the original format (v1) as Kafka record batches (v2)
     Convert(ConvertArgs),
+    /// Write the records of a data folder's journal into its logs, and empty it: before a downgrade after a crash
+    Replay(ReplayArgs),
 }
 
 #[derive(Debug, Args)]
@@ -124,6 +127,15 @@ struct ConvertArgs {
     json: bool,
 }
 
+#[derive(Debug, Args)]
+struct ReplayArgs {
+    /// A data folder; no process may have it open. A server replays the journal by itself when it starts
+    dir: PathBuf,
+    /// One JSON object
+    #[arg(long)]
+    json: bool,
+}
+
 /// Runs `dlog log …`.
 ///
 /// # Errors
@@ -137,6 +149,7 @@ pub fn run(args: &LogArgs) -> Result<ExitCode> {
         LogCommand::Salvage(args) => salvage::run(args, &mut out),
         LogCommand::RepairIndex(args) => maintain::repair_index(args, &mut out),
         LogCommand::Convert(args) => maintain::convert(args, &mut out),
+        LogCommand::Replay(args) => journal::replay(args, &mut out),
     };
     let sound = result?;
     out.flush()?;

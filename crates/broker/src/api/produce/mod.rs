@@ -118,6 +118,7 @@ fn append(
     let mut replica_timeout = ReplicaTimeout::new(timeout);
     let mut throttle = Duration::ZERO;
     let mut responses = Vec::with_capacity(request.topic_data.len());
+    let deferred = ctx.state.journal.defer_commit();
     for (at, topic) in request.topic_data.into_iter().enumerate() {
         let mut appending = Appending {
             ctx,
@@ -131,6 +132,7 @@ fn append(
         };
         responses.push(appending.topic(topic, refusals));
     }
+    drop(deferred);
     throttle = throttle.max(ctx.charge(Traffic::Produced, raw.body.len()));
     // Send the reply at once and delay the client's next request instead (KIP-219).
     ctx.connection.mute(throttle);

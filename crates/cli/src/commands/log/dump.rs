@@ -23,6 +23,7 @@ pub(super) fn run(args: &DumpArgs, out: &mut impl Write) -> Result<bool> {
         "{} has no segment files (….log): give a log's folder, such as orders-0, or one segment file",
         args.path.display()
     );
+    super::journal::warn_of_unreplayed(std::slice::from_ref(&args.path));
     let mut dump = Dump {
         args,
         out,

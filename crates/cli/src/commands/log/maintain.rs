@@ -7,11 +7,13 @@ use dlog_storage::StorageError;
 use dlog_storage::offline::{self, ConvertReport};
 use serde_json::json;
 
+use super::journal::{Unfit, replay_before_change};
 use super::{ConvertArgs, RepairIndexArgs, logs_at, progress_bar, render};
 
 /// Rebuilds the indexes. Returns whether every log was sound.
 pub(super) fn repair_index(args: &RepairIndexArgs, out: &mut impl Write) -> Result<bool> {
     let logs = logs_at(&args.dir)?;
+    replay_before_change(&logs, Unfit::Refuse)?;
     let bar = progress_bar(&logs)?;
     let (mut segments, mut damaged) = (0, Vec::new());
     for log in &logs {
@@ -39,6 +41,7 @@ pub(super) fn repair_index(args: &RepairIndexArgs, out: &mut impl Write) -> Resu
 /// Rewrites v1 segments. Returns whether every log was sound.
 pub(super) fn convert(args: &ConvertArgs, out: &mut impl Write) -> Result<bool> {
     let logs = logs_at(&args.dir)?;
+    replay_before_change(&logs, Unfit::Refuse)?;
     let bar = progress_bar(&logs)?;
     let (mut sum, mut damaged) = (ConvertReport::default(), Vec::new());
     for log in &logs {

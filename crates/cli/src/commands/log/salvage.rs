@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use dlog_storage::offline::{self, Behind, DumpedFrame, Loss, Mended};
 use serde_json::{Value, json};
 
+use super::journal::{self, Unfit};
 use super::{SalvageArgs, dump, logs_at, progress_bar, render};
 use crate::commands::consume::print::{Format, Printer, Template};
 use crate::commands::remote::{self, now_ms};
@@ -56,6 +57,11 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
         if !is_sound {
             lost_metadata = Some(log);
         }
+    }
+    if mends {
+        journal::replay_before_change(&logs, Unfit::Salvage)?;
+    } else {
+        journal::warn_of_unreplayed(&logs);
     }
     let bar = progress_bar(&logs)?;
     let mut damaged = false;

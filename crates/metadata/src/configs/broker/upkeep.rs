@@ -30,6 +30,13 @@ settings! {
     /// Threads that flush to the disk. Each has one flush under way at a time.
     flusher_threads: u16 = ("flusher.threads", Some("64"), Between(1, 1024), ReadOnly);
 
+    /// Limit of the journal, which makes small appends to many partitions durable with one sync, in bytes. It takes at most a
+    /// fiftieth of the disk, and grows only as needed. 0 turns it off.
+    dlog_journal_bytes: u64 = ("dlog.journal.bytes", Some("1073741824"), Between(0, 1 << 40), ReadOnly);
+
+    /// The journal is created when partitions flush small appends more often than this in a second.
+    dlog_journal_min_flushes_per_second: u64 = ("dlog.journal.min.flushes.per.second", Some("100"), AtLeast(0), ReadOnly);
+
     /// Bytes per second that all compaction threads together may read and write while clients produce or fetch. The
     /// limit rises if compacted topics grow too fast for it. It does not apply while no client produces or fetches, or
     /// while the disk is nearly full.

@@ -1,0 +1,199 @@
+//! The journal of the data folder, with its guard: at the start and the stop of a server, and for offline tools.
+//!
+//! *The cluster learns of a damaged journal before its files are set aside, so an interrupted start finds the damage again.*
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dlog_controller::elections::LostData;
+use dlog_metadata::configs::broker::UpkeepValues;
+use dlog_storage::disk::Disk;
+use dlog_storage::{Journal, JournalOptions, LogEnv, ReplayReport};
+
+use super::running::{self, Mark};
+use crate::error::{BrokerError, Result};
+
+/// Replays the journal and marks the folder as in use. Returns the loss that the last server may have had. After a loss the old
+/// mark stays until [`loss_is_known`], so that an interrupted start does not hide the loss from the next one.
+pub(super) fn start(
+    logs: &LogEnv,
+    dir: &Path,
+    boot: &str,
+    settings: &UpkeepValues,
+) -> Result<(Journal, LostData)> {
+    let mut options = JournalOptions::default();
+    options.max_bytes = settings.dlog_journal_bytes;
+    options.min_flushes_per_second = settings.dlog_journal_min_flushes_per_second;
+    let before = Mark::read(&*logs.disk, dir)?;
+    let guard = Mark {
+        boot: boot.to_owned(),
+        is_guard: true,
+    };
+    let (disk, data_dir) = (logs.disk.clone(), dir.to_path_buf());
+    let write_guard = Box::new(move || guard.write(&*disk, &data_dir));
+    let (last_use, began) = (running::last_use(before.as_ref()), logs.threads.now());
+    let (journal, report) = Journal::open_guarded(logs, dir, options, last_use, write_guard)?;
+    if report.files > 0 {
+        let took_ms = logs.threads.now().saturating_sub(began).as_millis() as u64;
+        tracing::info!(
+            event = "journal_replayed",
+            files = report.files,
+            bytes = report.bytes,
+            took_ms,
+            "the journal was replayed"
+        );
+    }
+    if before.is_none() {
+        mark_running(&journal, &*logs.disk, dir, boot)?;
+    }
+    let Some(damage) = report.damage else {
+        return Ok((journal, running::lost_since(before.as_ref(), boot)));
+    };
+    tracing::error!(
+        event = "records_may_be_missing",
+        %damage,
+        "the journal is damaged, so acknowledged records may be missing on this node. Other replicas have them, if there are any. See the runbook \"The journal is damaged\""
+    );
+    // `Unflushed` would spare the topics that acknowledge after a flush.
+    Ok((journal, LostData::RolledBack))
+}
+
+/// Removes the traces of a loss after the node has registered with it.
+pub(super) fn loss_is_known(
+    journal: &Journal,
+    disk: &dyn Disk,
+    dir: &Path,
+    boot: &str,
+) -> Result<()> {
+    // This comes first: with a new guard, the next start would replay entries that an old release has ignored.
+    journal.accept_loss()?;
+    mark_running(journal, disk, dir, boot)
+}
+
+fn mark_running(journal: &Journal, disk: &dyn Disk, dir: &Path, boot: &str) -> Result<()> {
+    let mark = Mark {
+        boot: boot.to_owned(),
+        is_guard: journal.lists_files(),
+    };
+    Ok(mark.write(disk, dir)?)
+}
+
+/// Empties the journal and removes the mark, after all logs were closed. Both stay while an offline partition has entries.
+pub(crate) fn stop(journal: &Journal, disk: &dyn Disk, dir: &Path) -> Result<()> {
+    if !journal.close()? {
+        tracing::warn!(
+            event = "journal_kept",
+            partitions = journal.unreplayed_logs().len(),
+            "the journal has records of offline partitions: the next start replays it"
+        );
+    } else if let Err(error) = Mark::remove(disk, dir) {
+        tracing::debug!(%error, "the mark of a running server cannot be removed: the next start treats this stop as a crash");
+    }
+    Ok(())
+}
+
+/// The replayed journal of a data folder in which no server runs. The folder is locked while this exists.
+#[derive(Debug)]
+pub struct OfflineJournal {
+    /// The journal. It takes no entries.
+    pub journal: Journal,
+    /// The result of its replay.
+    pub report: ReplayReport,
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+}
+
+impl OfflineJournal {
+    /// Locks the data folder, and replays its journal.
+    ///
+    /// # Errors
+    /// When a server runs, the journal is damaged, or a file cannot be read.
+    pub fn open(dir: &Path) -> Result<Self> {
+        let logs = LogEnv::real();
+        let mut options = JournalOptions::default();
+        options.max_bytes = 0;
+        let last_use = running::last_use(Mark::read(&*logs.disk, dir)?.as_ref());
+        let (journal, report) =
+            Journal::open_guarded(&logs, dir, options, last_use, Box::new(|| Ok(())))?;
+        if let Some(damage) = report.damage {
+            return Err(BrokerError::JournalDamaged { damage });
+        }
+        Ok(Self {
+            journal,
+            report,
+            disk: logs.disk,
+            dir: dir.to_path_buf(),
+        })
+    }
+
+    /// Empties the journal and removes the guard, so that releases without a journal start. Returns `false` if both stay, because
+    /// a log could not be replayed.
+    ///
+    /// # Errors
+    /// When a file cannot be written.
+    pub fn close(self) -> Result<bool> {
+        let is_empty = self.journal.close()?;
+        if let Some(mark) =
+            Mark::read(&*self.disk, &self.dir)?.filter(|mark| is_empty && mark.is_guard)
+        {
+            // The boot stays: the next server still has to learn of a power loss.
+            let is_guard = false;
+            Mark { is_guard, ..mark }.write(&*self.disk, &self.dir)?;
+        }
+        Ok(is_empty)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_env::Env;
+    use dlog_metadata::configs::StaticConfigs;
+    use dlog_metadata::configs::broker::BrokerValues;
+    use dlog_storage::disk::SimDisk;
+
+    use super::*;
+
+    const DIR: &str = "/data";
+
+    fn start_on(disk: &SimDisk, boot: &str) -> (Journal, LostData) {
+        let process = Env {
+            disk: Arc::new(disk.clone()),
+            ..Env::real()
+        };
+        let settings = BrokerValues::given(&StaticConfigs::default()).upkeep;
+        start(&process.for_logs(1), Path::new(DIR), boot, &settings).unwrap()
+    }
+
+    #[test]
+    fn lost_power_is_not_forgotten_before_the_cluster_knows_of_it() {
+        let disk = SimDisk::new();
+        assert_eq!(start_on(&disk, "first").1, LostData::Nothing);
+        assert_eq!(
+            start_on(&disk, "first").1,
+            LostData::Nothing,
+            "it was only killed"
+        );
+        assert_eq!(start_on(&disk, "second").1, LostData::Unflushed);
+        let (journal, lost) = start_on(&disk, "second");
+        assert_eq!(
+            lost,
+            LostData::Unflushed,
+            "the cluster does not know of it yet"
+        );
+        loss_is_known(&journal, &disk, Path::new(DIR), "second").unwrap();
+        assert_eq!(start_on(&disk, "second").1, LostData::Nothing);
+    }
+
+    #[test]
+    fn a_missing_journal_is_not_forgotten_before_the_cluster_knows_of_it() {
+        let (disk, dir) = (SimDisk::new(), Path::new(DIR));
+        disk.create_dir_all(dir).unwrap();
+        let (boot, is_guard) = ("first".to_owned(), true);
+        Mark { boot, is_guard }.write(&disk, dir).unwrap();
+        assert_eq!(start_on(&disk, "first").1, LostData::RolledBack);
+        let (journal, lost) = start_on(&disk, "first");
+        assert_eq!(lost, LostData::RolledBack);
+        loss_is_known(&journal, &disk, dir, "first").unwrap();
+        assert_eq!(start_on(&disk.power_loss(1), "first").1, LostData::Nothing);
+    }
+}
