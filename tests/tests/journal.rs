@@ -24,7 +24,11 @@ const SETTINGS: [(&str, &str); 2] = [
 
 fn start(data: &Path) -> Server {
     let with = |options: ServerOptions, (name, value)| options.set(name, value);
-    SETTINGS.into_iter().fold(ServerOptions::new(data), with).start().unwrap()
+    SETTINGS
+        .into_iter()
+        .fold(ServerOptions::new(data), with)
+        .start()
+        .unwrap()
 }
 
 fn segment(data: &Path, partition: i32) -> PathBuf {
@@ -44,10 +48,15 @@ fn value(round: usize) -> Vec<u8> {
 fn produce(connection: &mut Connection, partitions: i32, round: usize) {
     let mut request = produce_request(TOPIC, 0, plain_batch(&[value(round)]).unwrap(), -1);
     let data = &mut request.topic_data[0].partition_data;
-    *data = (0..partitions).map(|index| data[0].clone().with_index(index)).collect();
+    *data = (0..partitions)
+        .map(|index| data[0].clone().with_index(index))
+        .collect();
     let response = connection.call(9, &request).unwrap();
     let results = &response.responses[0].partition_responses;
-    assert!(results.iter().all(|result| result.error_code == 0), "{results:?}");
+    assert!(
+        results.iter().all(|result| result.error_code == 0),
+        "{results:?}"
+    );
 }
 
 /// Kills a server after a request that only the journal has synced, and removes that request from the segments, as a power loss
@@ -68,7 +77,10 @@ fn lose_power(data: &Path) -> usize {
     server.kill().unwrap();
     let batch_bytes = plain_batch(&[value(0)]).unwrap().len();
     for partition in 0..PARTITIONS {
-        shorten(&segment(data, partition), ((rounds - 1) * batch_bytes) as u64);
+        shorten(
+            &segment(data, partition),
+            ((rounds - 1) * batch_bytes) as u64,
+        );
     }
     rounds
 }
@@ -86,14 +98,23 @@ fn is_guarded(data: &Path) -> bool {
 
 fn journal_files(data: &Path) -> Vec<String> {
     let files = fs::read_dir(data.join("journal")).unwrap();
-    files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
+    files
+        .map(|file| file.unwrap().file_name().into_string().unwrap())
+        .collect()
 }
 
 /// Runs `dlog log`. Returns whether it has succeeded, and all that it has printed.
 fn log_command(args: &[&str], path: &Path) -> (bool, String) {
     let mut command = Command::new(binary().unwrap());
-    let Output { status, stdout, stderr } = command.arg("log").args(args).arg(path).output().unwrap();
-    (status.success(), String::from_utf8([stdout, stderr].concat()).unwrap())
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = command.arg("log").args(args).arg(path).output().unwrap();
+    (
+        status.success(),
+        String::from_utf8([stdout, stderr].concat()).unwrap(),
+    )
 }
 
 #[test]
@@ -103,7 +124,10 @@ fn a_start_replays_the_journal_and_an_orderly_stop_empties_it() {
     let rounds = lose_power(&data);
     assert!(is_guarded(&data));
     // Also a server without a journal of its own.
-    let server = ServerOptions::new(&data).set("dlog.journal.bytes", 0).start().unwrap();
+    let server = ServerOptions::new(&data)
+        .set("dlog.journal.bytes", 0)
+        .start()
+        .unwrap();
     (0..PARTITIONS).for_each(|partition| assert_has(server.kafka, partition, rounds));
     assert_eq!(server.metric("dlog_journal_damaged").unwrap(), 0.0);
     assert_eq!(server.metric("dlog_journal_bytes").unwrap(), 0.0);
@@ -117,7 +141,10 @@ fn a_start_replays_the_journal_and_an_orderly_stop_empties_it() {
     })
     .unwrap();
     let (has_replayed, text) = log_command(&["replay"], &data);
-    assert!(!has_replayed && text.contains("in use by another process"), "{text}");
+    assert!(
+        !has_replayed && text.contains("in use by another process"),
+        "{text}"
+    );
     server.stop().unwrap();
     assert_eq!(journal_files(&data), ["state"]);
     assert!(!data.join("running").exists());
@@ -144,7 +171,10 @@ fn the_replay_command_prepares_a_folder_for_an_old_release() {
         assert!(text.contains("dlog log replay"), "{text}");
     }
     let (has_replayed, text) = log_command(&["replay"], &data);
-    assert!(has_replayed && text.contains("the journal is empty"), "{text}");
+    assert!(
+        has_replayed && text.contains("the journal is empty"),
+        "{text}"
+    );
     assert!(!is_guarded(&data) && data.join("running").exists());
     assert_eq!(journal_files(&data), ["state"]);
     let (is_sound, text) = log_command(&["verify"], &data);
@@ -162,7 +192,10 @@ fn a_missing_journal_is_reported_once_and_the_server_goes_on() {
     fs::remove_dir_all(data.join("journal")).unwrap();
     for tool in ["replay", "repair-index"] {
         let (has_succeeded, text) = log_command(&[tool], &data);
-        assert!(!has_succeeded && text.contains("the journal is damaged"), "{text}");
+        assert!(
+            !has_succeeded && text.contains("the journal is damaged"),
+            "{text}"
+        );
     }
     let server = start(&data);
     assert_eq!(server.metric("dlog_journal_damaged").unwrap(), 1.0);
@@ -190,10 +223,15 @@ fn a_shortened_segment_is_offline_and_holds_its_entries_until_they_are_salvaged(
     let partition = data.join("wide-0");
     let (has_succeeded, text) = log_command(&["salvage", "--skip"], &partition);
     assert!(has_succeeded && !is_guarded(&data), "{text}");
-    let mut files = fs::read_dir(&partition).unwrap().map(|file| file.unwrap().path());
+    let mut files = fs::read_dir(&partition)
+        .unwrap()
+        .map(|file| file.unwrap().path());
     let file = files.find(|path| path.extension().is_some_and(|end| end == "salvage"));
     let (_, records) = log_command(&["salvage"], &file.unwrap());
-    assert!(records.contains(&format!("round {:05}", rounds - 1)), "{records}");
+    assert!(
+        records.contains(&format!("round {:05}", rounds - 1)),
+        "{records}"
+    );
     assert_eq!(start(&data).metric("dlog_offline_partitions").unwrap(), 0.0);
 }
 
@@ -227,7 +265,12 @@ fn a_leader_that_has_lost_its_journal_gets_the_records_from_its_followers() {
     (0..3).for_each(|node| cluster.launch(node).unwrap());
     cluster.until_ready().unwrap();
     cluster.until_whole().unwrap();
-    assert!(cluster.log(first).unwrap().contains("the journal is damaged"));
+    assert!(
+        cluster
+            .log(first)
+            .unwrap()
+            .contains("the journal is damaged")
+    );
     let has_all = || {
         let mut connection = Connection::open(cluster.address(leader(&cluster))).ok()?;
         (read_all(&mut connection, TOPIC, 0).ok()?.len() == rounds).then_some(())
@@ -235,5 +278,8 @@ fn a_leader_that_has_lost_its_journal_gets_the_records_from_its_followers() {
     wait_for("all records", has_all).unwrap();
     cluster.stop().unwrap();
     let batch_bytes = plain_batch(&[value(0)]).unwrap().len();
-    assert_eq!(fs::read(segment(&data, 0)).unwrap().len(), rounds * batch_bytes);
+    assert_eq!(
+        fs::read(segment(&data, 0)).unwrap().len(),
+        rounds * batch_bytes
+    );
 }

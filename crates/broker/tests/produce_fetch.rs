@@ -364,6 +364,69 @@ async fn all_offending_records_of_a_batch_are_named() {
     assert_eq!(produce(&mut client, &[(true, now)]).await, (0, vec![]));
 }
 
+/// The records in an answer, with their partitions.
+fn records_by_partition(response: &FetchResponse) -> Vec<(i32, String)> {
+    let partitions = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions);
+    let found = partitions.flat_map(|partition| {
+        let found = records(partition.records.clone().unwrap_or_default());
+        found
+            .into_iter()
+            .map(|(_, value)| (partition.partition_index, value))
+    });
+    found.collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quiet_partition_of_a_session_is_read_as_soon_as_it_has_records() {
+    let server = start_with(|config| config.set("num.partitions", 20)).await;
+    let (mut consumer, mut producer) = (server.client().await, server.client().await);
+    let id = consumer.topic("t").await;
+    let mut request = fetch_request("t", id, 0, 0).with_session_epoch(0);
+    let partitions = &mut request.topics[0].partitions;
+    *partitions = (0..20)
+        .map(|index| partitions[0].clone().with_partition(index))
+        .collect();
+    let session_id = consumer.call(18, &request).await.session_id;
+    let mut epoch = 0;
+    let mut next = || {
+        epoch += 1;
+        let request = FetchRequest::default()
+            .with_max_wait_ms(1)
+            .with_min_bytes(1)
+            .with_max_bytes(1 << 20);
+        request
+            .with_session_id(session_id)
+            .with_session_epoch(epoch)
+    };
+    for index in 0..20 {
+        assert!(consumer.call(18, &next()).await.responses.is_empty());
+        // The record comes between two fetches, or while a fetch waits.
+        let response = if index % 3 < 2 {
+            producer.produce("t", index, batch(&["news"])).await;
+            consumer
+                .call(18, &next().with_max_wait_ms(index % 3 * 60_000))
+                .await
+        } else {
+            let waiting = consumer.send(18, &next().with_max_wait_ms(60_000)).await;
+            producer.produce("t", index, batch(&["news"])).await;
+            consumer.receive::<FetchRequest>(18, waiting).await
+        };
+        let expected = [(index, "news".to_owned())];
+        assert_eq!(records_by_partition(&response), expected);
+        let again = consumer.call(18, &next()).await;
+        assert_eq!(
+            records_by_partition(&again),
+            expected,
+            "the client has not moved on"
+        );
+        let moved = next().with_topics(fetch_request("t", id, index, 1).topics);
+        assert!(consumer.call(18, &moved).await.responses.is_empty());
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_incremental_session_carries_only_what_changed() {
     let server = start_with(|config| config.set("num.partitions", 3)).await;

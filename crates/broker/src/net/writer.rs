@@ -2,7 +2,7 @@
 //!
 //! Bytes in memory are sent with `sendmsg`, with `MSG_MORE` if a file range follows. File ranges are sent
 //! with `sendfile`. If a range is not in the page cache, a thread of the blocking pool sends it, so that no
-//! tokio worker waits for a disk.
+//! tokio worker waits for a disk. Small ranges are read into memory, so that many of them share one `sendmsg`.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -33,6 +33,10 @@ const GATHER_SLICES: usize = 64;
 
 /// Most bytes given to one `sendfile`.
 const SENDFILE_BYTES: usize = 512 << 10;
+
+/// A file range of at most this size is copied. That takes one system call, and `sendfile` takes four: two tests of the page
+/// cache, the bytes before the range, and the range.
+const COPIED_BYTES: usize = 16 << 10;
 
 /// One byte in each step of this size is tested to find out whether a file range is in the page cache.
 const PROBE_STEP: usize = 128 << 10;
@@ -140,7 +144,11 @@ struct ResponseWriter<'a> {
 
 impl ResponseWriter<'_> {
     async fn write_all(&mut self) -> Result<(), WriteError> {
-        while let Some(part) = self.parts.front() {
+        loop {
+            self.copy_small_ranges();
+            let Some(part) = self.parts.front() else {
+                return Ok(());
+            };
             let result = match part {
                 ReplyPart::Bytes(_) => self.send_bytes(),
                 ReplyPart::File {
@@ -160,7 +168,25 @@ impl ResponseWriter<'_> {
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+    }
+
+    /// Replaces the small, cached file ranges that the next `sendmsg` can take by their bytes.
+    fn copy_small_ranges(&mut self) {
+        for part in self.parts.iter_mut().take(GATHER_SLICES) {
+            let ReplyPart::File {
+                file,
+                position,
+                len,
+            } = part
+            else {
+                continue;
+            };
+            let descriptor = file.descriptor().filter(|_| *len <= COPIED_BYTES);
+            match descriptor.and_then(|descriptor| read_cached(descriptor, *position, *len)) {
+                Some(bytes) => *part = ReplyPart::Bytes(bytes),
+                None => return,
+            }
+        }
     }
 
     async fn wait_writable(&self) -> Result<(), WriteError> {
@@ -272,6 +298,14 @@ impl ResponseWriter<'_> {
             self.parts.pop_front();
         }
     }
+}
+
+/// The bytes of a range, if all of them can be read without waiting for the disk.
+fn read_cached(file: std::os::fd::BorrowedFd<'_>, position: u64, len: usize) -> Option<Bytes> {
+    let mut bytes = vec![0; len];
+    let mut buffers = [IoSliceMut::new(&mut bytes)];
+    let read = rustix::io::preadv2(file, &mut buffers, position, ReadWriteFlags::NOWAIT);
+    (read == Ok(len)).then(|| bytes.into())
 }
 
 /// How many bytes from `position` on can be sent without waiting for the disk.

@@ -273,6 +273,8 @@ impl Partition {
             min_insync,
         };
         self.roles.standing.store(Arc::new(standing));
+        // Fetches may have to be refused now.
+        self.wake();
     }
 
     /// Leads in the epoch of `now`, or continues to lead with its other changes. `own` is this node, and the epoch of
@@ -360,7 +362,6 @@ impl Partition {
         }
         journal.discard_log(&self.dir);
         self.roles.followers.wake(self.key());
-        self.wake();
     }
 
     fn change_role_state(&self, next: RoleState) {

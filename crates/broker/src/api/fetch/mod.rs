@@ -2,7 +2,7 @@
 //!
 //! A fetch that must wait joins the waiting list of each of its partitions and is woken by the next acknowledged append to any of
 //! them; nothing polls. The last stable offset moves only with these, or with the log start, which wakes too. `session` keeps
-//! incremental fetches (KIP-227), `nearest` finds the replica that a client should read from, `read` evaluates, `encode` writes
+//! incremental fetches (KIP-227), which read only the partitions that have changed. `nearest` finds the replica that a client should read from, `read` evaluates, `encode` writes
 //! the response without touching record bytes. Replicas fetch through `follower`.
 
 mod empty;
@@ -11,6 +11,7 @@ mod follower;
 mod nearest;
 mod read;
 mod session;
+mod session_partitions;
 
 use std::time::Duration;
 
@@ -35,7 +36,7 @@ use kafka_protocol::protocol::StrBytes;
 use nearest::Reader;
 use read::{Evaluation, FetchedPartition, Limits, Target};
 pub use session::FetchSessions;
-use session::Plan;
+use session::{Occasion, Plan};
 
 /// Versions from this one on name topics by id.
 const TOPIC_IDS: i16 = 13;
@@ -84,6 +85,8 @@ pub(crate) struct Wanted {
     last_fetched_epoch: i32,
     offset: i64,
     max_bytes: usize,
+    /// Its number in the client's session.
+    slot: Option<u64>,
 }
 
 /// Answers Fetch.
@@ -108,7 +111,7 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
         .fetches
         .asked(|| ctx.state.monotonic_ms(), positions);
     let mut waits = Waits::default();
-    let evaluation = evaluate(&request, ctx, targets, &mut waits).await;
+    let evaluation = evaluate(&request, ctx, &plan, targets, &mut waits).await;
     let sessions = &ctx.state.fetch_sessions;
     let mut answer = sessions.settle(plan, evaluation, ctx.state.monotonic_ms());
     let leaders = name_leaders(ctx, &mut answer.results);
@@ -140,7 +143,11 @@ fn plan(
         ctx.version >= TOPIC_IDS,
         wanted,
         &forgotten,
-        ctx.state.monotonic_ms(),
+        Occasion {
+            now_ms: ctx.state.monotonic_ms(),
+            image: rights.image(),
+            may_wait: request.max_wait_ms > 0 && request.min_bytes > 0,
+        },
     )?;
     let targets = match is_replica {
         true => refuse_replica(&rights, plan.wanted()),
@@ -149,8 +156,8 @@ fn plan(
     Ok((plan, targets))
 }
 
-/// Refuses the partitions of topics that the caller may not read. *Each fetch of a session asks again, because ACLs may have
-/// changed.*
+/// Refuses the partitions of topics that the caller may not read. *Each fetch of a session asks again for each partition
+/// that it reads, because ACLs may have changed.*
 fn find_readable(
     ctx: &Context,
     rights: &Rights<'_>,
@@ -210,17 +217,11 @@ fn replica_of(request: &FetchRequest, version: i16) -> i32 {
     }
 }
 
-async fn evaluate(
-    request: &FetchRequest,
-    ctx: &Context,
-    targets: Vec<Target>,
-    waits: &mut Waits,
-) -> Evaluation {
-    let allowance = ctx.fetch_allowance();
+fn limits(request: &FetchRequest, allowance: Option<usize>) -> Limits {
     let most = usize::try_from(request.max_bytes)
         .unwrap_or(0)
         .min(allowance.unwrap_or(0));
-    let limits = Limits {
+    Limits {
         first_batch_is_whole: allowance.is_some(),
         max_bytes: most,
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(most),
@@ -228,10 +229,31 @@ async fn evaluate(
             READ_COMMITTED => ReadLimit::Stable,
             _ => ReadLimit::Acknowledged,
         },
-    };
-    let (mut evaluation, targets) = first_look(ctx, targets, limits, waits).await;
+    }
+}
+
+/// Joins the waiting lists. This comes before a look for records. Otherwise an append between the two would not wake the fetch.
+fn join(waiting: &Waiting, targets: &[Target]) {
+    for target in targets {
+        if let Some(partition) = target.partition() {
+            waiting.join_as(partition, target.wanted.slot);
+        }
+    }
+}
+
+async fn evaluate(
+    request: &FetchRequest,
+    ctx: &Context,
+    plan: &Plan,
+    targets: Vec<Target>,
+    waits: &mut Waits,
+) -> Evaluation {
+    let limits = limits(request, ctx.fetch_allowance());
+    plan.waiting().inspect(|waiting| join(waiting, &targets));
+    let (mut evaluation, mut targets) = first_look(ctx, targets, limits, waits).await;
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT);
-    if evaluation.is_enough(limits) || wait.is_zero() {
+    let has_no_partition = targets.is_empty() && plan.waiting().is_none();
+    if evaluation.is_enough(limits) || wait.is_zero() || has_no_partition {
         return evaluation;
     }
     let began = Instant::now();
@@ -242,15 +264,14 @@ async fn evaluate(
         } else {
             wait
         };
-    let waiting = Waiting::default();
+    let own = Waiting::default();
+    let waiting = plan.waiting().unwrap_or(&own);
     loop {
-        // Join the waiting list before looking for records. Otherwise an append between the two would not
-        // wake this fetch.
-        for target in &targets {
-            if let Some(partition) = target.partition() {
-                waiting.join(partition);
-            }
+        let woken = plan.take_woken();
+        if !woken.is_empty() {
+            targets.extend(find_readable(ctx, &ctx.rights(), request, &woken));
         }
+        join(waiting, &targets);
         evaluation = Evaluation::of(&targets, limits);
         if evaluation.is_enough(limits) {
             return evaluation;
@@ -294,6 +315,7 @@ fn take_wanted(request: &mut FetchRequest, version: i16) -> Vec<Wanted> {
             last_fetched_epoch: partition.last_fetched_epoch,
             offset: partition.fetch_offset,
             max_bytes: usize::try_from(partition.partition_max_bytes).unwrap_or(0),
+            slot: None,
         }));
     }
     wanted

@@ -347,7 +347,7 @@ impl Evaluation {
             results: Vec::with_capacity(targets.len()),
             bytes: 0,
             placeholder_bytes: 0,
-            is_urgent: targets.is_empty(),
+            is_urgent: false,
         };
         for target in targets {
             let left = limits.max_bytes.saturating_sub(evaluation.bytes);

@@ -5,16 +5,19 @@
 //! when there is none, the client fetches without a session, which always works.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
 
 use dlog_env::Random;
+use dlog_metadata::MetadataImage;
 use dlog_security::Principal;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 
 use super::read::{Evaluation, FetchedPartition};
+use super::session_partitions::SessionPartitions;
 use super::{TopicKey, Wanted};
+use crate::partitions::Waiting;
 
 const NO_SESSION: i32 = 0;
 const INITIAL_EPOCH: i32 = 0;
@@ -23,25 +26,18 @@ const FINAL_EPOCH: i32 = -1;
 /// Sessions are spread over this many locks.
 const SHARDS: usize = 16;
 
-/// A partition that a client fetches, and the offsets that were sent to it last.
-#[derive(Debug)]
-struct SessionPartition {
-    wanted: Wanted,
-    high_watermark: i64,
-    log_start: i64,
-    /// Whether the next response must contain the partition even if nothing changed.
-    must_send: bool,
-}
+/// A fetch reads all partitions of its session if none has done so for this long, in ms. So the client learns of changes that wake
+/// no fetch, such as a nearer replica, and the console gets its positions.
+const FULL_READ_INTERVAL_MS: i64 = 500;
 
 #[derive(Debug, Default)]
 struct SessionState {
     /// Epoch of the next request.
     epoch: i32,
-    partitions: Vec<SessionPartition>,
-    places: HashMap<(TopicKey, i32), usize>,
-    /// The partition that the next fetch begins with. It changes each time, so that a busy partition cannot
-    /// use up the limit every time.
-    start: usize,
+    partitions: SessionPartitions,
+    /// The time and the metadata of the last fetch that read all partitions.
+    read_all_ms: i64,
+    read_all_in: Weak<MetadataImage>,
 }
 
 #[derive(Debug)]
@@ -50,6 +46,8 @@ pub(super) struct Session {
     by_id: bool,
     last_used_ms: AtomicI64,
     inner: Mutex<SessionState>,
+    /// It stays in the waiting lists of the partitions between two fetches.
+    waiting: Waiting,
 }
 
 /// All sessions.
@@ -96,69 +94,48 @@ impl Plan {
             }
         }
     }
+
+    /// The place of the session in waiting lists. A fetch must join the list of each partition with it, before each look.
+    pub(super) fn waiting(&self) -> Option<&Waiting> {
+        match self {
+            Self::Continue { session, .. } => Some(&session.waiting),
+            Self::Once(_) | Self::Begin { .. } => None,
+        }
+    }
+
+    /// The further partitions to look at: the quiet ones that have woken the session since the last call.
+    pub(super) fn take_woken(&self) -> Vec<Wanted> {
+        let Self::Continue { session, .. } = self else {
+            return Vec::new();
+        };
+        let mut inner = session.inner.lock();
+        inner.partitions.activate(session.waiting.take_woken())
+    }
+}
+
+/// The circumstances of a fetch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Occasion<'a> {
+    pub(super) now_ms: i64,
+    pub(super) image: &'a Arc<MetadataImage>,
+    /// Whether the fetch waits for records.
+    pub(super) may_wait: bool,
 }
 
 impl SessionState {
-    fn put(&mut self, wanted: Wanted) {
-        let key = (wanted.topic.clone(), wanted.index);
-        match self.places.get(&key) {
-            Some(&at) => self.partitions[at].wanted = wanted,
-            None => {
-                self.places.insert(key, self.partitions.len());
-                let partition = SessionPartition {
-                    wanted,
-                    high_watermark: -1,
-                    log_start: -1,
-                    must_send: true,
-                };
-                self.partitions.push(partition);
-            }
+    /// Makes all partitions active when that is due, or when the metadata have changed, which have the ACLs. The same holds for
+    /// a fetch that does not wait: a producer may get its answer just before the partition wakes the session.
+    fn activate_all_if_due(&mut self, occasion: Occasion<'_>) {
+        let Occasion {
+            now_ms,
+            image,
+            may_wait,
+        } = occasion;
+        let is_same = std::ptr::eq(self.read_all_in.as_ptr(), Arc::as_ptr(image));
+        if !may_wait || !is_same || now_ms - self.read_all_ms >= FULL_READ_INTERVAL_MS {
+            (self.read_all_ms, self.read_all_in) = (now_ms, Arc::downgrade(image));
+            self.partitions.activate_all();
         }
-    }
-
-    fn forget(&mut self, key: &(TopicKey, i32)) {
-        let Some(at) = self.places.remove(key) else {
-            return;
-        };
-        self.partitions.swap_remove(at);
-        if let Some(moved) = self.partitions.get(at) {
-            self.places
-                .insert((moved.wanted.topic.clone(), moved.wanted.index), at);
-        }
-    }
-
-    /// Everything that is fetched, beginning with another partition each time.
-    fn rotated(&mut self) -> Vec<Wanted> {
-        let count = self.partitions.len();
-        if count == 0 {
-            return Vec::new();
-        }
-        let start = self.start % count;
-        self.start = start + 1;
-        let (behind, ahead) = self.partitions.split_at(start);
-        ahead
-            .iter()
-            .chain(behind)
-            .map(|partition| partition.wanted.clone())
-            .collect()
-    }
-
-    /// Remembers a result as sent. Returns whether the response must contain it.
-    fn remember(&mut self, looked: &FetchedPartition) -> bool {
-        let Some(&at) = self.places.get(&(looked.topic.clone(), looked.index)) else {
-            return true;
-        };
-        let known = &mut self.partitions[at];
-        let news = known.must_send
-            || looked.len() > 0
-            || looked.is_urgent()
-            || known.high_watermark != looked.high_watermark
-            || known.log_start != looked.log_start;
-        known.high_watermark = looked.high_watermark;
-        known.log_start = looked.log_start;
-        // After an error, send the next state even if it is the same as before the error.
-        known.must_send = looked.error.is_some();
-        news
     }
 }
 
@@ -197,7 +174,7 @@ impl FetchSessions {
         by_id: bool,
         wanted: Vec<Wanted>,
         forgotten: &[(TopicKey, i32)],
-        now_ms: i64,
+        occasion: Occasion<'_>,
     ) -> Result<Plan, ResponseError> {
         if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
             if self.find(caller, id).is_some() {
@@ -218,17 +195,25 @@ impl FetchSessions {
         if session.by_id != by_id {
             return Err(ResponseError::FetchSessionTopicIdError);
         }
-        session.last_used_ms.store(now_ms, Ordering::Relaxed);
+        session
+            .last_used_ms
+            .store(occasion.now_ms, Ordering::Relaxed);
         let mut inner = session.inner.lock();
         if inner.epoch != epoch {
             return Err(ResponseError::InvalidFetchSessionEpoch);
         }
         inner.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-        wanted.into_iter().for_each(|wanted| inner.put(wanted));
-        forgotten.iter().for_each(|key| inner.forget(key));
-        let wanted = inner.rotated();
+        wanted
+            .into_iter()
+            .for_each(|wanted| inner.partitions.put(wanted));
+        forgotten
+            .iter()
+            .for_each(|key| inner.partitions.forget(key));
+        inner.partitions.activate(session.waiting.take_woken());
+        inner.activate_all_if_due(occasion);
+        let (wanted, is_over) = (inner.partitions.rotated(), inner.partitions.is_empty());
         drop(inner);
-        if wanted.is_empty() {
+        if is_over {
             self.shard(id).lock().remove(&id);
             return Ok(Plan::Once(wanted));
         }
@@ -256,9 +241,11 @@ impl FetchSessions {
                     epoch: 1,
                     ..SessionState::default()
                 };
-                wanted.into_iter().for_each(|wanted| inner.put(wanted));
+                wanted
+                    .into_iter()
+                    .for_each(|wanted| inner.partitions.put(wanted));
                 for looked in &results {
-                    inner.remember(looked);
+                    inner.partitions.remember(looked, false);
                 }
                 let session_id = self.insert(inner, owner, by_id, now_ms);
                 Answer {
@@ -268,7 +255,7 @@ impl FetchSessions {
             }
             Plan::Continue { session, id, .. } => {
                 let mut inner = session.inner.lock();
-                results.retain(|looked| inner.remember(looked));
+                results.retain(|looked| inner.partitions.remember(looked, true));
                 Answer {
                     session_id: id,
                     results,
@@ -290,6 +277,7 @@ impl FetchSessions {
             by_id,
             last_used_ms: AtomicI64::new(now_ms),
             inner: Mutex::new(inner),
+            waiting: Waiting::default(),
         };
         let mut shard = self.shard(id).lock();
         if shard.contains_key(&id) {
@@ -312,6 +300,8 @@ impl FetchSessions {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
     use super::*;
 
     fn wanted(index: i32) -> Wanted {
@@ -322,6 +312,16 @@ mod tests {
             last_fetched_epoch: -1,
             offset: 0,
             max_bytes: 100,
+            slot: None,
+        }
+    }
+
+    fn at(now_ms: i64) -> Occasion<'static> {
+        static IMAGE: LazyLock<Arc<MetadataImage>> = LazyLock::new(Arc::default);
+        Occasion {
+            now_ms,
+            image: &IMAGE,
+            may_wait: true,
         }
     }
 
@@ -344,7 +344,7 @@ mod tests {
             true,
             vec![wanted(0), wanted(1)],
             &[],
-            now_ms,
+            at(now_ms),
         );
         sessions.settle(plan.unwrap(), nothing(), now_ms).session_id
     }
@@ -376,7 +376,7 @@ mod tests {
         let id = begin(&sessions, 0);
         let owner = Principal::Anonymous;
         let order = |epoch, wanted, forgotten: &[(TopicKey, i32)]| {
-            let plan = sessions.plan(&owner, (id, epoch), true, wanted, forgotten, 0)?;
+            let plan = sessions.plan(&owner, (id, epoch), true, wanted, forgotten, at(0))?;
             Ok::<_, ResponseError>(plan.wanted().iter().map(|w| w.index).collect::<Vec<_>>())
         };
         assert_eq!(order(1, vec![], &[]), Ok(vec![0, 1]));
@@ -389,7 +389,7 @@ mod tests {
             order(3, vec![], &[(wanted(1).topic, 1)]).map(|order| order.len()),
             Ok(2)
         );
-        let by_name = sessions.plan(&owner, (id, 4), false, vec![], &[], 0);
+        let by_name = sessions.plan(&owner, (id, 4), false, vec![], &[], at(0));
         assert_eq!(by_name.err(), Some(ResponseError::FetchSessionTopicIdError));
         let forget = [(wanted(0).topic, 0), (wanted(2).topic, 2)];
         assert_eq!(order(4, vec![], &forget), Ok(vec![]));
@@ -404,7 +404,7 @@ mod tests {
         let sessions = FetchSessions::new(16, 1000, Random::System);
         let id = begin(&sessions, 0);
         let plan = |caller: &Principal, epoch| {
-            let plan = sessions.plan(caller, (id, epoch), true, vec![], &[], 0);
+            let plan = sessions.plan(caller, (id, epoch), true, vec![], &[], at(0));
             plan.map(|plan| plan.wanted().len())
         };
         let other: Principal = "User:other".parse().unwrap();
