@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,9 @@ use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
+use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
+use tokio::time::{Instant, timeout_at};
 
 use crate::error::{ClientError, Result};
 use crate::login::{self, ClientLogin};
@@ -35,6 +38,36 @@ pub struct Connection {
     versions: HashMap<i16, (i16, i16)>,
     /// Renews the login.
     renewal: Option<AbortHandle>,
+}
+
+/// A request that [`Connection::submit`] has queued.
+pub struct Submitted<R> {
+    requests: Arc<Requests>,
+    frame: oneshot::Receiver<Bytes>,
+    version: i16,
+    timeout: Duration,
+    deadline: Instant,
+    request: PhantomData<fn() -> R>,
+}
+
+impl<R: Request> Submitted<R> {
+    /// Waits for the answer. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// As [`Connection::call`]. The time limit counts from [`Connection::submit`].
+    ///
+    /// # Panics
+    /// If it is called again after it has returned.
+    pub async fn answer(&mut self) -> Result<R::Response> {
+        match timeout_at(self.deadline, &mut self.frame).await {
+            Ok(Ok(frame)) => self.requests.decode::<R>(frame, self.version),
+            Ok(Err(_)) => Err(self.requests.disconnected()),
+            Err(_) => {
+                self.requests.close(ANSWER_TIMED_OUT);
+                Err(timed_out::<R>(self.requests.address(), self.timeout))
+            }
+        }
+    }
 }
 
 impl Connection {
@@ -224,6 +257,27 @@ impl Connection {
     ) -> Result<R::Response> {
         let frame = self.exchange(request, self.timeout).await?;
         self.requests.decode::<R>(frame, request.version())
+    }
+
+    /// Queues a prepared request without waiting for its answer. The broker receives requests in the order of these calls.
+    ///
+    /// # Errors
+    /// [`ClientError::Disconnected`], or [`ClientError::Timeout`] if the queue stays full.
+    pub async fn submit<R: Request>(&self, request: &EncodedRequest<R>) -> Result<Submitted<R>> {
+        let deadline = Instant::now() + self.timeout;
+        let queueing = self.requests.submit(|id| request.head(id), request.body());
+        let Ok(frame) = timeout_at(deadline, queueing).await else {
+            self.requests.close(ANSWER_TIMED_OUT);
+            return Err(timed_out::<R>(self.address(), self.timeout));
+        };
+        Ok(Submitted {
+            requests: self.requests.clone(),
+            frame: frame?,
+            version: request.version(),
+            timeout: self.timeout,
+            deadline,
+            request: PhantomData,
+        })
     }
 
     /// As [`Connection::call_prepared`], but decodes the answer with `read`, which gets the frame without its length prefix.

@@ -38,7 +38,7 @@ pub use admin::{ConfigResource, ReplicaSize, Setting};
 pub use cluster::{
     BrokerInfo, Client, ClientConfig, ClusterInfo, PartitionInfo, TopicInfo, address,
 };
-pub use connection::Connection;
+pub use connection::{Connection, Submitted};
 pub use consumer::{Consumer, ConsumerConfig, Fetched, Position};
 pub use coordinator::CoordinatorKind;
 pub use error::{ClientError, Result};

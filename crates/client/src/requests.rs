@@ -193,10 +193,18 @@ impl Requests {
         head: impl FnOnce(i32) -> [u8; HEAD_BYTES],
         body: &Bytes,
     ) -> Result<Bytes> {
-        let turn = self.turn.read().await;
-        let answer = self.send(head, body.clone()).await?;
-        drop(turn);
+        let answer = self.submit(head, body).await?;
         answer.await.map_err(|_| self.disconnected())
+    }
+
+    /// Queues a request behind all earlier ones. Returns the channel for the frame of its answer.
+    pub(crate) async fn submit(
+        &self,
+        head: impl FnOnce(i32) -> [u8; HEAD_BYTES],
+        body: &Bytes,
+    ) -> Result<oneshot::Receiver<Bytes>> {
+        let _turn = self.turn.read().await;
+        self.send(head, body.clone()).await
     }
 
     /// Sends a request that has no answer. Returns when the operating system has accepted all its bytes.
