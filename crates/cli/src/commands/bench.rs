@@ -1,12 +1,14 @@
 //! `dlog bench`: measures the throughput and latency of a broker from outside. It works with any
 //! Kafka broker, so that the same client can compare two.
 //!
-//! `load` makes the records and `pace` says when they are due. `report` shows the results. The other modules are the measurements.
+//! `load` makes the records and `pace` says when they are due. `identity` gives batches a producer id. `report` shows the results.
+//! The other modules are the measurements.
 
 mod e2e;
 mod fetch;
 mod group;
 mod group_member;
+mod identity;
 mod load;
 mod pace;
 mod produce;
@@ -23,6 +25,7 @@ use super::remote::{self, EXIT_CODES, RemoteArgs};
 use fetch::FetchArgs;
 use group::GroupArgs;
 use load::LoadArgs;
+use produce::ProduceArgs;
 use producers::ProducersArgs;
 use transactions::TransactionsArgs;
 
@@ -39,7 +42,7 @@ pub struct BenchArgs {
 #[derive(Debug, Subcommand)]
 enum BenchCommand {
     /// Send ready-made batches and time their acknowledgements.
-    Produce(LoadArgs),
+    Produce(ProduceArgs),
     /// Fetch all records that a topic has now, without decoding them.
     Fetch(FetchArgs),
     /// Send at a fixed rate and time until a consumer has each batch.

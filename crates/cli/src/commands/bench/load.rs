@@ -113,12 +113,22 @@ impl LoadArgs {
     }
 
     pub(super) fn request(&self, partition: i32, batch: Bytes) -> ProduceRequest {
-        let data = PartitionProduceData::default()
-            .with_index(partition)
-            .with_records(Some(batch));
+        self.wide_request([(partition, batch)])
+    }
+
+    /// A request with a batch for each of several partitions.
+    pub(super) fn wide_request(
+        &self,
+        batches: impl IntoIterator<Item = (i32, Bytes)>,
+    ) -> ProduceRequest {
+        let data = batches.into_iter().map(|(partition, batch)| {
+            PartitionProduceData::default()
+                .with_index(partition)
+                .with_records(Some(batch))
+        });
         let topic = TopicProduceData::default()
             .with_name(TopicName(StrBytes::from_string(self.topic.clone())))
-            .with_partition_data(vec![data]);
+            .with_partition_data(data.collect());
         ProduceRequest::default()
             .with_transactional_id(None)
             .with_acks(self.acks)
@@ -143,16 +153,22 @@ pub(super) struct Lane {
 
 /// Opens the connections of a load: each to the leader of the partitions that it takes.
 pub(super) async fn lanes(client: &Client, load: &LoadArgs) -> Result<Vec<Lane>> {
+    lanes_of_first(client, load, usize::MAX).await
+}
+
+/// As [`lanes`], for the first `count` partitions of the topic.
+pub(super) async fn lanes_of_first(
+    client: &Client,
+    load: &LoadArgs,
+    count: usize,
+) -> Result<Vec<Lane>> {
     let topic = client
         .await_topic(&load.topic, true, CREATION_TIMEOUT)
         .await?;
-    let mut leaders: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    for partition in &topic.partitions {
-        let leader = client.leader(&load.topic, partition.index).await?;
-        let led = leaders.entry(leader.address().to_owned()).or_default();
-        led.push(partition.index);
-    }
-    let leaders: Vec<_> = leaders
+    let partitions = topic.partitions.iter().take(count);
+    let partitions: Vec<_> = partitions.map(|partition| partition.index).collect();
+    let leaders: Vec<_> = by_leader(client, &load.topic, &partitions)
+        .await?
         .into_iter()
         .map(|(address, led)| (address, Arc::new(led)))
         .collect();
@@ -166,6 +182,21 @@ pub(super) async fn lanes(client: &Client, load: &LoadArgs) -> Result<Vec<Lane>>
         });
     }
     Ok(lanes)
+}
+
+/// Groups partitions by the address of their leader, according to the client's metadata.
+pub(super) async fn by_leader(
+    client: &Client,
+    topic: &str,
+    partitions: &[i32],
+) -> Result<BTreeMap<String, Vec<i32>>, ClientError> {
+    let mut leaders: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    for &partition in partitions {
+        let leader = client.leader(topic, partition).await?;
+        let led = leaders.entry(leader.address().to_owned()).or_default();
+        led.push(partition);
+    }
+    Ok(leaders)
 }
 
 /// Sends a batch, and waits for its acknowledgement unless acks is 0.

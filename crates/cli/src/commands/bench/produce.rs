@@ -1,158 +1,131 @@
-//! `dlog bench produce`: batches are built only once, so that the broker is measured and not the
+//! `dlog bench produce`: records are built only once, so that the broker is measured and not the
 //! client.
+//!
+//! Each connection has a [`Sender`]. It takes its partitions from [`routes`] and its batches from [`batches`], and counts in a
+//! [`Tally`].
+
+mod batches;
+mod routes;
+mod sender;
+mod tally;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::Result;
-use dlog_client::{Connection, EncodedRequest};
-use hdrhistogram::Histogram;
-use kafka_protocol::messages::ProduceRequest;
+use anyhow::{Result, ensure};
+use clap::Args;
+use dlog_client::Client;
 use tokio::task::JoinSet;
 
-use super::load::{self, Lane, LoadArgs, PRODUCE_VERSION};
+use super::identity::Identity;
+use super::load::{self, Lane, LoadArgs};
 use super::pace::Pace;
-use super::report::{Report, histogram, record, watched};
+use super::report::{Report, watched};
 use crate::commands::remote::RemoteArgs;
+use batches::{Batches, Contents};
+use routes::Routes;
+use sender::Sender;
+use tally::Tally;
 
-/// Sends one request at a time. A connection has one worker for each request that may be in flight.
-struct Worker {
-    connection: Arc<Connection>,
-    source: Source,
-    acks: i16,
-    batch_records: u64,
-    pace: Pace,
-    /// Batches that were due earlier do not count.
-    counts_from: Instant,
-    records: Arc<AtomicU64>,
+/// Number of a producer's last batches in a partition that a broker recognises as duplicates.
+const MAX_IDEMPOTENT_IN_FLIGHT: u32 = 5;
+
+#[derive(Args, Clone, Debug)]
+pub(super) struct ProduceArgs {
+    #[command(flatten)]
+    load: LoadArgs,
+    /// Batches in a request, each for another partition; fewer if the broker leads fewer.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    request_batches: u32,
+    /// Write only to this many partitions, the first of the topic.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    busy_partitions: Option<u32>,
+    /// Make each connection an idempotent producer, so that no batch is stored twice.
+    #[arg(long)]
+    idempotent: bool,
 }
 
-/// Where requests come from.
-#[derive(Clone)]
-enum Source {
-    /// Made once, one for each partition.
-    Prepared(Arc<Vec<EncodedRequest<ProduceRequest>>>),
-    /// Made one by one, since their keys differ.
-    Keyed {
-        load: Arc<LoadArgs>,
-        values: Arc<Vec<Vec<u8>>>,
-        partitions: Arc<Vec<i32>>,
-        keys: u64,
-    },
-}
-
-impl Source {
-    fn new(load: &Arc<LoadArgs>, values: &Arc<Vec<Vec<u8>>>, lane: &Lane) -> Result<Self> {
-        if let Some(keys) = load.keys {
-            return Ok(Self::Keyed {
-                load: load.clone(),
-                values: values.clone(),
-                partitions: lane.partitions.clone(),
-                keys,
-            });
+impl ProduceArgs {
+    fn check(&self) -> Result<()> {
+        if self.idempotent {
+            ensure!(self.load.acks == -1, "--idempotent needs --acks all");
+            ensure!(
+                self.load.in_flight <= MAX_IDEMPOTENT_IN_FLIGHT,
+                "--idempotent allows at most --in-flight {MAX_IDEMPOTENT_IN_FLIGHT}"
+            );
         }
-        let batch = load.batch(None, values)?;
-        let requests: Result<Vec<_>, _> = lane
-            .partitions
-            .iter()
-            .map(|partition| {
-                let request = load.request(*partition, batch.clone());
-                lane.connection.prepare(&request, PRODUCE_VERSION)
-            })
-            .collect();
-        Ok(Self::Prepared(Arc::new(requests?)))
+        Ok(())
     }
 
-    /// Request `number` of the load.
-    fn request(
-        &self,
-        connection: &Connection,
-        number: u64,
-    ) -> Result<EncodedRequest<ProduceRequest>> {
-        match self {
-            Self::Prepared(requests) => Ok(requests[number as usize % requests.len()].clone()),
-            Self::Keyed {
-                load,
-                values,
-                partitions,
-                keys,
-            } => {
-                let batch = load.keyed_batch(*keys, number, values)?;
-                let partition = partitions[number as usize % partitions.len()];
-                let request = load.request(partition, batch);
-                Ok(connection.prepare(&request, PRODUCE_VERSION)?)
-            }
-        }
-    }
-}
-
-impl Worker {
-    async fn run(self) -> Result<(Histogram<u64>, Instant)> {
-        let mut latencies = histogram()?;
-        while let Some((number, from)) = self.pace.next().await {
-            let request = self.source.request(&self.connection, number)?;
-            load::send(&self.connection, self.acks, &request).await?;
-            if from >= self.counts_from {
-                if self.acks != 0 {
-                    record(&mut latencies, from.elapsed());
-                }
-                self.records
-                    .fetch_add(self.batch_records, Ordering::Relaxed);
-            }
-        }
-        Ok((latencies, Instant::now()))
+    /// The mean number of batches in a request on these connections.
+    fn mean_width(&self, lanes: &[Lane]) -> f64 {
+        let width = |lane: &Lane| lane.partitions.len().min(self.request_batches as usize);
+        lanes.iter().map(width).sum::<usize>() as f64 / lanes.len() as f64
     }
 }
 
 /// Measures.
-pub(super) async fn run(remote: &RemoteArgs, load: LoadArgs) -> Result<Report> {
+pub(super) async fn run(remote: &RemoteArgs, arguments: ProduceArgs) -> Result<Report> {
+    arguments.check()?;
+    let load = &arguments.load;
     let client = remote.connect().await?;
-    let lanes = load::lanes(&client, &load).await?;
-    let (load, values) = (Arc::new(load.clone()), Arc::new(load.values()));
-    let sources: Result<Vec<_>> = lanes
-        .iter()
-        .map(|lane| Source::new(&load, &values, lane))
-        .collect();
-    let sources = sources?;
+    let busy = arguments.busy_partitions.unwrap_or(u32::MAX);
+    let lanes = load::lanes_of_first(&client, load, busy as usize).await?;
+    let width = arguments.mean_width(&lanes);
+    let senders = senders(&client, &arguments, &lanes).await?;
+    drop(lanes);
+
     let records = Arc::new(AtomicU64::new(0));
-    let pace = Pace::start(load.rate.map(|rate| load.batch_rate(rate)), load.length());
+    let request_rate = load.rate.map(|rate| load.batch_rate(rate) / width);
+    let pace = Pace::start(request_rate, load.length());
     let counts_from = pace.due(0) + Duration::from_secs(load.warmup);
-    let mut workers = JoinSet::new();
-    for (lane, source) in lanes.iter().zip(sources) {
-        for _ in 0..load.in_flight {
-            let worker = Worker {
-                connection: lane.connection.clone(),
-                source: source.clone(),
-                acks: load.acks,
-                batch_records: u64::from(load.batch_records),
-                pace: pace.clone(),
-                counts_from,
-                records: records.clone(),
-            };
-            workers.spawn(worker.run());
-        }
+    let mut total = Tally::new(counts_from, records.clone())?;
+    let mut running = JoinSet::new();
+    for sender in senders {
+        running.spawn(sender.run(pace.clone(), total.clone()));
     }
-    let mut latencies = histogram()?;
-    let mut ended = counts_from;
     let gathering = async {
-        while let Some(done) = workers.join_next().await {
-            let (measured, end) = done??;
-            latencies.add(measured)?;
-            ended = ended.max(end);
+        while let Some(done) = running.join_next().await {
+            total.add(&done??)?;
         }
         anyhow::Ok(())
     };
     let total_ms = u64::try_from(load.length().as_millis()).unwrap_or(u64::MAX);
     watched(total_ms, || pace.elapsed_ms(), &records, gathering).await?;
+
     let records = records.load(Ordering::Relaxed);
-    let bytes = records * u64::from(load.record_bytes);
-    let report = Report::new(
-        "produce",
-        load.topic.clone(),
-        (records, bytes),
-        ended - counts_from,
-    )
-    .latencies(&latencies);
-    Ok(report.missed(&pace, load.batch_records))
+    let counted = (records, records * u64::from(load.record_bytes));
+    let measured = total.ended - counts_from;
+    let mut report = Report::new("produce", load.topic.clone(), counted, measured);
+    let request_records = width * f64::from(load.batch_records);
+    report.missed_records = pace
+        .missed()
+        .map(|requests| (requests as f64 * request_records) as u64);
+    report.requests = Some(total.requests);
+    report.resent_batches = Some(total.resent_batches);
+    if load.acks == 0 {
+        return Ok(report);
+    }
+    report.longest_pause_ms = Some(total.longest_pause.as_secs_f64() * 1e3);
+    Ok(report.latencies(&total.latencies))
+}
+
+/// Makes a sender for each connection.
+async fn senders(client: &Client, arguments: &ProduceArgs, lanes: &[Lane]) -> Result<Vec<Sender>> {
+    let load = Arc::new(arguments.load.clone());
+    let contents = Arc::new(Contents::new(load.clone())?);
+    let mut senders = Vec::with_capacity(lanes.len());
+    for (number, lane) in lanes.iter().enumerate() {
+        let mut identity = None;
+        if arguments.idempotent {
+            identity = Some(Identity::request(&lane.connection, client.timeout()).await?);
+        }
+        // The connections begin at different partitions, so that they do not all write to the same ones at a time.
+        let first = number * lane.partitions.len() / lanes.len();
+        let routes = Routes::new(lane, first, arguments.request_batches as usize);
+        let batches = Batches::new(contents.clone(), identity);
+        senders.push(Sender::new(client.clone(), load.clone(), routes, batches));
+    }
+    Ok(senders)
 }

@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::Args;
-use dlog_client::{ClientError, Connection};
+use dlog_client::Connection;
 use dlog_storage::record::BatchBuilder;
-use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProducerId};
+use kafka_protocol::messages::ProduceRequest;
 use tokio::task::JoinSet;
 
+use super::identity::Identity;
 use super::load::{self, LoadArgs, PRODUCE_VERSION};
 use super::pace::Pace;
 use super::report::{Report, histogram, record, watched};
@@ -31,23 +32,14 @@ pub(super) struct ProducersArgs {
 }
 
 /// Requests a producer id and writes one batch with it. Returns the time of the write.
-async fn write_once(connection: &Connection, load: &LoadArgs, partition: i32) -> Result<Duration> {
-    let request = InitProducerIdRequest::default()
-        .with_transactional_id(None)
-        .with_transaction_timeout_ms(60_000)
-        .with_producer_id(ProducerId(-1))
-        .with_producer_epoch(-1);
-    let answer = loop {
-        let answer = connection.call(&request, 4).await?;
-        match ClientError::check(answer.error_code, || "a producer id".to_owned(), None) {
-            Ok(()) => break answer,
-            Err(error) if error.is_retriable() => {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-            Err(error) => return Err(error.into()),
-        }
-    };
-    let mut builder = BatchBuilder::new().producer(answer.producer_id.0, answer.producer_epoch, 0);
+async fn write_once(
+    connection: &Connection,
+    load: &LoadArgs,
+    partition: i32,
+    patience: Duration,
+) -> Result<Duration> {
+    let identity = Identity::request(connection, patience).await?;
+    let mut builder = BatchBuilder::new().producer(identity.id, identity.epoch, 0);
     builder.push(now_ms(), None, Some(&[b'v'; 16]), &[])?;
     let request = load.request(partition, builder.build()?);
     let request = connection.prepare::<ProduceRequest>(&request, PRODUCE_VERSION)?;
@@ -63,6 +55,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: ProducersArgs) -> Result
     let lanes = load::lanes(&client, &load).await?;
     let records = Arc::new(AtomicU64::new(0));
     let pace = Pace::start(None, MAX_DURATION);
+    let patience = client.timeout();
     let mut workers = JoinSet::new();
     for lane in &lanes {
         for _ in 0..load.in_flight {
@@ -72,7 +65,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: ProducersArgs) -> Result
                 let mut latencies = histogram()?;
                 while let Some((number, _)) = pace.next().await.filter(|(n, _)| *n < producers) {
                     let partition = partitions[number as usize % partitions.len()];
-                    let took = write_once(&connection, &load, partition).await?;
+                    let took = write_once(&connection, &load, partition, patience).await?;
                     record(&mut latencies, took);
                     records.fetch_add(1, Ordering::Relaxed);
                 }

@@ -33,7 +33,16 @@ pub(super) struct Report {
     /// With a rate: records that were due but not sent, because the broker was too slow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missed_records: Option<u64>,
-    /// Latency of batches.
+    /// For a produce: requests in the measured time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requests: Option<u64>,
+    /// For a produce: batches that were sent again after an error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resent_batches: Option<u64>,
+    /// For a produce: the longest time that a connection waited for its next acknowledgement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub longest_pause_ms: Option<f64>,
+    /// Latency of batches. The batches of one request count once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub latency_us: Option<Latency>,
     /// For transactions: time from the request to commit until its answer.
@@ -72,6 +81,9 @@ impl Report {
             records_per_s: records as f64 / seconds,
             mb_per_s: bytes as f64 / 1e6 / seconds,
             missed_records: None,
+            requests: None,
+            resent_batches: None,
+            longest_pause_ms: None,
             latency_us: None,
             commit_us: None,
         }
@@ -110,6 +122,13 @@ impl Report {
             writeln!(
                 out,
                 "{missed} records were due but not sent: the rate was not reached"
+            )?;
+        }
+        if let Some(pause_ms) = self.longest_pause_ms {
+            let resent = self.resent_batches.unwrap_or(0);
+            writeln!(
+                out,
+                "longest pause: {pause_ms:.1} ms, {resent} batches sent again"
             )?;
         }
         for (what, latency) in [("batches", &self.latency_us), ("commits", &self.commit_us)] {

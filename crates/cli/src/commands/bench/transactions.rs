@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use clap::Args;
 use dlog_client::{Client, ClientError, Connection, CoordinatorKind};
-use dlog_storage::record::{BATCH_HEADER_BYTES, BatchBuilder};
+use dlog_storage::record::BatchBuilder;
 use hdrhistogram::Histogram;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -23,6 +23,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use tokio::task::JoinSet;
 
+use super::identity::Identity;
 use super::load::{self, Lane, LoadArgs, PRODUCE_VERSION};
 use super::pace::Pace;
 use super::report::{Report, histogram, record, watched};
@@ -43,13 +44,6 @@ pub(super) struct TransactionsArgs {
     /// Length of a transaction in ms.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     commit_ms: u64,
-}
-
-/// The current producer id and epoch.
-#[derive(Clone, Copy)]
-struct Identity {
-    id: i64,
-    epoch: i16,
 }
 
 /// One partition of a producer, with at most one batch in flight.
@@ -88,22 +82,6 @@ struct Measured {
     ended: Instant,
 }
 
-/// Sets producer id, epoch and sequence number of a batch, and its checksum.
-fn stamped(template: &[u8], identity: Identity, sequence: i32) -> Bytes {
-    // Bytes of the batch header: checksum, what it covers, producer id, epoch, sequence.
-    const CRC: usize = 17;
-    const COVERED: usize = 21;
-    const PRODUCER: usize = 43;
-    let mut batch = BytesMut::from(template);
-    let mut fields = &mut batch[PRODUCER..BATCH_HEADER_BYTES];
-    fields.put_i64(identity.id);
-    fields.put_i16(identity.epoch);
-    fields.put_i32(sequence);
-    let crc = crc32c::crc32c(&batch[COVERED..]);
-    (&mut batch[CRC..COVERED]).put_u32(crc);
-    batch.freeze()
-}
-
 fn is_busy(error: &ClientError) -> bool {
     error.response_error() == Some(ResponseError::ConcurrentTransactions)
 }
@@ -136,7 +114,7 @@ impl Slot {
     }
 
     async fn send(&self, sending: &Sending, identity: Identity) -> Result<()> {
-        let batch = stamped(&sending.template, identity, self.sequence);
+        let batch = identity.stamp(&sending.template, self.sequence);
         let id = TransactionalId(sending.transactional_id.clone());
         let request = sending
             .load
@@ -389,25 +367,4 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: TransactionsArgs) -> Res
     .latencies(&batches)
     .commits(&commits);
     Ok(report.missed(&pace, load.batch_records))
-}
-
-#[cfg(test)]
-mod tests {
-    use dlog_storage::record::BatchHeader;
-
-    use super::*;
-
-    #[test]
-    fn a_stamped_batch_has_its_producer_and_a_valid_checksum() {
-        let mut builder = BatchBuilder::new().producer(0, 0, 0).transactional(true);
-        builder.push(1, None, Some(b"value"), &[]).unwrap();
-        let template = builder.build().unwrap();
-        let identity = Identity { id: 77, epoch: 3 };
-        let batch = stamped(&template, identity, 41);
-        let header = BatchHeader::parse(&batch).unwrap();
-        assert_eq!((header.producer_id, header.producer_epoch), (77, 3));
-        assert_eq!(header.base_sequence, 41);
-        assert!(header.is_transactional());
-        assert_eq!(header.crc, crc32c::crc32c(&batch[21..]));
-    }
 }
