@@ -161,6 +161,8 @@ pub struct BrokerOptions {
     pub heap_mib: u32,
     /// Lines of server.properties that come after the usual ones and override them.
     pub properties: Vec<(String, String)>,
+    /// The program that runs the virtual machine.
+    pub java: PathBuf,
     /// More arguments of the virtual machine.
     pub jvm_arguments: Vec<String>,
     /// Users with passwords of a new cluster, as `kafka-storage format --add-scram` takes them.
@@ -175,6 +177,7 @@ impl BrokerOptions {
             port: 0,
             heap_mib: 1024,
             properties: Vec::new(),
+            java: "java".into(),
             jvm_arguments: Vec::new(),
             users: Vec::new(),
         }
@@ -279,7 +282,7 @@ impl KafkaBroker {
         let output = data_dir.join("kafka.out");
         let file = File::create(&output)?;
         let started = Instant::now();
-        let child = Command::new("java")
+        let child = Command::new(&options.java)
             .arg(format!("-Xms{0}m", options.heap_mib))
             .arg(format!("-Xmx{0}m", options.heap_mib))
             .args([

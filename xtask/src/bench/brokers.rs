@@ -10,19 +10,21 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use serde::Serialize;
 
 use dlog_test_clients::cluster::Cluster;
 use dlog_test_clients::kafka::{BrokerOptions, Distribution, KafkaBroker};
+use dlog_test_clients::process::must;
 use dlog_test_clients::secured::Secured;
 use dlog_test_clients::server::{Server, ServerOptions};
 
 /// How long a broker may take to answer after its start; recovery is part of it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Thousands of partitions take long, and so does a disk that is busy with the load before.
+const TOPIC_TIMEOUT: [&str; 2] = ["--timeout", "300"];
+
 /// Which broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// This repository's server.
     Dlog,
@@ -31,8 +33,7 @@ pub enum Kind {
 }
 
 /// When a produce is acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Durability {
     /// After the flush that covers it: the default of dlog.
     Fsync,
@@ -40,19 +41,8 @@ pub enum Durability {
     Os,
 }
 
-/// A broker with a durability: a column of the tables.
-pub type Variant = (Kind, Durability);
-
-/// All of them, in the order of the columns.
-pub const VARIANTS: [Variant; 4] = [
-    (Kind::Dlog, Durability::Fsync),
-    (Kind::Dlog, Durability::Os),
-    (Kind::Kafka, Durability::Fsync),
-    (Kind::Kafka, Durability::Os),
-];
-
 /// The topic setting that gives a broker's topic this durability.
-pub fn topic_setting((kind, durability): Variant) -> Option<&'static str> {
+pub fn topic_setting((kind, durability): (Kind, Durability)) -> Option<&'static str> {
     match (kind, durability) {
         (Kind::Dlog, Durability::Os) => Some("dlog.flush=os"),
         (Kind::Kafka, Durability::Fsync) => Some("flush.messages=1"),
@@ -124,12 +114,25 @@ impl Broker {
     }
 }
 
-/// How to start either broker, always on the same data.
-pub struct Brokers {
-    /// Our program.
-    pub program: PathBuf,
+/// The programs of a run.
+#[derive(Clone)]
+pub struct Programs {
+    /// Our program that serves.
+    pub server: PathBuf,
+    /// Settings that only our server gets.
+    pub server_settings: Vec<(String, String)>,
+    /// Our program that sends loads and commands, to both brokers.
+    pub client: PathBuf,
+    /// The program that runs Kafka's broker.
+    pub java: PathBuf,
     /// Kafka's jars.
     pub distribution: Distribution,
+}
+
+/// How to start either broker, always on the same data.
+pub struct Brokers {
+    /// The programs of both.
+    pub programs: Programs,
     folder: PathBuf,
     /// How many nodes either has.
     nodes: usize,
@@ -144,16 +147,12 @@ impl Brokers {
     ///
     /// # Errors
     /// An I/O error.
-    pub fn new(folder: &Path, program: PathBuf, distribution: Distribution) -> Result<Self> {
+    pub fn new(folder: &Path, programs: Programs) -> Result<Self> {
         for name in ["dlog", "kafka", "tls"] {
-            let data = folder.join(name);
-            if data.exists() {
-                fs::remove_dir_all(&data)?;
-            }
+            remove_folder(&folder.join(name))?;
         }
         Ok(Self {
-            program,
-            distribution,
+            programs,
             folder: folder.to_path_buf(),
             nodes: 1,
             settings: Vec::new(),
@@ -174,7 +173,7 @@ impl Brokers {
     /// When the certificates cannot be created.
     pub fn secured(mut self) -> Result<Self> {
         let (dir, hosts) = (self.folder.join("tls"), ["127.0.0.1".to_owned()]);
-        self.secured = Some(Secured::create(&self.program, &dir, &hosts)?);
+        self.secured = Some(Secured::create(&self.programs.client, &dir, &hosts)?);
         Ok(self)
     }
 
@@ -199,22 +198,79 @@ impl Brokers {
             .collect()
     }
 
+    /// The folders of a topic's partitions, on all nodes.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn partition_folders(&self, kind: Kind, topic: &str) -> Result<Vec<PathBuf>> {
+        let prefix = format!("{topic}-");
+        let mut found = Vec::new();
+        for folder in self.folders_of(kind) {
+            let entries = fs::read_dir(&folder)?.filter_map(Result::ok);
+            let of_topic =
+                entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
+            found.extend(of_topic.map(|entry| entry.path()));
+        }
+        Ok(found)
+    }
+
+    /// Deletes all data of a broker that is not running.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn delete_data(&self, kind: Kind) -> Result<()> {
+        let name = match kind {
+            Kind::Dlog => "dlog",
+            Kind::Kafka => "kafka",
+        };
+        remove_folder(&self.folder.join(name))
+    }
+
+    /// A broker's name and version, and the settings that only it has.
+    ///
+    /// # Errors
+    /// When our program does not run.
+    pub fn describe(&self, kind: Kind) -> Result<String> {
+        if kind == Kind::Kafka {
+            let version = &self.programs.distribution.version;
+            return Ok(format!("Apache Kafka {version} (1 GiB heap)"));
+        }
+        let version = must(Command::new(&self.programs.server).arg("--version"))?;
+        let settings = self.programs.server_settings.iter();
+        let settings: String = settings
+            .map(|(name, value)| format!(", `{name}={value}`"))
+            .collect();
+        Ok(version + &settings)
+    }
+
+    /// The settings of both brokers, and those of ours.
+    fn dlog_settings(&self) -> Vec<(&str, &str)> {
+        let own = self.programs.server_settings.iter();
+        let own = own.map(|(name, value)| (name.as_str(), value.as_str()));
+        own.chain(self.settings.iter().copied()).collect()
+    }
+
     /// Starts a broker with its default settings and waits until it answers a request.
     ///
     /// # Errors
     /// When it does not.
     pub fn start(&self, kind: Kind) -> Result<Broker> {
+        let Programs {
+            server,
+            distribution,
+            ..
+        } = &self.programs;
         let started = Instant::now();
         let (address, process) = match kind {
             Kind::Dlog if self.nodes > 1 => {
                 let folder = self.folder.join("dlog");
                 let cluster =
-                    Cluster::start_here(&self.program, &folder, self.nodes, &self.settings)?;
+                    Cluster::start_here(server, &folder, self.nodes, &self.dlog_settings())?;
                 (cluster.bootstrap(), Process::DlogNodes(cluster))
             }
             Kind::Dlog => {
-                let mut options = ServerOptions::of(&self.program, self.folder.join("dlog"));
-                for (name, value) in &self.settings {
+                let mut options = ServerOptions::of(server, self.folder.join("dlog"));
+                for (name, value) in self.dlog_settings() {
                     options = options.set(name, value);
                 }
                 if let Some(secured) = &self.secured {
@@ -228,6 +284,7 @@ impl Brokers {
                 let mut options = BrokerOptions::new(self.folder.join("kafka"))
                     .with("file.delete.delay.ms", "1000")
                     .with("log.segment.delete.delay.ms", "1000");
+                options.java.clone_from(&self.programs.java);
                 for (name, value) in &self.settings {
                     options = options.with(name, value);
                 }
@@ -237,13 +294,12 @@ impl Brokers {
                 if self.nodes > 1 {
                     // The same as dlog's default for three replicas: one node may be missing.
                     options = options.with("min.insync.replicas", "2");
-                    let started =
-                        KafkaBroker::start_cluster(&self.distribution, &options, self.nodes)?;
+                    let started = KafkaBroker::start_cluster(distribution, &options, self.nodes)?;
                     let addresses = started.iter().map(|node| node.address.to_string());
                     let addresses = addresses.collect::<Vec<_>>().join(",");
                     (addresses, Process::KafkaNodes(started))
                 } else {
-                    let broker = KafkaBroker::start(&self.distribution, &options)?;
+                    let broker = KafkaBroker::start(distribution, &options)?;
                     (broker.address.to_string(), Process::Kafka(broker))
                 }
             }
@@ -271,7 +327,7 @@ impl Brokers {
     /// When it fails.
     pub fn dlog(&self, broker: &Broker, arguments: &[&str]) -> Result<String> {
         let login = self.secured.as_ref().map(Secured::for_java);
-        let output = Command::new(&self.program)
+        let output = Command::new(&self.programs.client)
             .envs(login.map(|file| ("DLOG_COMMAND_CONFIG", file)))
             .args(arguments)
             .args(["--bootstrap", &broker.address])
@@ -309,10 +365,29 @@ impl Brokers {
     ) -> Result<()> {
         let partitions = partitions.to_string();
         let mut arguments = vec!["topic", "create", name, "--partitions", &partitions];
+        arguments.extend(TOPIC_TIMEOUT);
         for setting in settings {
             arguments.extend(["--config", setting]);
         }
         self.dlog(broker, &arguments)?;
+        self.wait_until_served(broker, name)
+    }
+
+    /// Adds partitions to a topic until it has this many.
+    ///
+    /// # Errors
+    /// When the broker refuses.
+    pub fn grow_topic(&self, broker: &Broker, name: &str, partitions: u32) -> Result<()> {
+        let count = partitions.to_string();
+        let alter = ["topic", "alter", name, "--partitions", &count];
+        self.dlog(broker, &[&alter[..], &TOPIC_TIMEOUT].concat())?;
+        let started = Instant::now();
+        while self.partition_folders(broker.kind, name)?.len() < partitions as usize * self.nodes {
+            if started.elapsed() > ANSWER_TIMEOUT {
+                bail!("{name} does not get {partitions} partitions");
+            }
+            thread::sleep(Duration::from_millis(200));
+        }
         self.wait_until_served(broker, name)
     }
 
@@ -361,23 +436,27 @@ impl Brokers {
     /// # Errors
     /// When the broker refuses.
     pub fn delete_topic(&self, broker: &Broker, name: &str) -> Result<()> {
-        // Unsynced data of the load before may keep the disk busy for long.
-        self.dlog(broker, &["topic", "delete", name, "--timeout", "120"])?;
+        self.dlog(
+            broker,
+            &[&["topic", "delete", name][..], &TOPIC_TIMEOUT].concat(),
+        )?;
         let started = Instant::now();
-        let prefix = format!("{name}-");
-        for folder in self.folders_of(broker.kind) {
-            while fs::read_dir(&folder)?
-                .filter_map(Result::ok)
-                .any(|entry| entry.file_name().to_string_lossy().starts_with(&prefix))
-            {
-                if started.elapsed() > ANSWER_TIMEOUT {
-                    bail!("the files of {name} are still there");
-                }
-                thread::sleep(Duration::from_millis(50));
+        while !self.partition_folders(broker.kind, name)?.is_empty() {
+            if started.elapsed() > ANSWER_TIMEOUT {
+                bail!("the files of {name} are still there");
             }
+            thread::sleep(Duration::from_millis(50));
         }
         Ok(())
     }
+}
+
+fn remove_folder(folder: &Path) -> Result<()> {
+    if folder.exists() {
+        fs::remove_dir_all(folder)
+            .with_context(|| format!("cannot remove {}", folder.display()))?;
+    }
+    Ok(())
 }
 
 /// Waits until a broker answers ApiVersions.

@@ -203,7 +203,7 @@ impl Compaction<'_> {
     /// Starts to overwrite keys.
     fn feed(&self) -> Result<Child> {
         let keys = KEYED_LOAD.2.to_string();
-        Command::new(&self.brokers.program)
+        Command::new(&self.brokers.programs.client)
             .args(["bench", "produce", "keyed", "--json", "--seconds", "1000"])
             .args(KEYED_RECORD)
             .args(["--rate", FEED_RATE, "--keys", &keys])

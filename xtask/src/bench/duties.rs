@@ -295,7 +295,7 @@ impl Duties<'_> {
     fn idle_members(&mut self) -> Result<()> {
         let (members, groups) = (MEMBERS.0.to_string(), MEMBERS.1.to_string());
         let before = live_mib(self.broker)?;
-        let mut held = Command::new(&self.brokers.program)
+        let mut held = Command::new(&self.brokers.programs.client)
             .args(["bench", "group", &self.group_topic])
             .args(["--json", "--hold", "--rounds", "0"])
             // Few connections, because the memory for one per member would dominate.

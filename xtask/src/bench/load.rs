@@ -1,16 +1,15 @@
-//! The loads: each is one command of a client against one broker, and gives one [`Sample`].
+//! The loads of `--duties` and `--tls`: each is one command of a client against one broker, and gives one [`Sample`].
 
-use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use dlog_test_clients::usage::cpu_seconds;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::brokers::{Broker, Brokers, Durability, Kind};
 
 /// The measurements of one run of a load. Values that a load does not measure are `None`.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default)]
 pub struct Sample {
     /// Value bytes a second, in 10⁶.
     pub mb_per_s: Option<f64>,
@@ -18,12 +17,8 @@ pub struct Sample {
     pub records_per_s: Option<f64>,
     /// CPU seconds of the broker for each GiB.
     pub cpu_s_per_gib: Option<f64>,
-    /// Median latency in µs.
-    pub p50_us: Option<f64>,
     /// Latency that 1 of 100 exceeds, in µs.
     pub p99_us: Option<f64>,
-    /// Latency that 1 of 1,000 exceeds, in µs.
-    pub p99_9_us: Option<f64>,
 }
 
 /// A broker keeps up with a fixed rate if it reaches at least this part of it.
@@ -33,9 +28,7 @@ impl Sample {
     /// Without a fixed rate, latency depends only on the number of requests in flight.
     fn without_latency(self) -> Self {
         Self {
-            p50_us: None,
             p99_us: None,
-            p99_9_us: None,
             ..self
         }
     }
@@ -61,9 +54,7 @@ struct BenchOutput {
 
 #[derive(Deserialize)]
 struct Latency {
-    p50: f64,
     p99: f64,
-    p99_9: f64,
 }
 
 /// The sizes of records and batches.
@@ -80,17 +71,14 @@ pub struct Shape {
 pub enum Pace {
     /// As much as the broker accepts, to measure its throughput.
     Unlimited,
-    /// This many records per second, to measure latency. It is an error if the broker does not keep
-    /// up.
-    Required(u32),
-    /// The same, but without an error if the broker does not keep up: latency counts from when a record was due.
+    /// This many records per second, to measure latency. A broker may fall behind: latency counts from when a record was due.
     BestEffort(u32),
 }
 
 /// Sends ready-made batches over four connections, with at most five in flight on each.
 ///
 /// # Errors
-/// When the command fails, or the broker does not keep up with [`Pace::Required`].
+/// When the command fails.
 pub fn produce(
     brokers: &Brokers,
     broker: &Broker,
@@ -107,7 +95,7 @@ pub fn produce(
     let mut arguments = vec!["bench", "produce", topic, "--json", "--connections", "4"];
     arguments.extend(["--record-bytes", &record, "--batch-records", &batch]);
     arguments.extend(["--seconds", &seconds]);
-    let (Pace::Required(rate) | Pace::BestEffort(rate)) = pace else {
+    let Pace::BestEffort(rate) = pace else {
         let sample = measured(brokers, broker, &arguments)?;
         return Ok(sample.without_latency());
     };
@@ -116,11 +104,7 @@ pub fn produce(
     let sample = measured(brokers, broker, &arguments)?;
     let reached = sample.records_per_s.unwrap_or_default();
     if reached < f64::from(rate) * MIN_RATE_SHARE {
-        let missed = format!("{topic}: the broker took {reached:.0} records a second of {rate}");
-        if matches!(pace, Pace::Required(_)) {
-            bail!(missed);
-        }
-        println!("    {missed}");
+        println!("    {topic}: the broker took {reached:.0} records a second of {rate}");
     }
     Ok(sample.without_throughput())
 }
@@ -167,128 +151,12 @@ fn measured(brokers: &Brokers, broker: &Broker, arguments: &[&str]) -> Result<Sa
         mb_per_s: Some(output.mb_per_s),
         records_per_s: Some(output.records_per_s),
         cpu_s_per_gib: Some(per_gib(cpu, output.bytes as f64)),
-        p50_us: latency.as_ref().map(|l| l.p50),
         p99_us: latency.as_ref().map(|l| l.p99),
-        p99_9_us: latency.as_ref().map(|l| l.p99_9),
     })
 }
 
 fn per_gib(cpu: f64, bytes: f64) -> f64 {
     cpu / (bytes / f64::from(1 << 30)).max(1e-9)
-}
-
-/// Kafka's own `ProducerPerformance` with the Java client's defaults (`acks=all`, idempotent).
-///
-/// # Errors
-/// When it fails, or prints something else than a summary.
-pub fn java_produce(
-    brokers: &Brokers,
-    broker: &Broker,
-    topic: &str,
-    record_bytes: u32,
-    records: u64,
-) -> Result<Sample> {
-    let before = broker.sum(cpu_seconds)?;
-    let output = java(
-        brokers,
-        "org.apache.kafka.tools.ProducerPerformance",
-        &[
-            "--topic",
-            topic,
-            "--num-records",
-            &records.to_string(),
-            "--record-size",
-            &record_bytes.to_string(),
-            "--throughput",
-            "-1",
-            "--producer-props",
-            &format!("bootstrap.servers={}", broker.address),
-        ],
-    )?;
-    let cpu = broker.sum(cpu_seconds)? - before;
-    // "N records sent, R records/sec (M MB/sec), … ms avg latency, …", the last of them for all.
-    let line = output
-        .lines()
-        .rfind(|line| line.contains("records/sec") && line.contains("99th"))
-        .with_context(|| format!("ProducerPerformance printed {output}"))?;
-    let rate: f64 = line
-        .split(", ")
-        .find_map(|field| field.split_once(" records/sec"))
-        .and_then(|(rate, _)| rate.trim().parse().ok())
-        .with_context(|| format!("no rate in {line}"))?;
-    Ok(at_rate(rate, cpu, record_bytes, records))
-}
-
-/// Kafka's own `ConsumerPerformance` with the Java client's defaults.
-///
-/// # Errors
-/// When it fails, or prints something else than its table.
-pub fn java_fetch(
-    brokers: &Brokers,
-    broker: &Broker,
-    topic: &str,
-    record_bytes: u32,
-    records: u64,
-) -> Result<Sample> {
-    let before = broker.sum(cpu_seconds)?;
-    let output = java(
-        brokers,
-        "org.apache.kafka.tools.ConsumerPerformance",
-        &[
-            "--topic",
-            topic,
-            "--num-records",
-            &records.to_string(),
-            "--bootstrap-server",
-            &broker.address,
-            "--timeout",
-            "60000",
-        ],
-    )?;
-    let cpu = broker.sum(cpu_seconds)? - before;
-    // The last two columns are the fetch's MB/s and records/s, without joining the group.
-    let fields: Vec<f64> = output
-        .lines()
-        .filter(|line| line.matches(',').count() >= 9)
-        .filter_map(|line| {
-            let numbers = line
-                .split(',')
-                .filter_map(|field| field.trim().parse().ok());
-            Some(numbers.collect::<Vec<f64>>()).filter(|numbers| numbers.len() >= 8)
-        })
-        .next_back()
-        .with_context(|| format!("ConsumerPerformance printed {output}"))?;
-    let rate = fields[fields.len() - 1];
-    Ok(at_rate(rate, cpu, record_bytes, records))
-}
-
-/// A sample from the rate of a Java client and the CPU time of the broker.
-fn at_rate(rate: f64, cpu: f64, record_bytes: u32, records: u64) -> Sample {
-    let record_bytes = f64::from(record_bytes);
-    Sample {
-        mb_per_s: Some(rate * record_bytes / 1e6),
-        records_per_s: Some(rate),
-        cpu_s_per_gib: Some(per_gib(cpu, records as f64 * record_bytes)),
-        ..Sample::default()
-    }
-}
-
-fn java(brokers: &Brokers, class: &str, arguments: &[&str]) -> Result<String> {
-    let output = Command::new("java")
-        .args(["-Xms256m", "-Xmx512m"])
-        .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error")
-        .args(["-cp", &brokers.distribution.class_path, class])
-        .args(arguments)
-        .output()
-        .context("cannot start java")?;
-    if !output.status.success() {
-        bail!(
-            "{class} failed: {}{}",
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        );
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Warms a broker up, because Kafka's virtual machine compiles code that runs often.

@@ -1,7 +1,7 @@
 //! Measures and describes the machine: steal time, the page cache, hardware and system.
 
 use std::cell::Cell;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
@@ -15,9 +15,6 @@ use dlog_test_clients::usage::{TICKS_PER_S, cpu_seconds_in, kib};
 
 /// The page cache counts as full when no more than this much memory is free.
 const LEAVE_FREE_BYTES: u64 = 1 << 30;
-
-/// Disk space that the filler file leaves for the run itself.
-const LEAVE_DISK_BYTES: u64 = 24 << 30;
 
 const CHUNK: usize = 4 << 20;
 
@@ -41,7 +38,7 @@ fn free_bytes() -> Result<u64> {
     Ok((kib(&text, "MemFree:")? * 1024.0) as u64)
 }
 
-/// A file as large as memory. Reading it fills the page cache, so that writes take recycled pages, as
+/// A sparse file as large as memory. Reading it fills the page cache, so that writes take recycled pages, as
 /// they do on a machine that has been up for a while. On a virtual machine the first touch of a page
 /// costs more than everything that a broker does with it, and would hide the difference.
 pub struct Filler {
@@ -52,24 +49,18 @@ pub struct Filler {
 }
 
 impl Filler {
-    /// Writes the file.
+    /// Creates the file, which takes no space on the disk.
     ///
     /// # Errors
     /// An I/O error.
     pub fn create(folder: &Path) -> Result<Self> {
         let text = fs::read_to_string("/proc/meminfo")?;
         let total = (kib(&text, "MemTotal:")? * 1024.0) as u64;
-        let size = total.min(free_disk_bytes(folder)?.saturating_sub(LEAVE_DISK_BYTES));
         let filler = Self {
             path: folder.join("filler"),
             position: Cell::new(0),
         };
-        let mut file = File::create(&filler.path)?;
-        let chunk = vec![0x5a; CHUNK];
-        for _ in 0..size / CHUNK as u64 {
-            file.write_all(&chunk)?;
-        }
-        file.sync_data()?;
+        File::create(&filler.path)?.set_len(total)?;
         Ok(filler)
     }
 
@@ -97,30 +88,6 @@ impl Drop for Filler {
         // It lies in the target folder; the next run replaces it.
         let _ = fs::remove_file(&self.path);
     }
-}
-
-fn free_disk_bytes(folder: &Path) -> Result<u64> {
-    let output = Command::new("df")
-        .args(["--output=avail", "-B1"])
-        .arg(folder)
-        .output()?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let number = text.lines().nth(1).context("df printed no number")?;
-    Ok(number.trim().parse()?)
-}
-
-/// Writes everything back and empties the page cache. Needs root.
-///
-/// # Errors
-/// When the system does not allow it.
-pub fn drop_page_cache() -> Result<()> {
-    Command::new("sync").status()?;
-    let mut file = OpenOptions::new()
-        .write(true)
-        .open("/proc/sys/vm/drop_caches")
-        .context("emptying the page cache needs root")?;
-    file.write_all(b"1\n")?;
-    Ok(())
 }
 
 /// Writes back dirty pages, so that they do not slow the next run.

@@ -4,30 +4,27 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
-use dlog_test_clients::kafka::Distribution;
 
-use super::brokers::{Broker, Brokers, Durability, Kind};
-use super::load::{self, Pace, Sample};
+use super::BenchOptions;
+use super::brokers::{Broker, Brokers, Durability, Kind, Programs};
+use super::load::{self, Pace, Sample, Shape};
 use super::machine::{self, Filler};
 use super::report::{self, BrokerFigure, median};
-use super::{BenchOptions, THROUGHPUT};
 
-const MARKS: (&str, &str) = ("<!-- tls:begin -->", "<!-- tls:end -->");
+/// Batches of 64 KiB.
+const SHAPE: Shape = Shape {
+    record_bytes: 1024,
+    batch_records: 62,
+};
 
 /// The loads of a round.
 const LOADS: [&str; 2] = ["produce", "fetch"];
 
 /// Measures both brokers with both protocols, and prints the table.
-pub fn run(
-    root: &Path,
-    folder: &Path,
-    program: &Path,
-    distribution: &Distribution,
-    options: &BenchOptions,
-) -> Result<()> {
+pub fn run(root: &Path, folder: &Path, programs: &Programs, options: &BenchOptions) -> Result<()> {
     let filler = Filler::create(folder)?;
     let brokers = || {
-        let brokers = Brokers::new(folder, program.to_owned(), distribution.clone());
+        let brokers = Brokers::new(folder, programs.clone());
         brokers.map(|brokers| brokers.with(&[("log.segment.delete.delay.ms", "1000")]))
     };
     let mut figures = measure(&brokers()?, "plaintext", &filler, options)?;
@@ -37,7 +34,7 @@ pub fn run(
         format!(
             "dlog {} and Apache Kafka {} (1 GiB heap), both without fsync; records of 1 KiB in batches of 64 KiB; {} rounds of {} s, medians",
             env!("CARGO_PKG_VERSION"),
-            distribution.version,
+            programs.distribution.version,
             options.rounds,
             options.seconds
         ),
@@ -45,7 +42,7 @@ pub fn run(
     let markdown = report::duties_markdown(&about, &figures)?;
     println!("\n{markdown}");
     if options.write {
-        report::replace_in_docs(root, MARKS, &markdown)?;
+        report::replace_in_docs(root, "tls", &markdown)?;
     }
     Ok(())
 }
@@ -87,14 +84,7 @@ fn measure(
 
 fn round(brokers: &Brokers, broker: &Broker, time: Duration) -> Result<[Sample; 2]> {
     brokers.create_topic(broker, "load", Durability::Os)?;
-    let written = load::produce(
-        brokers,
-        broker,
-        "load",
-        THROUGHPUT[2].1,
-        Pace::Unlimited,
-        time,
-    )?;
+    let written = load::produce(brokers, broker, "load", SHAPE, Pace::Unlimited, time)?;
     machine::settle()?;
     // The first read only warms the page cache.
     load::fetch(brokers, broker, "load")?;

@@ -1,0 +1,118 @@
+//! Measures the costs of a load: the broker's CPU time and memory, and the requests and bytes of the disk.
+
+use std::fs;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow, ensure};
+use dlog_test_clients::usage::{anonymous_mib, cpu_seconds};
+
+use super::disk::Disk;
+use super::figures::{Figures, Measure};
+use crate::bench::brokers::Broker;
+
+/// Time between two readings of the broker's memory.
+const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The report of a load's clients.
+#[derive(Default)]
+pub struct Traffic {
+    /// All bytes that the clients have moved, also those of their own warm-up.
+    pub bytes: u64,
+    pub figures: Figures,
+}
+
+/// The counters of a block device since its start.
+#[derive(Debug, PartialEq)]
+struct DiskCounters {
+    /// Reads and writes, after merging. The kernel counts a flush as a write.
+    requests: f64,
+    written_bytes: f64,
+}
+
+impl DiskCounters {
+    /// Returns `None` for a file system without one block device, such as an overlay.
+    fn read(disk: &Disk) -> Option<Self> {
+        let path = format!("/sys/dev/block/{}/stat", disk.device().ok()?);
+        Self::parse(&fs::read_to_string(path).ok()?)
+    }
+
+    fn parse(stat: &str) -> Option<Self> {
+        const SECTOR_BYTES: f64 = 512.0;
+        let field = |index| stat.split_whitespace().nth(index)?.parse::<f64>().ok();
+        // Reads have the first four fields, and writes the next four: requests, merges, sectors, time.
+        Some(Self {
+            requests: field(0)? + field(4)?,
+            written_bytes: field(6)? * SECTOR_BYTES,
+        })
+    }
+}
+
+/// Runs the clients of a load, and adds the costs to their figures.
+///
+/// The disk is synced before and after. Its counters thus include the write-back of all bytes that the load has left in the page
+/// cache, and nothing from an earlier load.
+pub fn measure(
+    broker: &Broker,
+    disk: &Disk,
+    clients: impl FnOnce() -> Result<Traffic> + Send,
+) -> Result<Figures> {
+    disk.sync()?;
+    let (disk_before, cpu_before) = (DiskCounters::read(disk), broker.sum(cpu_seconds)?);
+    let (Traffic { bytes, mut figures }, seconds, memory_mib) = watch_memory(broker, clients)?;
+    let cpu = broker.sum(cpu_seconds)? - cpu_before;
+    disk.sync()?;
+    ensure!(bytes > 0, "the clients have moved no records");
+    let bytes = bytes as f64;
+    figures.extend([
+        (Measure::CpuPerGib, cpu / bytes * f64::from(1 << 30)),
+        (Measure::CpuPercent, cpu / seconds * 100.0),
+        (Measure::MemoryMib, memory_mib),
+    ]);
+    if let Some((before, after)) = disk_before.zip(DiskCounters::read(disk)) {
+        let requests = after.requests - before.requests;
+        figures.extend([
+            (Measure::DiskRequestsPerMb, requests / bytes * 1e6),
+            (Measure::DiskRequestsPerS, requests / seconds),
+            (
+                Measure::DiskMbPerMb,
+                (after.written_bytes - before.written_bytes) / bytes,
+            ),
+        ]);
+    }
+    Ok(figures)
+}
+
+/// Runs the clients. Returns their report, their time in seconds, and the most memory of the broker meanwhile.
+fn watch_memory(
+    broker: &Broker,
+    clients: impl FnOnce() -> Result<Traffic> + Send,
+) -> Result<(Traffic, f64, f64)> {
+    thread::scope(|scope| {
+        let began = Instant::now();
+        let running = scope.spawn(move || anyhow::Ok((clients()?, began.elapsed().as_secs_f64())));
+        let mut most_mib = broker.sum(anonymous_mib)?;
+        while !running.is_finished() {
+            thread::sleep(MEMORY_INTERVAL);
+            most_mib = most_mib.max(broker.sum(anonymous_mib)?);
+        }
+        let (traffic, seconds) = running.join().map_err(|_| anyhow!("the load panicked"))??;
+        Ok((traffic, seconds, most_mib))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_are_reads_and_writes_without_merges() {
+        let stat = "   100  7  800  50   2000  9  4096  70  0  90  120  3  0  64  1  500  20\n";
+        let expected = DiskCounters {
+            requests: 2100.0,
+            written_bytes: 2_097_152.0,
+        };
+        assert_eq!(DiskCounters::parse(stat), Some(expected));
+        assert_eq!(DiskCounters::parse("1 2 3"), None);
+    }
+}

@@ -1,0 +1,206 @@
+//! One load against one contender: creates its topics, runs its clients, and deletes the topics.
+
+use std::fs::{self, File};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use rustix::fs::{Advice, fadvise};
+
+use super::catalog::{Contender, Library, Load, PACED, Requests, Work};
+use super::client::Client;
+use super::disk::Disk;
+use super::figures::{Figures, Measure};
+use super::libraries::{self, Java};
+use super::limits;
+use super::meter::{self, Traffic};
+use crate::bench::brokers::topic_setting;
+
+/// The topic of the load.
+const TOPIC: &str = "load";
+/// The topic that readers of old records read.
+const BACKLOG: &str = "backlog";
+/// Size of the backlog for each second of a round.
+const BACKLOG_BYTES_PER_S: u64 = 100_000_000;
+/// Kafka refuses to create 10,000 partitions in one request.
+const MAX_PARTITIONS_PER_REQUEST: u32 = 5000;
+/// The requests of the producer beside a consumer of many partitions.
+const FOLLOWED: Requests = Requests::of(1, 1).at(500);
+
+/// A load with all that it needs to run.
+#[derive(Clone, Copy)]
+pub struct Trial<'a> {
+    pub client: Client<'a>,
+    pub disk: &'a Disk,
+    /// Needed if the load has a Java client.
+    pub java: Option<&'a Java>,
+    pub load: Load,
+    pub contender: Contender,
+}
+
+impl Trial<'_> {
+    fn has_backlog(&self) -> bool {
+        matches!(self.load.work, Work::Fetch { .. } | Work::CatchUp)
+    }
+
+    /// Creates the topics for rounds of this length.
+    pub fn prepare(&self, seconds: u64) -> Result<()> {
+        self.create_topic(TOPIC, self.load.partitions)?;
+        self.touch_partitions()?;
+        if self.has_backlog() {
+            self.create_topic(BACKLOG, 6)?;
+            self.client.fill(BACKLOG, seconds * BACKLOG_BYTES_PER_S)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the topics, and waits until their files are gone.
+    pub fn clean(&self) -> Result<()> {
+        let Client { brokers, broker } = self.client;
+        if self.has_backlog() {
+            brokers.delete_topic(broker, BACKLOG)?;
+        }
+        brokers.delete_topic(broker, TOPIC)
+    }
+
+    fn create_topic(&self, topic: &str, partitions: u32) -> Result<()> {
+        let Client { brokers, broker } = self.client;
+        let setting = topic_setting((broker.kind, self.contender.durability()));
+        let mut created = partitions.min(MAX_PARTITIONS_PER_REQUEST);
+        brokers.create_topic_with(broker, topic, created, setting)?;
+        while created < partitions {
+            created = partitions.min(created + MAX_PARTITIONS_PER_REQUEST);
+            brokers.grow_topic(broker, topic, created)?;
+        }
+        Ok(())
+    }
+
+    /// Writes to every partition, because the first write to a new one costs both brokers more than later ones.
+    fn touch_partitions(&self) -> Result<()> {
+        let requests = Requests {
+            record_bytes: 10,
+            connections: 1,
+            ..Requests::of(100, 1)
+        };
+        // Each run begins with the same partition, so one run must reach them all.
+        for seconds in [1, 4, 16, 64] {
+            let written = self.client.produce(TOPIC, requests, seconds)?;
+            if written.records >= 2 * u64::from(self.load.partitions) {
+                return Ok(());
+            }
+        }
+        bail!("the broker needs more than a minute to write to each partition twice")
+    }
+
+    /// Runs the clients for so many seconds.
+    pub fn measure(&self, seconds: u64) -> Result<Figures> {
+        let (client, time) = (self.client, Duration::from_secs(seconds));
+        let address = &client.broker.address;
+        let produce = |requests| Ok(client.produce(TOPIC, requests, seconds)?.into());
+        match self.load.work {
+            Work::Produce(requests) => self.metered(|| produce(requests)),
+            Work::Paced => {
+                let mut figures = self.metered(|| produce(PACED))?;
+                figures.insert(Measure::PlainP99Ms, limits::paced_p99_ms(self.disk, time)?);
+                Ok(figures)
+            }
+            Work::EndToEnd => {
+                let line = format!(
+                    "e2e {TOPIC} --seconds {seconds} --record-bytes 1000 --batch-records 1 --rate 500"
+                );
+                self.metered(|| Ok(client.run(&line)?.into()))
+            }
+            Work::Keyed(Library::Java) => {
+                self.metered(|| self.java()?.produce(address, TOPIC, seconds))
+            }
+            Work::Keyed(Library::Librdkafka) => {
+                self.metered(|| libraries::librdkafka_produce(address, TOPIC, time))
+            }
+            Work::Follow { busy, assigned } => self.follow(busy, assigned, seconds),
+            Work::Fetch { is_cold } => self.metered(|| self.read_backlog(is_cold, time)),
+            Work::CatchUp => self.metered(|| self.catch_up(seconds)),
+            Work::Restart => bail!("a restart cannot use a running broker"),
+        }
+    }
+
+    fn metered(&self, clients: impl FnOnce() -> Result<Traffic> + Send) -> Result<Figures> {
+        meter::measure(self.client.broker, self.disk, clients)
+    }
+
+    fn java(&self) -> Result<&Java> {
+        self.java.context("the Java clients were not compiled")
+    }
+
+    fn follow(&self, busy: u32, assigned: u32, seconds: u64) -> Result<Figures> {
+        let mut consumer = None;
+        if assigned > 0 {
+            consumer = Some(
+                self.java()?
+                    .follow(&self.client.broker.address, TOPIC, assigned)?,
+            );
+        }
+        let line = self.client.produce_line(TOPIC, FOLLOWED, seconds);
+        let mut written = 0;
+        let figures = self.metered(|| {
+            let output = self
+                .client
+                .run(&format!("{line} --busy-partitions {busy}"))?;
+            written = output.records;
+            Ok(output.into())
+        })?;
+        if let Some(consumer) = consumer {
+            let read = consumer.finish()?;
+            ensure!(
+                read == written,
+                "the consumer has read {read} of {written} records"
+            );
+        }
+        Ok(figures)
+    }
+
+    /// Reads the whole backlog, again and again for `time`.
+    fn read_backlog(&self, is_cold: bool, time: Duration) -> Result<Traffic> {
+        let began = Instant::now();
+        let (mut bytes, mut seconds) = (0, 0.0);
+        while began.elapsed() < time {
+            if is_cold {
+                self.evict_backlog()?;
+            }
+            let left_seconds = time.saturating_sub(began.elapsed()).as_secs() + 1;
+            let read = self
+                .client
+                .run(&format!("fetch {BACKLOG} --seconds {left_seconds}"))?;
+            bytes += read.bytes;
+            seconds += read.seconds;
+        }
+        let figures = Figures::from([(Measure::MbPerS, bytes as f64 / 1e6 / seconds)]);
+        Ok(Traffic { bytes, figures })
+    }
+
+    fn catch_up(&self, seconds: u64) -> Result<Traffic> {
+        thread::scope(|scope| {
+            let reader = scope.spawn(|| self.read_backlog(true, Duration::from_secs(seconds)));
+            let mut live = Traffic::from(self.client.produce(TOPIC, PACED, seconds)?);
+            let read = reader
+                .join()
+                .map_err(|_| anyhow!("the reader panicked"))??;
+            live.figures
+                .insert(Measure::ReaderMbPerS, read.figures[&Measure::MbPerS]);
+            Ok(live)
+        })
+    }
+
+    /// Removes the segments of the backlog from the page cache. They must be synced.
+    fn evict_backlog(&self) -> Result<()> {
+        let Client { brokers, broker } = self.client;
+        for partition in brokers.partition_folders(broker.kind, BACKLOG)? {
+            for file in fs::read_dir(partition)? {
+                let path = file?.path();
+                if path.extension().is_some_and(|extension| extension == "log") {
+                    fadvise(File::open(path)?, 0, None, Advice::DontNeed)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
