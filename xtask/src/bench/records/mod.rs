@@ -40,7 +40,7 @@ use session::Session;
 /// # Errors
 /// When a disk cannot be made, or a broker or a client fails. The rounds before that are saved.
 pub fn run(root: &Path, folder: &Path, options: &BenchOptions) -> Result<()> {
-    let path = &options.records.results;
+    let path = &root.join(&options.records.results);
     let mut results = Results::read(path)?;
     if !options.records.report {
         measure(root, folder, options, &mut results)?;
@@ -93,6 +93,7 @@ fn measure(
             .with(&[("log.segment.delete.delay.ms", "1000")]);
         let session = Session {
             options,
+            results_file: root.join(&options.records.results),
             setup,
             brokers: &brokers,
             disk: &disk,

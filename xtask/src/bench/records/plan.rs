@@ -43,7 +43,7 @@ pub struct RecordOptions {
     /// Do not fill the page cache before a round. This is quicker, and less exact on a virtual machine.
     #[arg(long)]
     pub no_cache_fill: bool,
-    /// The file that collects the results of all runs.
+    /// The file that collects the results of all runs; a relative path begins at the repository.
     #[arg(long, default_value = "target/bench/results.json")]
     pub results: PathBuf,
     /// Skip the loads that have all their rounds in that file.

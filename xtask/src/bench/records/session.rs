@@ -3,6 +3,7 @@
 //! Kafka runs for the whole session, so that it stays warm. This server starts without data for each load, so that its memory is
 //! that of the load. The contenders take turns within a round, so that changes in the speed of the machine affect all of them.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -28,6 +29,7 @@ const MAX_WARM_UP_MB: f64 = 4000.0;
 /// One setup with its brokers and its disk.
 pub struct Session<'a> {
     pub options: &'a BenchOptions,
+    pub results_file: PathBuf,
     pub setup: Setup,
     pub brokers: &'a Brokers,
     pub disk: &'a Disk,
@@ -205,7 +207,7 @@ impl Session<'_> {
                 println!("  round {round}, {title}: {line}");
                 series.rounds.push(figures);
                 results.put(series.clone());
-                results.save(&self.options.records.results)?;
+                results.save(&self.results_file)?;
             }
             order.rotate_left(1);
         }
