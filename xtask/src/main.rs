@@ -7,6 +7,7 @@ mod archive;
 mod bench;
 mod deny;
 mod docs;
+mod instructions;
 mod layers;
 mod lint;
 mod sim;
@@ -47,6 +48,8 @@ enum Command {
     Compat(compat::CompatOptions),
     /// Measures the server and a real Kafka in the same run, with the same clients.
     Bench(bench::BenchOptions),
+    /// Counts the instructions of produce and fetch with callgrind, and compares them with a baseline.
+    Instructions(instructions::InstructionsOptions),
     /// Sends a real data set through real clients while the server is killed, and reads it back.
     Dataset(dataset::DatasetOptions),
     /// Runs transactions of real clients while the server and the clients are killed, and judges the outcome.
@@ -102,6 +105,9 @@ fn main() -> ExitCode {
         Command::Ui(options) => ui::run(&mut steps, &options),
         Command::Compat(options) => compat::run(&mut steps, &options),
         Command::Bench(options) => steps.step("bench", |root| bench::run(root, &options)),
+        Command::Instructions(options) => {
+            steps.step("instructions", |root| instructions::run(root, &options));
+        }
         Command::Dataset(options) => dataset::run(&mut steps, &options),
         Command::Eos(options) => eos::run(&mut steps, &options),
         Command::Chaos(options) => chaos::run(&mut steps, &options),
