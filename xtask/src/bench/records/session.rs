@@ -17,7 +17,7 @@ use super::libraries::Java;
 use super::plan::Step;
 use super::results::{Machine, Results, Series, Setup};
 use super::trial::Trial;
-use super::warm_up::{self, WINDOW_SECONDS, WarmUp};
+use super::warm_up::{self, FIRST_SECONDS, WINDOW_SECONDS, WarmUp};
 use super::{limits, restart};
 use crate::bench::BenchOptions;
 use crate::bench::brokers::{Broker, Brokers, Kind};
@@ -91,11 +91,12 @@ impl Session<'_> {
         };
         let mut warm_up = None;
         if let Some(contender) = first_of(Kind::Kafka) {
-            let broker = match kafka {
-                Some(running) => running,
-                None => kafka.insert(self.start_empty(Kind::Kafka)?),
+            let (broker, least_seconds) = match kafka {
+                Some(running) => (running, 0),
+                None => (kafka.insert(self.start_empty(Kind::Kafka)?), FIRST_SECONDS),
             };
-            warm_up = Some(self.warm_kafka(&self.trial(broker, step.load, contender))?);
+            let trial = self.trial(broker, step.load, contender);
+            warm_up = Some(self.warm_kafka(&trial, least_seconds)?);
         }
         let (mut dlog, mut idle_mib) = (None, None);
         if let Some(contender) = first_of(Kind::Dlog) {
@@ -156,11 +157,13 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Runs the load until Kafka's speed is steady, or until the cap.
-    fn warm_kafka(&self, trial: &Trial<'_>) -> Result<WarmUp> {
+    /// Runs the load for `least_seconds` and until Kafka's speed is steady, but not beyond the cap.
+    fn warm_kafka(&self, trial: &Trial<'_>, least_seconds: u64) -> Result<WarmUp> {
         let (window, cap) = (self.window_seconds(), self.options.records.warm_up_cap);
         let (mut speeds, mut seconds) = (Vec::new(), 0);
-        let is_over = |speeds: &[f64], seconds| seconds >= cap || warm_up::is_steady(speeds);
+        let is_over = |speeds: &[f64], seconds| {
+            seconds >= cap || (seconds >= least_seconds && warm_up::is_steady(speeds))
+        };
         while !is_over(&speeds, seconds) {
             trial.prepare(window)?;
             self.fill_page_cache()?;

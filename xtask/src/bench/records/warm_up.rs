@@ -8,6 +8,9 @@ use crate::bench::report::median;
 /// Length of one window of a warm-up.
 pub const WINDOW_SECONDS: u64 = 4;
 
+/// The shortest warm-up after Kafka's start. Its compiler works in stages, with level stretches between them.
+pub const FIRST_SECONDS: u64 = 60;
+
 /// The newest so many windows are compared with as many before them.
 const COMPARED_WINDOWS: usize = 3;
 
