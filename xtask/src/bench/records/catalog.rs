@@ -126,19 +126,20 @@ impl Work {
     pub fn measures(self) -> &'static [Measure] {
         use Measure::{
             CpuPerGib, CpuPercent, DiskMbPerMb, DiskRequestsPerMb, DiskRequestsPerS, IdleMemoryMib,
-            MbPerS, MemoryMib, P50Ms, P99Ms, PlainP99Ms, ReachedPercent, ReaderMbPerS, RecoveryMs,
-            StartUpMs,
+            MbPerS, MemoryMib, P50Ms, P99Ms, P999Ms, PlainP99Ms, ReachedPercent, ReaderMbPerS,
+            RecoveryMs, StartUpMs,
         };
         match self {
             Self::Produce(Requests {
                 per_second: None, ..
             }) => &[MbPerS, CpuPerGib, DiskRequestsPerMb, DiskMbPerMb, MemoryMib],
             Self::Keyed(_) => &[MbPerS, CpuPerGib, DiskRequestsPerMb, DiskMbPerMb],
-            Self::Produce(_) | Self::EndToEnd => &[ReachedPercent, P50Ms, P99Ms],
+            Self::Produce(_) | Self::EndToEnd => &[ReachedPercent, P50Ms, P99Ms, P999Ms],
             Self::Paced => &[
                 ReachedPercent,
                 P50Ms,
                 P99Ms,
+                P999Ms,
                 PlainP99Ms,
                 DiskRequestsPerS,
                 DiskMbPerMb,
@@ -212,10 +213,12 @@ pub const GROUPS: [Group; 7] = [
     Group { name: "latency", title: "Latency at a fixed rate", loads: &[
         load("paced", 100, Work::Paced, "100 partitions, 20 × 1 kB, 200 requests/s"),
         load("single", 6, Work::Produce(Requests::of(1, 1).at(2000)), "6 partitions, 1 × 1 kB, 2,000 requests/s"),
+        load("steady", 6, Work::Produce(Requests::of(1, 16).at(1250)), "6 partitions, 1 × 16 kB, 1,250 requests/s"),
         load("e2e", 6, Work::EndToEnd, "until a consumer has it, 1 × 1 kB, 500 requests/s"),
     ] },
-    Group { name: "variants", title: "Small records and idempotence", loads: &[
+    Group { name: "variants", title: "Small records, small batches and idempotence", loads: &[
         load("small-records", 6, Work::Produce(SMALL_RECORDS), "6 partitions, 1 × 15 kB, records of 100 B"),
+        load("small-batches", 6, Work::Produce(Requests::of(1, 16)), "6 partitions, 1 × 16 kB"),
         load("idempotent", 1000, Work::Produce(IDEMPOTENT), "1,000 partitions, 100 × 1 kB, idempotent"),
     ] },
     Group { name: "clients", title: "Real producers with keys and default settings", loads: &[

@@ -26,6 +26,7 @@ pub struct Output {
 struct Latency {
     p50: f64,
     p99: f64,
+    p99_9: f64,
 }
 
 impl From<Output> for Traffic {
@@ -39,6 +40,7 @@ impl From<Output> for Traffic {
                 (Measure::ReachedPercent, reached * 100.0),
                 (Measure::P50Ms, latency.p50 / 1e3),
                 (Measure::P99Ms, latency.p99 / 1e3),
+                (Measure::P999Ms, latency.p99_9 / 1e3),
             ]);
         }
         Self {

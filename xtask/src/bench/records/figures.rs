@@ -19,6 +19,7 @@ pub enum Measure {
     ReachedPercent,
     P50Ms,
     P99Ms,
+    P999Ms,
     /// The p99 of plain writes with `fdatasync`, right after the load.
     PlainP99Ms,
     ReaderMbPerS,
@@ -44,6 +45,7 @@ impl Measure {
             Self::ReachedPercent => "% of the rate reached",
             Self::P50Ms => "p50 ms",
             Self::P99Ms => "p99 ms",
+            Self::P999Ms => "p99.9 ms",
             Self::PlainP99Ms => "p99 ms of a plain write with `fdatasync`",
             Self::ReaderMbPerS => "MB/s of the reader",
             Self::CpuPerGib => "broker CPU s/GiB",
