@@ -206,6 +206,42 @@ fn a_missing_journal_is_reported_once_and_the_server_goes_on() {
 }
 
 #[test]
+fn offline_tools_give_up_records_only_when_asked_and_the_next_start_reports_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let rounds = lose_power(&data);
+    let moved = folder.path().join("wide-0");
+    fs::rename(data.join("wide-0"), &moved).unwrap();
+    let (has_succeeded, text) = log_command(&["repair-index"], &moved);
+    assert!(
+        !has_succeeded && text.contains("its state is missing"),
+        "{text}"
+    );
+    let (has_replayed, text) = log_command(&["replay"], &data);
+    assert!(
+        !has_replayed && text.contains("still has records"),
+        "{text}"
+    );
+    fs::rename(&moved, data.join("wide-0")).unwrap();
+    let server = start(&data);
+    assert_has(server.kafka, 0, rounds);
+    let mut connection = Connection::open(server.kafka).unwrap();
+    wait_for("a live entry", || {
+        produce(&mut connection, PARTITIONS, 0);
+        (server.metric("dlog_journal_live_bytes").unwrap() > 0.0).then_some(())
+    })
+    .unwrap();
+    server.kill().unwrap();
+
+    fs::write(data.join("journal/state"), "damaged").unwrap();
+    let (has_replayed, text) = log_command(&["replay", "--accept-data-loss"], &data);
+    assert!(has_replayed && text.contains("given up"), "{text}");
+    let (has_succeeded, text) = log_command(&["repair-index"], &data);
+    assert!(has_succeeded && is_guarded(&data), "{text}");
+    assert_eq!(start(&data).metric("dlog_journal_damaged").unwrap(), 1.0);
+}
+
+#[test]
 fn a_shortened_segment_is_offline_and_holds_its_entries_until_they_are_salvaged() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");

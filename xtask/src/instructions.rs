@@ -111,6 +111,8 @@ impl<'a> Profiled<'a> {
         let starter = ["valgrind", "--quiet", "--tool=callgrind", &output].map(OsString::from);
         let server = ServerOptions::of(program, folder.join("data"))
             .set("dlog.probe.interval.ms", 0)
+            // Otherwise the speed of callgrind decides whether the journal is used.
+            .set("dlog.journal.min.flushes.per.second", 0)
             .started_by(starter)
             .start()?;
         Ok(Self {

@@ -59,7 +59,7 @@ pub enum BrokerError {
     },
     /// An offline tool has found the journal damaged.
     #[error(
-        "the journal is damaged: {damage}. Start the server once, so that its cluster learns of the loss, and stop it in order"
+        "the journal is damaged: {damage}. Start the server once, so that its cluster learns of the loss, and stop it in order. If it cannot start, run `dlog log replay --accept-data-loss`"
     )]
     JournalDamaged {
         /// The first damage.

@@ -75,5 +75,6 @@ pub use broker::Broker;
 pub use config::{BrokerConfig, ListenerConfig};
 pub use error::{BrokerError, Result};
 pub use opening::journal::OfflineJournal;
+pub use partitions::folders::folder_of_deleted;
 pub use settings::Reloaded;
 pub use state::BrokerState;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use dlog_controller::elections::LostData;
 use dlog_metadata::configs::broker::UpkeepValues;
 use dlog_storage::disk::Disk;
-use dlog_storage::{Journal, JournalOptions, LogEnv, ReplayReport};
+use dlog_storage::{Journal, JournalOptions, LogEnv, ReplayReport, offline};
 
-use super::running::{self, Mark};
+use super::running::{self, Mark, STOPPED};
 use crate::error::{BrokerError, Result};
 
 /// Replays the journal and marks the folder as in use. Returns the loss that the last server may have had. After a loss the old
@@ -43,8 +43,13 @@ pub(super) fn start(
             "the journal was replayed"
         );
     }
-    if before.is_none() {
-        mark_running(&journal, &*logs.disk, dir, boot)?;
+    match &before {
+        None => mark_running(&journal, &*logs.disk, dir, boot)?,
+        Some(mark) if mark.boot == STOPPED => {
+            let (boot, is_guard) = (boot.to_owned(), mark.is_guard);
+            Mark { boot, is_guard }.write(&*logs.disk, dir)?;
+        }
+        Some(_) => {}
     }
     let Some(damage) = report.damage else {
         return Ok((journal, running::lost_since(before.as_ref(), boot)));
@@ -78,7 +83,8 @@ fn mark_running(journal: &Journal, disk: &dyn Disk, dir: &Path, boot: &str) -> R
     Ok(mark.write(disk, dir)?)
 }
 
-/// Empties the journal and removes the mark, after all logs were closed. Both stay while an offline partition has entries.
+/// Empties the journal and removes the mark, after all logs were closed. While an offline partition has entries, the
+/// journal and its guard stay.
 pub(crate) fn stop(journal: &Journal, disk: &dyn Disk, dir: &Path) -> Result<()> {
     if !journal.close()? {
         tracing::warn!(
@@ -86,6 +92,7 @@ pub(crate) fn stop(journal: &Journal, disk: &dyn Disk, dir: &Path) -> Result<()>
             partitions = journal.unreplayed_logs().len(),
             "the journal has records of offline partitions: the next start replays it"
         );
+        mark_running(journal, disk, dir, STOPPED)?;
     } else if let Err(error) = Mark::remove(disk, dir) {
         tracing::debug!(%error, "the mark of a running server cannot be removed: the next start treats this stop as a crash");
     }
@@ -101,24 +108,26 @@ pub struct OfflineJournal {
     pub report: ReplayReport,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    has_lost: bool,
 }
 
 impl OfflineJournal {
-    /// Locks the data folder, and replays its journal.
+    /// Locks the data folder, and replays its journal. With `accepts_loss`, a damaged one is set aside.
     ///
     /// # Errors
     /// When a server runs, the journal is damaged, or a file cannot be read.
-    pub fn open(dir: &Path) -> Result<Self> {
+    pub fn open(dir: &Path, accepts_loss: bool) -> Result<Self> {
         let logs = LogEnv::real();
         let mut options = JournalOptions::default();
         options.max_bytes = 0;
         let last_use = running::last_use(Mark::read(&*logs.disk, dir)?.as_ref());
         let (journal, report) =
             Journal::open_guarded(&logs, dir, options, last_use, Box::new(|| Ok(())))?;
-        if let Some(damage) = report.damage {
+        if let Some(damage) = report.damage.clone().filter(|_| !accepts_loss) {
             return Err(BrokerError::JournalDamaged { damage });
         }
         Ok(Self {
+            has_lost: report.damage.is_some(),
             journal,
             report,
             disk: logs.disk,
@@ -126,13 +135,40 @@ impl OfflineJournal {
         })
     }
 
+    /// Gives up the records of a log that cannot be replayed.
+    ///
+    /// # Errors
+    /// When its checkpoint cannot be written.
+    pub fn give_up(&mut self, log: &Path) -> Result<()> {
+        self.has_lost = true;
+        self.journal.discard_log(log);
+        Ok(offline::give_up_journal(log)?)
+    }
+
+    /// Whether records are lost, and the folder belongs to a node. Its next start reports the loss to its cluster.
+    pub fn leaves_loss(&self) -> bool {
+        self.has_lost
+            && self
+                .disk
+                .list(&self.dir.join(dlog_controller::FOLDER))
+                .is_ok()
+    }
+
     /// Empties the journal and removes the guard, so that releases without a journal start. Returns `false` if both stay, because
-    /// a log could not be replayed.
+    /// a log could not be replayed. After a loss the guard stays without a journal, which the next start reports.
     ///
     /// # Errors
     /// When a file cannot be written.
     pub fn close(self) -> Result<bool> {
+        let leaves_loss = self.leaves_loss();
+        self.journal.accept_loss()?;
         let is_empty = self.journal.close()?;
+        if leaves_loss {
+            let (boot, is_guard) = (STOPPED.to_owned(), true);
+            Mark { boot, is_guard }.write(&*self.disk, &self.dir)?;
+            self.journal.remove_state()?;
+            return Ok(is_empty);
+        }
         if let Some(mark) =
             Mark::read(&*self.disk, &self.dir)?.filter(|mark| is_empty && mark.is_guard)
         {
@@ -182,6 +218,15 @@ mod tests {
         );
         loss_is_known(&journal, &disk, Path::new(DIR), "second").unwrap();
         assert_eq!(start_on(&disk, "second").1, LostData::Nothing);
+    }
+
+    #[test]
+    fn an_orderly_stop_that_leaves_the_guard_is_no_power_loss() {
+        let (disk, dir) = (SimDisk::new(), Path::new(DIR));
+        let (journal, _) = start_on(&disk, "first");
+        mark_running(&journal, &disk, dir, STOPPED).unwrap();
+        assert_eq!(start_on(&disk, "second").1, LostData::Nothing);
+        assert_eq!(start_on(&disk, "third").1, LostData::Unflushed);
     }
 
     #[test]

@@ -23,6 +23,9 @@ This file is too large for releases without a journal, so that they do not start
 Do not remove it. To go back to such a release, stop the server in order, or run: dlog log replay DATA_FOLDER
 ";
 
+/// Takes the place of the boot after an orderly stop that has to leave the guard.
+pub(super) const STOPPED: &str = "stopped";
+
 /// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
@@ -72,7 +75,7 @@ pub(super) fn last_use(mark: Option<&Mark>) -> LastUse {
 /// The loss that the last server may have had with a sound journal.
 pub(super) fn lost_since(mark: Option<&Mark>, boot: &str) -> LostData {
     match mark {
-        Some(mark) if mark.boot != boot => LostData::Unflushed,
+        Some(mark) if mark.boot != boot && mark.boot != STOPPED => LostData::Unflushed,
         _ => LostData::Nothing,
     }
 }

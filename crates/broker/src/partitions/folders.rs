@@ -54,6 +54,12 @@ pub(crate) fn deleted_name(topic: &TopicImage, index: i32) -> String {
     retired_name(&topic.name, index, topic.id, DELETED)
 }
 
+/// The name that the folder of a deleted partition had before, if this is such a folder.
+pub fn folder_of_deleted(name: &str) -> Option<&str> {
+    retired_id(name, DELETED)?;
+    Some(name.rsplit_once('.')?.0)
+}
+
 /// The topic id in a name that [`retired_name`] made.
 pub(crate) fn retired_id(name: &str, ending: &str) -> Option<Uuid> {
     let name = name.strip_suffix(ending)?.strip_suffix('-')?;

@@ -131,6 +131,9 @@ struct ConvertArgs {
 struct ReplayArgs {
     /// A data folder; no process may have it open. A server replays the journal by itself when it starts
     dir: PathBuf,
+    /// Give up the records that cannot be replayed, because the journal or their log is damaged or missing
+    #[arg(long)]
+    accept_data_loss: bool,
     /// One JSON object
     #[arg(long)]
     json: bool,

@@ -1,12 +1,14 @@
 //! Group commit: one thread writes the buffers of many logs as one frame, syncs it, and acknowledges them.
 //!
 //! Invariants: a frame is synced and acknowledged before the next one is begun; a file gets no frame after a failed one; the
-//! writer takes no lock of a log but `ends`, so a slow log delays no other; a log that the writer cannot serve is flushed directly.
+//! writer takes no lock of a log that is held during disk I/O, so a slow log delays no other; a log that the writer cannot serve is
+//! flushed directly. The listeners of the logs run on the writer's thread.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::faults::{JournalFault, is_planted};
@@ -256,7 +258,8 @@ impl JournalCore {
     fn acknowledge(&self, entries: &mut Vec<Pending>) {
         entries.retain(|entry| entry.log.acknowledge_entry(&entry.stream, &entry.taken));
         for Pending { stream, log, taken } in entries.drain(..) {
-            log.report_entry(&stream);
+            // The panic of one listener must not end the only writer. The panic hook has reported it.
+            let _ = catch_unwind(AssertUnwindSafe(|| log.report_entry(&stream)));
             if let Some(range) = taken.write_back_range() {
                 self.write_back(&log, taken.end.segment, range);
             }

@@ -154,9 +154,9 @@ impl Files {
         self.listed.iter().filter(is_held).count()
     }
 
-    /// The files in which a stream may have unsynced entries.
-    pub(super) fn of_stream(&self, stream: &Arc<Stream>) -> Vec<Listed> {
-        let has = |file: &&File| file.streams.iter().any(|other| Arc::ptr_eq(other, stream));
+    /// The files in which one of the chosen streams may have unsynced entries.
+    pub(super) fn with_stream(&self, is_chosen: impl Fn(&Stream) -> bool) -> Vec<Listed> {
+        let has = |file: &&File| file.streams.iter().any(|stream| is_chosen(stream));
         let files = self.listed.iter().filter(has);
         files.map(|file| file.listed).collect()
     }
@@ -357,6 +357,9 @@ mod tests {
         files.begin_pass();
         files.end_pass(|stream| stream.id == bad.id);
         assert_eq!(settle(&mut files, Need::Nothing, now).1, [1, 2]);
-        assert_eq!((files.held_count(), files.of_stream(&bad).len()), (1, 1));
+        assert_eq!(
+            (files.held_count(), files.with_stream(|_| true).len()),
+            (1, 1)
+        );
     }
 }

@@ -8,7 +8,7 @@
 //! log's checkpoint.
 //!
 //! The files beside this one: `frame` and `state` (formats), `commit` (the writer), `files` and `upkeep` (preparing and freeing
-//! files), `open`, `replay` and `orphans` (after a crash). `log/journaled.rs` has the part of a log.
+//! files), `open`, `replay`, `orphans` and `salvage` (after a crash). `log/journaled.rs` has the part of a log.
 //!
 //! # Locks
 //!
@@ -16,9 +16,10 @@
 //!
 //! | lock | what it protects | held during disk I/O |
 //! |---|---|---|
+//! | `orphan_replay` | one replay of orphans at a time | yes |
 //! | `passing` | one pass at a time; it takes the locks of logs | yes |
 //! | `folder_state` | the state file and the set of files | yes |
-//! | `writer` | the current file and the frame; it takes `ends` of logs | yes |
+//! | `writer` | the current file and the frame; it takes `reporting` and `ends` of logs, and calls their listeners | yes |
 //! | `state`, `queue`, `write_backs` | themselves | no |
 
 mod budget;
@@ -32,13 +33,14 @@ mod open;
 mod options;
 mod orphans;
 mod replay;
+mod salvage;
 mod state;
 mod stream;
 #[cfg(test)]
 mod tests;
 mod upkeep;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
@@ -67,6 +69,7 @@ use demand::Demand;
 use files::Files;
 use job::Job;
 use options::Sizes;
+use orphans::{OrphanReplay, Orphans};
 use upkeep::{FolderState, WriteBack};
 
 /// Name of the journal's folder in the data folder.
@@ -150,6 +153,7 @@ pub(crate) struct JournalCore {
     /// The key of stream ids and salts.
     random: RandomState,
     counter: AtomicU64,
+    orphan_replay: Mutex<OrphanReplay>,
     passing: Mutex<()>,
     folder_state: Mutex<FolderState>,
     writer: Mutex<Writer>,
@@ -164,7 +168,7 @@ struct State {
     files: Files,
     demand: Demand,
     /// The streams of logs that are not open, by folder.
-    orphans: BTreeMap<String, Arc<Stream>>,
+    orphans: Orphans,
     /// The damage that opening has found, until the owner accepts the loss.
     damage: Option<String>,
     was_damaged: bool,
@@ -181,7 +185,7 @@ struct State {
 impl State {
     fn new(
         files: Files,
-        orphans: BTreeMap<String, Arc<Stream>>,
+        orphans: Orphans,
         damage: Option<String>,
         options: &JournalOptions,
     ) -> Self {
@@ -329,6 +333,7 @@ impl JournalCore {
             unsynced_logs: Budget::new(max_unsynced),
             random: RandomState::new(),
             counter: AtomicU64::new(0),
+            orphan_replay: Mutex::default(),
             passing: Mutex::new(()),
             folder_state: Mutex::new(folder_state),
             writer: Mutex::default(),

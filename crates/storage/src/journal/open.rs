@@ -2,14 +2,15 @@
 //!
 //! Invariant: opening changes no file of the journal. Damage stays visible to each start until the owner accepts the loss.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 
 use super::faults::{JournalFault, is_planted};
 use super::files::Files;
 use super::options::Sizes;
+use super::orphans::Orphans;
 use super::replay::{Replay, read_entries};
 use super::state::{self, Found, Listed};
 use super::stream::Stream;
@@ -17,6 +18,7 @@ use super::{FOLDER, Journal, JournalCore, JournalOptions, State, WriteGuard};
 use crate::disk::{self, Disk};
 use crate::error::{IoContext, Result};
 use crate::log::{LogEnv, lock_dir};
+use crate::segment::remove_if_there;
 
 /// What the owner of a data folder knows of its last use. The owner keeps that in a *guard*: a file outside the journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -149,6 +151,19 @@ impl Journal {
         (state.damage, state.was_damaged) = (None, true);
         Ok(())
     }
+
+    /// Removes the state of a closed and empty journal. With its guard, the next open then reports a loss.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn remove_state(self) -> Result<()> {
+        let (disk, folder) = (&*self.core.env.disk, &self.core.folder);
+        if self.core.folder_state.lock().has_state && !self.lists_files() {
+            remove_if_there(disk, &state::path(folder))?;
+            disk::sync_dir(disk, folder)?;
+        }
+        Ok(())
+    }
 }
 
 /// The numbers of the journal files in the folder, and a number that no file has, also none that was set aside.
@@ -222,7 +237,7 @@ fn first_state(
     options: &JournalOptions,
 ) -> State {
     let orphan = |folder: String| (folder.clone(), Stream::new(0, folder, Weak::new()));
-    let orphans: BTreeMap<String, Arc<Stream>> = replayed.failed.into_iter().map(orphan).collect();
+    let orphans: Orphans = replayed.failed.into_iter().map(orphan).collect();
     for (listed, folders) in replayed.files {
         unlisted.remove(&listed.number);
         let streams = folders.iter().filter_map(|folder| orphans.get(folder));

@@ -5,22 +5,30 @@
 //! Invariant: an orphan keeps its files live until it is replayed, salvaged or discarded.
 
 use std::collections::BTreeMap;
-use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::frame::Entry;
 use super::replay::{Replay, read_entries};
 use super::stream::Stream;
 use super::{Journal, JournalCore};
 use crate::checkpoint;
-use crate::config::Format;
-use crate::disk::{Disk, OpenMode};
-use crate::error::{IoContext, Result, StorageError};
+use crate::error::{Result, StorageError};
 use crate::log::History;
-use crate::record::Batch;
-use crate::salvage::{self, Cut, CutFrom};
-use crate::segment::remove_if_there;
+
+/// A failed replay answers one attempt to open its log within this time.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
+
+/// Orphans by their folders.
+pub(super) type Orphans = BTreeMap<String, Arc<Stream>>;
+
+/// The last replay of all orphans. One reading of the files then serves an attempt to open each of them.
+#[derive(Default)]
+pub(super) struct OrphanReplay {
+    ended_at: Duration,
+    failures: BTreeMap<String, StorageError>,
+}
 
 impl JournalCore {
     /// Notes that a log has ended while its checkpoint had a stream id.
@@ -34,19 +42,33 @@ impl JournalCore {
     /// Makes the segments of a log complete before it is opened. The caller has locked its folder.
     pub(crate) fn replay_log(&self, folder: &str, history: &History) -> Result<()> {
         self.check_undamaged()?;
-        let Some(stream) = self.state.lock().orphans.get(folder).cloned() else {
+        if !self.state.lock().orphans.contains_key(folder) {
             return Ok(());
-        };
-        // A log gets its first stream id after its first flush. So these would be the entries of a deleted log.
-        if !matches!(history, History::NeverFlushed(_)) {
-            let mut replay = Replay::new(&self.env, &self.data_dir);
-            self.read_stream(&stream, |entries| replay.apply(entries))?;
-            if let Some(error) = replay.finish().remove(folder) {
-                return Err(error);
-            }
         }
-        self.release_orphans(|other| other == folder);
-        Ok(())
+        let mut last = self.orphan_replay.lock();
+        // A log gets its first stream id after its first flush. So these would be the entries of a deleted log.
+        if matches!(history, History::NeverFlushed(_)) {
+            self.release_orphans(|other| other == folder);
+            return Ok(());
+        }
+        let is_recent = self.env.threads.now() < last.ended_at + FAILURE_LIFETIME;
+        if !is_recent || !last.failures.contains_key(folder) {
+            last.failures = self.replay_orphans()?;
+            last.ended_at = self.env.threads.now();
+        }
+        last.failures.remove(folder).map_or(Ok(()), Err)
+    }
+
+    /// Replays all orphans, and releases those for which that succeeds. Returns the errors of the others.
+    fn replay_orphans(&self) -> Result<BTreeMap<String, StorageError>> {
+        let orphans = self.state.lock().orphans.clone();
+        let mut replay = Replay::new(&self.env, &self.data_dir);
+        self.read_orphans(&orphans, |entries| replay.apply(entries))?;
+        let failures = replay.finish();
+        self.release_orphans(|folder| {
+            orphans.contains_key(folder) && !failures.contains_key(folder)
+        });
+        Ok(failures)
     }
 
     pub(super) fn check_undamaged(&self) -> Result<()> {
@@ -56,12 +78,17 @@ impl JournalCore {
         }
     }
 
-    /// Refuses a checkpoint with a stream id if there is no state: the journal was removed, or is in another data folder.
+    /// Refuses a checkpoint with a stream id if there is no state: the journal was removed, or the log was moved away from it. The
+    /// journal then stays off, because a new state would hide the loss.
     pub(crate) fn check_has_state(&self) -> Result<()> {
-        match self.folder_state.lock().has_state {
-            true => Ok(()),
-            false => Err(self.damaged("its state is missing")),
+        if self.folder_state.lock().has_state {
+            return Ok(());
         }
+        let error = self.damaged(
+            "a log has used the journal, but its state is missing. Put the two together again, or give up those records with `dlog log replay --accept-data-loss`",
+        );
+        self.fail(&error);
+        Err(error)
     }
 
     fn damaged(&self, damage: &str) -> StorageError {
@@ -70,28 +97,24 @@ impl JournalCore {
         StorageError::io("replay", &self.folder, source)
     }
 
-    /// Passes the entries in the folder of a stream to `take`, file by file.
-    fn read_stream(
+    /// Passes the entries in the folders of orphans to `take`, file by file.
+    pub(super) fn read_orphans(
         &self,
-        stream: &Arc<Stream>,
+        orphans: &Orphans,
         mut take: impl FnMut(Vec<Entry<'_>>),
     ) -> Result<()> {
-        // No file is used again or deleted meanwhile.
-        let _folder = self.folder_state.lock();
-        let files = self.state.lock().files.of_stream(stream);
-        let mut buffer = Vec::new();
-        for listed in files {
-            let damage = read_entries(
-                &*self.env.disk,
-                &self.folder,
-                listed,
-                &mut buffer,
-                |mut entries| {
-                    entries.retain(|entry| entry.folder == stream.folder);
-                    take(entries);
-                },
-            )?;
-            if let Some(damage) = damage {
+        let is_orphan =
+            |stream: &Stream| orphans.contains_key(&stream.folder) && !stream.is_released();
+        let files = || self.state.lock().files.with_stream(is_orphan);
+        let (disk, mut buffer) = (&*self.env.disk, Vec::new());
+        for listed in files() {
+            let damage = read_entries(disk, &self.folder, listed, &mut buffer, |mut entries| {
+                entries.retain(|entry| orphans.contains_key(entry.folder));
+                take(entries);
+            })?;
+            // A pass that synced a log just before its end may have freed the file meanwhile.
+            let is_live = || files().iter().any(|live| live.salt == listed.salt);
+            if let Some(damage) = damage.filter(|_| is_live()) {
                 return Err(self.damaged(&damage));
             }
         }
@@ -110,6 +133,8 @@ impl Journal {
     /// Drops the entries of a log that is deleted, so that they keep no file live. The log must not be open.
     pub fn discard_log(&self, dir: &Path) {
         let core = &self.core;
+        // A running replay must not write into the next folder of this name.
+        let _replay = core.orphan_replay.lock();
         let orphan = core
             .folder_name(dir)
             .and_then(|folder| core.state.lock().orphans.remove(folder));
@@ -150,115 +175,12 @@ impl Journal {
     pub fn detach_log(&self, dir: &Path) -> Result<()> {
         let core = &self.core;
         core.replay_log(core.expect_folder_name(dir)?, &History::Unknown)?;
+        if checkpoint::read_with_stream(&*core.env.disk, dir)?
+            .1
+            .is_some()
+        {
+            core.check_has_state()?;
+        }
         checkpoint::remove_stream(&*core.env.disk, dir)
-    }
-
-    /// Moves the entries of a log that cannot be replayed to a salvage file in its folder, and returns that file. The log then
-    /// opens without them.
-    ///
-    /// # Errors
-    /// An I/O error, also when the folder is missing.
-    pub fn salvage_log(&self, dir: &Path, reason: &str) -> Result<Option<PathBuf>> {
-        let (core, disk) = (&self.core, &*self.core.env.disk);
-        core.check_undamaged()?;
-        let folder = core.expect_folder_name(dir)?;
-        let Some(stream) = core.state.lock().orphans.get(folder).cloned() else {
-            return Ok(None);
-        };
-        let mut copies = Copies {
-            disk,
-            dir,
-            stream: checkpoint::read_with_stream(disk, dir)?.1,
-            cuts: BTreeMap::new(),
-        };
-        let mut copied = Ok(());
-        core.read_stream(&stream, |entries| {
-            if copied.is_ok() {
-                copied = entries.iter().try_for_each(|entry| copies.add(entry));
-            }
-        })?;
-        copied?;
-        let file = copies.set_aside(reason, (core.env.clock)())?;
-        checkpoint::remove_stream(disk, dir)?;
-        self.discard_log(dir);
-        Ok(file)
-    }
-}
-
-/// The entries of a log in temporary files, at their positions: one sparse file for each segment of each stream.
-struct Copies<'a> {
-    disk: &'a dyn Disk,
-    dir: &'a Path,
-    /// The id in the checkpoint. Without one, all streams of the folder are saved.
-    stream: Option<u64>,
-    cuts: BTreeMap<(i64, u64), Cut>,
-}
-
-impl Copies<'_> {
-    fn path(&self, (segment, stream): (i64, u64)) -> PathBuf {
-        self.dir
-            .join(format!("journal-{segment}-{stream:016x}.tmp"))
-    }
-
-    fn add(&mut self, entry: &Entry<'_>) -> Result<()> {
-        if self.stream.is_some_and(|stream| stream != entry.stream) {
-            return Ok(());
-        }
-        let key = (entry.segment, entry.stream);
-        let path = self.path(key);
-        let mut cut = match self.cuts.remove(&key) {
-            Some(cut) => cut,
-            None => self.begin(entry, &path)?,
-        };
-        let written = cut
-            .file
-            .write_all_at(&mut [IoSlice::new(entry.bytes)], entry.position);
-        written.context("write", &path)?;
-        cut.end = cut.end.max(entry.end());
-        self.cuts.insert(key, cut);
-        Ok(())
-    }
-
-    fn begin(&self, entry: &Entry<'_>, path: &Path) -> Result<Cut> {
-        let batch = Batch::split_first(&mut bytes::Bytes::copy_from_slice(entry.bytes));
-        let batch = batch
-            .ok()
-            .flatten()
-            .filter(|batch| batch.verify_crc().is_ok());
-        Ok(Cut {
-            file: self
-                .disk
-                .open(path, OpenMode::Create)
-                .context("create", path)?,
-            segment: entry.segment,
-            format: if batch.is_some() {
-                Format::V2
-            } else {
-                Format::V1
-            },
-            position: entry.position,
-            // A v1 message does not have its offset.
-            next_offset: batch.map_or(entry.segment, |batch| batch.header().base_offset),
-            end: entry.position,
-        })
-    }
-
-    fn set_aside(mut self, reason: &str, now_ms: i64) -> Result<Option<PathBuf>> {
-        let (keys, cuts): (Vec<_>, Vec<_>) = std::mem::take(&mut self.cuts).into_iter().unzip();
-        let Some(offset) = cuts.iter().map(|cut| cut.next_offset).min() else {
-            return Ok(None);
-        };
-        let from = CutFrom {
-            disk: self.disk,
-            dir: self.dir,
-            offset,
-            reason,
-            now_ms,
-        };
-        let file = salvage::set_aside(&from, &cuts)?;
-        for key in keys {
-            remove_if_there(self.disk, &self.path(key))?;
-        }
-        Ok(Some(file))
     }
 }

@@ -144,7 +144,10 @@ impl JournalCore {
                 folder.write_guard()?;
             }
             if plan.creates {
-                self.create_file(next)?;
+                // The file was never listed. On a full disk, its part would take the room of the next state.
+                let path = state::file_path(&self.folder, next.number);
+                self.create_file(next)
+                    .inspect_err(|_| drop(disk.remove_file(&path)))?;
             }
         }
         plan.listed.extend(next);

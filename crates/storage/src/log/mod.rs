@@ -19,7 +19,7 @@
 //! | `flushing` | one flush at a time: it syncs its segments, or puts them back on the list, before the next begins | yes |
 //! | `writer` | [`WriterState`], and replacing the segment list | only by a roll, an undo and a truncation |
 //! | `syncing` | one sync of segments at a time: Linux reports a write error only to one of two concurrent syncs | yes |
-//! | `reporting` | the order of the reports of the durable end, which flushes and the journal's writer make | no |
+//! | `reporting` | the order of the reports of the durable end, which flushes and the journal's writer make | only by the listener |
 //! | `ends` | log end offset, durable end, the transactions that hold the last stable offset back, and the buffer for the journal | no |
 //! | a segment's indexes and open file, the waiters, the flush queue, the list of [open files](crate::disk::KeptOpen) | themselves | no |
 //!

@@ -100,7 +100,7 @@ impl Log {
         } else {
             None
         };
-        let found = replay_journal(&**disk, dir, history, journal)?;
+        let (found, has_stream) = replay_journal(&**disk, dir, history, journal)?;
         let recovered = Recovery {
             disk,
             dir,
@@ -111,6 +111,14 @@ impl Log {
         }
         .run(found)?;
         let report = recovered.report.clone();
+        if has_stream
+            && report
+                .truncation
+                .as_ref()
+                .is_some_and(|cut| cut.sound.is_some())
+        {
+            checkpoint::remove_stream(&**disk, dir)?;
+        }
         let core = Arc::new_cyclic(|this| LogCore {
             dir: dir.to_path_buf(),
             env: env.clone(),
@@ -199,13 +207,14 @@ impl Log {
 }
 
 /// Completes the segments from the journal, and removes the stream id: recovery may cut the log, and other records then get the
-/// positions of its entries. Returns the checkpoint.
+/// positions of its entries. Returns the checkpoint, and whether it still has the id because the disk is full. The log opens then,
+/// too: its entries have the same bytes as its segments, unless recovery cuts sound batches.
 fn replay_journal(
     disk: &dyn Disk,
     dir: &Path,
     history: &History,
     journal: Option<&Arc<JournalCore>>,
-) -> Result<Found> {
+) -> Result<(Found, bool)> {
     if let Some(journal) = journal {
         journal.replay_log(journal.expect_folder_name(dir)?, history)?;
     }
@@ -213,9 +222,14 @@ fn replay_journal(
     if let (Found::Whole(stored), Some(_)) = (found, stream) {
         let journal = journal.ok_or_else(|| checkpoint::needs_journal(dir))?;
         journal.check_has_state()?;
-        checkpoint::write(disk, dir, &stored)?;
+        match checkpoint::write(disk, dir, &stored) {
+            Err(error) if error.is_disk_full() && !error.is_failed_sync() => {
+                return Ok((found, true));
+            }
+            written => written?,
+        }
     }
-    Ok(found)
+    Ok((found, false))
 }
 
 const NO_SUCCESSOR: &str = "the next segment does not begin where this one ends";

@@ -116,6 +116,15 @@ pub fn needs_journal(dir: &Path) -> Result<bool> {
     needs_journal_on(&RealDisk, dir)
 }
 
+/// Removes the stream id from the checkpoint of a log, and so gives up the records that only its journal has. The caller has locked
+/// the data folder.
+///
+/// # Errors
+/// An I/O error.
+pub fn give_up_journal(dir: &Path) -> Result<()> {
+    checkpoint::remove_stream(&RealDisk, dir)
+}
+
 fn needs_journal_on(disk: &dyn Disk, dir: &Path) -> Result<bool> {
     Ok(checkpoint::read_with_stream(disk, dir)?.1.is_some())
 }

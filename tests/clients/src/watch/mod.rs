@@ -116,7 +116,12 @@ fn ask_dashboards(root: &Path, programs: &Programs, dlog: &Path, folder: &Path) 
 
 /// Three nodes, whose folders are in this one.
 fn start(dlog: &Path, folder: &Path, settings: &[(&str, &str)]) -> Result<Cluster> {
-    let settings = [&[("dlog.probe.interval.ms", "500")], settings].concat();
+    // The faults of disks aim at the files of one partition, and a journal would serve its flushes.
+    let common = [
+        ("dlog.probe.interval.ms", "500"),
+        ("dlog.journal.bytes", "0"),
+    ];
+    let settings = [&common, settings].concat();
     Cluster::start_here(dlog, folder, 3, &settings)
 }
 

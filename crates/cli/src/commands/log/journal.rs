@@ -1,11 +1,11 @@
 //! `dlog log replay`, and the journal for the other commands of `dlog log`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use dlog_broker::OfflineJournal;
+use dlog_broker::{OfflineJournal, folder_of_deleted};
 use dlog_storage::disk::RealDisk;
 use dlog_storage::offline::{is_log, needs_journal};
 use dlog_storage::{Journal, StorageError};
@@ -31,44 +31,33 @@ pub(super) fn replay(args: &ReplayArgs, out: &mut impl Write) -> Result<bool> {
         "{} is not a data folder: give the folder that has the logs and `journal`",
         args.dir.display()
     );
-    let opened = OfflineJournal::open(&dir)?;
-    let (journal, bytes) = (&opened.journal, opened.report.bytes);
-    let (mut logs, deleted): (BTreeSet<_>, BTreeSet<_>) = journal
-        .unreplayed_logs()
-        .into_iter()
-        .partition(|log| log.exists());
-    deleted.iter().for_each(|log| journal.discard_log(log));
-    for entry in dir
-        .read_dir()
-        .with_context(|| format!("cannot list {}", dir.display()))?
-    {
-        let log = entry?.path();
-        if log.is_dir() && needs_journal(&log).unwrap_or(false) {
-            logs.insert(log);
+    let mut opened = OfflineJournal::open(&dir, args.accept_data_loss)?;
+    let mut lost: Vec<_> = opened.report.damage.iter().cloned().collect();
+    let mut damaged = Vec::new();
+    for log in journaled_logs(&opened.journal, &dir)? {
+        match opened.journal.detach_log(&log) {
+            Ok(()) => {}
+            Err(_) if args.accept_data_loss => {
+                opened.give_up(&log)?;
+                lost.push(format!(
+                    "records of {} that only the journal had",
+                    log.display()
+                ));
+            }
+            Err(error) => damaged.push(error.to_string()),
         }
     }
-    let errors = logs.iter().filter_map(|log| journal.detach_log(log).err());
-    let damaged: Vec<_> = errors.map(|error| error.to_string()).collect();
+    let (bytes, leaves_loss) = (opened.report.bytes, opened.leaves_loss());
     let is_empty = opened.close()?;
     if args.json {
-        let deleted: Vec<_> = deleted
-            .iter()
-            .map(|log| log.display().to_string())
-            .collect();
-        let object =
-            json!({ "bytes": bytes, "empty": is_empty, "deleted": deleted, "damaged": damaged });
+        let object = json!({ "bytes": bytes, "empty": is_empty, "damaged": damaged, "lost": lost });
         writeln!(out, "{object}")?;
     } else {
-        for log in &deleted {
-            writeln!(
-                out,
-                "{} is gone: its records in the journal were dropped",
-                log.display()
-            )?;
-        }
-        for damage in &damaged {
-            writeln!(out, "not replayed: {damage}")?;
-        }
+        damaged
+            .iter()
+            .try_for_each(|damage| writeln!(out, "not replayed: {damage}"))?;
+        lost.iter()
+            .try_for_each(|loss| writeln!(out, "given up: {loss}"))?;
         let rest = if is_empty {
             "is empty"
         } else {
@@ -76,7 +65,35 @@ pub(super) fn replay(args: &ReplayArgs, out: &mut impl Write) -> Result<bool> {
         };
         writeln!(out, "replayed {}; the journal {rest}", render::bytes(bytes))?;
     }
+    if leaves_loss {
+        note(
+            "the next start reports the loss to the cluster; until then, releases without a journal refuse the folder",
+        );
+    }
     Ok(is_empty && damaged.is_empty())
+}
+
+/// The logs that have a stream id, or entries that could not be replayed. Drops the entries of deleted partitions.
+fn journaled_logs(journal: &Journal, dir: &Path) -> Result<BTreeSet<PathBuf>> {
+    let mut logs = BTreeSet::from_iter(journal.unreplayed_logs());
+    let entries = dir
+        .read_dir()
+        .and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    for entry in entries.with_context(|| format!("cannot list {}", dir.display()))? {
+        let (path, name) = (entry.path(), entry.file_name());
+        let deleted = name
+            .to_str()
+            .and_then(folder_of_deleted)
+            .map(|name| dir.join(name));
+        if let Some(gone) = deleted.filter(|log| log.symlink_metadata().is_err()) {
+            journal.discard_log(&gone);
+            logs.remove(&gone);
+        }
+        if path.is_dir() && needs_journal(&path).unwrap_or(false) {
+            logs.insert(path);
+        }
+    }
+    Ok(logs)
 }
 
 /// Completes logs from the journals of their data folders, before a command changes them.
@@ -86,7 +103,7 @@ pub(super) fn replay_before_change(logs: &[PathBuf], unfit: Unfit) -> Result<()>
         if !Journal::is_in_use(&RealDisk, &dir)? && !logs.iter().any(has_id) {
             continue;
         }
-        let opened = OfflineJournal::open(&dir)?;
+        let opened = OfflineJournal::open(&dir, false)?;
         for log in &logs {
             match opened.journal.detach_log(log) {
                 Err(StorageError::Damaged { reason, .. }) if unfit == Unfit::Salvage => {

@@ -227,6 +227,39 @@ fn a_full_disk_delays_the_replay_of_a_log() {
 }
 
 #[test]
+fn a_log_opens_on_a_full_disk_after_a_kill_and_its_stream_id_does_no_harm() {
+    let disk = SimDisk::new();
+    let node = Node::start(&disk, roomy()).unwrap();
+    let logs = node.enrolled(1);
+    node.append_to_all(&logs, b"third");
+    let disk = disk.process_kill();
+    disk.set_fault(SimFault {
+        capacity_bytes: Some(0),
+        ..SimFault::default()
+    });
+    let node = Node::start(&disk, roomy()).unwrap();
+    let log = node.open(0).unwrap();
+    assert_eq!(values(&log).len(), 3);
+    disk.set_fault(SimFault::default());
+    log.truncate_to(2).unwrap();
+    let node = Node::start(&disk.power_loss(1), roomy()).unwrap();
+    assert_eq!(values(&node.open(0).unwrap()).len(), 2);
+}
+
+#[test]
+fn one_reading_of_the_journal_serves_an_attempt_to_open_each_log() {
+    let disk = crashed();
+    (0..2).for_each(|index| remove(&disk, &segment(index)));
+    let node = Node::start(&disk, roomy()).unwrap();
+    assert!(node.open(0).is_err());
+    disk.set_fault(SimFault::default());
+    assert!(node.open(1).is_err());
+    assert_eq!(disk.opens(), 0);
+    assert!(node.open(1).is_err());
+    assert!(disk.opens() > 0, "the next attempt reads again");
+}
+
+#[test]
 fn entries_of_a_deleted_log_are_dropped_and_never_reach_a_new_log_of_its_name() {
     let disk = crashed();
     disk.remove_dir_all(&dir(0)).unwrap();
@@ -264,6 +297,11 @@ fn a_program_without_a_guard_notices_that_the_journal_was_removed() {
     disk.remove_dir_all(&journal_folder()).unwrap();
     let env = Node::start(&disk, roomy()).unwrap().env.clone();
     let (journal, _) = Journal::open(&env, Path::new(DATA), roomy()).unwrap();
+    assert!(journal.detach_log(&dir(0)).is_err());
+    assert!(
+        journal.figures().has_failed,
+        "a new state would hide the loss"
+    );
     let refused = journal.open_log(&dir(0), config(), &History::Unknown);
     assert!(
         refused

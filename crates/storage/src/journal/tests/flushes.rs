@@ -157,6 +157,27 @@ fn a_log_whose_sync_has_failed_gets_its_records_back_when_it_is_opened_again() {
 }
 
 #[test]
+fn a_file_that_does_not_fit_leaves_the_room_to_the_logs() {
+    let disk = SimDisk::new();
+    disk.set_fault(SimFault {
+        capacity_bytes: Some(100 << 10),
+        ..SimFault::default()
+    });
+    let node = Node::start(&disk, roomy()).unwrap();
+    let logs = node.enrolled(1);
+    node.append_to_all(&logs, &[3; 2_000]);
+    assert_eq!(journal_files(&disk), ["state"]);
+}
+
+#[test]
+fn a_listener_that_panics_does_not_stop_the_writer() {
+    let node = Node::start(&SimDisk::new(), roomy()).unwrap();
+    let logs = node.enrolled(2);
+    logs[0].subscribe(Arc::new(|_| panic!("a faulty listener")));
+    (0..2).for_each(|_| node.append_to_all(&logs, b"more"));
+}
+
+#[test]
 fn logs_beyond_an_eighth_of_the_descriptors_flush_directly() {
     let disk = SimDisk::new();
     let bounded = Arc::new(BoundedDisk::with_limits(Arc::new(disk.clone()), 32, 1_000));
