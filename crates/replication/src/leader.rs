@@ -5,6 +5,9 @@
 //! - Only a follower's reports in this leader epoch count, and only when its disk has all records that the leader had at the
 //!   start of the epoch.
 //! - At most one proposal is pending.
+//!
+//! The fields of [`Leadership`] state them as formulas. Builds with debug assertions check the formulas after each change.
+//! Release builds do not, because the partition's state and the reports come from other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,16 +45,45 @@ impl IsrChange {
 }
 
 /// A leader's view of its partition, for one leader epoch.
+///
+/// In the formulas, `needed = state.isr ∪ proposed.isr`, and `x'` is the value of `x` after a change. `on_disk(n)` is
+/// `durable_end` for the leader, and `followers[n].durable_end` for a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Leadership {
+    /// The leader: this node. Constant.
     node: NodeId,
+    /// The epoch of the leader's registration. Constant.
     registered: i64,
+    /// The newest metadata of the partition in this leader epoch.
+    ///
+    /// - `state.leader = node`
+    /// - `node ∈ state.isr ⊆ state.replicas`
+    /// - `state'.leader_epoch = state.leader_epoch`
+    /// - `state'.partition_epoch ≥ state.partition_epoch`
     state: PartitionState,
-    /// The end of the log at the start of the epoch.
+    /// The end of the log at the start of the epoch. Constant.
     epoch_start: i64,
+    /// Records before this offset are on the leader's disk.
+    ///
+    /// - `durable_end' ≥ durable_end`
     durable_end: i64,
+    /// Records before this offset are committed. Its first value comes from an earlier leader, so it may exceed `on_disk`.
+    ///
+    /// - `high_watermark' ≥ high_watermark`
+    /// - `high_watermark' > high_watermark ⇒ ∀ n ∈ needed': on_disk'(n) ≥ high_watermark'`
     high_watermark: i64,
+    /// The last report of each follower that counts in this epoch. An offset may fall, when a follower has lost its disk.
+    ///
+    /// - `node ∉ followers`
+    /// - `∀ n ∈ followers: on_disk(n) ≥ epoch_start`
     followers: BTreeMap<NodeId, Follower>,
+    /// The change of the ISR on which the controller has not decided yet, as far as the leader knows.
+    ///
+    /// - `proposed.leader_epoch = state.leader_epoch`
+    /// - `proposed.partition_epoch = state.partition_epoch`
+    /// - `node ∈ proposed.isr ⊆ state.replicas`
+    /// - `proposed.isr ≠ state.isr`
+    /// - `∀ n ∈ proposed'.isr ∖ state.isr: on_disk(n) ≥ high_watermark`, at the time of the proposal
     proposed: Option<IsrChange>,
 }
 
@@ -65,7 +97,7 @@ impl Leadership {
         log_end: i64,
         high_watermark: i64,
     ) -> Self {
-        Self {
+        let leadership = Self {
             node,
             registered,
             state,
@@ -74,7 +106,9 @@ impl Leadership {
             high_watermark,
             followers: BTreeMap::new(),
             proposed: None,
-        }
+        };
+        leadership.assert_invariants();
+        leadership
     }
 
     /// The leader epoch.
@@ -95,13 +129,16 @@ impl Leadership {
 
     /// Records before `end` are on the leader's disk.
     pub fn flushed(&mut self, end: i64) {
-        self.durable_end = self.durable_end.max(end);
-        self.advance();
+        self.change(|leads| leads.durable_end = leads.durable_end.max(end));
     }
 
     /// Handles the report of a follower in this epoch: records before `durable_end` are on its disk. `registered` is the
     /// epoch of the follower's registration.
     pub fn reported(&mut self, follower: NodeId, registered: i64, durable_end: i64) {
+        if follower == self.node {
+            // Only a faulty peer reports in the name of the leader.
+            return;
+        }
         if durable_end < self.epoch_start {
             // The follower may still have to truncate its log, so its records can differ from the leader's.
             return;
@@ -112,8 +149,9 @@ impl Leadership {
             registered,
             log_start: before.map_or(0, |before| before.log_start),
         };
-        self.followers.insert(follower, known);
-        self.advance();
+        self.change(|leads| {
+            leads.followers.insert(follower, known);
+        });
     }
 
     /// Records that a follower has deleted its records before `log_start`. Returns whether the offset has changed. Ignored for a
@@ -138,17 +176,17 @@ impl Leadership {
         {
             return;
         }
-        self.state = state;
-        // The proposal was decided, or is based on an outdated state.
-        self.proposed = None;
-        self.advance();
+        self.change(|leads| {
+            leads.state = state;
+            // The proposal was decided, or is based on an outdated state.
+            leads.proposed = None;
+        });
     }
 
     /// Drops a proposal that the controller refused.
     pub fn refused(&mut self, change: &IsrChange) {
         if self.proposed.as_ref() == Some(change) {
-            self.proposed = None;
-            self.advance();
+            self.change(|leads| leads.proposed = None);
         }
     }
 
@@ -221,7 +259,12 @@ impl Leadership {
             partition_epoch: self.state.partition_epoch,
             isr: isr.iter().map(|node| (*node, registered(node))).collect(),
         };
-        self.proposed = Some(change.clone());
+        debug_assert!(
+            isr.difference(&self.state.isr)
+                .all(|node| self.on_disk(*node) >= self.high_watermark),
+            "a follower without all committed records joins {isr:?}: {self:?}"
+        );
+        self.change(|leads| leads.proposed = Some(change.clone()));
         change
     }
 
@@ -236,15 +279,50 @@ impl Leadership {
         self.needed().any(|node| node != self.node)
     }
 
-    /// Raises the high watermark to the offset up to which all members of the current and the proposed ISR have the records
-    /// on their disks.
-    fn advance(&mut self) {
-        let held = self.needed().map(|node| match node == self.node {
-            true => self.durable_end,
-            false => self.durable_end_of(node),
-        });
-        if let Some(committed) = held.min() {
+    /// Records before this offset are on the disk of a replica, as far as the leader knows.
+    fn on_disk(&self, node: NodeId) -> i64 {
+        if node == self.node {
+            self.durable_end
+        } else {
+            self.durable_end_of(node)
+        }
+    }
+
+    /// Changes the state. Then raises the high watermark to the offset up to which all members of the current and the
+    /// proposed ISR have the records on their disks.
+    fn change(&mut self, change: impl FnOnce(&mut Self)) {
+        let (leader_epoch, partition_epoch) = (self.epoch(), self.state.partition_epoch);
+        let (durable_end, high_watermark) = (self.durable_end, self.high_watermark);
+        change(self);
+        if let Some(committed) = self.needed().map(|node| self.on_disk(node)).min() {
             self.high_watermark = self.high_watermark.max(committed);
+        }
+        debug_assert_eq!(self.epoch(), leader_epoch);
+        debug_assert!(self.state.partition_epoch >= partition_epoch, "{self:?}");
+        debug_assert!(self.durable_end >= durable_end, "{self:?}");
+        debug_assert!(self.high_watermark >= high_watermark, "{self:?}");
+        if self.high_watermark > high_watermark {
+            let has_committed = |node| self.on_disk(node) >= self.high_watermark;
+            debug_assert!(self.needed().all(has_committed), "{self:?}");
+        }
+        self.assert_invariants();
+    }
+
+    /// Checks the formulas that are about one state, in builds with debug assertions.
+    fn assert_invariants(&self) {
+        let (node, state) = (self.node, &self.state);
+        let is_replica = |member| state.replicas.contains(&member);
+        debug_assert_eq!(state.leader, Some(node));
+        debug_assert!(state.isr.contains(&node), "{self:?}");
+        debug_assert!(self.needed().all(is_replica), "{self:?}");
+        debug_assert!(!self.followers.contains_key(&node), "{self:?}");
+        let counts = |follower: &Follower| follower.durable_end >= self.epoch_start;
+        debug_assert!(self.followers.values().all(counts), "{self:?}");
+        if let Some(proposed) = &self.proposed {
+            debug_assert_eq!(proposed.leader_epoch, state.leader_epoch);
+            debug_assert_eq!(proposed.partition_epoch, state.partition_epoch);
+            debug_assert!(proposed.members().any(|member| member == node), "{self:?}");
+            debug_assert!(proposed.members().ne(state.isr.iter().copied()), "{self:?}");
         }
     }
 }
@@ -350,5 +428,37 @@ mod tests {
         assert_eq!(change.members().collect::<Vec<_>>(), [1, 2]);
         let mut leads = leadership(&[1, 2]);
         assert_eq!(leads.propose(12, 2, any_node), None);
+    }
+
+    #[test]
+    fn a_report_in_the_name_of_the_leader_is_ignored() {
+        let mut leads = leadership(&[1, 2]);
+        let before = leads.clone();
+        leads.reported(1, 999, 12);
+        assert_eq!(leads, before);
+    }
+
+    #[test]
+    fn reports_with_any_values_keep_the_invariants() {
+        let offsets = [i64::MAX, 12, 10, 9, 0, -1, i64::MIN];
+        let mut leads = leadership(&[1, 2]);
+        leads.flushed(12);
+        for node in [NodeId::MIN, -1, 1, 2, 3, 4] {
+            for offset in offsets {
+                leads.reported(node, offset, offset);
+                leads.deleted(node, offset);
+                if let Some(change) = leads.propose(offset, 2, |_, _| true) {
+                    leads.refused(&change);
+                }
+            }
+        }
+        assert_eq!(leads.high_watermark(), 12, "the leader has no more");
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "isr: {2, 3}")]
+    fn a_leader_outside_the_isr_breaks_an_invariant() {
+        leadership(&[2, 3]);
     }
 }
