@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_client::ClientError;
+use dlog_client::{ClientError, Connection};
 use dlog_replication::NodeId;
 use dlog_storage::planted::{Fault, is_planted};
 use kafka_protocol::messages::fetch_request::{
@@ -365,14 +365,39 @@ impl Fetcher {
             .with_forgotten_topics_data(forgotten.collect())
     }
 
+    /// The error that ends a wait for an earlier process of the leader.
+    fn leader_restarted(&self) -> ClientError {
+        ClientError::Disconnected {
+            address: format!("node {}", self.leader()),
+            reason: "it has started again".to_owned(),
+        }
+    }
+
+    /// Returns the connection for fetches, and opens it if needed. A machine that has lost power does not finish the handshake,
+    /// so the wait also ends when the leader has a newer registration than `registered`.
+    async fn connect(&self, registered: Option<i64>) -> Result<Arc<Connection>, ClientError> {
+        let (cluster, leader) = (&self.state.cluster, self.leader());
+        let has_restarted = async {
+            let mut metadata = cluster.controller.watch();
+            let changed =
+                metadata.wait_for(|now| now.image.broker(leader).map(|it| it.epoch) > registered);
+            changed.await.is_ok()
+        };
+        tokio::select! {
+            biased;
+            connection = cluster.peer(leader, Traffic::Fetches) => connection,
+            true = has_restarted => Err(self.leader_restarted()),
+        }
+    }
+
     /// Sends a fetch and waits for the answer. If there is more to fetch meanwhile, the leader is asked to answer at
     /// once. A machine that has lost power leaves the connection open, so the wait also ends when the leader has started again.
     async fn fetch(
         &mut self,
         orders: &mut UnboundedReceiver<FetcherMessage>,
     ) -> Result<FetchResponse, ClientError> {
-        let (cluster, registered) = (self.state.cluster.clone(), self.leader_registration());
-        let connection = cluster.peer(self.leader(), Traffic::Fetches).await?;
+        let registered = self.leader_registration();
+        let connection = self.connect(registered).await?;
         let request = self.request();
         let answer = connection.call_within(&request, NEWEST_VERSION, MAX_WAIT + ANSWER_TIMEOUT);
         tokio::pin!(answer);
@@ -392,10 +417,7 @@ impl Fetcher {
                     self.later.push(order);
                     if self.leader_registration() != registered && !is_planted(Fault::StaleFetch) {
                         self.upstream.answer_fetch();
-                        return Err(ClientError::Disconnected {
-                            address: format!("node {}", self.leader()),
-                            reason: "it has started again".to_owned(),
-                        });
+                        return Err(self.leader_restarted());
                     }
                     if !is_more || has_asked {
                         continue;
@@ -509,5 +531,61 @@ impl Fetcher {
             let done = step.run(&state, &partition, epoch);
             upstream.order(FetcherMessage::Done(key, epoch, done));
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test may fail that way")]
+
+    use std::convert::Infallible;
+
+    use dlog_metadata::{Endpoint, MetadataRecord};
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::BrokerConfig;
+    use crate::cluster::PEER_LISTENER;
+    use crate::tests::{coordinators, registered};
+
+    /// Registers node 2 in this epoch, with its peer port at `port`.
+    async fn register(state: &HostState, port: u16, in_epoch: i64) {
+        let mut broker = registered(2, None);
+        if let MetadataRecord::BrokerRegistered {
+            endpoints, epoch, ..
+        } = &mut broker
+        {
+            *epoch = in_epoch;
+            endpoints.push(Endpoint {
+                listener: PEER_LISTENER.to_owned(),
+                host: "127.0.0.1".to_owned(),
+                port,
+            });
+        }
+        let change = |_: &_| Ok::<_, Infallible>((vec![broker], ()));
+        state.cluster.controller.change(change).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_handshake_without_an_answer_ends_when_the_leader_has_started_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = coordinators(BrokerConfig {
+            data_dir: dir.path().join("data"),
+            ..BrokerConfig::default()
+        });
+        let state = state.await;
+        let leader = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let port = leader.local_addr().unwrap().port();
+        register(&state, port, 2).await;
+        let (upstream, mut orders, _reports) = Upstream::new(2);
+        let mut fetcher = Fetcher::new(Arc::<HostState>::clone(&state), Arc::new(upstream));
+        let restarting = async {
+            let silent = leader.accept().await.unwrap();
+            register(&state, port, 3).await;
+            silent
+        };
+        let (fetched, _silent) = tokio::join!(fetcher.fetch(&mut orders), restarting);
+        let error = fetched.unwrap_err().to_string();
+        assert!(error.contains("it has started again"), "{error}");
     }
 }
