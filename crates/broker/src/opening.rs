@@ -116,7 +116,7 @@ pub(crate) async fn enter(
     let raft = dir.join(dlog_controller::FOLDER);
     let (directory_id, known) = match &folder.owner {
         Owner::Member(identity, _) => (identity.directory_id, Some(identity.clone())),
-        Owner::Unclaimed => (process.random.uuid(), None),
+        Owner::Unclaimed => (entrance::new_directory_id(&folder), None),
     };
     let has_peers = peers.listener.is_some();
     let mut history = match has_peers {

@@ -5,6 +5,7 @@
 
 use dlog_metadata::record::{PartitionChange, PartitionState};
 use dlog_metadata::{MetadataImage, MetadataRecord, TopicImage};
+use dlog_storage::planted::{Fault, is_planted};
 
 /// The number of in-sync replicas that `acks=all` needs in a partition, according to the settings.
 pub type MinInsync<'a> = &'a dyn Fn(&TopicImage, &PartitionState) -> usize;
@@ -58,7 +59,13 @@ pub fn fence(image: &MetadataImage, node: i32, min_insync: MinInsync<'_>) -> Vec
         if is_only_replica(now, node) {
             return now.clone();
         }
-        now.without(node, min_insync(topic, now), |other| image.is_active(other))
+        let others = |other| other != node && image.is_active(other);
+        let mut next = now.without(node, min_insync(topic, now), others);
+        if is_planted(Fault::ElectionOutsideIsr) && now.leader == Some(node) {
+            next.leader = now.replicas.iter().copied().find(|other| others(*other));
+            next.isr.extend(next.leader);
+        }
+        next
     })
 }
 

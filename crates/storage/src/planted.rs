@@ -38,11 +38,23 @@ pub enum Fault {
     StaleFetch,
     /// The answer to a share fetch names node 0 as the leader of each partition.
     ShareLeaderZero,
+    /// A follower reports records to its leader before it has flushed them.
+    ReportBeforeFlush,
+    /// The high watermark follows the fastest follower, and does not wait for the other in-sync replicas.
+    EarlyHighWatermark,
+    /// A follower truncates only the offsets behind the end of its leader's log, and ignores the leader epochs.
+    TruncationByOffset,
+    /// The successor of a failed leader is the first running replica, in sync or not.
+    ElectionOutsideIsr,
+    /// A leader acknowledges its waiting appends when it learns that it was deposed.
+    DeposedAcknowledgement,
+    /// A node with an empty disk returns as the voter that it was before.
+    EmptyDiskVotes,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 22] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -59,6 +71,12 @@ impl Fault {
         Self::CompactionDuringCopy,
         Self::StaleFetch,
         Self::ShareLeaderZero,
+        Self::ReportBeforeFlush,
+        Self::EarlyHighWatermark,
+        Self::TruncationByOffset,
+        Self::ElectionOutsideIsr,
+        Self::DeposedAcknowledgement,
+        Self::EmptyDiskVotes,
     ];
 }
 

@@ -5,6 +5,8 @@ use dlog_env::Random;
 use dlog_metadata::Endpoint;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_storage::LogEnv;
+use dlog_storage::planted::{Fault, is_planted};
+use dlog_storage::record::crc32c;
 use uuid::Uuid;
 
 use super::folder::{Folder, found_cluster};
@@ -15,6 +17,16 @@ use crate::cluster::{Links, bracketed};
 use crate::config::{BrokerConfig, ListenerConfig};
 use crate::error::{BrokerError, Result};
 use crate::identity::{self, Identity};
+
+/// The id of an empty data folder. It is random, so that the node does not count as a voter whose votes it has lost.
+pub(super) fn new_directory_id(folder: &Folder) -> Uuid {
+    if is_planted(Fault::EmptyDiskVotes)
+        && let Some(peer) = &folder.config.peer
+    {
+        return Uuid::from_u128(crc32c(peer.bind.to_string().as_bytes()).into());
+    }
+    folder.process.random.uuid()
+}
 
 /// Has a node with an empty folder found a cluster or join one.
 pub(super) async fn enter_first(

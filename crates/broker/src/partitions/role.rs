@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::{ArcSwap, Guard};
 use dlog_metadata::MetadataImage;
 use dlog_replication::{IsrChange, Leadership, NodeId, PartitionState, ReplicaRole};
+use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::RecordError;
 use dlog_storage::{FlushPolicy, Journal, Log, Role, StorageError};
 use kafka_protocol::ResponseError;
@@ -462,6 +463,12 @@ impl Partition {
                 has_deleted = leads.deleted(node, held.start);
             }
         });
+        if is_planted(Fault::EarlyHighWatermark)
+            && self.check_leader(held.leader_epoch).is_ok()
+            && let Ok(log) = self.log()
+        {
+            let _ = log.advance_high_watermark(held.end.min(safe_end(log)));
+        }
         if has_deleted {
             // Requests may wait for the deletion.
             self.wake();
@@ -609,6 +616,8 @@ impl Partition {
         self.watch();
         if self.log().is_ok_and(|log| counts_before_flush(log)) {
             self.safe_end_advanced(end);
+        } else if is_planted(Fault::ReportBeforeFlush) {
+            self.report();
         }
     }
 
@@ -651,7 +660,10 @@ impl Partition {
             RoleState::Follow(known) if known.agrees => (known.epoch, known.leader.node()),
             _ => return None,
         };
-        let (start, end) = (log.log_start_offset(), safe_end(log));
+        let (start, mut end) = (log.log_start_offset(), safe_end(log));
+        if is_planted(Fault::ReportBeforeFlush) {
+            end = log.log_end_offset();
+        }
         // The role is checked after the end was read: the end must not include records of a newer epoch, which an older
         // leader would take for its own.
         if log.role() != (Role::Follower { epoch })

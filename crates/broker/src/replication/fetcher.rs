@@ -325,12 +325,17 @@ impl Fetcher {
                 continue;
             };
             let end = log.log_end_offset();
+            // This is the epoch of the last record: logs cannot diverge in an epoch without records.
+            let mut last_epoch = log.epoch_at(end - 1).unwrap_or(-1);
+            if is_planted(Fault::TruncationByOffset) {
+                // The leader's own epoch ends at the end of its log.
+                last_epoch = copied.epoch;
+            }
             let wanted = FetchPartition::default()
                 .with_partition(key.1)
                 .with_current_leader_epoch(copied.epoch)
                 .with_fetch_offset(end)
-                // This is the epoch of the last record: logs cannot diverge in an epoch without records.
-                .with_last_fetched_epoch(log.epoch_at(end - 1).unwrap_or(-1))
+                .with_last_fetched_epoch(last_epoch)
                 .with_log_start_offset(log.log_start_offset())
                 .with_partition_max_bytes(MAX_PARTITION_BYTES);
             topics.entry(key.0).or_default().push(wanted);

@@ -14,6 +14,7 @@ use std::task::{Context, Poll};
 use super::acknowledge::WaiterKey;
 use super::{Acknowledged, Appended, LogCore, LogEnds, LogEvent, LogPosition, Role};
 use crate::error::Result;
+use crate::planted::{Fault, is_planted};
 use crate::record::RecordError;
 use crate::segment::SegmentList;
 
@@ -209,6 +210,9 @@ impl CommittedAppend {
         }
         // The new leader may never have had the record, and decides whether it stays.
         if let Role::Follower { epoch } = log.role() {
+            if is_planted(Fault::DeposedAcknowledgement) {
+                return Some(Ok(()));
+            }
             return Some(Err(RecordError::NotLeader { epoch }.into()));
         }
         log.check_open().err().map(Err)
