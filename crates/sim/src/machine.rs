@@ -85,6 +85,8 @@ pub struct Machine {
     boots: u32,
     /// The current disk.
     disk: SimDisk,
+    /// Number of disks that were replaced with empty ones.
+    disk_number: u32,
     /// A copy of the disk from an earlier start of the server.
     backup: Option<SimDisk>,
     /// Whether a process has already run on the disk.
@@ -120,6 +122,7 @@ impl Machine {
             random: SplitMix(seed),
             boots: 0,
             disk: SimDisk::new(),
+            disk_number: 0,
             backup: None,
             is_disk_used: false,
             is_disk_bad: false,
@@ -301,7 +304,13 @@ impl Machine {
     pub fn replace_disk(&mut self) {
         self.kill();
         self.disk = SimDisk::new();
+        self.disk_number += 1;
         (self.backup, self.is_disk_used) = (None, false);
+    }
+
+    /// The number of the disk, which rises with each empty one.
+    pub fn disk_number(&self) -> u32 {
+        self.disk_number
     }
 
     /// Whether a backup of the disk exists.

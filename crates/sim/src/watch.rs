@@ -1,20 +1,24 @@
 //! Checks the internal state of the servers, which clients cannot see.
 //!
 //! * `observe` runs all the time. Nodes that have applied the same entry must have the same metadata, and a partition must have
-//!   one leader in each leader epoch.
+//!   one leader in each leader epoch. A voter must keep its disk, and an in-sync replica all committed records (`commits`).
 //! * `find_problem` runs after the last fault. All nodes must be active, and all replicas in sync.
 //! * `compare` runs at the end. Replicas must have the same record at every offset that both have.
 
+mod commits;
+
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use dlog_broker::BrokerState;
-use dlog_controller::MetadataState;
+use dlog_controller::{MetadataState, VoterId};
 use dlog_metadata::MetadataImage;
 use dlog_storage::record::Record;
 use uuid::Uuid;
 
+use self::commits::{Commits, PartitionKey};
 use crate::machine::Machine;
 
 /// Number of metadata states that are kept, to check nodes that apply their entries later.
@@ -23,7 +27,7 @@ const MAX_STATES: usize = 5_000;
 /// Number of replicas of each partition, and of voters, if there are enough nodes.
 const REPLICAS: usize = 3;
 
-/// The metadata states of all servers so far.
+/// The states of all servers so far.
 #[derive(Debug, Default)]
 pub struct Watch {
     /// Metadata states by their last applied entry.
@@ -32,15 +36,48 @@ pub struct Watch {
     leaders: BTreeMap<(Uuid, usize, i32), i32>,
     /// The last known state of each machine.
     last: Vec<Option<Arc<MetadataState>>>,
+    /// The machine of each member of the metadata quorum, and the number of its disk there.
+    disks: BTreeMap<VoterId, (IpAddr, u32)>,
+    commits: Commits,
 }
 
 impl Watch {
-    /// Records and checks new metadata states.
+    /// Records and checks new metadata states and new committed records.
     ///
     /// # Errors
     /// A state that contradicts an earlier one.
     pub fn observe(&mut self, machines: &[Machine]) -> Result<()> {
+        let has_new_metadata = self.observe_metadata(machines)?;
+        let Some(newest) = self.newest().cloned() else {
+            return Ok(());
+        };
+        let servers: Vec<_> = machines.iter().filter_map(Machine::server).collect();
+        let mut changed = Vec::new();
+        for server in &servers {
+            changed.extend(self.commits.update(&newest, server));
+        }
+        if has_new_metadata {
+            changed = self.commits.partitions();
+        }
+        let check = |partition| self.commits.check(partition, &newest, &servers);
+        changed.into_iter().try_for_each(check)
+    }
+
+    /// The newest metadata that any server has had.
+    pub fn newest(&self) -> Option<&Arc<MetadataImage>> {
+        let (_, state) = self.by_entry.last_key_value()?;
+        Some(&state.image)
+    }
+
+    /// Records before this offset are committed.
+    pub fn committed_end(&self, partition: PartitionKey) -> i64 {
+        self.commits.end(partition)
+    }
+
+    /// Returns whether a server has new metadata, or has started.
+    fn observe_metadata(&mut self, machines: &[Machine]) -> Result<bool> {
         self.last.resize(machines.len(), None);
+        let mut has_changed = false;
         for (at, machine) in machines.iter().enumerate() {
             let Some(server) = machine.server() else {
                 continue;
@@ -48,10 +85,23 @@ impl Watch {
             let state = server.cluster.controller.state();
             let before = self.last[at].replace(state.clone());
             if before.is_none_or(|before| !Arc::ptr_eq(&before, &state)) {
+                has_changed = true;
+                self.note_disk(server.cluster.controller.voter(), machine)?;
                 let seen = self.note(&state);
                 seen.with_context(|| format!("the metadata of server {}", at + 1))?;
             }
         }
+        Ok(has_changed)
+    }
+
+    /// Raft is safe only if a voter remembers its votes and entries. So a node with an empty disk must be a new voter.
+    fn note_disk(&mut self, voter: VoterId, machine: &Machine) -> Result<()> {
+        let disk = (machine.ip, machine.disk_number());
+        let first = *self.disks.entry(voter).or_insert(disk);
+        ensure!(
+            first == disk,
+            "a voter has lost its votes: {voter} has returned with an empty disk"
+        );
         Ok(())
     }
 

@@ -75,12 +75,6 @@ fn a_single_server_is_recovered_after_the_loss_of_its_disk() {
     survives_lost_disks("21", "1", "7");
 }
 
-/// This seed finds the planted fault `StaleFetch`.
-#[test]
-fn a_leader_that_has_lost_power_commits_at_once_when_it_leads_again() {
-    survives_lost_disks("446", "3", "8");
-}
-
 #[test]
 fn an_expired_backup_without_its_segments_is_no_damage() {
     survives_lost_disks("196", "4", "5");

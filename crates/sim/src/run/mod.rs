@@ -1,6 +1,7 @@
 //! One run: servers and clients work while faults happen. Then all faults end, and the run checks everything.
 
 mod lost_disks;
+mod power_cycle;
 
 use std::cell::Cell;
 use std::fmt;
@@ -373,7 +374,12 @@ impl World {
             clients::recreated::read_last(self.shared.clone(), 95, self.recreated.clone());
         last.push(self.begin("the last reader of the recreated topic", reading));
         self.finish(&last, "reading everything")?;
-        watch::compare(&self.machines)
+        watch::compare(&self.machines)?;
+        // The quotas of a secured run delay writes on purpose.
+        if self.machines.len() > 1 && !self.options.is_secured {
+            self.cycle_power()?;
+        }
+        Ok(())
     }
 
     /// Advances the time until the cluster is healthy.
