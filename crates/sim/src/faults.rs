@@ -2,6 +2,10 @@
 //!
 //! A server has one fault at a time, but several servers of a cluster may have faults at the same time. No fault destroys synced
 //! data for good, so no acknowledged record may ever be lost. `clients::operate` simulates the work of operators.
+//!
+//! The faults here are independent of each other. In half of the runs of a cluster they alternate with the sequences of `aim`.
+
+mod aim;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,6 +16,7 @@ use dlog_env::{SimNet, SplitMix};
 use dlog_objects::SimFaults;
 use dlog_storage::disk::SimFault;
 
+use self::aim::{Aim, Step};
 use crate::machine::Machine;
 
 /// Shortest and longest time between two faults of a server, in ms.
@@ -94,6 +99,8 @@ impl fmt::Display for FaultEvent {
 pub struct FaultInjector {
     random: SplitMix,
     next_ms: u64,
+    /// `None` in a run without aimed faults.
+    aim: Option<Aim>,
     /// The current fault of each server, and its end.
     active: Vec<Option<(u64, Fault)>>,
     /// All hosts, servers first.
@@ -108,6 +115,7 @@ impl FaultInjector {
         Self {
             random: SplitMix(seed),
             next_ms: FAULT_INTERVAL_MS.1,
+            aim: Aim::new(!seed),
             active: vec![None; servers],
             hosts,
             log: Vec::new(),
@@ -117,6 +125,9 @@ impl FaultInjector {
     /// Goes on with other servers, which have no faults. `hosts` must begin with them.
     pub fn replace_servers(&mut self, servers: usize, hosts: Vec<IpAddr>) {
         (self.active, self.hosts) = (vec![None; servers], hosts);
+        if let Some(aim) = &mut self.aim {
+            aim.cancel();
+        }
     }
 
     fn draw(&mut self) -> Fault {
@@ -157,7 +168,8 @@ impl FaultInjector {
                 self.end_fault(at, machine, net)?;
             }
         }
-        if now_ms < self.next_ms {
+        let is_aiming = self.update_aim(now_ms, machines, net);
+        if is_aiming || now_ms < self.next_ms {
             return Ok(());
         }
         // A server in a cluster has as many faults as a single one.
@@ -189,6 +201,27 @@ impl FaultInjector {
         };
         self.record(now_ms, fault, node);
         Ok(())
+    }
+
+    /// Begins the aimed faults that are due in a cluster. Returns whether independent faults have to wait.
+    fn update_aim(&mut self, now_ms: u64, machines: &mut [Machine], net: &SimNet) -> bool {
+        let in_use = (0..machines.len()).filter(|at| machines[*at].is_in_use);
+        let servers: Vec<_> = in_use.collect();
+        let aim = match &mut self.aim {
+            Some(aim) if servers.len() > 1 => aim,
+            _ => return false,
+        };
+        let is_calm = self.active.iter().all(Option::is_none);
+        let due = aim.due(now_ms, is_calm, &servers);
+        let is_busy = aim.is_busy(now_ms);
+        for Step { at, fault, .. } in due {
+            // The operator may have removed the machine since the sequence began.
+            if machines[at].is_in_use {
+                self.begin_fault(now_ms, fault, at, &mut machines[at], net);
+                self.record(now_ms, fault, Some(at + 1));
+            }
+        }
+        is_busy
     }
 
     /// Adds a fault to the log.
