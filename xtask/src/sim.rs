@@ -8,9 +8,18 @@ use dlog_test_clients::steps::{Steps, cargo};
 #[derive(Clone, Debug, Args)]
 pub struct SimOptions {
     /// Arguments of the simulator: `--seed N`, `--seeds K`, `--minutes M`, `--work SECONDS`, `--history FILE`, `--trace FILE`,
-    /// `--lost-disks`, or `--planted FAULT` to put a fault into the server; `--help` lists them.
+    /// `--lost-disks`, `--planted FAULT` to put a fault into the server, or `--all-planted` to search for each of these faults;
+    /// `--help` lists them.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
+}
+
+impl SimOptions {
+    /// Whether the simulator must be built with the faults that can be put into the server.
+    fn needs_planted_faults(&self) -> bool {
+        let is_planted = |name: &String| name.starts_with("--planted") || name == "--all-planted";
+        self.arguments.iter().any(is_planted)
+    }
 }
 
 /// Runs simulations. If one finds a fault, the step fails, and the output says how to repeat the
@@ -18,11 +27,7 @@ pub struct SimOptions {
 pub fn run(steps: &mut Steps, options: &SimOptions) {
     steps.step("simulation", |root| -> Result<()> {
         let mut arguments = vec!["run", "--locked", "--package", "dlog-sim"];
-        if options
-            .arguments
-            .iter()
-            .any(|argument| argument == "--planted")
-        {
+        if options.needs_planted_faults() {
             arguments.extend(["--features", "planted"]);
         }
         arguments.extend(["--profile", "sim", "--"]);
@@ -48,5 +53,16 @@ mod tests {
         let given = ["--seed", "7", "--planted", "ForgottenSegment"];
         let parsed = Arguments::parse_from(["sim"].iter().chain(&given));
         assert_eq!(parsed.sim.arguments, given);
+    }
+
+    #[test]
+    fn faults_are_compiled_in_only_when_an_argument_needs_them() {
+        let needs = |given| {
+            Arguments::parse_from(["sim", given])
+                .sim
+                .needs_planted_faults()
+        };
+        assert!(needs("--all-planted") && needs("--planted") && needs("--planted=StaleFetch"));
+        assert!(!needs("--lost-disks"));
     }
 }

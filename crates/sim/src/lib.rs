@@ -8,6 +8,8 @@
 //! * `entropy`: derives the random numbers of the standard library from the seed.
 //! * `panics`: records panics, because a panic in a task would only end that task.
 //! * `faults`: injects faults.
+//! * `watch`: checks the servers from inside.
+//! * [`planted`]: the seeds that find each fault that can be put into the server.
 //! * `copies`: object storage, and the checks of the copies in it.
 //! * `clients`: the work of the clients, and its history; [`dlog_history`] checks the history.
 //!
@@ -19,6 +21,7 @@ mod entropy;
 mod faults;
 mod machine;
 mod panics;
+pub mod planted;
 mod process;
 mod run;
 mod watch;

@@ -57,6 +57,10 @@ struct Arguments {
     #[cfg(feature = "planted")]
     #[arg(long)]
     planted: Option<String>,
+    /// Search for each planted fault in its range of seeds, and fail if one is not found. With --planted: only for that fault.
+    #[cfg(feature = "planted")]
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "nodes", "work", "secure", "lost_disks", "history", "trace"])]
+    all_planted: bool,
 }
 
 fn machines(given: &str) -> Result<u8, &'static str> {
@@ -66,18 +70,39 @@ fn machines(given: &str) -> Result<u8, &'static str> {
         .ok_or("it must be 1, 3 or 4")
 }
 
-/// Activates the fault that the arguments name.
+/// The fault that the arguments name.
 #[cfg(feature = "planted")]
-fn plant(arguments: &Arguments) -> Result<()> {
-    use dlog_storage::planted::{Fault, plant};
+fn named_fault(arguments: &Arguments) -> Result<Option<dlog_storage::planted::Fault>> {
+    use dlog_storage::planted::Fault;
     let Some(name) = &arguments.planted else {
-        return Ok(());
+        return Ok(None);
     };
     let fault = Fault::ALL
         .into_iter()
         .find(|fault| format!("{fault:?}") == *name);
-    plant(fault.with_context(|| format!("{name} is not a fault; choose one of {:?}", Fault::ALL))?);
-    Ok(())
+    let unknown = || format!("{name} is not a fault; choose one of {:?}", Fault::ALL);
+    fault.with_context(unknown).map(Some)
+}
+
+/// Searches for each planted fault, or only for the one that the arguments name, and prints the seed that finds it.
+#[cfg(feature = "planted")]
+fn find_planted(arguments: &Arguments) -> Result<ExitCode> {
+    use dlog_sim::planted::{SEARCHES, find};
+    let (simulator, only) = (std::env::current_exe()?, named_fault(arguments)?);
+    let mut code = ExitCode::SUCCESS;
+    for search @ (fault, _, seeds) in SEARCHES {
+        if only.is_some_and(|only| only != *fault) {
+            continue;
+        }
+        match find(&simulator, search) {
+            Ok((seed, failure)) => println!("{fault:?}: seed {seed} of {seeds:?}: {failure:.120}"),
+            Err(error) => {
+                println!("{fault:?}: FAILED: {error:#}");
+                code = ExitCode::FAILURE;
+            }
+        }
+    }
+    Ok(code)
 }
 
 /// Prints the simulated time in log lines.
@@ -91,6 +116,10 @@ impl FormatTime for SimulatedTime {
 
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
+    #[cfg(feature = "planted")]
+    if arguments.all_planted {
+        return find_planted(&arguments);
+    }
     let first = match arguments.seed {
         Some(seed) => seed,
         None => UNIX_EPOCH.elapsed()?.as_secs() << 16,
@@ -169,7 +198,9 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
         std::process::exit(1);
     });
     #[cfg(feature = "planted")]
-    plant(arguments)?;
+    if let Some(fault) = named_fault(arguments)? {
+        dlog_storage::planted::plant(fault);
+    }
     let work_ms = arguments.work * 1000;
     let outcome = simulate(Options {
         is_secured: arguments.secure,

@@ -1,0 +1,98 @@
+//! The seeds that find each planted fault. `cargo xtask sim --all-planted` checks this table.
+//!
+//! A row names a range and no single seed, because each change of timing gives a seed another run. A search stops at its first
+//! find, so a wide range costs nothing. For a new row, measure the share `p` of the seeds that find the fault, and take at least
+//! `20 / p` seeds. A miss then has a probability of 1 in 20,000 even if the share falls by half.
+
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, bail};
+use dlog_storage::planted::Fault;
+
+/// A fault, the arguments of `dlog-sim`, and seeds of which at least one finds the fault.
+pub type Search = (Fault, &'static str, RangeInclusive<u64>);
+
+/// One search for each fault.
+#[rustfmt::skip]
+pub const SEARCHES: &[Search] = &[
+    (Fault::EarlyAcknowledgement,    "--nodes 1 --work 20",              1..=200),
+    (Fault::ReadBeyondHighWatermark, "--nodes 1 --work 20",              1..=200),
+    (Fault::ForgottenSegment,        "--nodes 1 --work 20",              1..=200),
+    (Fault::OverstatedFlush,         "--nodes 1 --work 20",              1..=500),
+    (Fault::DroppedProducerSnapshot, "--nodes 1 --work 20",              1..=200),
+    (Fault::EarlyCoordinator,        "--nodes 1 --work 20",              1..=200),
+    (Fault::UncheckedTail,           "--nodes 1 --work 20",              1..=1000),
+    (Fault::UnconfirmedSegment,      "--nodes 1 --work 5 --lost-disks",  1..=200),
+    (Fault::MissingTail,             "--nodes 3 --work 5 --lost-disks",  1..=500),
+    (Fault::CompactionPastCopies,    "--nodes 1 --work 7 --lost-disks",  1..=200),
+    (Fault::ReusedOffsets,           "--nodes 1 --work 5 --lost-disks",  1..=200),
+    (Fault::UnconditionalReplace,    "--nodes 1 --work 8 --lost-disks",  1..=1000),
+    (Fault::ReusedSegmentName,       "--nodes 1 --work 8 --lost-disks",  1..=1000),
+    (Fault::CompactionDuringCopy,    "--nodes 1 --work 12 --lost-disks", 1..=1000),
+    (Fault::StaleFetch,              "--nodes 3 --work 1",               1..=200),
+    (Fault::ShareLeaderZero,         "--nodes 3 --work 10",              1..=500),
+    (Fault::ReportBeforeFlush,       "--nodes 3 --work 5",               1..=20),
+    (Fault::EarlyHighWatermark,      "--nodes 3 --work 5",               1..=20),
+    (Fault::TruncationByOffset,      "--nodes 3 --work 15",              1..=200),
+    (Fault::ElectionOutsideIsr,      "--nodes 3 --work 15",              1..=500),
+    (Fault::DeposedAcknowledgement,  "--nodes 3 --work 15",              1..=200),
+    (Fault::EmptyDiskVotes,          "--nodes 3 --work 5",               1..=200),
+];
+
+/// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a
+/// `dlog-sim` with the feature `planted`.
+///
+/// # Errors
+/// When no seed finds the fault, or when a seed also fails without the fault.
+pub fn find(simulator: &Path, (fault, arguments, seeds): &Search) -> Result<(u64, String)> {
+    for seed in seeds.clone() {
+        let clean = format!("--seed {seed} {arguments}");
+        let Some(failure) = failure_of(simulator, &format!("{clean} --planted {fault:?}"))? else {
+            continue;
+        };
+        if let Some(failure) = failure_of(simulator, &clean)? {
+            bail!("`cargo xtask sim {clean}` fails without a planted fault: {failure}");
+        }
+        return Ok((seed, failure));
+    }
+    bail!(
+        "no seed in {seeds:?} finds it with {arguments}: the simulation needs a stronger fault or check"
+    )
+}
+
+/// Runs one seed. Returns the first line of its failure, if it has one.
+fn failure_of(simulator: &Path, arguments: &str) -> Result<Option<String>> {
+    let mut command = Command::new(simulator);
+    command.args(arguments.split(' ')).stdin(Stdio::null());
+    let output = command.output().context("cannot start a simulation")?;
+    if output.status.success() {
+        return Ok(None);
+    }
+    // The first line has the figures of the run. A run that hangs or cannot begin has none, and does not count as a find.
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let mut lines = printed.lines();
+    match (lines.next(), lines.next()) {
+        (Some(figures), Some(failure)) if figures.contains(" nodes: ") => {
+            Ok(Some(failure.to_owned()))
+        }
+        _ => bail!(
+            "`cargo xtask sim {arguments}` has no result: {printed}{}",
+            String::from_utf8_lossy(&output.stderr)
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_fault_has_one_search() {
+        for fault in Fault::ALL {
+            let rows = SEARCHES.iter().filter(|(planted, ..)| *planted == fault);
+            assert_eq!(rows.count(), 1, "rows of {fault:?}");
+        }
+    }
+}
