@@ -104,8 +104,28 @@ pub(super) struct Checked {
     pub(super) records: u64,
 }
 
-/// Whether the batch may have to be decompressed or compressed.
-pub(super) fn looks_inside(records: Option<&Bytes>, settings: &TopicSettings, now_ms: i64) -> bool {
+/// Position of the byte of a batch whose lowest bits name its codec.
+const CODEC_AT: usize = 22;
+const CODEC_MASK: u8 = 7;
+
+/// Reading the records of an uncompressed batch of this size takes less time than giving the thread's other tasks away.
+const MAX_QUICK_BYTES: usize = 32 << 10;
+
+/// Whether the check of the batch may take long: it may have to be decompressed or compressed, or it has many records to read.
+pub(super) fn may_take_long(
+    records: Option<&Bytes>,
+    settings: &TopicSettings,
+    now_ms: i64,
+) -> bool {
+    let is_plain = |bytes: &Bytes| {
+        bytes
+            .get(CODEC_AT)
+            .is_none_or(|byte| byte & CODEC_MASK == 0)
+    };
+    let is_quick = |bytes: &Bytes| bytes.len() <= MAX_QUICK_BYTES && is_plain(bytes);
+    if settings.compression.is_none() && records.is_none_or(is_quick) {
+        return false;
+    }
     let youngest = records.and_then(|bytes| bytes.get(MAX_TIMESTAMP_AT..)?.first_chunk());
     settings.compression.is_some()
         || settings.log.cleanup.compact

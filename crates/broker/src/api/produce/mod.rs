@@ -399,9 +399,9 @@ impl Appending<'_> {
             return Err(refusal.clone());
         }
         let settings = topic.settings.load();
-        let looks_inside = check::looks_inside(data.records.as_ref(), &settings, self.now_ms);
+        let may_take_long = check::may_take_long(data.records.as_ref(), &settings, self.now_ms);
         let checking = || check::check(data.records, self.ctx.version, &settings, self.now_ms);
-        let batch = if looks_inside {
+        let batch = if may_take_long {
             without_holding_up_others(checking)
         } else {
             checking()
