@@ -260,7 +260,7 @@ impl JournalCore {
         for Pending { stream, log, taken } in entries.drain(..) {
             // The panic of one listener must not end the only writer. The panic hook has reported it.
             let _ = catch_unwind(AssertUnwindSafe(|| log.report_entry(&stream)));
-            if let Some(range) = taken.write_back_range() {
+            if let Some(range) = taken.write_back_range(&stream) {
                 self.write_back(&log, taken.end.segment, range);
             }
         }

@@ -24,7 +24,7 @@ use crate::segment::remove_if_there;
 const PASS_THREADS: usize = 4;
 
 /// A new file is synced after this many zeros, so that no sync of the writer waits behind all of them.
-const ZEROS_PER_SYNC: u64 = 4 << 20;
+const ZEROS_PER_SYNC: u64 = 1 << 20;
 
 /// What is known of the journal's folder. Its lock is held while the state or the set of files changes.
 pub(super) struct FolderState {
@@ -52,7 +52,7 @@ pub(super) struct WriteBack {
 }
 
 impl JournalCore {
-    /// Counts a direct flush that an entry could have served.
+    /// Counts a small direct flush.
     pub(crate) fn note_small_flush(&self) {
         if self.sizes.max_files == 0 {
             return;

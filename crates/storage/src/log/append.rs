@@ -410,8 +410,9 @@ impl LogCore {
         let mut zeros = if saves_space || self.expects_journal(config.flush) {
             0
         } else {
-            let unflushed = self.unflushed_bytes(start);
-            zeros_ahead(config, writer.written_ahead, start, len, unflushed)
+            let unflushed = self.ends.lock().unflushed_bytes(start) + len;
+            let flush_bytes = unflushed.max(writer.last_flush_bytes);
+            zeros_ahead(config, writer.written_ahead, start, len, flush_bytes)
         };
         let mut written = write_with_zeros(&active, group, zeros);
         if zeros > 0 && written.as_ref().is_err_and(StorageError::is_disk_full) {
@@ -457,16 +458,6 @@ impl LogCore {
             self.queue_checkpoint(writer);
         }
         Ok(())
-    }
-
-    /// Bytes of the active segment, up to its size `end`, that the next flush has to write.
-    fn unflushed_bytes(&self, end: u64) -> u64 {
-        let ends = self.ends.lock();
-        if ends.durable.segment == ends.end.segment {
-            end.saturating_sub(ends.durable.position)
-        } else {
-            end
-        }
     }
 
     /// Truncates the file after a failed write. Otherwise recovery could take the remains of the write for

@@ -30,6 +30,8 @@ use crate::journal::{
 /// Write-back begins for each whole unit of this size in a segment.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
 
+const PAGE_BYTES: u64 = 4096;
+
 /// An empty buffer keeps this much memory until the next direct flush.
 const KEPT_CAPACITY: usize = 4096;
 
@@ -94,10 +96,13 @@ pub(crate) struct TakenEntry {
 }
 
 impl TakenEntry {
-    /// The unit of write-back that this entry completes.
-    pub(crate) fn write_back_range(&self) -> Option<Range<u64>> {
-        let end = self.end.position / WRITE_BACK_BYTES * WRITE_BACK_BYTES;
-        (self.start < end).then(|| end - WRITE_BACK_BYTES..end)
+    /// The unit of write-back that this entry completes. The units of each stream begin at other positions: logs that grow at the
+    /// same rate would otherwise all begin their write-back at once, and delay the syncs of the journal.
+    pub(crate) fn write_back_range(&self, stream: &Stream) -> Option<Range<u64>> {
+        let shift = stream.id % (WRITE_BACK_BYTES / PAGE_BYTES) * PAGE_BYTES;
+        let end = (self.end.position + shift) / WRITE_BACK_BYTES * WRITE_BACK_BYTES;
+        let end = end.saturating_sub(shift);
+        (self.start < end).then(|| end.saturating_sub(WRITE_BACK_BYTES)..end)
     }
 }
 
@@ -199,14 +204,15 @@ impl LogCore {
         policy == FlushPolicy::Always && self.journal.as_ref().is_some_and(is_in_use)
     }
 
-    /// Whether an entry could take the bytes that are not durable yet.
+    /// Whether the bytes that are not durable yet would fill at most half of an entry. A log whose flushes are near the limit of an
+    /// entry would otherwise change between both kinds all the time.
     pub(super) fn is_small_flush(&self, ends: &LogEnds) -> bool {
         let Some(link) = &self.journal else {
             return false;
         };
         let bytes = ends.end.position.saturating_sub(ends.durable.position);
         ends.end.segment == ends.durable.segment
-            && (1..=link.journal.sizes.max_entry_bytes as u64).contains(&bytes)
+            && (1..=link.journal.sizes.max_entry_bytes as u64 / 2).contains(&bytes)
             && self.config.load().flush == FlushPolicy::Always
     }
 

@@ -256,6 +256,8 @@ pub(crate) struct WriterState {
     pace: IndexPace,
     /// File position up to which zeros were written behind the last frame of the active segment.
     written_ahead: u64,
+    /// Size of the last direct flush that had records.
+    last_flush_bytes: u64,
     /// Sealed segments that the next flush must sync.
     unsynced: Vec<Arc<Segment>>,
     /// Sealed segments whose indexes the next checkpoint writes.

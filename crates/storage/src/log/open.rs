@@ -781,6 +781,7 @@ impl Recovery<'_> {
             epochs: replay.epochs,
             pace,
             written_ahead: size,
+            last_flush_bytes: 0,
             unsynced: Vec::new(),
             unstored: Vec::new(),
             dir_changed: false,

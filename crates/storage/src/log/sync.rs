@@ -35,7 +35,7 @@ struct FlushTarget {
     sync_dir: bool,
     /// Number of undone writes before it.
     undos: u64,
-    /// Whether the journal could have served this flush.
+    /// Whether it has so few bytes that the journal should serve the next ones.
     is_small: bool,
     buffer: Option<BufferId>,
 }
@@ -69,6 +69,15 @@ struct CheckpointWork {
 }
 
 impl LogEnds {
+    /// Bytes of the active segment, up to its size `end`, that the next flush has to write.
+    pub(super) fn unflushed_bytes(&self, end: u64) -> u64 {
+        if self.durable.segment == self.end.segment {
+            end.saturating_sub(self.durable.position)
+        } else {
+            end
+        }
+    }
+
     /// Moves the durable end to `end`, unless the journal has moved it further meanwhile.
     pub(super) fn raise_durable(&mut self, end: LogPosition) {
         if end.offset >= self.durable.offset {
@@ -225,6 +234,9 @@ impl LogCore {
         let sync_dir = std::mem::take(&mut writer.dir_changed);
         let mut ends = self.ends.lock();
         let is_small = self.is_small_flush(&ends);
+        if ends.end.offset > ends.durable.offset {
+            writer.last_flush_bytes = ends.unflushed_bytes(ends.end.position);
+        }
         FlushTarget {
             end: ends.end,
             segments,

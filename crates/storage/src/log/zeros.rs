@@ -9,7 +9,7 @@ pub(super) static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 /// How many times its own size a bulk append may write ahead.
 const BULK_ZEROS: u64 = 16;
 
-/// How many zeros to write behind `len` bytes at `start`.
+/// How many zeros to write behind `len` bytes at `start`, if the next flush has about `flush_bytes`.
 ///
 /// When each flush covers few bytes, zeros save it from writing file metadata: the file length and its
 /// blocks change once for many appends. When the operating system decides about flushes, zeros up to an
@@ -20,7 +20,7 @@ pub(super) fn zeros_ahead(
     written_ahead: u64,
     start: u64,
     len: u64,
-    unflushed: u64,
+    flush_bytes: u64,
 ) -> usize {
     let ahead = u64::from(config.zero_ahead_bytes).min(ZEROS.len() as u64);
     let end = start + len;
@@ -29,7 +29,7 @@ pub(super) fn zeros_ahead(
     }
     let zeros = match config.flush {
         // A large flush spends its time on data, not on metadata, and zeros would double the data.
-        FlushPolicy::Always | FlushPolicy::Messages(_) if (unflushed + len) * 4 > ahead => 0,
+        FlushPolicy::Always | FlushPolicy::Messages(_) if flush_bytes * 8 > ahead => 0,
         FlushPolicy::Always | FlushPolicy::Messages(_) => ahead,
         // In proportion to the append, so that the files of quiet partitions stay small.
         FlushPolicy::Interval(_) | FlushPolicy::Os => {
@@ -51,14 +51,14 @@ mod tests {
             segment_bytes: 1 << 20,
             ..LogConfig::default()
         };
-        zeros_ahead(&config, written_ahead, start, len, 0)
+        zeros_ahead(&config, written_ahead, start, len, len)
     }
 
     #[test]
     fn small_durable_appends_have_zeros_ahead_and_bulk_ones_have_not() {
         assert_eq!(zeros(FlushPolicy::Always, 0, 0, 1_000), 256 << 10);
         assert_eq!(zeros(FlushPolicy::Always, 5_000, 1_000, 1_000), 0);
-        assert_eq!(zeros(FlushPolicy::Always, 0, 0, 100_000), 0);
+        assert_eq!(zeros(FlushPolicy::Always, 0, 0, 64_000), 0);
     }
 
     #[test]

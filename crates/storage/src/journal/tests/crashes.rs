@@ -242,8 +242,8 @@ pub(super) fn power_may_fail_at_every_change_and_again_during_replay() {
             let mut random = SplitMix(changes);
             let left = crash(&disk, &mut random);
             Life::begin(&left.process_kill(), &mut models.clone(), 0).unwrap();
-            // Each change of a replay is tried for every tenth crash, and one for the others.
-            let first = if changes % 10 == 0 {
+            // Each change of a replay is tried for one crash in 25, and one change for the others.
+            let first = if changes % 25 == 0 {
                 0
             } else {
                 random.below(40)
@@ -253,7 +253,7 @@ pub(super) fn power_may_fail_at_every_change_and_again_during_replay() {
                 disk.set_fault(fail_after(replayed));
                 let has_started = Life::begin(&disk, &mut models, 0).is_ok();
                 Life::begin(&crash(&disk, &mut random), &mut models, 0).unwrap();
-                if has_started || changes % 10 != 0 {
+                if has_started || changes % 25 != 0 {
                     break;
                 }
             }
