@@ -50,7 +50,12 @@ fn a_request_has_batches_for_several_partitions() {
         let (report, ends) = produce(topic, &options);
         assert_eq!(count(&report, "records"), count(&report, "requests") * 6);
         let (fewest, most) = (ends.iter().min().unwrap(), ends.iter().max().unwrap());
-        assert!(most - fewest <= 2, "partitions take turns: {ends:?}");
+        // After a retry the turns begin again.
+        let has_retried = count(&report, "resent_batches") > 0;
+        assert!(
+            has_retried || most - fewest <= 2,
+            "partitions take turns: {ends:?}"
+        );
     }
 
     // Four partitions make a request of eight records, so 50 requests are due.

@@ -143,7 +143,8 @@ impl Sender {
                 biased;
                 Some(settled) = settle_oldest(&mut self.flights) => match settled {
                     Ok(()) => self.count_oldest(&mut tally),
-                    Err(error) if error.is_retriable() => self.recover(&mut tally).await?,
+                    // Without acknowledgements it is unknown which batches a broken connection has lost.
+                    Err(error) if error.is_retriable() && self.load.acks != 0 => self.recover(&mut tally).await?,
                     Err(error) => return Err(error.into()),
                 },
                 next = pace.next(), if has_room => match next {
