@@ -166,9 +166,18 @@ fn the_replay_command_prepares_a_folder_for_an_old_release() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let rounds = lose_power(&data);
+    let link = folder.path().join("link");
+    std::os::unix::fs::symlink(data.join("wide-0"), &link).unwrap();
     for reader in ["verify", "dump"] {
-        let (_, text) = log_command(&[reader], &data.join("wide-0"));
+        let (_, text) = log_command(&[reader], &link);
         assert!(text.contains("dlog log replay"), "{text}");
+    }
+    for wrong in [folder.path(), &data.join("journal"), &link] {
+        let (has_replayed, text) = log_command(&["replay", "--accept-data-loss"], wrong);
+        assert!(
+            !has_replayed && text.contains("is not a data folder"),
+            "{text}"
+        );
     }
     let (has_replayed, text) = log_command(&["replay"], &data);
     assert!(
@@ -238,7 +247,11 @@ fn offline_tools_give_up_records_only_when_asked_and_the_next_start_reports_it()
     assert!(has_replayed && text.contains("given up"), "{text}");
     let (has_succeeded, text) = log_command(&["repair-index"], &data);
     assert!(has_succeeded && is_guarded(&data), "{text}");
-    assert_eq!(start(&data).metric("dlog_journal_damaged").unwrap(), 1.0);
+    let log = start(&data).log().unwrap();
+    assert!(
+        log.contains("an offline tool has given up records"),
+        "{log}"
+    );
 }
 
 #[test]
@@ -258,7 +271,8 @@ fn a_shortened_segment_is_offline_and_holds_its_entries_until_they_are_salvaged(
 
     let partition = data.join("wide-0");
     let (has_succeeded, text) = log_command(&["salvage", "--skip"], &partition);
-    assert!(has_succeeded && !is_guarded(&data), "{text}");
+    assert!(has_succeeded && text.contains("reports a loss"), "{text}");
+    assert_eq!(journal_files(&data), ["state"]);
     let mut files = fs::read_dir(&partition)
         .unwrap()
         .map(|file| file.unwrap().path());
@@ -268,7 +282,14 @@ fn a_shortened_segment_is_offline_and_holds_its_entries_until_they_are_salvaged(
         records.contains(&format!("round {:05}", rounds - 1)),
         "{records}"
     );
-    assert_eq!(start(&data).metric("dlog_offline_partitions").unwrap(), 0.0);
+    let server = start(&data);
+    assert_eq!(server.metric("dlog_offline_partitions").unwrap(), 0.0);
+    assert!(
+        server
+            .log()
+            .unwrap()
+            .contains("an offline tool has given up records")
+    );
 }
 
 #[test]

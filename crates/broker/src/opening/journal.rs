@@ -1,17 +1,20 @@
 //! The journal of the data folder, with its guard: at the start and the stop of a server, and for offline tools.
 //!
-//! *The cluster learns of a damaged journal before its files are set aside, so an interrupted start finds the damage again.*
+//! *The cluster learns of a damaged journal before its files are set aside, so an interrupted start finds the damage again.* For
+//! the same reason an offline tool notes a loss in `running` before it gives up any record.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dlog_controller::elections::LostData;
-use dlog_metadata::configs::broker::UpkeepValues;
-use dlog_storage::disk::Disk;
-use dlog_storage::{Journal, JournalOptions, LogEnv, ReplayReport, offline};
+use dlog_metadata::configs::StaticConfigs;
+use dlog_metadata::configs::broker::{BrokerValues, UpkeepValues};
+use dlog_storage::disk::{DirLock, Disk};
+use dlog_storage::{Journal, JournalOptions, LogEnv, ReplayReport, lock_dir, offline};
 
-use super::running::{self, Mark, STOPPED};
+use super::running::{self, LOST, Mark, STOPPED};
 use crate::error::{BrokerError, Result};
+use crate::guard;
 
 /// Replays the journal and marks the folder as in use. Returns the loss that the last server may have had. After a loss the old
 /// mark stays until [`loss_is_known`], so that an interrupted start does not hide the loss from the next one.
@@ -25,12 +28,12 @@ pub(super) fn start(
     options.max_bytes = settings.dlog_journal_bytes;
     options.min_flushes_per_second = settings.dlog_journal_min_flushes_per_second;
     let before = Mark::read(&*logs.disk, dir)?;
-    let guard = Mark {
+    let long = Mark {
         boot: boot.to_owned(),
         is_guard: true,
     };
     let (disk, data_dir) = (logs.disk.clone(), dir.to_path_buf());
-    let write_guard = Box::new(move || guard.write(&*disk, &data_dir));
+    let write_guard = Box::new(move || long.write(&*disk, &data_dir));
     let (last_use, began) = (running::last_use(before.as_ref()), logs.threads.now());
     let (journal, report) = Journal::open_guarded(logs, dir, options, last_use, write_guard)?;
     if report.files > 0 {
@@ -48,6 +51,12 @@ pub(super) fn start(
         Some(mark) if mark.boot == STOPPED => {
             let (boot, is_guard) = (boot.to_owned(), mark.is_guard);
             Mark { boot, is_guard }.write(&*logs.disk, dir)?;
+        }
+        Some(mark) if mark.boot == LOST => {
+            tracing::warn!(
+                event = "records_may_be_missing",
+                "an offline tool has given up records of the journal: this node reports that to its cluster"
+            );
         }
         Some(_) => {}
     }
@@ -108,7 +117,7 @@ pub struct OfflineJournal {
     pub report: ReplayReport,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    has_lost: bool,
+    _lock: Box<dyn DirLock>,
 }
 
 impl OfflineJournal {
@@ -117,64 +126,91 @@ impl OfflineJournal {
     /// # Errors
     /// When a server runs, the journal is damaged, or a file cannot be read.
     pub fn open(dir: &Path, accepts_loss: bool) -> Result<Self> {
-        let logs = LogEnv::real();
+        let logs = LogEnv {
+            take_lock: false,
+            ..LogEnv::real()
+        };
+        let lock = lock_dir(&*logs.disk, dir)?;
         let mut options = JournalOptions::default();
         options.max_bytes = 0;
         let last_use = running::last_use(Mark::read(&*logs.disk, dir)?.as_ref());
+        let settings = BrokerValues::given(&StaticConfigs::default());
+        guard::make_room_to_open(&*logs.disk, dir, &settings.disk);
         let (journal, report) =
             Journal::open_guarded(&logs, dir, options, last_use, Box::new(|| Ok(())))?;
-        if let Some(damage) = report.damage.clone().filter(|_| !accepts_loss) {
-            return Err(BrokerError::JournalDamaged { damage });
-        }
-        Ok(Self {
-            has_lost: report.damage.is_some(),
+        let opened = Self {
             journal,
             report,
             disk: logs.disk,
             dir: dir.to_path_buf(),
-        })
+            _lock: lock,
+        };
+        match opened.report.damage.clone() {
+            Some(damage) if !accepts_loss => return Err(BrokerError::JournalDamaged { damage }),
+            Some(_) => {
+                opened.note_loss()?;
+                opened.journal.accept_loss()?;
+            }
+            None => {}
+        }
+        Ok(opened)
+    }
+
+    /// Makes the next start report a loss to the cluster, if the folder belongs to a node.
+    fn note_loss(&self) -> Result<()> {
+        if self
+            .disk
+            .list(&self.dir.join(dlog_controller::FOLDER))
+            .is_ok()
+        {
+            // A short mark stays short: it proves that an old release has ignored the entries.
+            let is_guard = Mark::read(&*self.disk, &self.dir)?.is_none_or(|mark| mark.is_guard);
+            let boot = LOST.to_owned();
+            Mark { boot, is_guard }.write(&*self.disk, &self.dir)?;
+        }
+        Ok(())
     }
 
     /// Gives up the records of a log that cannot be replayed.
     ///
     /// # Errors
-    /// When its checkpoint cannot be written.
-    pub fn give_up(&mut self, log: &Path) -> Result<()> {
-        self.has_lost = true;
+    /// When a file cannot be written.
+    pub fn give_up(&self, log: &Path) -> Result<()> {
+        self.note_loss()?;
         self.journal.discard_log(log);
         Ok(offline::give_up_journal(log)?)
     }
 
-    /// Whether records are lost, and the folder belongs to a node. Its next start reports the loss to its cluster.
-    pub fn leaves_loss(&self) -> bool {
-        self.has_lost
-            && self
-                .disk
-                .list(&self.dir.join(dlog_controller::FOLDER))
-                .is_ok()
+    /// As [`Journal::salvage_log`]. The log loses these records, so the next start reports a loss.
+    ///
+    /// # Errors
+    /// When a file cannot be read or written.
+    pub fn salvage(&self, log: &Path, reason: &str) -> Result<Option<PathBuf>> {
+        self.note_loss()?;
+        Ok(self.journal.salvage_log(log, reason)?)
+    }
+
+    /// Whether the next start has to report a loss. Until then, releases without a journal refuse the folder.
+    ///
+    /// # Errors
+    /// When `running` cannot be read.
+    pub fn leaves_loss(&self) -> Result<bool> {
+        Ok(Mark::read(&*self.disk, &self.dir)?.is_some_and(|mark| mark.boot == LOST))
     }
 
     /// Empties the journal and removes the guard, so that releases without a journal start. Returns `false` if both stay, because
-    /// a log could not be replayed. After a loss the guard stays without a journal, which the next start reports.
+    /// a log could not be replayed.
     ///
     /// # Errors
     /// When a file cannot be written.
     pub fn close(self) -> Result<bool> {
-        let leaves_loss = self.leaves_loss();
-        self.journal.accept_loss()?;
         let is_empty = self.journal.close()?;
-        if leaves_loss {
-            let (boot, is_guard) = (STOPPED.to_owned(), true);
-            Mark { boot, is_guard }.write(&*self.disk, &self.dir)?;
-            self.journal.remove_state()?;
-            return Ok(is_empty);
-        }
-        if let Some(mark) =
-            Mark::read(&*self.disk, &self.dir)?.filter(|mark| is_empty && mark.is_guard)
-        {
+        if let Some(mark) = Mark::read(&*self.disk, &self.dir)?.filter(|_| is_empty) {
             // The boot stays: the next server still has to learn of a power loss.
-            let is_guard = false;
-            Mark { is_guard, ..mark }.write(&*self.disk, &self.dir)?;
+            let is_guard = mark.boot == LOST;
+            if is_guard != mark.is_guard {
+                Mark { is_guard, ..mark }.write(&*self.disk, &self.dir)?;
+            }
         }
         Ok(is_empty)
     }
@@ -183,8 +219,6 @@ impl OfflineJournal {
 #[cfg(test)]
 mod tests {
     use dlog_env::Env;
-    use dlog_metadata::configs::StaticConfigs;
-    use dlog_metadata::configs::broker::BrokerValues;
     use dlog_storage::disk::SimDisk;
 
     use super::*;

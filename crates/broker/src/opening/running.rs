@@ -26,6 +26,9 @@ Do not remove it. To go back to such a release, stop the server in order, or run
 /// Takes the place of the boot after an orderly stop that has to leave the guard.
 pub(super) const STOPPED: &str = "stopped";
 
+/// Takes the place of the boot after an offline tool has given up records of the journal.
+pub(super) const LOST: &str = "lost";
+
 /// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
@@ -75,6 +78,7 @@ pub(super) fn last_use(mark: Option<&Mark>) -> LastUse {
 /// The loss that the last server may have had with a sound journal.
 pub(super) fn lost_since(mark: Option<&Mark>, boot: &str) -> LostData {
     match mark {
+        Some(mark) if mark.boot == LOST => LostData::RolledBack,
         Some(mark) if mark.boot != boot && mark.boot != STOPPED => LostData::Unflushed,
         _ => LostData::Nothing,
     }

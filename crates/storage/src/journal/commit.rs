@@ -90,7 +90,7 @@ impl JournalCore {
         self.queue.lock().push_back(stream);
         match DEFERRED.get() {
             Some((journal, _)) if std::ptr::eq(journal, self) => {
-                DEFERRED.set(Some((journal, true)))
+                DEFERRED.set(Some((journal, true)));
             }
             _ => self.wake_writer(),
         }

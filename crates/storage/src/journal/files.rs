@@ -154,11 +154,19 @@ impl Files {
         self.listed.iter().filter(is_held).count()
     }
 
-    /// The files in which one of the chosen streams may have unsynced entries.
+    /// The files in which one of the chosen streams may have unsynced entries. The current one ends with its last synced frame,
+    /// because the writer may be changing the rest.
     pub(super) fn with_stream(&self, is_chosen: impl Fn(&Stream) -> bool) -> Vec<Listed> {
         let has = |file: &&File| file.streams.iter().any(|stream| is_chosen(stream));
         let files = self.listed.iter().filter(has);
-        files.map(|file| file.listed).collect()
+        let finished = |file: &File| match file.phase {
+            Phase::Current => Listed {
+                size: file.listed.synced_bytes,
+                ..file.listed
+            },
+            _ => file.listed,
+        };
+        files.map(finished).collect()
     }
 
     /// The file that the writer begins next.

@@ -18,7 +18,6 @@ use super::{FOLDER, Journal, JournalCore, JournalOptions, State, WriteGuard};
 use crate::disk::{self, Disk};
 use crate::error::{IoContext, Result};
 use crate::log::{LogEnv, lock_dir};
-use crate::segment::remove_if_there;
 
 /// What the owner of a data folder knows of its last use. The owner keeps that in a *guard*: a file outside the journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,6 +96,9 @@ impl Journal {
         if found != Found::Missing {
             // After a kill, the rename of the state may not be synced yet. The guard has to agree with the durable state.
             disk::sync_dir(disk, &folder)?;
+        } else if last_use == LastUse::Guarded {
+            // This fails for a link to a disk that is not mounted, which is no loss.
+            disk.create_dir(&folder).context("open", &folder)?;
         }
         let (numbers, next_number) = file_numbers(disk, &folder)?;
         let damage = judge(&found, last_use, !numbers.is_empty(), &folder);
@@ -115,6 +117,7 @@ impl Journal {
         );
         let folder_state = super::FolderState {
             has_state: matches!(found, Found::Whole(_)),
+            is_failing: false,
             write_guard: Some(write_guard),
         };
         let core = JournalCore::new(env, data_dir, (options, sizes), state, folder_state);
@@ -149,19 +152,6 @@ impl Journal {
         state.files.clear();
         state.orphans.clear();
         (state.damage, state.was_damaged) = (None, true);
-        Ok(())
-    }
-
-    /// Removes the state of a closed and empty journal. With its guard, the next open then reports a loss.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn remove_state(self) -> Result<()> {
-        let (disk, folder) = (&*self.core.env.disk, &self.core.folder);
-        if self.core.folder_state.lock().has_state && !self.lists_files() {
-            remove_if_there(disk, &state::path(folder))?;
-            disk::sync_dir(disk, folder)?;
-        }
         Ok(())
     }
 }

@@ -154,13 +154,17 @@ impl<'a> Replay<'a> {
         match checkpoint::read_with_stream(&*self.env.disk, &dir)? {
             (Found::Whole(checkpoint), Some(id)) => Ok(Target::Stream(id, checkpoint)),
             (Found::Whole(_), None) => Ok(Target::Outdated),
-            (Found::Missing | Found::Unreadable, _) => Err(StorageError::Damaged {
-                path: checkpoint::path(&dir),
-                position: 0,
-                reason:
-                    "the journal has records of this log, but the file is missing or unreadable"
-                        .to_owned(),
-            }),
+            (Found::Missing | Found::Unreadable, _) => {
+                let fault = match self.env.disk.list(&dir) {
+                    Ok(_) => "the file is missing or unreadable",
+                    Err(_) => "its folder is gone (restore that, or delete the topic)",
+                };
+                Err(StorageError::Damaged {
+                    path: checkpoint::path(&dir),
+                    position: 0,
+                    reason: format!("the journal has records of this log, but {fault}"),
+                })
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! Saves the entries of a log that cannot be replayed as a [salvage file](crate::salvage).
 
 use std::collections::BTreeMap;
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
 use super::Journal;
@@ -13,11 +13,11 @@ use crate::disk::{Disk, OpenMode};
 use crate::error::{IoContext, Result};
 use crate::record::Batch;
 use crate::salvage::{self, Cut, CutFrom};
-use crate::segment::remove_if_there;
+use crate::segment::{log_file_name, remove_if_there};
 
 impl Journal {
     /// Moves the entries of a log that cannot be replayed to a salvage file in its folder, and returns that file. The log then
-    /// opens without them.
+    /// opens without them: a missing segment of theirs is created empty.
     ///
     /// # Errors
     /// An I/O error, also when the folder is missing.
@@ -28,10 +28,12 @@ impl Journal {
         let Some(stream) = core.state.lock().orphans.get(folder).cloned() else {
             return Ok(None);
         };
+        let (found, id) = checkpoint::read_with_stream(disk, dir)?;
         let mut copies = Copies {
             disk,
             dir,
-            stream: checkpoint::read_with_stream(disk, dir)?.1,
+            stream: id,
+            first_segment: found.whole().map_or(0, |found| found.segment),
             cuts: BTreeMap::new(),
         };
         let mut copied = Ok(());
@@ -54,6 +56,8 @@ struct Copies<'a> {
     dir: &'a Path,
     /// The id in the checkpoint. Without one, all streams of the folder are saved.
     stream: Option<u64>,
+    /// The segment with the recovery point. Retention may have deleted earlier ones.
+    first_segment: i64,
     cuts: BTreeMap<(i64, u64), Cut>,
 }
 
@@ -121,7 +125,19 @@ impl Copies<'_> {
         let file = salvage::set_aside(&from, &cuts)?;
         for key in keys {
             remove_if_there(self.disk, &self.path(key))?;
+            if self.stream.is_some() && self.first_segment <= key.0 {
+                create_if_missing(self.disk, &self.dir.join(log_file_name(key.0)))?;
+            }
         }
         Ok(Some(file))
     }
+}
+
+/// The name is durable with the next checkpoint.
+fn create_if_missing(disk: &dyn Disk, path: &Path) -> Result<()> {
+    let opened = match disk.open(path, OpenMode::Read) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => disk.open(path, OpenMode::Create),
+        opened => opened,
+    };
+    opened.map(drop).context("create", path)
 }

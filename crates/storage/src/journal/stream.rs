@@ -12,6 +12,8 @@ pub(crate) struct Stream {
     pub(crate) id: u64,
     /// Name of the log's folder.
     pub(crate) folder: String,
+    /// A hash of that name, which is the same in each run.
+    pub(crate) folder_hash: u32,
     pub(super) log: Weak<LogCore>,
     is_released: AtomicBool,
     /// Salt of the last file that lists this stream.
@@ -22,6 +24,7 @@ impl Stream {
     pub(super) fn new(id: u64, folder: String, log: Weak<LogCore>) -> Arc<Self> {
         Arc::new(Self {
             id,
+            folder_hash: crc32c::crc32c(folder.as_bytes()),
             folder,
             log,
             is_released: AtomicBool::new(false),

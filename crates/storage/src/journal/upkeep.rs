@@ -30,6 +30,8 @@ const ZEROS_PER_SYNC: u64 = 1 << 20;
 pub(super) struct FolderState {
     /// Whether a readable state is on the disk.
     pub(super) has_state: bool,
+    /// Whether the last preparation has failed. Only the first failure in a row is logged.
+    pub(super) is_failing: bool,
     /// Writes the guard; `None` once this run has written it.
     pub(super) write_guard: Option<WriteGuard>,
 }
@@ -71,12 +73,19 @@ impl JournalCore {
             return;
         }
         let prepared = self.apply_plans(&mut folder);
-        match &prepared {
-            Ok(()) => {}
-            Err(error) if error.is_failed_sync() => self.fail(error),
-            Err(error) => {
-                tracing::warn!(event = "journal_not_prepared", %error, "a file of the journal cannot be prepared or freed: the next pass tries again");
-            }
+        if let Some(error) = prepared
+            .as_ref()
+            .err()
+            .filter(|error| error.is_failed_sync())
+        {
+            self.fail(error);
+        }
+        let was_failing = std::mem::replace(&mut folder.is_failing, prepared.is_err());
+        if let Some(error) = prepared
+            .err()
+            .filter(|error| !was_failing && !error.is_failed_sync())
+        {
+            tracing::warn!(event = "journal_not_prepared", %error, "a file of the journal cannot be prepared or freed: the next pass tries again");
         }
         self.refresh(&mut self.state.lock());
     }

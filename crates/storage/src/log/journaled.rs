@@ -96,10 +96,10 @@ pub(crate) struct TakenEntry {
 }
 
 impl TakenEntry {
-    /// The unit of write-back that this entry completes. The units of each stream begin at other positions: logs that grow at the
+    /// The unit of write-back that this entry completes. The units of each log begin at other positions: logs that grow at the
     /// same rate would otherwise all begin their write-back at once, and delay the syncs of the journal.
     pub(crate) fn write_back_range(&self, stream: &Stream) -> Option<Range<u64>> {
-        let shift = stream.id % (WRITE_BACK_BYTES / PAGE_BYTES) * PAGE_BYTES;
+        let shift = u64::from(stream.folder_hash) % (WRITE_BACK_BYTES / PAGE_BYTES) * PAGE_BYTES;
         let end = (self.end.position + shift) / WRITE_BACK_BYTES * WRITE_BACK_BYTES;
         let end = end.saturating_sub(shift);
         (self.start < end).then(|| end.saturating_sub(WRITE_BACK_BYTES)..end)

@@ -7,12 +7,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use dlog_broker::{OfflineJournal, folder_of_deleted};
 use dlog_storage::disk::RealDisk;
-use dlog_storage::offline::{is_log, needs_journal};
+use dlog_storage::offline::needs_journal;
 use dlog_storage::{Journal, StorageError};
 use serde_json::json;
 
 use super::{ReplayArgs, render};
 use crate::commands::remote::note;
+
+const LOSS_NOTE: &str = "the next start reports a loss to the cluster; until then, releases without a journal refuse the folder";
 
 /// The treatment of records in the journal that do not fit their log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,28 +28,34 @@ pub(super) enum Unfit {
 /// Replays and empties the journal of a data folder. Returns whether it is empty.
 pub(super) fn replay(args: &ReplayArgs, out: &mut impl Write) -> Result<bool> {
     let dir = full_path(&args.dir)?;
+    let is_data_folder = ["journal", "raft", "running"]
+        .iter()
+        .any(|name| dir.join(name).exists());
     ensure!(
-        dir.is_dir() && !is_log(&dir)?,
+        is_data_folder || (dir.is_dir() && !logs_with_ids(&dir)?.is_empty()),
         "{} is not a data folder: give the folder that has the logs and `journal`",
         args.dir.display()
     );
-    let mut opened = OfflineJournal::open(&dir, args.accept_data_loss)?;
+    let opened = OfflineJournal::open(&dir, args.accept_data_loss)?;
     let mut lost: Vec<_> = opened.report.damage.iter().cloned().collect();
     let mut damaged = Vec::new();
-    for log in journaled_logs(&opened.journal, &dir)? {
+    discard_deleted(&opened.journal, &dir)?;
+    let mut logs = logs_with_ids(&dir)?;
+    logs.extend(opened.journal.unreplayed_logs());
+    for log in logs {
         match opened.journal.detach_log(&log) {
             Ok(()) => {}
-            Err(_) if args.accept_data_loss => {
+            Err(error) if args.accept_data_loss && is_loss(&error) => {
                 opened.give_up(&log)?;
                 lost.push(format!(
                     "records of {} that only the journal had",
                     log.display()
                 ));
             }
-            Err(error) => damaged.push(error.to_string()),
+            Err(error) => damaged.push(format!("{}: {error}", log.display())),
         }
     }
-    let (bytes, leaves_loss) = (opened.report.bytes, opened.leaves_loss());
+    let (bytes, leaves_loss) = (opened.report.bytes, opened.leaves_loss()?);
     let is_empty = opened.close()?;
     if args.json {
         let object = json!({ "bytes": bytes, "empty": is_empty, "damaged": damaged, "lost": lost });
@@ -66,38 +74,51 @@ pub(super) fn replay(args: &ReplayArgs, out: &mut impl Write) -> Result<bool> {
         writeln!(out, "replayed {}; the journal {rest}", render::bytes(bytes))?;
     }
     if leaves_loss {
-        note(
-            "the next start reports the loss to the cluster; until then, releases without a journal refuse the folder",
-        );
+        note(LOSS_NOTE);
     }
     Ok(is_empty && damaged.is_empty())
 }
 
-/// The logs that have a stream id, or entries that could not be replayed. Drops the entries of deleted partitions.
-fn journaled_logs(journal: &Journal, dir: &Path) -> Result<BTreeSet<PathBuf>> {
-    let mut logs = BTreeSet::from_iter(journal.unreplayed_logs());
-    let entries = dir
-        .read_dir()
-        .and_then(Iterator::collect::<io::Result<Vec<_>>>);
-    for entry in entries.with_context(|| format!("cannot list {}", dir.display()))? {
-        let (path, name) = (entry.path(), entry.file_name());
-        let deleted = name
-            .to_str()
-            .and_then(folder_of_deleted)
-            .map(|name| dir.join(name));
-        if let Some(gone) = deleted.filter(|log| log.symlink_metadata().is_err()) {
-            journal.discard_log(&gone);
-            logs.remove(&gone);
-        }
-        if path.is_dir() && needs_journal(&path).unwrap_or(false) {
-            logs.insert(path);
-        }
-    }
-    Ok(logs)
+/// Whether a replay has failed because files are damaged or missing. After other errors it can be tried again.
+fn is_loss(error: &StorageError) -> bool {
+    error.is_damage()
+        || matches!(error, StorageError::Io { source, .. } if source.kind() == io::ErrorKind::InvalidData)
 }
 
-/// Completes logs from the journals of their data folders, before a command changes them.
-pub(super) fn replay_before_change(logs: &[PathBuf], unfit: Unfit) -> Result<()> {
+fn entries_of(dir: &Path) -> Result<Vec<PathBuf>> {
+    let entries = dir
+        .read_dir()
+        .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    entries.with_context(|| format!("cannot list {}", dir.display()))
+}
+
+/// The logs of a data folder whose checkpoints have a stream id.
+fn logs_with_ids(dir: &Path) -> Result<BTreeSet<PathBuf>> {
+    let has_id = |log: &PathBuf| {
+        needs_journal(log).unwrap_or(false) && in_its_data_folder(log.clone()) == *log
+    };
+    Ok(entries_of(dir)?.into_iter().filter(has_id).collect())
+}
+
+/// Drops the entries of deleted partitions. Their folders have other names by now.
+fn discard_deleted(journal: &Journal, dir: &Path) -> Result<()> {
+    for path in entries_of(dir)? {
+        let name = path
+            .file_name()
+            .and_then(|name| folder_of_deleted(name.to_str()?));
+        if let Some(gone) = name
+            .map(|name| dir.join(name))
+            .filter(|log| log.symlink_metadata().is_err())
+        {
+            journal.discard_log(&gone);
+        }
+    }
+    Ok(())
+}
+
+/// Completes logs from the journals of their data folders, before a command changes them. Returns whether records were salvaged.
+pub(super) fn replay_before_change(logs: &[PathBuf], unfit: Unfit) -> Result<bool> {
+    let mut has_salvaged = false;
     for (dir, logs) in by_data_folder(logs)? {
         let has_id = |log: &PathBuf| needs_journal(log).unwrap_or(false);
         if !Journal::is_in_use(&RealDisk, &dir)? && !logs.iter().any(has_id) {
@@ -107,9 +128,10 @@ pub(super) fn replay_before_change(logs: &[PathBuf], unfit: Unfit) -> Result<()>
         for log in &logs {
             match opened.journal.detach_log(log) {
                 Err(StorageError::Damaged { reason, .. }) if unfit == Unfit::Salvage => {
-                    if let Some(file) = opened.journal.salvage_log(log, &reason)? {
+                    has_salvaged = true;
+                    if let Some(file) = opened.salvage(log, &reason)? {
                         note(&format!(
-                            "{} has the records of the journal that do not fit the log: {reason}",
+                            "{} has the records of the journal that cannot be replayed: {reason}. The log may still have some of these offsets, and uses the others again",
                             file.display()
                         ));
                     }
@@ -117,28 +139,28 @@ pub(super) fn replay_before_change(logs: &[PathBuf], unfit: Unfit) -> Result<()>
                 detached => detached?,
             }
         }
+        if opened.leaves_loss()? {
+            note(LOSS_NOTE);
+        }
         opened.close()?;
     }
-    Ok(())
+    Ok(has_salvaged)
 }
 
 /// Warns that a command which only reads does not see the records in a journal.
 pub(super) fn warn_of_unreplayed(paths: &[PathBuf]) {
     // The command itself reports a path that it cannot read.
-    for (dir, logs) in by_data_folder(paths).unwrap_or_default() {
-        let may_have_entries =
-            |log: &PathBuf| !log.join("checkpoint").exists() || needs_journal(log).unwrap_or(false);
-        if Journal::is_in_use(&RealDisk, &dir).unwrap_or(true) && logs.iter().any(may_have_entries)
-        {
+    for dir in by_data_folder(paths).unwrap_or_default().into_keys() {
+        if Journal::is_in_use(&RealDisk, &dir).unwrap_or(true) {
             note(&format!(
-                "the journal is not read here, and after a power loss only it may have the newest records. Without a server, `dlog log replay {}` writes them into the logs; `dlog log salvage --skip` saves those that do not fit",
+                "the journal is not read here, and after a power loss only it may have the newest records. Without a server, `dlog log replay {}` writes them into the logs, and names the logs that they do not fit",
                 dir.display()
             ));
         }
     }
 }
 
-/// The folders of logs or of their files, by the folder that they are in.
+/// The folders of logs or of their files, by their data folders.
 fn by_data_folder(paths: &[PathBuf]) -> Result<BTreeMap<PathBuf, Vec<PathBuf>>> {
     let mut folders: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for path in paths {
@@ -146,11 +168,21 @@ fn by_data_folder(paths: &[PathBuf]) -> Result<BTreeMap<PathBuf, Vec<PathBuf>>> 
         if log.is_file() {
             log.pop();
         }
+        let log = in_its_data_folder(log);
         if let Some(dir) = log.parent() {
             folders.entry(dir.to_path_buf()).or_default().push(log);
         }
     }
     Ok(folders)
+}
+
+/// Follows a link to a log, if only its target is beside a journal.
+fn in_its_data_folder(log: PathBuf) -> PathBuf {
+    let is_beside_journal = |log: &Path| log.with_file_name("journal").exists();
+    match log.canonicalize() {
+        Ok(target) if !is_beside_journal(&log) && is_beside_journal(&target) => target,
+        _ => log,
+    }
 }
 
 /// An absolute path without `..`. A link at its end stays, because the folder of a log may be a link out of its data folder.

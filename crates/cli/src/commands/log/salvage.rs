@@ -58,13 +58,13 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
             lost_metadata = Some(log);
         }
     }
+    let mut damaged = false;
     if mends {
-        journal::replay_before_change(&logs, Unfit::Salvage)?;
+        damaged = journal::replay_before_change(&logs, Unfit::Salvage)?;
     } else {
         journal::warn_of_unreplayed(&logs);
     }
     let bar = progress_bar(&logs)?;
-    let mut damaged = false;
     for log in &logs {
         let mended = if mends {
             offline::mend(log, behind, now_ms())?

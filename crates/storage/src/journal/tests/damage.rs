@@ -57,24 +57,24 @@ pub(super) fn damage_is_found_by_each_start_until_the_loss_is_accepted() {
     type Harm = fn(&SimDisk);
     let harms: [(&str, Harm); 7] = [
         ("damaged frame at byte 4096", |disk| {
-            disk.flip_bit(&first_file(), 4200 * 8)
+            disk.flip_bit(&first_file(), 4200 * 8);
         }),
         ("0000000000.journal is missing", |disk| {
-            remove(disk, &first_file())
+            remove(disk, &first_file());
         }),
         ("has 8192 of its", |disk| shorten(disk, &first_file(), 8192)),
         ("state is damaged", |disk| {
-            disk.flip_bit(&state::path(&journal_folder()), 200)
+            disk.flip_bit(&state::path(&journal_folder()), 200);
         }),
         ("state is missing", |disk| {
-            remove(disk, &state::path(&journal_folder()))
+            remove(disk, &state::path(&journal_folder()));
         }),
         ("state is missing", |disk| {
             disk.remove_dir_all(&journal_folder()).unwrap();
             disk.sync_dir(Path::new(DATA)).unwrap();
         }),
         ("a release without a journal has run", |disk| {
-            remove(disk, Path::new(GUARD))
+            remove(disk, Path::new(GUARD));
         }),
     ];
     for (expected, harm) in harms {
@@ -209,6 +209,8 @@ fn the_entries_of_a_log_that_cannot_be_replayed_are_salvaged() {
         });
         found.unwrap();
         assert_eq!(offsets, [2, 3, 4, 5]);
+        let node = Node::start(&disk.power_loss(2), roomy()).unwrap();
+        assert!(values(&node.open(0).unwrap()).len() <= 2);
     }
 }
 
@@ -295,7 +297,7 @@ fn a_log_with_a_stream_id_opens_only_with_its_journal_until_it_is_detached() {
 fn a_program_without_a_guard_notices_that_the_journal_was_removed() {
     let disk = crashed();
     disk.remove_dir_all(&journal_folder()).unwrap();
-    let env = Node::start(&disk, roomy()).unwrap().env.clone();
+    let env = Node::start(&disk, roomy()).unwrap().env;
     let (journal, _) = Journal::open(&env, Path::new(DATA), roomy()).unwrap();
     assert!(journal.detach_log(&dir(0)).is_err());
     assert!(
