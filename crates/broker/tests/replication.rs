@@ -744,3 +744,27 @@ async fn metadata_lists_only_running_brokers() {
     assert_eq!(ids(&partition.offline_replicas), [1]);
     assert!([2, 3].contains(&partition.leader_id.0));
 }
+
+/// The log of a deposed leader may lack batches that its successor has acknowledged. This error would end a librdkafka producer.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_confirmed_leader_calls_a_batch_out_of_order() {
+    let mut nodes = Nodes::start(3).await;
+    nodes.create_on(TOPIC, &[0, 1, 2], &[]).await;
+    let replicas = replicas(&nodes).await;
+    let mut client = nodes.client(replicas[0]).await;
+    let mut send = async |sequence| {
+        let batch = common::builder(&["x"])
+            .producer(7, 0, sequence)
+            .build()
+            .unwrap();
+        let request = produce_request(TOPIC, Uuid::nil(), 0, batch, 1);
+        ResponseError::try_from_code(Produced::of(&client.call(9, &request).await).error)
+    };
+    assert_eq!(send(0).await, None);
+    assert_eq!(send(5).await, Some(ResponseError::OutOfOrderSequenceNumber));
+    let _folders = [nodes.kill(replicas[1]), nodes.kill(replicas[2])];
+    // The others need a moment to end.
+    let refused = async { while send(5).await != Some(ResponseError::NotLeaderOrFollower) {} };
+    let refused = tokio::time::timeout(std::time::Duration::from_secs(60), refused);
+    refused.await.expect("no majority confirms the leader");
+}

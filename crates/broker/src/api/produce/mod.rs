@@ -6,6 +6,7 @@
 //! transaction in a partition is appended, the coordinator is asked (see `transaction`).
 
 mod check;
+mod doubts;
 mod refusals;
 mod replica_timeout;
 mod transaction;
@@ -39,6 +40,7 @@ use crate::net::reply::{Outcome, Reply};
 use crate::partitions::{HostedTopic, Partition, TopicRef};
 use check::BatchRefusal;
 use dlog_protocol::{ProtocolError, RawRequest, encode_response};
+use doubts::Doubt;
 use refusals::Refusals;
 use replica_timeout::ReplicaTimeout;
 use transaction::{Admission, Admitted};
@@ -114,7 +116,7 @@ fn append(
     let acks = request.acks;
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let now_ms = ctx.state.now_ms();
-    let mut waits = Vec::new();
+    let (mut waits, mut doubts) = (Vec::new(), Vec::new());
     let mut replica_timeout = ReplicaTimeout::new(timeout);
     let mut throttle = Duration::ZERO;
     let mut responses = Vec::with_capacity(request.topic_data.len());
@@ -127,6 +129,7 @@ fn append(
             topic: at,
             admission,
             waits: &mut waits,
+            doubts: &mut doubts,
             replica_timeout: &mut replica_timeout,
             throttle: &mut throttle,
         };
@@ -152,7 +155,7 @@ fn append(
         .with_responses(responses)
         .with_throttle_time_ms(throttle_ms);
     let (version, correlation_id) = (raw.version, raw.correlation_id);
-    if waits.is_empty() {
+    if waits.is_empty() && doubts.is_empty() {
         name_leaders(ctx, &mut response);
         return reply(version, correlation_id, &response).map(Outcome::Ready);
     }
@@ -163,6 +166,7 @@ fn append(
     };
     Ok(Outcome::Pending(Box::pin(async move {
         let waits = acknowledge(&mut response, waits, replica_timeout).await;
+        doubts::resolve(&ctx.state.cluster, doubts, &mut response).await;
         name_leaders(&ctx, &mut response);
         let reply = reply(version, correlation_id, &response).unwrap_or_else(|error| {
             tracing::error!(event = "answer_lost", %error, "a produce response could not be encoded");
@@ -342,6 +346,7 @@ struct Appending<'a> {
     topic: usize,
     admission: &'a Admission,
     waits: &'a mut Vec<Wait>,
+    doubts: &'a mut Vec<Doubt>,
     replica_timeout: &'a mut ReplicaTimeout,
     /// How long the client has to wait with its next request.
     throttle: &'a mut Duration,
@@ -409,7 +414,12 @@ impl Appending<'_> {
         let (bytes, records) = (batch.bytes.len(), batch.records);
         let wait = self.ctx.state.guard.admit(&self.ctx.state, bytes);
         *self.throttle = wait.map_err(disk_full)?.max(*self.throttle);
-        let appended = self.append(partition, batch.bytes, settings.timestamp_type, admitted)?;
+        let leader_epoch = partition.leader_epoch();
+        let appended = self.append(partition, batch.bytes, settings.timestamp_type, admitted);
+        let appended = appended.inspect_err(|refusal| {
+            let doubt = Doubt::of(refusal, partition, leader_epoch, (self.topic, at));
+            self.doubts.extend(doubt);
+        })?;
         self.ctx.state.compaction.client_served();
         topic.metrics.bytes_in.inc_by(bytes as u64);
         topic.metrics.messages_in.inc_by(records);
