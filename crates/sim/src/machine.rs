@@ -278,6 +278,12 @@ impl Machine {
             .or_else(|| self.running.as_ref()?.stopping.clone())
     }
 
+    /// Whether the start of a server has begun, and has not ended. The server may already commit and copy records.
+    pub fn is_starting(&self) -> bool {
+        let running = self.running.as_ref();
+        running.is_some_and(|running| running.stopping.is_none() && running.server.lock().is_none())
+    }
+
     /// Starts a clean shutdown of the server.
     pub fn stop(&mut self) {
         let Some(running) = &mut self.running else {

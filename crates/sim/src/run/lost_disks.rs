@@ -137,9 +137,13 @@ impl<'a> LostDisks<'a> {
         self.wait(Bucket::CATCH_UP_MS / 2)?;
         self.world.begin_work();
         (self.world.clients).spawn(clients::set_and_erase(shared, STATES));
+        let mut is_audit_due = false;
         for passed_ms in 1..=self.world.options.work_ms {
             self.step_with_faults()?;
-            if passed_ms.is_multiple_of(AUDIT_INTERVAL_MS) {
+            is_audit_due |= passed_ms.is_multiple_of(AUDIT_INTERVAL_MS);
+            // The ledger cannot see the records of a server that starts.
+            if is_audit_due && !self.world.machines.iter().any(Machine::is_starting) {
+                is_audit_due = false;
                 self.audit()?;
             }
         }
