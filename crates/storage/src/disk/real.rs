@@ -36,7 +36,7 @@ impl Disk for RealDisk {
             }
         }
         Ok(Arc::new(RealFile {
-            file: options.open(path)?,
+            file: open_without_access_time(&options, path)?,
         }))
     }
 
@@ -127,6 +127,21 @@ impl Disk for RealDisk {
             free_bytes: bytes(stat.f_bavail),
         })
     }
+}
+
+/// Opens a file so that reads do not update its access time. Otherwise each read behind an append changes the inode, also with
+/// the mount option `relatime`.
+fn open_without_access_time(options: &OpenOptions, path: &Path) -> io::Result<File> {
+    #[cfg(target_os = "linux")]
+    {
+        use std::os::unix::fs::OpenOptionsExt as _;
+        match options.clone().custom_flags(libc::O_NOATIME).open(path) {
+            // Only the owner of a file may ask for it.
+            Err(error) if error.raw_os_error() == Some(libc::EPERM) => {}
+            opened => return opened,
+        }
+    }
+    options.open(path)
 }
 
 fn create_dir_if_missing(path: &Path) -> io::Result<()> {
@@ -300,6 +315,19 @@ mod tests {
             is_done.store(true, std::sync::atomic::Ordering::Relaxed);
             listed.unwrap();
         });
+    }
+
+    #[test]
+    fn a_read_behind_a_write_leaves_the_access_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        let file = RealDisk.open(&path, OpenMode::Create).unwrap();
+        file.write_all_at(&mut [IoSlice::new(b"abc")], 0).unwrap();
+        let long_ago = fs::FileTimes::new().set_accessed(std::time::UNIX_EPOCH);
+        File::open(&path).unwrap().set_times(long_ago).unwrap();
+        assert_eq!(file.read_at(&mut [0; 3], 0).unwrap(), 3);
+        let accessed = fs::metadata(&path).unwrap().accessed().unwrap();
+        assert_eq!(accessed, std::time::UNIX_EPOCH);
     }
 
     #[test]
