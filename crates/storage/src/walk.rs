@@ -158,6 +158,14 @@ impl Walker {
         Ok(step)
     }
 
+    /// Returns the next step without taking it. The step then needs no further read.
+    pub(crate) fn look_ahead(&mut self) -> io::Result<Step> {
+        let before = (self.position, self.next_offset);
+        let step = self.step();
+        (self.position, self.next_offset) = before;
+        step
+    }
+
     /// The bytes of the frame that [`Self::step`] returned last.
     pub(crate) fn frame_bytes(&mut self, frame: &Frame) -> io::Result<&[u8]> {
         let len = frame.len as usize;

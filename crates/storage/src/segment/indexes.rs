@@ -221,22 +221,21 @@ impl Segment {
         Ok(index)
     }
 
-    /// The position of an offset entry, if the batch there has the entry's offset. Otherwise the index is
-    /// rebuilt, and the caller walks from the start of the segment.
-    pub(super) fn trusted_start(&self, entry: Option<OffsetEntry>) -> Result<u64> {
-        let Some(entry) = entry else { return Ok(0) };
+    /// Walks from an offset entry on, if the batch there has the entry's offset. Otherwise the index is
+    /// rebuilt, and the walk begins at the start of the segment.
+    pub(super) fn trusted_walker(&self, entry: Option<OffsetEntry>) -> Result<Walker> {
+        let Some(entry) = entry else {
+            return self.walker(0);
+        };
+        let mut walker = self.walker(entry.position)?;
         if self.format == Format::V1 {
-            return Ok(entry.position);
+            return Ok(walker);
         }
-        match self
-            .walker(entry.position)?
-            .step()
-            .context("read", &self.path)?
-        {
-            Step::Frame(frame) if frame.last_offset == entry.offset => Ok(entry.position),
+        match walker.look_ahead().context("read", &self.path)? {
+            Step::Frame(frame) if frame.last_offset == entry.offset => Ok(walker),
             _ => {
                 self.distrust_index()?;
-                Ok(0)
+                self.walker(0)
             }
         }
     }

@@ -17,15 +17,15 @@ impl Segment {
     /// The frame that holds `offset`, or the next one if that offset is missing; `None` at the end.
     pub(crate) fn find(&self, offset: i64) -> Result<Option<Frame>> {
         let entry = self.with_index(|index| index.entry_for_offset(offset))?;
-        let start = self.trusted_start(entry)?;
-        self.find_from(start, |frame| frame.last_offset >= offset)
+        let walker = self.trusted_walker(entry)?;
+        self.find_from(walker, |frame| frame.last_offset >= offset)
     }
 
     /// Where the frames end that can be found from `offset` on: before the end of the file when there are zeros in
     /// the place of the others.
     pub(crate) fn end_of_frames(&self, offset: i64) -> Result<u64> {
         let entry = self.with_index(|index| index.entry_for_offset(offset))?;
-        let mut walker = self.walker(self.trusted_start(entry)?)?;
+        let mut walker = self.trusted_walker(entry)?;
         while let Step::Frame(_) = walker.step().context("read", &self.path)? {}
         Ok(walker.position())
     }
@@ -35,7 +35,7 @@ impl Segment {
     pub(crate) fn offset_behind(&self, position: u64) -> Result<Option<i64>> {
         let entry = self.with_index(|index| index.entry_from_position(position))?;
         let Some(entry) = entry else { return Ok(None) };
-        let is_true = self.trusted_start(Some(entry))? == entry.position;
+        let is_true = self.trusted_walker(Some(entry))?.position() == entry.position;
         Ok(is_true.then_some(entry.offset))
     }
 
@@ -46,7 +46,9 @@ impl Segment {
             Some(entry) => self.trusted_time(entry)?.map_or(0, |frame| frame.position),
             None => 0,
         };
-        self.find_from(start, |frame| frame.max_timestamp_ms >= timestamp_ms)
+        self.find_from(self.walker(start)?, |frame| {
+            frame.max_timestamp_ms >= timestamp_ms
+        })
     }
 
     /// As [`Self::find_timestamp`], without the frames that end before `offset`.
@@ -58,7 +60,7 @@ impl Segment {
         match self.find_timestamp(timestamp_ms)? {
             Some(frame) if frame.last_offset < offset => {
                 let entry = self.with_index(|index| index.entry_for_offset(offset))?;
-                self.find_from(self.trusted_start(entry)?, |it| {
+                self.find_from(self.trusted_walker(entry)?, |it| {
                     it.last_offset >= offset && it.max_timestamp_ms >= timestamp_ms
                 })
             }
@@ -66,11 +68,14 @@ impl Segment {
         }
     }
 
-    /// First frame from a frame boundary on for which `wanted` holds.
-    fn find_from(&self, start: u64, wanted: impl Fn(&Frame) -> bool) -> Result<Option<Frame>> {
-        let mut walker = self.walker(start)?;
+    /// First frame of a walk for which `wanted` holds.
+    fn find_from(
+        &self,
+        mut walker: Walker,
+        wanted: impl Fn(&Frame) -> bool,
+    ) -> Result<Option<Frame>> {
         // The checksum does not cover base offsets, so check that each follows from the frame before.
-        let mut expected = (start == 0).then_some(self.base_offset);
+        let mut expected = (walker.position() == 0).then_some(self.base_offset);
         let holes = self.holes.load(Ordering::Relaxed);
         loop {
             match walker.step().context("read", &self.path)? {
