@@ -266,3 +266,38 @@ fn a_transaction_is_shown_once_its_marker_is_committed_also_after_a_restart() {
     log.advance_high_watermark(4).unwrap();
     assert_eq!(log.last_stable_offset(), 4);
 }
+
+/// The log remembers where its uncommitted batches are. A log without replicas looks them up in its segments.
+#[test]
+fn followers_read_the_same_bytes_as_a_lookup_finds() {
+    let logs = [true, false].map(|is_replicated| {
+        let log = open(&SimDisk::new());
+        log.lead(1, is_replicated).unwrap();
+        log
+    });
+    let read = |log: &Log, from, max_bytes| {
+        let slice = log.read_range(from, max_bytes, ReadLimit::End).unwrap();
+        let bytes = slice.to_bytes().unwrap();
+        (slice.base_offset, slice.first_batch_bytes, bytes)
+    };
+    for step in 1..=60 {
+        // An append has up to three batches of up to four records.
+        let batches = (0..=step % 3).map(|more| batch(&vec!["value"; (step + more) % 4 + 1]));
+        let batches = Bytes::from(batches.collect::<Vec<_>>().concat());
+        for log in &logs {
+            log.append_batches(batches.clone(), leader(1)).unwrap();
+            let end = log.log_end_offset();
+            if step % 7 == 0 {
+                log.truncate_to(end - 5).unwrap();
+            } else if step % 11 == 0 {
+                log.advance_high_watermark(end - 9).unwrap();
+            }
+        }
+        for from in 0..=logs[0].log_end_offset() {
+            for max_bytes in [0, 150, 10_000] {
+                let [remembered, found] = logs.each_ref().map(|log| read(log, from, max_bytes));
+                assert_eq!(remembered, found, "offset {from} in step {step}");
+            }
+        }
+    }
+}

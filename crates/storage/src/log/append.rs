@@ -260,8 +260,7 @@ impl LogCore {
             tracing::debug!(dir = %self.dir.display(), most, "forgot the longest idle producers");
         }
         let is_buffered = config.flush == FlushPolicy::Always;
-        let buffered = if is_buffered { frames } else { &[] };
-        self.move_end_past(writer, &completed.unwrap_or_default(), buffered);
+        self.move_end_past(writer, &completed.unwrap_or_default(), frames, is_buffered);
     }
 
     /// Adds an aborted transaction to the index of the segment that its marker was written to.
@@ -275,12 +274,18 @@ impl LogCore {
 
     /// Moves the log end offset to where the writer is.
     pub(super) fn move_end(&self, writer: &WriterState) {
-        self.move_end_past(writer, &[], &[]);
+        self.move_end_past(writer, &[], &[], false);
     }
 
-    fn move_end_past(&self, writer: &WriterState, completed: &[Completed], buffered: &[Outgoing]) {
+    fn move_end_past(
+        &self,
+        writer: &WriterState,
+        completed: &[Completed],
+        frames: &[Outgoing],
+        is_buffered: bool,
+    ) {
         let mut ends = self.ends.lock();
-        ends.buffer(buffered);
+        ends.buffer(if is_buffered { frames } else { &[] });
         // Note the markers before `first_open` moves on. Otherwise the last stable offset could pass these
         // transactions before their markers are durable.
         for ended in completed {
@@ -294,7 +299,7 @@ impl LogCore {
         };
         ends.end = end;
         if let Some(commit) = &mut ends.commit {
-            commit.note_end(end);
+            commit.note_append(frames.first(), end);
         }
     }
 

@@ -12,40 +12,84 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use super::acknowledge::WaiterKey;
+use super::outgoing::Outgoing;
 use super::{Acknowledged, Appended, LogCore, LogEnds, LogEvent, LogPosition, Role};
 use crate::error::Result;
 use crate::planted::{Fault, is_planted};
 use crate::record::RecordError;
 use crate::segment::SegmentList;
+use crate::walk::Frame;
 
-/// How many ends of batches are remembered. When followers are further behind, the index is asked.
+/// How many appends are remembered. When followers are further behind, the index is asked.
 const MAX_PENDING: usize = 1024;
 
 /// How far a replicated log is committed.
 #[derive(Clone, Debug)]
 pub(super) struct CommitMark {
     committed: LogPosition,
-    /// Ends of the batches behind it, so that the high watermark moves on without a lookup.
-    pending: VecDeque<LogPosition>,
+    /// The appends behind it. The high watermark moves on, and followers read, without a lookup.
+    pending: VecDeque<PendingAppend>,
     /// Where the last stable offset stays until the high watermark reaches the second offset: after a start it is not
     /// known which of the transactions that ended before have an end marker that is not committed.
     unsettled: Option<(LogPosition, i64)>,
 }
 
+/// An append that is not committed.
+#[derive(Clone, Copy, Debug)]
+struct PendingAppend {
+    end: LogPosition,
+    /// Its first batch, if that is in the same segment as its end.
+    first: Option<BatchPlace>,
+}
+
+/// The place of a batch in its segment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BatchPlace {
+    pub(super) base_offset: i64,
+    pub(super) position: u64,
+    pub(super) len: u64,
+}
+
+impl From<&Frame> for BatchPlace {
+    fn from(frame: &Frame) -> Self {
+        Self {
+            base_offset: frame.base_offset,
+            position: frame.position,
+            len: frame.len,
+        }
+    }
+}
+
 impl CommitMark {
-    /// A batch was appended that ends here.
-    pub(super) fn note_end(&mut self, end: LogPosition) {
+    /// Notes an append that begins with the frame `first`, and ends at `end`.
+    pub(super) fn note_append(&mut self, first: Option<&Outgoing>, end: LogPosition) {
         if self.pending.len() == MAX_PENDING {
             self.pending.pop_front();
         }
-        self.pending.push_back(end);
+        let first = first.filter(|it| it.header.is_some() && it.place.get().segment == end.segment);
+        let first = first.map(|frame| BatchPlace {
+            base_offset: frame.base_offset,
+            position: frame.place.get().position,
+            len: frame.len(),
+        });
+        self.pending.push_back(PendingAppend { end, first });
     }
 
     /// Where a batch ends at `offset`, if that is remembered.
     fn end_at(&self, offset: i64) -> Option<LogPosition> {
-        let at = self.pending.partition_point(|end| end.offset < offset);
-        let found = self.pending.get(at).copied();
+        let at = self.pending.partition_point(|it| it.end.offset < offset);
+        let found = self.pending.get(at).map(|it| it.end);
         found.filter(|end| end.offset == offset)
+    }
+
+    /// The batch that begins at `offset` in this segment, if that is remembered.
+    pub(super) fn batch_at(&self, segment: i64, offset: i64) -> Option<BatchPlace> {
+        let at = self.pending.partition_point(|it| it.end.offset <= offset);
+        let append = self
+            .pending
+            .get(at)
+            .filter(|it| it.end.segment == segment)?;
+        append.first.filter(|batch| batch.base_offset == offset)
     }
 
     fn advance(&mut self, to: LogPosition) {
@@ -53,7 +97,9 @@ impl CommitMark {
             return;
         }
         self.committed = to;
-        let done = self.pending.partition_point(|end| end.offset <= to.offset);
+        let done = self
+            .pending
+            .partition_point(|it| it.end.offset <= to.offset);
         self.pending.drain(..done);
         self.unsettled = self.unsettled.filter(|(_, until)| to.offset < *until);
     }
@@ -61,7 +107,7 @@ impl CommitMark {
     /// Records that the log now ends at `end`, and that records from `first_cut` on were removed: all records if the log was
     /// reset.
     pub(super) fn truncate(&mut self, end: LogPosition, first_cut: i64) {
-        self.pending.retain(|pending| pending.offset < first_cut);
+        self.pending.retain(|it| it.end.offset < first_cut);
         if self.committed.offset >= first_cut {
             self.committed = end;
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::commit::BatchPlace;
 use super::{LogCore, LogPosition};
 use crate::config::Format;
 use crate::disk::{DiskFile, read_exact_at};
@@ -157,6 +158,11 @@ impl LogCore {
         limit: ReadLimit,
     ) -> Result<LogSlice> {
         let end = self.check_range(from)?;
+        if limit == ReadLimit::End
+            && let Some((batch, visible)) = self.uncommitted_batch(segments.last(), from)
+        {
+            return file_slice(segments.last(), batch, visible, max_bytes);
+        }
         let limit = match limit {
             ReadLimit::Stable => self.last_stable_position(),
             ReadLimit::Acknowledged if is_planted(Fault::ReadBeyondHighWatermark) => end,
@@ -174,9 +180,21 @@ impl LogCore {
             return Ok(LogSlice::empty(from));
         }
         match segment.format() {
-            Format::V2 => file_slice(segment, &frame, visible, max_bytes),
+            Format::V2 => file_slice(segment, BatchPlace::from(&frame), visible, max_bytes),
             Format::V1 => converted_slice(segment, &frame, visible, max_bytes),
         }
+    }
+
+    /// The batch of the active segment that begins at `offset`, if it is not committed, and the position of the log end. Followers
+    /// in the ISR ask for such batches.
+    fn uncommitted_batch(&self, active: &Segment, offset: i64) -> Option<(BatchPlace, u64)> {
+        let ends = self.ends.lock();
+        let batch = ends
+            .commit
+            .as_ref()?
+            .batch_at(active.base_offset(), offset)?;
+        let visible = visible_bytes(active, ends.end);
+        (batch.position + batch.len <= visible).then_some((batch, visible))
     }
 
     /// The size of the log from the batch with this offset to its end, in bytes.
@@ -439,7 +457,7 @@ fn visible_bytes(segment: &Segment, limit: LogPosition) -> u64 {
 
 fn file_slice(
     segment: &Segment,
-    first: &Frame,
+    first: BatchPlace,
     visible: u64,
     max_bytes: usize,
 ) -> Result<LogSlice> {
