@@ -412,7 +412,7 @@ impl LogCore {
         let start = active.size();
         let len: u64 = group.iter().map(Outgoing::len).sum();
         let saves_space = self.env.shared.saves_space.load(Ordering::Relaxed);
-        let mut zeros = if saves_space || self.expects_journal(config.flush) {
+        let mut zeros = if saves_space || self.expects_journal(config.flush, writer) {
             0
         } else {
             let unflushed = self.ends.lock().unflushed_bytes(start) + len;

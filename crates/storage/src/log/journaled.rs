@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::outgoing::Outgoing;
-use super::{LogCore, LogEnds, LogPosition};
+use super::{LogCore, LogEnds, LogPosition, WriterState};
 use crate::checkpoint::{self, Checkpoint};
 use crate::config::FlushPolicy;
 use crate::error::Result;
@@ -198,10 +198,12 @@ impl LogEnds {
 }
 
 impl LogCore {
-    /// Whether small flushes go to a journal, or will soon. Zeros ahead of the appends would then be written in vain.
-    pub(super) fn expects_journal(&self, policy: FlushPolicy) -> bool {
-        let is_in_use = |link: &JournalLink| link.journal.mode() != Mode::Off;
-        policy == FlushPolicy::Always && self.journal.as_ref().is_some_and(is_in_use)
+    /// Whether small flushes go to a journal, or may soon. Zeros ahead of the appends would then be written in vain. Before a log's
+    /// first flush that is not known: a wide request reaches many logs before their flushes ask for the journal.
+    pub(super) fn expects_journal(&self, policy: FlushPolicy, writer: &WriterState) -> bool {
+        let is_first = writer.last_flush_bytes == 0;
+        let is_expected = |link: &JournalLink| is_first || link.journal.mode() != Mode::Off;
+        policy == FlushPolicy::Always && self.journal.as_ref().is_some_and(is_expected)
     }
 
     /// Whether the bytes that are not durable yet would fill at most half of an entry. A log whose flushes are near the limit of an

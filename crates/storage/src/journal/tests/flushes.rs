@@ -43,6 +43,23 @@ fn one_sync_acknowledges_the_appends_of_many_logs() {
 }
 
 #[test]
+fn zeros_are_written_ahead_only_after_a_flush_that_did_not_ask_for_the_journal() {
+    let disk = SimDisk::new();
+    let options = JournalOptions {
+        min_flushes_per_second: 100,
+        ..roomy()
+    };
+    let node = Node::start(&disk, options).unwrap();
+    let logs = [node.open(0).unwrap()];
+    let segment = dir(0).join("00000000000000000000.log");
+    let has_zeros = || disk.content(&segment).unwrap().len() > config().zero_ahead_bytes as usize;
+    node.append_to_all(&logs, b"first");
+    assert!(!has_zeros());
+    node.append_to_all(&logs, b"second");
+    assert!(has_zeros());
+}
+
+#[test]
 fn deferred_appends_wake_the_writer_once_they_are_all_made() {
     let node = Node::start(&SimDisk::new(), roomy()).unwrap();
     let logs = node.enrolled(3);
