@@ -61,6 +61,7 @@ struct State {
     objects: BTreeMap<String, Object>,
     /// Writes in the network, with the time of their arrival.
     delayed: Vec<(i64, Write)>,
+    max_delay_ms: u64,
     writes: u64,
     faults: SimFaults,
     random: SplitMix,
@@ -123,6 +124,7 @@ impl SimObjects {
         let state = State {
             objects: BTreeMap::new(),
             delayed: Vec::new(),
+            max_delay_ms: MAX_DELAY_MS,
             writes: 0,
             faults: SimFaults::default(),
             random: SplitMix(seed),
@@ -136,6 +138,11 @@ impl SimObjects {
     /// Replaces the faults.
     pub fn set_faults(&self, faults: SimFaults) {
         self.state.lock().faults = faults;
+    }
+
+    /// Lets delayed writes arrive within this time, in ms, if that is sooner than by default.
+    pub fn limit_delay(&self, max_delay_ms: u64) {
+        self.state.lock().max_delay_ms = max_delay_ms.clamp(1, MAX_DELAY_MS);
     }
 
     /// The bytes of all objects, by name.
@@ -227,7 +234,8 @@ impl Backend for SimObjects {
             if !state.random.chance(state.faults.delayed_percent) {
                 return state.write(write, now_ms);
             }
-            let at_ms = now_ms + state.random.below(MAX_DELAY_MS) as i64;
+            let max_delay_ms = state.max_delay_ms;
+            let at_ms = now_ms + state.random.below(max_delay_ms) as i64;
             state.delayed.push((at_ms, write));
             Err(Failure::new(ErrorKind::Unavailable, "the connection broke"))
         })

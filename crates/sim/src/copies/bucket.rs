@@ -7,6 +7,7 @@ use anyhow::Result;
 use dlog_backup::Archive;
 use dlog_env::{SplitMix, Stores};
 use dlog_objects::{SimFaults, SimObjects, Store};
+use dlog_remote::Periods;
 use parking_lot::Mutex;
 
 use crate::machine::{BEGIN_MS, SimTime};
@@ -36,20 +37,40 @@ impl Bucket {
     /// An empty store without faults.
     pub fn new(seed: u64, now: &SimTime) -> Arc<Self> {
         let mut random = SplitMix(seed);
-        let mut one_of = |values: [u64; 2]| values[random.below(2) as usize].to_string();
+        let mut one_of = |values: [u64; 2]| values[random.below(2) as usize];
+        let periods = Periods {
+            tail_ms: TAIL_MS as i64,
+            max_age_ms: one_of([1_000, 10_000]) as i64,
+            // With the short delay garbage is deleted within a run, and compaction does not wait for long.
+            delete_delay_ms: one_of([16_000, 600_000]) as i64,
+        };
         let settings = [
             ("dlog.remote.url", URL.to_owned()),
-            ("dlog.remote.tail.ms", TAIL_MS.to_string()),
-            ("dlog.remote.copy.max.age.ms", one_of([1_000, 10_000])),
-            // With the short delay garbage is deleted within a run, and compaction does not wait for long.
-            ("dlog.remote.delete.delay.ms", one_of([16_000, 600_000])),
-            ("dlog.remote.copy.buffer.bytes", one_of([1_024, 65_536])),
-            ("dlog.backup.interval.ms", one_of([2_000, 5_000])),
+            ("dlog.remote.tail.ms", periods.tail_ms.to_string()),
+            (
+                "dlog.remote.copy.max.age.ms",
+                periods.max_age_ms.to_string(),
+            ),
+            (
+                "dlog.remote.delete.delay.ms",
+                periods.delete_delay_ms.to_string(),
+            ),
+            (
+                "dlog.remote.copy.buffer.bytes",
+                one_of([1_024, 65_536]).to_string(),
+            ),
+            (
+                "dlog.backup.interval.ms",
+                one_of([2_000, 5_000]).to_string(),
+            ),
         ];
         let time = now.clone();
         let clock = move || BEGIN_MS + time.load(Ordering::Relaxed) as i64;
+        let objects = SimObjects::new(random.next(), Arc::new(clock));
+        // The servers assume that no write takes longer than this period, which is a day by default.
+        objects.limit_delay(periods.day_ms() as u64 - 2 * Self::MAX_LATENCY_MS);
         Arc::new(Self {
-            objects: SimObjects::new(random.next(), Arc::new(clock)),
+            objects,
             now: now.clone(),
             settings: settings
                 .map(|(name, value)| (name.to_owned(), value))
