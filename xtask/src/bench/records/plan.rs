@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
-use super::catalog::{self, Contender, Load, SHAPES, Work};
+use super::catalog::{self, Contender, Load, SHAPES};
 use super::disk::DiskKind;
 use super::results::Setup;
 
@@ -13,10 +13,10 @@ use super::results::Setup;
 #[derive(Clone, Debug, Args)]
 #[group(conflicts_with_all = ["duties", "tls"])]
 pub struct RecordOptions {
-    /// Loads, or groups of loads. By default all for one node on its own disk, and else shapes and paced.
+    /// Loads, or groups of loads. By default those of docs/PERFORMANCE.md.
     #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(catalog::names()))]
     loads: Vec<String>,
-    /// By default all four for shapes and paced on the own disk, and else dlog and kafka.
+    /// By default those of docs/PERFORMANCE.md: dlog and kafka, and more for the shapes on the own disk.
     #[arg(long, value_enum, value_delimiter = ',')]
     contenders: Vec<Contender>,
     /// Numbers of nodes. Each node has a replica of each partition.
@@ -79,17 +79,13 @@ impl RecordOptions {
 
     fn steps(&self, setup: Setup) -> Vec<Step> {
         let mut loads = match &self.loads[..] {
-            [] if setup == Setup::ONE_NODE => catalog::select(&["all"]),
-            [] => catalog::select(&["shapes", "paced"]),
+            [] => catalog::select(default_loads(setup)),
             named => catalog::select(named),
         };
         loads.retain(|load| !(self.no_java && load.work.has_java_client()));
         let step = |load: Load| {
-            let is_main = matches!(load.work, Work::Paced)
-                || SHAPES.iter().any(|shape| shape.name == load.name);
             let wanted: &[Contender] = match &self.contenders[..] {
-                [] if is_main && setup.disk == DiskKind::Own => &Contender::ALL,
-                [] => &Contender::DEFAULTS,
+                [] => default_contenders(setup, load),
                 named => named,
             };
             let contenders = Contender::ALL
@@ -101,5 +97,36 @@ impl RecordOptions {
             }
         };
         loads.into_iter().map(step).collect()
+    }
+}
+
+/// The loads of a setup in a complete run. Each takes about three minutes for two contenders.
+fn default_loads(setup: Setup) -> &'static [&'static str] {
+    match (setup.disk, setup.nodes) {
+        (DiskKind::Own, 1) => &[
+            "shapes",
+            "paced",
+            "clients",
+            "follow-none",
+            "follow-1-of-1",
+            "follow-1-of-1000",
+            "catch-up",
+            "scale",
+            "restart",
+        ],
+        (DiskKind::Own, _) => &["shapes"],
+        (DiskKind::Ext4 | DiskKind::Xfs, _) => &["1000x100"],
+        (DiskKind::Slow, _) => &["1000x100", "paced"],
+    }
+}
+
+fn default_contenders(setup: Setup, load: Load) -> &'static [Contender] {
+    let is_shape = SHAPES.iter().any(|shape| shape.name == load.name);
+    match (setup.disk, setup.nodes) {
+        (DiskKind::Own, 1) if is_shape => &Contender::ALL,
+        (DiskKind::Own, _) if is_shape && load.partitions >= 100 => {
+            &[Contender::Dlog, Contender::Kafka, Contender::DlogOs]
+        }
+        _ => &Contender::DEFAULTS,
     }
 }
