@@ -6,7 +6,7 @@
 
 mod rotation;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -232,27 +232,34 @@ impl NodeTls {
     /// Takes files that have changed.
     async fn reload(&self, metrics: &Metrics, threads: &Threads, now_ms: i64) {
         let others = self.other_nodes.get().map(|list| list());
-        let (others, mut objected) = (others.unwrap_or_default(), None);
-        // The peer port is first. An objection of another node also holds for clients, if they have the same files.
-        for port in self.ports.iter().rev() {
-            let current = port.current.lock().certificates.clone();
-            let dir = current.dir.clone();
+        let others = others.unwrap_or_default();
+        let mut ports = self.ports.iter().rev().peekable();
+        // The peer port is first. Ports with the same folder get the same files, also if those change meanwhile.
+        while let Some(first) = ports.next() {
+            let dir = first.dir();
+            let second = ports.next_if(|port| port.dir() == dir);
             // Only a runtime that shuts down drops blocking work.
             let Ok(read) = spawn_blocking(threads, move || Certificates::read(&dir)).await else {
                 return;
             };
-            let outcome = match (read, &objected) {
-                (Err(error), _) => Err(error.into()),
-                (Ok(new), _) if new == current => Ok(()),
-                (Ok(new), Some((dir, objection))) if new.dir == *dir => {
-                    Err(Refusal::OtherNode(*objection))
-                }
-                (Ok(new), _) => port.take_new(&current, new, &others, now_ms).await,
-            };
-            if let Err(Refusal::OtherNode(objection)) = outcome {
-                objected = Some((current.dir, objection));
+            let mut objected = None;
+            for port in [first].into_iter().chain(second) {
+                let current = port.current.lock().certificates.clone();
+                let refusal = match (&read, objected) {
+                    (Err(error), _) => Some(error.to_string()),
+                    (Ok(new), _) if *new == current => None,
+                    // An objection of another node also holds for clients.
+                    (Ok(_), Some(objection)) => Some(Objection::to_string(&objection)),
+                    (Ok(new), None) => {
+                        let taken = port.take_new(&current, new.clone(), &others, now_ms).await;
+                        if let Err(Refusal::OtherNode(objection)) = taken {
+                            objected = Some(objection);
+                        }
+                        taken.err().map(|refusal| refusal.to_string())
+                    }
+                };
+                port.report(refusal, metrics, now_ms);
             }
-            port.report(outcome.err(), metrics, now_ms);
         }
     }
 
@@ -293,6 +300,11 @@ impl PortTls {
                 has_expired: false,
             }),
         }
+    }
+
+    /// The folder of the files.
+    fn dir(&self) -> PathBuf {
+        self.current.lock().certificates.dir.clone()
     }
 
     /// Uses changed files, unless they are unusable or another node objects.
@@ -361,9 +373,8 @@ impl PortTls {
     }
 
     /// Logs a new refusal, and updates the metrics.
-    fn report(&self, refusal: Option<Refusal>, metrics: &Metrics, now_ms: i64) {
+    fn report(&self, refused: Option<String>, metrics: &Metrics, now_ms: i64) {
         let mut current = self.current.lock();
-        let refused = refusal.map(|refusal| refusal.to_string());
         if let Some(reason) = refused.as_ref().filter(|_| refused != current.refused) {
             tracing::error!(
                 event = "certificates_refused",

@@ -151,11 +151,10 @@ fn a_node_keeps_its_files_while_new_ones_would_cut_it_off() {
         let authorities = authorities
             .iter()
             .flat_map(|one| fs::read(one.authority()).unwrap());
-        fs::write(
-            old.certificates(node).join("ca.crt"),
-            authorities.collect::<Vec<_>>(),
-        )
-        .unwrap();
+        // A node may compare its files at any time, and an empty ca.crt is valid for clients.
+        let [written, file] = ["ca.new", "ca.crt"].map(|name| old.certificates(node).join(name));
+        fs::write(&written, authorities.collect::<Vec<_>>()).unwrap();
+        fs::rename(written, file).unwrap();
     };
     install(0, &[&new]);
     reload_until(
