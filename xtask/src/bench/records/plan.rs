@@ -22,6 +22,9 @@ pub struct RecordOptions {
     /// Numbers of nodes. Each node has a replica of each partition.
     #[arg(long, value_delimiter = ',', default_value = "1", value_parser = clap::value_parser!(u32).range(1..=3))]
     nodes: Vec<u32>,
+    /// The same as --nodes 3.
+    #[arg(long, conflicts_with_all = ["nodes", "complete"])]
+    cluster: bool,
     /// Disks. All but the own one need root.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "own")]
     disks: Vec<DiskKind>,
@@ -69,8 +72,9 @@ impl RecordOptions {
             setups.extend([Setup::ONE_NODE, Setup::THREE_NODES]);
             setups.extend([DiskKind::Ext4, DiskKind::Xfs, DiskKind::Slow].map(|disk| on(disk, 1)));
         } else {
+            let nodes: &[u32] = if self.cluster { &[3] } else { &self.nodes };
             for disk in &self.disks {
-                setups.extend(self.nodes.iter().map(|nodes| on(*disk, *nodes)));
+                setups.extend(nodes.iter().map(|nodes| on(*disk, *nodes)));
             }
         }
         let planned = setups.into_iter().map(|setup| (setup, self.steps(setup)));
