@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -39,6 +39,7 @@ pub trait Reopenable: Send + Sync {
 pub struct KeptOpen {
     most: usize,
     ring: Mutex<VecDeque<Weak<dyn Reopenable>>>,
+    has_run_short: AtomicBool,
 }
 
 impl fmt::Debug for KeptOpen {
@@ -56,6 +57,7 @@ impl KeptOpen {
         Self {
             most: most.max(1),
             ring: Mutex::default(),
+            has_run_short: AtomicBool::new(false),
         }
     }
 
@@ -99,7 +101,13 @@ impl KeptOpen {
                 break;
             }
         }
+        self.has_run_short.fetch_or(closed == 0, Ordering::Relaxed);
         closed > 0
+    }
+
+    /// Whether [`Self::make_room`] has ever failed.
+    pub(crate) fn has_run_short(&self) -> bool {
+        self.has_run_short.load(Ordering::Relaxed)
     }
 
     /// Moves the hand by one; true when that one was closed, `None` when the ring is empty.

@@ -6,16 +6,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// An amount that logs take parts of.
 #[derive(Debug)]
 pub(super) struct Budget {
-    limit: usize,
+    limit: AtomicUsize,
     used: AtomicUsize,
 }
 
 impl Budget {
     pub(super) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
-            limit,
+            limit: AtomicUsize::new(limit),
             used: AtomicUsize::new(0),
         })
+    }
+
+    /// Lowers the limit. Shares keep what they have. Returns whether the limit was higher.
+    pub(super) fn lower_to(&self, limit: usize) -> bool {
+        self.limit.fetch_min(limit, Ordering::Relaxed) > limit
     }
 
     /// An empty share.
@@ -42,7 +47,7 @@ impl Share {
             used.fetch_sub(self.amount - amount, Ordering::Relaxed);
         } else if amount > self.amount {
             let more = amount - self.amount;
-            if used.fetch_add(more, Ordering::Relaxed) + more > *limit {
+            if used.fetch_add(more, Ordering::Relaxed) + more > limit.load(Ordering::Relaxed) {
                 used.fetch_sub(more, Ordering::Relaxed);
                 return false;
             }

@@ -102,6 +102,7 @@ impl JournalCore {
 
     /// Writes and acknowledges one frame. In a simulation these are two runs, so that records are appended in between.
     pub(super) fn commit(&self) {
+        self.release_descriptors();
         let mut writer = self.writer.lock();
         if writer.entries.is_empty() {
             writer.waiting.append(&mut self.queue.lock());

@@ -317,11 +317,8 @@ impl JournalCore {
         state: State,
         folder_state: FolderState,
     ) -> Arc<Self> {
-        // The logs keep up to half of the descriptors open, so this is an eighth of all.
-        let max_unsynced = env
-            .disk
-            .kept()
-            .map_or(usize::MAX, |kept| kept.files.most() / 4);
+        // Half of all descriptors, until `release_descriptors` lowers it.
+        let max_unsynced = env.disk.kept().map_or(usize::MAX, |kept| kept.files.most());
         Arc::new_cyclic(|this| Self {
             env: env.clone(),
             data_dir: data_dir.to_path_buf(),

@@ -211,11 +211,34 @@ impl JournalCore {
         disk::sync_dir(&*self.env.disk, &self.folder)
     }
 
-    /// Closes the current file and begins a pass, so that no entry stays live for long.
+    /// Runs when the timer of a pass expires, so that no entry stays live for long.
     pub(super) fn tick(&self) {
         self.state.lock().is_tick_due = false;
+        self.pass_all_files();
+    }
+
+    /// Closes the current file, and begins a pass.
+    fn pass_all_files(&self) {
         self.close_file(&mut self.writer.lock());
         self.jobs.pass.request();
+    }
+
+    /// Once the process has run out of descriptors, limits the unsynced logs to an eighth of them, and has all logs synced. Their
+    /// segments can then be closed. Connections take up to three quarters, so an eighth stays for other files.
+    pub(super) fn release_descriptors(&self) {
+        let files = self.env.disk.kept().map(|kept| &kept.files);
+        let Some(files) = files.filter(|files| files.has_run_short()) else {
+            return;
+        };
+        let max_logs = files.most() / 4;
+        if self.unsynced_logs.lower_to(max_logs) {
+            tracing::warn!(
+                event = "journal_limited",
+                max_logs,
+                "out of open files: fewer partitions use the journal until the next start; raise `ulimit -n`, or LimitNOFILE= of the service"
+            );
+            self.pass_all_files();
+        }
     }
 
     /// Syncs the logs of the closed files, and has the files freed.

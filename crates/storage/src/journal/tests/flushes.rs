@@ -195,13 +195,22 @@ fn a_listener_that_panics_does_not_stop_the_writer() {
 }
 
 #[test]
-fn logs_beyond_an_eighth_of_the_descriptors_flush_directly() {
+fn journaled_logs_take_half_of_the_descriptors_and_an_eighth_after_a_shortage() {
     let disk = SimDisk::new();
     let bounded = Arc::new(BoundedDisk::with_limits(Arc::new(disk.clone()), 32, 1_000));
-    let node = Node::start_on(bounded, &disk, roomy()).unwrap();
-    let logs = node.enrolled(10);
-    node.append_to_all(&logs, b"third");
-    assert_eq!(node.journal.figures().entries, 4);
+    let node = Node::start_on(bounded.clone(), &disk, roomy()).unwrap();
+    let logs = node.enrolled(20);
+    let entries_of_a_round = || {
+        let before = node.journal.figures().entries;
+        node.append_to_all(&logs, b"next");
+        node.journal.figures().entries - before
+    };
+    assert_eq!(entries_of_a_round(), 16);
+    let files = &bounded.kept().unwrap().files;
+    while files.make_room() {}
+    node.append_to_all(&logs[..1], b"wakes the writer");
+    assert!(files.make_room(), "the segments are synced");
+    assert_eq!(entries_of_a_round(), 4);
 }
 
 #[test]
