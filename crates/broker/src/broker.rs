@@ -244,7 +244,7 @@ impl Broker {
             Ok((entered, opened))
         })
         .await?;
-        tasks.spawn(remote::run(state.host.clone()));
+        tasks.spawn(remote::run(state.remote.clone()));
         state.remote.until_mark_is_read().await;
         entered.serve().await?;
         tasks.spawn(reconcile::follow(state.host.clone()));
@@ -284,8 +284,11 @@ impl Broker {
         tasks.spawn(async move { internal_topics::repair_all(&warming).await });
         tasks.spawn(login::end_revoked(state.clone()));
         tasks.spawn(accept::end_when_superseded(state.clone()));
-        tasks.spawn(backup::run(state.clone()));
-        tasks.spawn(tokens::watch(state.clone()));
+        tasks.spawn(backup::run(
+            state.coordinators.clone(),
+            state.backups.clone(),
+        ));
+        tasks.spawn(tokens::watch(state.host.clone(), state.tokens.clone()));
         let first = endpoints.into_iter().zip(&addresses).next();
         let inside = first.map(|(endpoint, (_, address))| {
             inside(&env, *address, endpoint, &state, &tasks, &clients)
@@ -356,7 +359,7 @@ impl Broker {
         let security = BrokerValues::given(settings).security;
         tokens::check(&*self.state.env.disk, &security)?;
         let reloaded = self.state.give_settings(settings);
-        self.state.reload_token_keys();
+        self.state.tokens.apply_settings(&self.state);
         self.tls.check_now();
         let peer_security = self.state.settings().security.peer_security.clone();
         self.tls.change_peer_security(&peer_security);
@@ -390,7 +393,7 @@ impl Broker {
     /// # Errors
     /// The first log that did not close cleanly; the others are closed all the same.
     pub async fn shutdown(&self) -> Result<()> {
-        self.state.remote.write_last_tail(&self.state).await;
+        self.state.remote.write_last_tail().await;
         self.state.cluster.leave().await;
         self.state.stopping.cancel();
         self.stop.cancel();

@@ -9,19 +9,23 @@ use dlog_storage::{Journal, LogEnv};
 use kafka_protocol::ResponseError;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::Instant;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, IsrProposal};
 use crate::compaction::Compaction;
 use crate::config::BrokerConfig;
+use crate::deletions::Deletions;
 use crate::expiry_clock::{ExpiryClock, Reading};
 use crate::guard::DiskGuard;
 use crate::metrics::Metrics;
 use crate::node::{NodeState, UpkeepWork};
-use crate::partitions::{FlushedPartitions, HostedTopic, Opener, Partition, Partitions, TopicRef};
+use crate::partitions::{
+    FlushedPartitions, HostedTopic, Opener, Partition, PartitionAlerts, Partitions, TopicRef,
+    Uncommitted,
+};
 use crate::remote::Remote;
-use crate::replication::{AlertReceivers, Replication};
-use crate::upkeep::Deletions;
+use crate::replication::Replication;
 
 /// Learns of changes to the partitions of this node. The coordinators implement it.
 pub(crate) trait PartitionObserver: Send + Sync {
@@ -33,6 +37,15 @@ pub(crate) trait PartitionObserver: Send + Sync {
     fn topic_deleted(&self, image: &MetadataImage, topic: &TopicImage);
 }
 
+/// The receivers of the tasks that follow up on reports of partitions.
+#[derive(Debug)]
+pub(crate) struct AlertReceivers {
+    pub(crate) proposals: UnboundedReceiver<IsrProposal>,
+    pub(crate) uncommitted: UnboundedReceiver<Uncommitted>,
+    pub(crate) broken: UnboundedReceiver<Arc<Partition>>,
+    pub(crate) damaged: UnboundedReceiver<Arc<Partition>>,
+}
+
 /// The state of this node with its partitions.
 pub struct HostState {
     /// The state without the partitions.
@@ -40,13 +53,13 @@ pub struct HostState {
     /// The metadata and the other nodes.
     pub cluster: Arc<Cluster>,
     /// The partitions on this node.
-    pub partitions: Partitions,
+    pub partitions: Arc<Partitions>,
     /// Copies partitions from and to other nodes.
-    pub replication: Replication,
+    pub replication: Arc<Replication>,
     /// The state that the compaction threads share.
-    pub compaction: Compaction,
+    pub compaction: Arc<Compaction>,
     /// Copies partitions to object storage, and restores them.
-    pub remote: Remote,
+    pub remote: Arc<Remote>,
     /// The partitions whose folders must exist.
     pub flushed: Arc<FlushedPartitions>,
     /// Makes small appends to many partitions durable with one sync.
@@ -68,7 +81,7 @@ impl Deref for HostState {
 }
 
 impl HostState {
-    /// The state of a node without partitions. Also returns the receivers for [`replication::start`].
+    /// The state of a node without partitions. Also returns the receivers of their reports.
     pub(crate) fn new(
         cluster: Arc<Cluster>,
         config: BrokerConfig,
@@ -78,12 +91,11 @@ impl HostState {
         upkeep: mpsc::Sender<UpkeepWork>,
         (flushed, journal): (FlushedPartitions, Arc<Journal>),
     ) -> (Arc<Self>, AlertReceivers) {
-        let (replication, alerts, receivers) = Replication::new();
         let started = Reading {
             wall_ms: (env.clock)(),
             monotonic_ms: 0,
         };
-        let node = NodeState {
+        let node = Arc::new(NodeState {
             current_settings: cluster.settings.clone(),
             identity: cluster.identity.clone(),
             random: cluster.random.clone(),
@@ -96,18 +108,61 @@ impl HostState {
             stopping: cluster.stopping.clone(),
             config,
             env,
+        });
+        Self::with_parts(node, cluster, flushed, journal)
+    }
+
+    /// Builds each component from the parts that it needs.
+    fn with_parts(
+        node: Arc<NodeState>,
+        cluster: Arc<Cluster>,
+        flushed: FlushedPartitions,
+        journal: Arc<Journal>,
+    ) -> (Arc<Self>, AlertReceivers) {
+        let (uncommitted, broken, damaged) = (
+            unbounded_channel(),
+            unbounded_channel(),
+            unbounded_channel(),
+        );
+        let partitions = Arc::new(Partitions::new(PartitionAlerts {
+            uncommitted: uncommitted.0,
+            broken: broken.0,
+            damaged: damaged.0,
+        }));
+        let remote = Arc::new(Remote::new(
+            node.clone(),
+            cluster.clone(),
+            partitions.clone(),
+        ));
+        let compaction = Arc::new(Compaction::new(
+            node.clone(),
+            partitions.clone(),
+            remote.clone(),
+        ));
+        let (replication, proposals) = Replication::new(
+            node.clone(),
+            cluster.clone(),
+            partitions.clone(),
+            journal.clone(),
+            compaction.clone(),
+        );
+        let receivers = AlertReceivers {
+            proposals,
+            uncommitted: uncommitted.1,
+            broken: broken.1,
+            damaged: damaged.1,
         };
         let host = Self {
-            partitions: Partitions::new(alerts),
-            replication,
-            compaction: Compaction::new(&node.random),
-            remote: Remote::new(cluster.stores.clone()),
+            partitions,
+            replication: Arc::new(replication),
+            compaction,
+            remote,
             flushed: Arc::new(flushed),
             journal,
             deletions: Deletions::default(),
             users_removed: Notify::new(),
             observer: OnceLock::new(),
-            node: Arc::new(node),
+            node,
             cluster,
         };
         (Arc::new(host), receivers)
@@ -116,15 +171,6 @@ impl HostState {
     /// The newest metadata.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.cluster.image()
-    }
-
-    /// Whether a broker serves in the epoch of this registration. Only then it can join an ISR.
-    pub(crate) fn serves(&self, node: i32, registered: i64) -> bool {
-        let image = self.image();
-        let is_same = image
-            .broker(node)
-            .is_some_and(|broker| broker.epoch == registered);
-        is_same && image.is_active(node)
     }
 
     /// Opens partitions. `image` has the topics that folders belong to.

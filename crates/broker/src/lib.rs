@@ -12,6 +12,7 @@
 //!   their state.
 //! * [`topics`]: creates, grows, configures and deletes topics, for every API that does so.
 //! * `reconcile`: opens, leads, follows and closes partitions as the metadata say.
+//! * `replacement`: deletes damaged replicas, so that they are copied again.
 //! * [`backup`]: makes backups, cleans the store, and answers operators about both.
 //! * [`remote`]: copies partitions to object storage, and restores them from there.
 //! * [`replication`]: copies partitions from their leaders, and tells leaders how far their followers are.
@@ -37,7 +38,9 @@ mod certificates;
 pub mod cluster;
 pub mod compaction;
 pub mod config;
+mod context;
 pub mod coordinator;
+mod deletions;
 pub mod error;
 pub mod expiry_clock;
 pub mod groups;
@@ -57,6 +60,7 @@ mod reconcile;
 pub mod recover;
 pub mod refound;
 pub mod remote;
+mod replacement;
 pub mod replication;
 pub mod request_id;
 pub mod runs;

@@ -489,17 +489,25 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         commit_lines: crate::access::CommitLines::default(),
         quotas: Quotas::default(),
         passwords: Passwords::new(&folder.process),
-        tokens: Tokens::default(),
-        backups: crate::backup::Backups::default(),
+        tokens: Arc::<Tokens>::default(),
+        backups: Arc::default(),
     });
-    state.reload_token_keys();
+    state.tokens.apply_settings(&state);
     observe::register(&state);
     open_partitions(&state);
     upkeep::go_on_deleting(&state, tidied.deleted);
     state.guard.check(&state);
     let upkeep = Upkeep::start(&state, folders, work).map_err(io("start the upkeep of", dir))?;
-    let cleaners = Cleaners::start(&state).map_err(io("start the compaction of", dir))?;
-    replication::start(&state, receivers);
+    let cleaners =
+        Cleaners::start(&state.compaction).map_err(io("start the compaction of", dir))?;
+    replication::start(
+        &state.replication,
+        receivers.proposals,
+        receivers.uncommitted,
+        receivers.broken,
+    );
+    let replacing = crate::replacement::run(state.host.clone(), receivers.damaged);
+    state.runtime.spawn(replacing);
     state.runtime.spawn(lag::run(state.clone()));
     view::start(&state);
     Ok((state, (upkeep, cleaners)))

@@ -43,7 +43,7 @@ pub(crate) async fn follow(state: Arc<HostState>) {
             state.users_removed.notify_one();
         }
         if touched.brokers || touched.everything {
-            state.replication.brokers_changed(&state);
+            state.replication.brokers_changed();
         }
         let mut topics: Vec<Uuid> = touched.topics.into_iter().collect();
         if touched.everything {
@@ -224,12 +224,12 @@ pub(crate) fn apply_role(
     let taken = match part {
         ReplicaRole::Lead => {
             let registered = image.broker(node).map_or(0, |own| own.epoch);
-            let serves = |node, epoch| state.serves(node, epoch);
+            let serves = |node, epoch| state.cluster.serves(node, epoch);
             let led = partition.lead((node, registered), now, min_insync, serves);
             led.map(|next| state.replication.carry_out(partition, next))
         }
         ReplicaRole::Follow(leader) => {
-            let leader = state.replication.upstream(state, leader);
+            let leader = state.replication.upstream(leader);
             partition.follow(&leader, now, min_insync)
         }
         ReplicaRole::Wait => partition.wait(now, min_insync),
@@ -326,7 +326,7 @@ pub(crate) fn settings_of_logs(state: &Arc<HostState>) {
         }
     }
     state.remote.settings_changed();
-    if let Err(error) = compaction::adjust_threads(state) {
+    if let Err(error) = compaction::adjust_threads(&state.compaction) {
         tracing::warn!(event = "settings_not_applied", %error, "fewer compaction threads run than log.cleaner.threads asks for");
     }
 }

@@ -1,17 +1,24 @@
 //! The state of a running server: what all connections share.
+//!
+//! Each type is imported from the file that defines it. Those files take no `BrokerState`, so the imports form no cycle.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use crate::access::{CommitLines, Denials, Passwords, Quotas, Tokens};
-use crate::api::fetch::{FetchSessions, FollowerSessions};
+use crate::access::commit_lines::CommitLines;
+use crate::access::denials::Denials;
+use crate::access::passwords::Passwords;
+use crate::access::quotas::Quotas;
+use crate::access::tokens::Tokens;
+use crate::api::fetch::follower_sessions::FollowerSessions;
+use crate::api::fetch::session::FetchSessions;
 use crate::backup::Backups;
 use crate::coordinator::CoordinatorState;
 use crate::loggers::Loggers;
-use crate::net::clients::Clients;
 use crate::net::counts::ConnectionCounts;
-use crate::observe::lag::Lag;
-use crate::view::View;
+use crate::net::registry::Clients;
+use crate::observe::lag::snapshot::Lag;
+use crate::view::shared::View;
 
 /// The state of a running server.
 pub struct BrokerState {
@@ -40,9 +47,9 @@ pub struct BrokerState {
     /// Checks passwords that arrive as text.
     pub(crate) passwords: Passwords,
     /// Checks the tokens of an identity provider.
-    pub(crate) tokens: Tokens,
+    pub(crate) tokens: Arc<Tokens>,
     /// Backups, and the tasks of operators in the store.
-    pub backups: Backups,
+    pub backups: Arc<Backups>,
 }
 
 impl Deref for BrokerState {

@@ -7,9 +7,9 @@ use dlog_security::acl::{Operation, Resource, ResourceType};
 use dlog_security::{AllowRule, Caller, Decision, Principal, UserName};
 use kafka_protocol::ResponseError;
 
-use super::Rights;
-use crate::api::Context;
+use super::rights::Rights;
 use crate::cluster::{Command, SecurityChange};
+use crate::context::Context;
 use crate::topics::TopicError;
 
 impl Context {
@@ -105,7 +105,6 @@ impl Rights<'_> {
     }
 
     fn deny_in_each_mode(&self, operation: Operation, on: Resource<'_>) {
-        let denials = &self.context.state.denials;
-        denials.record(self.context, operation, on, true);
+        self.context.record_denial(operation, on, true);
     }
 }

@@ -1,17 +1,13 @@
 //! The denials of this node, for operators: in the log, and in the list that `dlog acl denied` prints.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use dlog_security::acl::{Acls, Operation, Resource, ResourceType};
-use dlog_security::{AccessSettings, AllowRule, Caller, Decision, decide, decide_any_topic};
+use dlog_security::Caller;
+use dlog_security::acl::{Operation, Resource};
 use parking_lot::Mutex;
 
-use crate::api::Context;
+use crate::cluster::audit;
 pub use crate::cluster::message::{Denial, DeniedRequests, Times};
-use crate::cluster::{PeerAnswer, PeerRequest, audit};
-use crate::state::BrokerState;
 
 /// Maximum number of kinds of denial that are kept. The one that is longest ago makes room for a new one, unless it happened
 /// within the last minute. So a client that invents names cannot flood the log.
@@ -22,9 +18,6 @@ const MAX_NAME_BYTES: usize = 1_000;
 
 /// Time in which one kind of denial is logged once, in ms.
 const LOG_INTERVAL_MS: i64 = 60_000;
-
-/// Timeout for the answers of other nodes.
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
 struct Kept {
@@ -70,26 +63,8 @@ fn shortened(text: &str) -> String {
 }
 
 impl Denials {
+    /// Counts a denial, and logs it unless the same kind was logged a short time ago.
     pub(super) fn record(
-        &self,
-        context: &Context,
-        operation: Operation,
-        on: Resource<'_>,
-        is_enforced: bool,
-    ) {
-        let client_id = context.client_id.as_deref().unwrap_or_default();
-        let now_ms = context.state.now_ms();
-        self.record_of(
-            context.caller(),
-            client_id,
-            (operation, on),
-            is_enforced,
-            now_ms,
-        );
-    }
-
-    /// As [`Denials::record`], for a caller that has sent no request of Kafka.
-    pub(super) fn record_of(
         &self,
         caller: &Caller,
         client_id: &str,
@@ -165,70 +140,10 @@ impl Denials {
     }
 }
 
-/// The denials of all nodes that answer, without those that the ACLs allow by now.
-pub async fn denied_requests(state: &Arc<BrokerState>) -> DeniedRequests {
-    let others = state
-        .cluster
-        .ask_others(&PeerRequest::Denials, PEER_TIMEOUT);
-    let mut kinds: BTreeMap<_, _> = state.denials.list().into_iter().collect();
-    let mut silent = Vec::new();
-    for (node, answer) in others.await {
-        let Some(PeerAnswer::Denials(denials)) = answer else {
-            silent.push(node);
-            continue;
-        };
-        for (denial, times) in denials {
-            let sum = kinds.entry(denial).or_insert(Times {
-                count: 0,
-                last_ms: times.last_ms,
-            });
-            sum.count += times.count;
-            sum.last_ms = sum.last_ms.max(times.last_ms);
-        }
-    }
-    let (image, settings) = (state.image(), state.settings());
-    kinds.retain(|denial, _| !is_allowed(&image.security().acls, &settings.access, denial));
-    DeniedRequests {
-        kinds: without_needless(kinds),
-        silent,
-    }
-}
-
-/// Whether a request that was denied would be allowed now.
-fn is_allowed(acls: &Acls, settings: &AccessSettings, denial: &Denial) -> bool {
-    let (Ok(principal), Ok(host)) = (denial.principal.parse(), denial.host.parse()) else {
-        return false;
-    };
-    let caller = Caller::new(principal, host);
-    let on = Resource {
-        resource_type: denial.resource_type,
-        name: &denial.resource,
-    };
-    let decision = decide(acls, settings, &caller, denial.operation, on);
-    match denial.operation {
-        Operation::ClusterAction => false,
-        Operation::IdempotentWrite if !decision.is_allowed() => {
-            decide_any_topic(acls, settings, &caller, Operation::Write).is_allowed()
-        }
-        // Some operations are denied in spite of `allow.everyone.if.no.acl.found`.
-        _ => matches!(decision, Decision::Allowed(rule) if rule != AllowRule::NoAclFound),
-    }
-}
-
-/// Leaves out IDEMPOTENT_WRITE of principals that also need WRITE on a topic, which includes it.
-fn without_needless(kinds: BTreeMap<Denial, Times>) -> Vec<(Denial, Times)> {
-    let writes = kinds.keys().filter(|denial| {
-        (denial.operation, denial.resource_type) == (Operation::Write, ResourceType::Topic)
-    });
-    let writers: BTreeSet<_> = writes.map(|denial| denial.principal.clone()).collect();
-    let needed = kinds.into_iter().filter(|(denial, _)| {
-        denial.operation != Operation::IdempotentWrite || !writers.contains(&denial.principal)
-    });
-    needed.collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use dlog_security::acl::ResourceType;
+
     use super::*;
 
     fn denial(resource: usize) -> Denial {
@@ -276,32 +191,5 @@ mod tests {
         assert_eq!(logged(50_000..50_010, 59_999), 0);
         assert_eq!(logged(50_000..50_010, 60_000), 10);
         assert_eq!(shortened(&"€".repeat(10_000)), "€".repeat(333) + "…");
-    }
-
-    #[test]
-    fn a_writer_needs_no_right_to_be_idempotent() {
-        let of = |principal: &str, operation| {
-            let denial = Denial {
-                principal: principal.to_owned(),
-                operation,
-                ..denial(0)
-            };
-            (
-                denial,
-                Times {
-                    count: 1,
-                    last_ms: 0,
-                },
-            )
-        };
-        let needed = [
-            of("User:a", Operation::Write),
-            of("User:b", Operation::IdempotentWrite),
-        ];
-        let all = needed
-            .iter()
-            .cloned()
-            .chain([of("User:a", Operation::IdempotentWrite)]);
-        assert_eq!(without_needless(all.collect()), needed);
     }
 }

@@ -65,7 +65,7 @@ impl PortRights {
             return true;
         }
         let (denials, now_ms) = (&self.state.denials, self.state.now_ms());
-        denials.record_of(caller, "http", (operation, on), is_enforced, now_ms);
+        denials.record(caller, "http", (operation, on), is_enforced, now_ms);
         !is_enforced
     }
 
@@ -234,7 +234,7 @@ impl PortLogins {
                 }
             }
             Credentials::Token(token) => {
-                let checked = state.check_token(&token).await;
+                let checked = state.tokens.check(&state.node, &token).await;
                 checked.map_err(|failure| (Refusal::WrongToken, failure.cause))
             }
             Credentials::Certificate(certificate) => {

@@ -1,25 +1,17 @@
-//! Keeps clients within their quotas, by pausing them.
+//! The bytes that clients with quotas have left.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use dlog_security::bucket::{Bucket, MAX_PAUSE};
-use dlog_security::quota::{self, QuotaEntity};
+use dlog_security::bucket::Bucket;
+use dlog_security::quota::QuotaEntity;
 use parking_lot::Mutex;
-
-use crate::api::Context;
 
 /// Maximum number of buckets. Clients choose their ids, so further ones share a bucket.
 const MAX_BUCKETS: usize = 10_000;
 
-/// Bytes of a client id that select its quota. Requests may have ids of 32 KiB.
-const MAX_ID_BYTES: usize = 1_000;
-
 /// Shortest time between two searches for idle buckets, in ms.
 const SWEEP_INTERVAL_MS: i64 = 1_000;
-
-/// Seconds of its rate that a client gets with one fetch, unless a single batch is larger.
-const FETCH_SECONDS: f64 = 3.0;
 
 /// The traffic that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -32,7 +24,7 @@ pub enum Traffic {
 
 impl Traffic {
     /// The name of the quota.
-    fn key(self) -> &'static str {
+    pub(super) fn key(self) -> &'static str {
         match self {
             Self::Produced => "producer_byte_rate",
             Self::Fetched => "consumer_byte_rate",
@@ -51,7 +43,8 @@ struct Buckets {
 }
 
 impl Quotas {
-    fn take(
+    /// Takes bytes from the bucket of some clients. Returns their pause.
+    pub(super) fn take(
         &self,
         clients: (Traffic, QuotaEntity),
         bytes: usize,
@@ -74,56 +67,6 @@ impl Quotas {
             .entry(clients)
             .or_insert_with(|| Bucket::new(now_ms));
         bucket.take(bytes, rate, now_ms)
-    }
-}
-
-impl Context {
-    /// Counts bytes against the quota of the client. Returns how long the client has to pause before its next request.
-    pub fn charge(&self, traffic: Traffic, bytes: usize) -> Duration {
-        self.take(traffic, bytes)
-            .map_or(Duration::ZERO, |(pause, _)| pause)
-    }
-
-    /// The most bytes that the next answer to a fetch may have. `None` while the debt of the client is larger than its longest pause:
-    /// the answer must have no records then, or large batches and new connections would exceed each quota.
-    pub fn fetch_allowance(&self) -> Option<usize> {
-        let most = self.state.settings().clients.fetch_max_bytes as usize;
-        match self.take(Traffic::Fetched, 0) {
-            None => Some(most),
-            Some((pause, _)) if pause >= MAX_PAUSE => None,
-            Some((_, rate)) => Some(most.min((rate * FETCH_SECONDS).ceil() as usize)),
-        }
-    }
-
-    /// As [`Context::charge`], with the rate. `None` for a client without a quota.
-    fn take(&self, traffic: Traffic, bytes: usize) -> Option<(Duration, f64)> {
-        let image = self.state.image();
-        let security = image.security();
-        if !security.has_quotas() || self.is_from_node() {
-            return None;
-        }
-        let principal = self.caller().principal().to_string();
-        let user = principal.strip_prefix("User:").unwrap_or(&principal);
-        let rate = |entity: &QuotaEntity| {
-            let value = security.quotas_of(entity)?.get(traffic.key())?;
-            value.parse::<f64>().ok().filter(|rate| *rate > 0.0)
-        };
-        let id = self.client_id.as_deref().unwrap_or_default();
-        let id = &id[..id.floor_char_boundary(MAX_ID_BYTES)];
-        let (clients, rate) = quota::find(user, id, rate)?;
-        let (quotas, now_ms) = (&self.state.quotas, self.state.monotonic_ms());
-        Some((quotas.take((traffic, clients), bytes, rate, now_ms), rate))
-    }
-
-    /// Counts fetched bytes, and pauses the client if it is above its quota. Returns the pause in ms, for the answer.
-    pub fn charge_fetched(&self, bytes: usize) -> i32 {
-        let pause = self.charge(Traffic::Fetched, bytes);
-        self.connection.mute(pause);
-        self.connection
-            .fetches
-            .answered(self.state.monotonic_ms(), !pause.is_zero());
-        // It is at most 15 s.
-        i32::try_from(pause.as_millis()).unwrap_or(i32::MAX)
     }
 }
 

@@ -22,7 +22,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{BrokerError, Result};
-use crate::state::BrokerState;
+use crate::host::HostState;
+use crate::node::NodeState;
 
 /// Largest key set, in bytes.
 const MAX_BYTES: u64 = 1 << 20;
@@ -232,11 +233,11 @@ impl Tokens {
 }
 
 /// Reads the keys regularly, and after each reload of the settings.
-pub(crate) async fn watch(state: Arc<BrokerState>) {
+pub(crate) async fn watch(state: Arc<HostState>, tokens: Arc<Tokens>) {
     let watching = async {
         loop {
             let settings = state.settings().clone();
-            let is_reloaded = state.tokens.until_due(&settings.security).await;
+            let is_reloaded = tokens.until_due(&settings.security).await;
             let settings = state.settings().clone();
             if is_reloaded
                 && let Some(gap) = shared_names(&settings.security, &state.image().security().users)
@@ -244,11 +245,11 @@ pub(crate) async fn watch(state: Arc<BrokerState>) {
                 tracing::warn!(event = "security_incomplete", "{gap}");
             }
             match source(&settings.security) {
-                Some(KeySource::Https(_)) => state.download_token_keys().await,
+                Some(KeySource::Https(_)) => tokens.download(&state).await,
                 Some(KeySource::File(_)) if !is_reloaded => {
-                    let reader = state.clone();
+                    let (tokens, node) = (tokens.clone(), state.node.clone());
                     // Only a runtime that shuts down drops blocking work.
-                    let _ = state.spawn_blocking(move || reader.read_token_keys()).await;
+                    let _ = state.spawn_blocking(move || tokens.read(&node)).await;
                 }
                 Some(KeySource::File(_)) | None => {}
             }
@@ -276,39 +277,39 @@ fn shared_names(values: &SecurityValues, users: &Users) -> Option<String> {
     ))
 }
 
-impl BrokerState {
+/// The content of the file, if the settings name one.
+fn key_file(disk: &dyn Disk, values: &SecurityValues) -> Option<Result<Vec<u8>, String>> {
+    match source(values)? {
+        KeySource::File(path) => Some(read_file(disk, path)),
+        KeySource::Https(_) => None,
+    }
+}
+
+impl Tokens {
     /// Applies the settings for tokens. A file is read at once, and a download follows in the background.
-    pub(crate) fn reload_token_keys(&self) {
-        let settings = self.settings().clone();
-        let file = self.key_file(&settings.security);
-        self.tokens.reload(&settings.security, file);
+    pub(crate) fn apply_settings(&self, node: &NodeState) {
+        let settings = node.settings().clone();
+        let file = key_file(&*node.env.disk, &settings.security);
+        self.reload(&settings.security, file);
     }
 
     /// Takes the keys of the file, if the settings name one.
-    fn read_token_keys(&self) {
-        let settings = self.settings().clone();
-        if let Some(read) = self.key_file(&settings.security) {
-            self.tokens.current.lock().update(&settings.security, read);
-        }
-    }
-
-    /// The content of the file, if the settings name one.
-    fn key_file(&self, values: &SecurityValues) -> Option<Result<Vec<u8>, String>> {
-        match source(values)? {
-            KeySource::File(path) => Some(read_file(&*self.env.disk, path)),
-            KeySource::Https(_) => None,
+    fn read(&self, node: &NodeState) {
+        let settings = node.settings().clone();
+        if let Some(read) = key_file(&*node.env.disk, &settings.security) {
+            self.current.lock().update(&settings.security, read);
         }
     }
 
     /// Takes the keys of the HTTPS URL, if the settings name one.
-    async fn download_token_keys(&self) {
-        let _one_at_a_time = self.tokens.downloading.lock().await;
-        let settings = self.settings().clone();
+    async fn download(&self, node: &NodeState) {
+        let _one_at_a_time = self.downloading.lock().await;
+        let settings = node.settings().clone();
         let Some(KeySource::Https(url)) = source(&settings.security) else {
             return;
         };
         let (own_url, own_settings) = (url.to_owned(), settings.clone());
-        let preparing = self.spawn_blocking(move || prepare(&own_url, &own_settings.security));
+        let preparing = node.spawn_blocking(move || prepare(&own_url, &own_settings.security));
         let read = match preparing.await {
             Ok(Ok(download)) => {
                 let downloaded = download.run(MAX_BYTES, DOWNLOAD_TIMEOUT).await;
@@ -318,36 +319,40 @@ impl BrokerState {
             // The runtime shuts down.
             Err(_) => return,
         };
-        self.tokens.current.lock().update(&settings.security, read);
+        self.current.lock().update(&settings.security, read);
     }
 
     /// The keys for a login. If they lack its key, the provider may have a new one, so the login waits for a download.
-    async fn token_keys(self: &Arc<Self>, lacks: impl Fn(&TokenKeys) -> bool) -> Arc<TokenKeys> {
-        let keys = self.tokens.keys();
-        let is_url = matches!(source(&self.settings().security), Some(KeySource::Https(_)));
+    async fn keys_for_login(
+        self: &Arc<Self>,
+        node: &Arc<NodeState>,
+        lacks: impl Fn(&TokenKeys) -> bool,
+    ) -> Arc<TokenKeys> {
+        let keys = self.keys();
+        let is_url = matches!(source(&node.settings().security), Some(KeySource::Https(_)));
         if !is_url || !lacks(&keys) {
             return keys;
         }
         let ended = {
-            let mut demanded = self.tokens.demanded.lock();
+            let mut demanded = self.demanded.lock();
             demanded.take_if(|(start, _)| start.elapsed() >= DEMAND_INTERVAL);
-            let start = || (Instant::now(), self.spawn_download());
+            let start = || (Instant::now(), self.spawn_download(node.clone()));
             demanded.get_or_insert_with(start).1.clone()
         };
         // After the time limit the last keys decide.
         let _ = timeout(DOWNLOAD_TIMEOUT, ended.cancelled()).await;
-        self.tokens.keys()
+        self.keys()
     }
 
     /// Begins a download that continues when its client disconnects. The result is cancelled at its end.
-    fn spawn_download(self: &Arc<Self>) -> CancellationToken {
-        let (state, ended) = (self.clone(), CancellationToken::new());
+    fn spawn_download(self: &Arc<Self>, node: Arc<NodeState>) -> CancellationToken {
+        let (tokens, ended) = (self.clone(), CancellationToken::new());
         let guard = ended.clone().drop_guard();
-        self.runtime.spawn(async move {
+        node.runtime.clone().spawn(async move {
             let _guard = guard;
-            let downloading = state.download_token_keys();
-            state.stopping.run_until_cancelled(downloading).await;
-            state.tokens.end_demand();
+            let downloading = tokens.download(&node);
+            node.stopping.run_until_cancelled(downloading).await;
+            tokens.end_demand();
         });
         ended
     }
@@ -356,24 +361,31 @@ impl BrokerState {
     ///
     /// # Errors
     /// When the token is refused.
-    pub(crate) async fn check_token(
+    pub(crate) async fn check(
         self: &Arc<Self>,
+        node: &Arc<NodeState>,
         message: &TokenMessage,
     ) -> Result<Login, Failure> {
-        let known = self.tokens.keys();
-        let refusal = match self.check_token_with(message, &known) {
+        let known = self.keys();
+        let refusal = match Self::check_with(node, message, &known) {
             Ok(login) => return Ok(login),
             Err(refusal) => refusal,
         };
-        let keys = self.token_keys(|keys| message.lacks_signer(keys)).await;
+        let keys = self
+            .keys_for_login(node, |keys| message.lacks_signer(keys))
+            .await;
         match Arc::ptr_eq(&keys, &known) {
             true => Err(refusal),
-            false => self.check_token_with(message, &keys),
+            false => Self::check_with(node, message, &keys),
         }
     }
 
-    fn check_token_with(&self, message: &TokenMessage, keys: &TokenKeys) -> Result<Login, Failure> {
-        let settings = self.settings();
+    fn check_with(
+        node: &NodeState,
+        message: &TokenMessage,
+        keys: &TokenKeys,
+    ) -> Result<Login, Failure> {
+        let settings = node.settings();
         let values = &settings.security;
         let issuer = values.sasl_oauthbearer_expected_issuer.as_deref();
         // The settings are checked before they apply.
@@ -391,17 +403,19 @@ impl BrokerState {
             user_prefix: &values.dlog_oauthbearer_user_prefix,
             clock_skew_s: values.sasl_oauthbearer_clock_skew_seconds,
         };
-        message.check(keys, &expected, self.now_ms())
+        message.check(keys, &expected, node.now_ms())
     }
 
     /// Whether the token of an earlier login still counts: the provider has its key, and its user has the current prefix. `true`
     /// for a login without a token.
-    pub(crate) async fn accepts_token_of(self: &Arc<Self>, login: &Login) -> bool {
+    pub(crate) async fn accepts(self: &Arc<Self>, node: &Arc<NodeState>, login: &Login) -> bool {
         let Proof::Token { signer, .. } = login.proof else {
             return true;
         };
-        let keys = self.token_keys(|keys| !keys.contains(signer)).await;
-        let settings = self.settings();
+        let keys = self
+            .keys_for_login(node, |keys| !keys.contains(signer))
+            .await;
+        let settings = node.settings();
         let prefix = &settings.security.dlog_oauthbearer_user_prefix;
         is_enabled(&settings.security)
             && keys.contains(signer)

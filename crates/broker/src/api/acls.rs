@@ -21,8 +21,9 @@ use kafka_protocol::messages::{
     DescribeAclsRequest, DescribeAclsResponse,
 };
 
-use super::{Context, outcome, text};
+use super::parts::{outcome, text};
 use crate::cluster::SecurityChange;
+use crate::context::Context;
 use crate::topics::TopicError;
 
 /// Answers DescribeAcls.

@@ -6,8 +6,8 @@ use dlog_transactions::{
 };
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-use super::Context;
 use super::permission::check_offsets_in_transaction;
+use crate::context::Context;
 use crate::groups::OFFSETS_TOPIC;
 use crate::transactions::add_once;
 

@@ -15,9 +15,9 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
-use super::Context;
 use super::permission::check_transactional_id;
 use crate::access::Rights;
+use crate::context::Context;
 use crate::internal_topics::is_internal;
 use crate::transactions::add_once;
 

@@ -9,7 +9,8 @@ use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceRespon
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::configs::{check, check_named_once, null_value, once_each, resource};
-use super::{Context, text};
+use super::parts::text;
+use crate::context::Context;
 use crate::state::BrokerState;
 use crate::topics::TopicError;
 

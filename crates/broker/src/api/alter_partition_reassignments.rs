@@ -8,9 +8,10 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
 
-use super::{Context, text};
+use super::parts::text;
 use crate::cluster::moves::PartitionName;
 use crate::cluster::{Answer, Command};
+use crate::context::Context;
 
 /// Answers AlterPartitionReassignments.
 pub async fn handle(

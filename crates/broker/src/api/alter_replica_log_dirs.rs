@@ -8,7 +8,7 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
 };
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 
-use super::Context;
+use crate::context::Context;
 
 /// Answers AlterReplicaLogDirs.
 pub async fn handle(

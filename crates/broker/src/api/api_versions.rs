@@ -7,8 +7,8 @@ use kafka_protocol::messages::api_versions_response::{
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::Context;
 use super::served;
+use crate::context::Context;
 use crate::net::reply::{Outcome, Reply};
 use dlog_protocol::newer::{self, ExpectedNode, UnregisterController};
 use dlog_protocol::{ProtocolError, RawRequest, Served, encode_response};

@@ -10,8 +10,9 @@ use kafka_protocol::messages::{
     DescribeClientQuotasResponse, alter_client_quotas_response, describe_client_quotas_response,
 };
 
-use super::{Context, named_once, outcome, text};
+use super::parts::{named_once, outcome, text};
 use crate::cluster::{QuotaChange, SecurityChange};
+use crate::context::Context;
 use crate::topics::TopicError;
 
 const USER: &str = "user";

@@ -12,9 +12,11 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use super::authorized;
+use super::parts::{named_once, text};
 use super::permission::{check_group, check_topics};
-use super::{Context, authorized, named_once, text};
 use crate::access::Rights;
+use crate::context::Context;
 use crate::groups::shard_of;
 
 /// The answer has the type of each member from this version on (KIP-1099).

@@ -11,8 +11,9 @@ use kafka_protocol::messages::consumer_group_heartbeat_response::{
 };
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
+use super::parts::text;
 use super::permission::{check_group, check_topics};
-use super::{Context, text};
+use crate::context::Context;
 use crate::groups::{consumer_settings, shard_of};
 
 /// The member makes its own id from this version on (KIP-1082).

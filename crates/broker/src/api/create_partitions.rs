@@ -7,8 +7,9 @@ use kafka_protocol::messages::create_partitions_request::{
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
-use super::{Context, named_once, text};
+use super::parts::{named_once, text};
 use crate::access::Rights;
+use crate::context::Context;
 use crate::internal_topics;
 use crate::topics::TopicError;
 

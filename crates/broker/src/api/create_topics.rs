@@ -13,8 +13,9 @@ use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicN
 use kafka_protocol::protocol::StrBytes;
 
 use super::configs::in_force;
-use super::{Context, named_once, text};
+use super::parts::{named_once, text};
 use crate::access::Rights;
+use crate::context::Context;
 use crate::state::BrokerState;
 use crate::topics::{NewTopic, TopicError};
 

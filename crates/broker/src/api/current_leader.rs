@@ -3,13 +3,9 @@
 //! Without it, a client has to ask for the metadata first, and writes and reads stand still for longer after each
 //! failover. Clients ignore a leader of an epoch that they know already.
 
-use std::collections::BTreeSet;
-
-use dlog_metadata::{BrokerImage, Endpoint, MetadataImage};
+use dlog_metadata::MetadataImage;
 use kafka_protocol::ResponseError;
 
-use super::Context;
-use super::metadata::reachable_brokers;
 use crate::partitions::TopicRef;
 
 /// The leader of a partition.
@@ -42,17 +38,4 @@ pub(super) fn current_leader(
         node_id: state.leader?,
         epoch: state.leader_epoch,
     })
-}
-
-/// The endpoints of these leaders, each named once.
-pub(super) fn endpoints(
-    ctx: &Context,
-    image: &MetadataImage,
-    leaders: impl Iterator<Item = CurrentLeader>,
-) -> Vec<(BrokerImage, Endpoint)> {
-    let leaders: BTreeSet<i32> = leaders.map(|leader| leader.node_id).collect();
-    reachable_brokers(ctx, image)
-        .filter(|(broker, _)| leaders.contains(&broker.node_id))
-        .map(|(broker, endpoint)| (broker.clone(), endpoint.clone()))
-        .collect()
 }

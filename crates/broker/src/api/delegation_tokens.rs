@@ -12,7 +12,8 @@ use kafka_protocol::messages::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
 
-use super::{Context, text};
+use super::parts::text;
+use crate::context::Context;
 
 /// The only type of principals.
 const USER: &str = "User";

@@ -7,10 +7,10 @@ use dlog_security::acl::Operation;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
-use super::Context;
 use super::permission::check_group;
 use crate::access::Rights;
 use crate::cluster::audit::Subject;
+use crate::context::Context;
 use crate::net::reply::Outcome;
 use dlog_protocol::{ProtocolError, RawRequest, newer};
 

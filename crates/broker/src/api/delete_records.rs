@@ -13,7 +13,7 @@ use kafka_protocol::messages::delete_records_response::{
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Context;
+use crate::context::Context;
 use crate::error::storage_error_code;
 use crate::internal_topics::is_internal;
 use crate::partitions::{TopicRef, Waiting};

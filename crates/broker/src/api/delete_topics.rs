@@ -10,8 +10,9 @@ use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use uuid::Uuid;
 
-use super::{Context, named_once, text};
+use super::parts::{named_once, text};
 use crate::access::Rights;
+use crate::context::Context;
 use crate::internal_topics;
 use crate::topics::TopicError;
 

@@ -5,8 +5,9 @@ use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use super::authorized;
 use super::metadata::reachable_brokers;
-use super::{Context, authorized};
+use crate::context::Context;
 
 /// The request asks for brokers; controllers are not reachable by clients (KIP-919).
 const BROKERS: i8 = 1;

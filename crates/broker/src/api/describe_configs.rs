@@ -15,8 +15,9 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::configs::{BROKER_LOGGER, CLIENT_METRICS, GROUP, check, in_force, loggers, resource};
-use super::{Context, named_once, text};
+use super::parts::{named_once, text};
 use crate::access::Rights;
+use crate::context::Context;
 use crate::topics::TopicError;
 
 /// Answers DescribeConfigs.

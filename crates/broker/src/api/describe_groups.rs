@@ -6,9 +6,11 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 use kafka_protocol::protocol::StrBytes;
 
+use super::authorized;
+use super::parts::{named_once, text};
 use super::permission::check_group;
-use super::{Context, authorized, named_once, text};
 use crate::access::Rights;
+use crate::context::Context;
 
 /// A group that does not exist is an error from this version on (KIP-1043).
 const NOT_FOUND: i16 = 6;

@@ -10,7 +10,8 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
 
-use super::{Context, text};
+use super::parts::text;
+use crate::context::Context;
 use crate::net::reply::Outcome;
 use crate::partitions::HostedTopic;
 use crate::state::BrokerState;

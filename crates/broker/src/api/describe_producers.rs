@@ -11,7 +11,8 @@ use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersRespon
 use dlog_security::acl::Operation;
 use dlog_storage::ProducerSummary;
 
-use super::{Context, text};
+use super::parts::text;
+use crate::context::Context;
 use crate::partitions::TopicRef;
 use crate::topics::TopicError;
 

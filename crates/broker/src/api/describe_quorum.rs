@@ -7,8 +7,9 @@ use kafka_protocol::messages::describe_quorum_response::{
 };
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
 
-use super::{Context, text};
+use super::parts::text;
 use crate::cluster::PEER_LISTENER;
+use crate::context::Context;
 
 /// The topic name under which clients know the metadata log.
 const TOPIC: &str = "__cluster_metadata";

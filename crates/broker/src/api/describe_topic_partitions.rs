@@ -11,9 +11,11 @@ use kafka_protocol::messages::{
 use dlog_metadata::TopicImage;
 use dlog_security::acl::{Operation, Resource};
 
+use super::authorized;
 use super::metadata::SeenPartition;
-use super::{Context, authorized, text};
+use super::parts::text;
 use crate::access::Rights;
+use crate::context::Context;
 use crate::internal_topics::is_internal;
 use crate::topics;
 

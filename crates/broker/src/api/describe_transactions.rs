@@ -9,9 +9,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use super::parts::{named_once, text};
 use super::permission::check_transactional_id;
-use super::{Context, named_once, text};
 use crate::access::Rights;
+use crate::context::Context;
 
 /// Answers DescribeTransactions.
 pub async fn handle(

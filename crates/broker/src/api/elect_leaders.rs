@@ -5,9 +5,10 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 
-use super::{Context, text};
+use super::parts::text;
 use crate::cluster::moves::{Election, PartitionName};
 use crate::cluster::{Answer, Command};
+use crate::context::Context;
 
 /// The answer has an error for the whole request from this version on.
 const WHOLE: i16 = 1;

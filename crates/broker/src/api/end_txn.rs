@@ -7,8 +7,8 @@ use dlog_transactions::{
 };
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
-use super::Context;
 use super::permission::check_transactional_id;
+use crate::context::Context;
 
 /// Clients of version 2 of the transaction protocol send this version.
 const TRANSACTION_V2: i16 = 5;

@@ -11,8 +11,8 @@ use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::Context;
 use super::permission::check_group;
+use crate::context::Context;
 use crate::groups::Shard;
 use crate::net::Next;
 use crate::net::reply::{self, Outcome};

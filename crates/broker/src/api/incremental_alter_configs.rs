@@ -14,8 +14,9 @@ use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 use super::configs::{
     BROKER_LOGGER, check, check_named_once, loggers, null_value, once_each, resource,
 };
-use super::{Context, text};
+use super::parts::text;
 use crate::cluster::audit::Subject;
+use crate::context::Context;
 use crate::loggers::{LEVELS, ROOT};
 use crate::state::BrokerState;
 use crate::topics::TopicError;

@@ -8,10 +8,10 @@ use dlog_transactions::{
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
-use super::Context;
 use super::permission::check_transactional_id;
 use crate::access::Rights;
 use crate::cluster::audit::Subject;
+use crate::context::Context;
 use crate::transactions::prepare_producer_ids;
 
 /// Answers InitProducerId.

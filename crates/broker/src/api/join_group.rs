@@ -5,8 +5,9 @@ use dlog_security::acl::Operation;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
+use super::parts::text;
 use super::permission::check_group;
-use super::{Context, text};
+use crate::context::Context;
 
 /// From this version on, a new member first gets an id and must join again with it (KIP-394).
 const MEMBER_ID_REQUIRED: i16 = 4;

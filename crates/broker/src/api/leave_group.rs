@@ -5,8 +5,9 @@ use dlog_security::acl::Operation;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
+use super::parts::text;
 use super::permission::check_group;
-use super::{Context, text};
+use crate::context::Context;
 
 /// Several members leave in one request from this version on.
 const SEVERAL: i16 = 3;

@@ -6,7 +6,8 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Context, text};
+use super::parts::text;
+use crate::context::Context;
 
 /// States are shown from this version on.
 const STATES: i16 = 4;

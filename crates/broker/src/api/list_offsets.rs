@@ -14,7 +14,8 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
 
 use super::fetch::DEBUGGING_REPLICA;
-use super::{Context, named_once};
+use super::parts::named_once;
+use crate::context::Context;
 use crate::error::storage_error_code;
 use crate::partitions::{ServedBy, TopicRef};
 use crate::state::BrokerState;

@@ -9,7 +9,8 @@ use kafka_protocol::messages::{
     BrokerId, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
 
-use super::{Context, text};
+use super::parts::text;
+use crate::context::Context;
 
 /// Answers ListPartitionReassignments.
 pub async fn handle(

@@ -13,7 +13,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use regex::Regex;
 
-use super::{Context, text};
+use super::parts::text;
+use crate::context::Context;
 
 /// Answers ListTransactions.
 pub async fn handle(ctx: &Context, request: ListTransactionsRequest) -> ListTransactionsResponse {

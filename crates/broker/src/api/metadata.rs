@@ -1,6 +1,7 @@
 //! Metadata (key 3): lists brokers, topics and partitions. Creates a missing topic if the configuration
 //! allows it.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
@@ -13,9 +14,12 @@ use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, Topi
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::{Context, authorized, named_once};
+use super::authorized;
+use super::current_leader::CurrentLeader;
+use super::parts::named_once;
 use crate::access::Rights;
 use crate::cluster::PEER_LISTENER;
+use crate::context::Context;
 use crate::internal_topics::is_internal;
 use crate::partitions::{HostedTopic, TopicRef};
 use crate::topics::{self, NewTopic};
@@ -106,6 +110,19 @@ pub(super) fn reachable_brokers<'a>(
     let cluster = &ctx.state.cluster;
     let named = image.brokers().filter(|one| cluster.is_named(image, one));
     named.filter_map(|broker| Some((broker, endpoint_for(ctx, broker)?)))
+}
+
+/// The endpoints of these leaders, each named once.
+pub(super) fn leader_endpoints(
+    ctx: &Context,
+    image: &MetadataImage,
+    leaders: impl Iterator<Item = CurrentLeader>,
+) -> Vec<(BrokerImage, Endpoint)> {
+    let leaders: BTreeSet<i32> = leaders.map(|leader| leader.node_id).collect();
+    reachable_brokers(ctx, image)
+        .filter(|(broker, _)| leaders.contains(&broker.node_id))
+        .map(|(broker, endpoint)| (broker.clone(), endpoint.clone()))
+        .collect()
 }
 
 /// The endpoint of a broker for this client. It is the listener for other nodes only if a node acts for the client. That node

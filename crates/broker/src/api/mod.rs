@@ -58,6 +58,7 @@ pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
 mod offsets_of_groups;
+mod parts;
 mod permission;
 pub mod share_acknowledge;
 pub mod share_fetch;
@@ -65,99 +66,11 @@ pub mod share_group;
 pub mod share_group_state;
 pub mod sync_group;
 
-use std::collections::HashMap;
-use std::sync::Arc;
-
 use kafka_protocol::messages::ApiKey;
-use kafka_protocol::protocol::StrBytes;
 
-use crate::net::ConnectionInfo;
+pub use crate::context::Context;
 use crate::net::reply::Outcome;
-use crate::state::BrokerState;
-use crate::topics::TopicError;
 use dlog_protocol::{ProtocolError, RawRequest};
-
-/// Text for a response.
-fn text(text: impl Into<String>) -> StrBytes {
-    StrBytes::from_string(text.into())
-}
-
-/// A result as responses contain it: the code, and the message of an error.
-fn outcome(result: Result<(), TopicError>) -> (i16, Option<StrBytes>) {
-    match result {
-        Ok(()) => (0, None),
-        Err(error) => (error.code.code(), Some(text(error.message))),
-    }
-}
-
-/// The elements of a request in order, without those that repeat a name. Each comes with whether its name was
-/// repeated.
-fn named_once<'a, T, N: Eq + std::hash::Hash + Clone + 'a>(
-    elements: &'a [T],
-    name: impl Fn(&T) -> N + 'a,
-) -> impl Iterator<Item = (&'a T, bool)> {
-    let mut counts: HashMap<N, usize> = HashMap::with_capacity(elements.len());
-    for element in elements {
-        *counts.entry(name(element)).or_default() += 1;
-    }
-    // The first element of a name removes its count, so later ones find none and are skipped.
-    elements.iter().filter_map(move |element| {
-        let count = counts.remove(&name(element))?;
-        Some((element, count > 1))
-    })
-}
-
-/// The context of a request.
-#[derive(Clone)]
-pub struct Context {
-    /// The server.
-    pub state: Arc<BrokerState>,
-    /// The connection that the request came on.
-    pub connection: Arc<ConnectionInfo>,
-    /// Version of the request.
-    pub version: i16,
-    /// The client id.
-    pub client_id: Option<StrBytes>,
-    /// Whether the handler has asked for a permission.
-    #[cfg(debug_assertions)]
-    pub(crate) has_asked: Arc<std::sync::atomic::AtomicBool>,
-}
-
-impl Context {
-    /// The context of a request that came on a connection.
-    pub fn new(
-        state: Arc<BrokerState>,
-        connection: Arc<ConnectionInfo>,
-        version: i16,
-        client_id: Option<StrBytes>,
-    ) -> Self {
-        Self {
-            state,
-            connection,
-            version,
-            client_id,
-            #[cfg(debug_assertions)]
-            has_asked: Arc::default(),
-        }
-    }
-
-    /// Runs work that may wait for a disk on a blocking thread instead of a tokio worker.
-    pub async fn blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&BrokerState) -> T + Send + 'static,
-    ) -> T {
-        let state = self.state.clone();
-        match self.state.spawn_blocking(move || work(&state)).await {
-            Ok(value) => value,
-            Err(error) => match error.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                // Only a runtime that is shutting down drops blocking work, and then the answer is not
-                // needed.
-                Err(_) => std::future::pending().await,
-            },
-        }
-    }
-}
 
 /// Decodes, handles and encodes. The handler's future is boxed so that the task of an idle connection
 /// stays small.

@@ -12,9 +12,10 @@ use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicN
 use uuid::Uuid;
 
 use super::offsets_of_groups::{Codes, TopicsById};
+use super::parts::text;
 use super::permission::check_group;
-use super::{Context, text};
 use crate::access::Rights;
+use crate::context::Context;
 use crate::net::reply::Outcome;
 use dlog_protocol::{ProtocolError, RawRequest, newer};
 

@@ -9,10 +9,11 @@ use kafka_protocol::messages::offset_delete_response::{
 use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName};
 
 use super::offsets_of_groups::open_partitions;
+use super::parts::text;
 use super::permission::check_group;
-use super::{Context, text};
 use crate::access::Rights;
 use crate::cluster::audit::Subject;
+use crate::context::Context;
 
 /// Partitions whose offsets are not deleted, with the reason.
 type Refused = (Vec<i32>, ResponseError);

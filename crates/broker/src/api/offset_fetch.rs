@@ -17,9 +17,10 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use uuid::Uuid;
 
+use super::parts::text;
 use super::permission::check_group;
-use super::{Context, text};
 use crate::access::Rights;
+use crate::context::Context;
 use crate::net::reply::Outcome;
 use crate::observe::lag::{self, Position};
 use dlog_protocol::{ProtocolError, RawRequest, newer};

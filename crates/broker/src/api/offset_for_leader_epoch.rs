@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
 };
 
-use super::Context;
+use crate::context::Context;
 use crate::partitions::TopicRef;
 
 /// Answers OffsetForLeaderEpoch.

@@ -6,7 +6,8 @@ use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 
-use super::{Context, text};
+use super::parts::text;
+use crate::context::Context;
 
 const CODE: ResponseError = ResponseError::IllegalSaslState;
 

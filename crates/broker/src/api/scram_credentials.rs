@@ -20,9 +20,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Context, named_once, outcome, text};
+use super::parts::{named_once, outcome, text};
 use crate::access::Rights;
 use crate::cluster::{CredentialChange, SecurityChange};
+use crate::context::Context;
 use crate::topics::TopicError;
 
 /// Answers DescribeUserScramCredentials. Without names, it lists all users.

@@ -9,8 +9,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::Context;
 use crate::access::Rights;
+use crate::context::Context;
 use crate::net::reply::Outcome;
 use crate::partitions::TopicRef;
 use crate::share::{ShareRefusal, TopicPartition, limits};

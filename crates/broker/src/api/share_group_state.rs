@@ -19,7 +19,8 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::sync::oneshot::Receiver;
 use uuid::Uuid;
 
-use super::{Context, text};
+use super::parts::text;
+use crate::context::Context;
 use crate::net::reply::Outcome;
 use crate::share::delivered;
 use crate::share::store::{self, Change};

@@ -4,8 +4,9 @@ use dlog_groups::{GroupError, Reply, SyncGroup, Synced};
 use dlog_security::acl::Operation;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
+use super::parts::text;
 use super::permission::check_group;
-use super::{Context, text};
+use crate::context::Context;
 
 /// The protocol is named in request and answer from this version on (KIP-559).
 const PROTOCOL: i16 = 5;

@@ -20,9 +20,10 @@ use kafka_protocol::messages::{TopicName, TxnOffsetCommitRequest, TxnOffsetCommi
 use uuid::Uuid;
 
 use super::offsets_of_groups::{Codes, TopicsById};
+use super::parts::text;
 use super::permission::check_offsets_in_transaction;
-use super::{Context, text};
 use crate::access::Rights;
+use crate::context::Context;
 use crate::groups::{self, OFFSETS_TOPIC, Shard};
 use crate::net::reply::Outcome;
 use crate::transactions::{self, Membership};

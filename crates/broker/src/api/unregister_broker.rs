@@ -3,8 +3,9 @@
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use super::{Context, text};
+use super::parts::text;
 use crate::cluster::Command;
+use crate::context::Context;
 
 /// Answers UnregisterBroker.
 pub async fn handle(ctx: &Context, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {

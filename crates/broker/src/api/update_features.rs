@@ -8,8 +8,9 @@ use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use super::api_versions::feature;
-use super::{Context, text};
+use super::parts::text;
 use crate::cluster::audit::Subject;
+use crate::context::Context;
 
 /// One error is for the whole request from this version on.
 const WHOLE: i16 = 2;

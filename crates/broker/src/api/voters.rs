@@ -13,7 +13,8 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-use super::{Context, text};
+use super::parts::text;
+use crate::context::Context;
 use crate::net::reply::Outcome;
 use crate::topics::TopicError;
 

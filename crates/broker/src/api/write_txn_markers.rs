@@ -17,7 +17,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use super::Context;
+use crate::context::Context;
 use crate::error::storage_error_code;
 use crate::groups::OFFSETS_TOPIC;
 use crate::net::reply::Outcome;

@@ -12,9 +12,9 @@ use dlog_remote::{Backup, BackupKind, Periods};
 use uuid::Uuid;
 
 use super::make::{is_recovering, make};
-use super::{applied_metadata, write_metadata};
+use super::{Backups, applied_metadata, write_metadata};
+use crate::coordinator::CoordinatorState;
 use crate::remote::{Session, periods, sleep_ms};
-use crate::state::BrokerState;
 
 /// The names of the problems of the controller.
 const WORKS: [&str; 3] = ["metadata", "backup", "cleaning"];
@@ -23,17 +23,19 @@ const WORKS: [&str; 3] = ["metadata", "backup", "cleaning"];
 const WRITES_PER_CLEANING: u32 = 10;
 
 struct Duties<'a> {
-    state: &'a Arc<BrokerState>,
+    state: &'a Arc<CoordinatorState>,
+    backups: &'a Backups,
     session: Arc<Session>,
 }
 
 /// Runs until the server stops.
-pub(crate) async fn run(state: Arc<BrokerState>) {
+pub(crate) async fn run(state: Arc<CoordinatorState>, backups: Arc<Backups>) {
     let work = async {
         loop {
             let session = state.remote.until_session().await;
             let duties = Duties {
                 state: &state,
+                backups: &backups,
                 session,
             };
             if duties.is_in_charge() {
@@ -44,7 +46,7 @@ pub(crate) async fn run(state: Arc<BrokerState>) {
                     () = duties.make_backups() => {}
                     () = duties.clean() => {}
                 }
-                *state.backups.newest_ms.lock() = None;
+                *backups.newest_ms.lock() = None;
                 WORKS.into_iter().for_each(|work| state.remote.forget(work));
             }
             sleep_ms(periods(&state).tick_ms()).await;
@@ -99,7 +101,7 @@ impl Duties<'_> {
     /// Waits for at least a tick, and until the store may be written.
     async fn pause(&self, ms: i64) {
         sleep_ms(ms.max(self.periods().tick_ms())).await;
-        while !self.session.is_writable(self.state) {
+        while !self.session.is_writable(&self.state.remote) {
             sleep_ms(self.periods().tick_ms()).await;
         }
     }
@@ -138,7 +140,7 @@ impl Duties<'_> {
     }
 
     async fn make_backups(&self) {
-        let newest_ms = &self.state.backups.newest_ms;
+        let newest_ms = &self.backups.newest_ms;
         *newest_ms.lock() = Some(self.now_ms());
         let mut pause_ms = 0;
         loop {
@@ -181,7 +183,7 @@ impl Duties<'_> {
             backups.push(make(state, &self.session, self.new_id(), &name, kind).await?);
         }
         let whole = backups.iter().rfind(|one| one.lacking_partitions == 0);
-        let mut known = state.backups.newest_ms.lock();
+        let mut known = self.backups.newest_ms.lock();
         *known = whole.map(|backup| backup.created_ms).or(*known);
         let due_in_ms = due_ms(backups.last()) - self.now_ms();
         Ok(due_in_ms.min(periods.max_age_ms))
@@ -193,7 +195,7 @@ impl Duties<'_> {
         self.pause(self.periods().max_retry_ms().min(self.periods().max_age_ms))
             .await;
         loop {
-            if self.session.may_delete(self.state) {
+            if self.session.may_delete(&self.state.remote) {
                 let results = [
                     clean::backups(archive, self).await,
                     clean::tails(archive, self).await,

@@ -79,7 +79,7 @@ pub(super) async fn make(
             copy.lacks_records = noted.lacking.contains(&copy.id);
         }
         // So the newest state is never older than a backup, also after the store has lost its metadata.
-        if session.is_writable(state) {
+        if session.is_writable(&state.remote) {
             let (image, index) = applied_metadata(state);
             write_metadata(state, archive, image, index).await?;
         }

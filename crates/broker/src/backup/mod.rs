@@ -2,10 +2,12 @@
 //!
 //! * `make`: the steps of a backup, on the node that was asked for it; `steps`: the part of each node in them.
 //! * `duties`: the controller writes the metadata, makes automatic backups, and cleans the store.
-//! * `tasks`: the requests of `dlog remote`, `dlog backup` and `dlog topic restore`; `status`: the state of all nodes.
+//! * `tasks`: the requests of `dlog remote`, `dlog backup` and `dlog topic restore`; `status`: the state of all nodes; `audit`: their lines
+//!   in the audit log.
 //!
 //! [`crate::remote`] copies the records. A backup only names their copies.
 
+mod audit;
 mod duties;
 mod make;
 mod status;

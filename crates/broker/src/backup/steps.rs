@@ -28,7 +28,7 @@ pub(crate) async fn answer_node(
     request: RemoteRequest,
 ) -> RemoteAnswer {
     match request {
-        RemoteRequest::Marks(marks) => RemoteAnswer::Noted(state.remote.note_marks(state, &marks)),
+        RemoteRequest::Marks(marks) => RemoteAnswer::Noted(state.remote.note_marks(&marks)),
         RemoteRequest::Hold(id) => RemoteAnswer::Held(hold(state, id).await),
         RemoteRequest::Release(id) => {
             let has_held = |shard: &&Arc<Shard>| {
@@ -69,7 +69,7 @@ pub(crate) async fn answer_node(
         }
         RemoteRequest::Status => RemoteAnswer::Status(state.remote.status(state)),
         RemoteRequest::Check => RemoteAnswer::Checked(match session(state) {
-            Ok(session) => session.check(state).await,
+            Ok(session) => session.check(&state.remote).await,
             Err(error) => Checked::unusable("settings", &error),
         }),
     }
@@ -128,7 +128,7 @@ fn copies(state: &CoordinatorState, url: &str, ends: &[NotedEnd]) -> Vec<CopySta
         Err(reason) => return vec![CopyState::Fails(reason); ends.len()],
     };
     let outage = session
-        .outage(state)
+        .outage(&state.remote)
         .map(|reason| format!("node {node}: {reason}"));
     let copy = |noted| match (session.copy_until(noted), &outage) {
         (CopyState::Waits, Some(reason)) => CopyState::Fails(reason.clone()),

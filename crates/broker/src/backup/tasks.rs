@@ -21,14 +21,13 @@ use tokio::sync::SetOnce;
 use uuid::Uuid;
 
 use super::status::{CopiesStatus, status, tail_ends};
-use super::{ask_all, make, session};
+use super::{Backups, ask_all, audit, make, session};
 use crate::cluster::message::remote::{RemoteAnswer, RemoteRequest};
 use crate::cluster::plan::TopicError;
 use crate::cluster::restore::{RestoreStep, check_new_topic};
 use crate::cluster::{Command, Purpose};
 use crate::coordinator::CoordinatorState;
 use crate::internal_topics;
-use crate::state::BrokerState;
 
 /// How long a request waits for the result of its task.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
@@ -133,14 +132,15 @@ type Begun = (StoreTask, Arc<SetOnce<Outcome>>);
 
 /// Begins a task unless it runs, and waits briefly for its result.
 pub(crate) async fn work_on(
-    state: &Arc<BrokerState>,
+    state: &Arc<CoordinatorState>,
+    backups: &Arc<Backups>,
     id: Uuid,
     task: StoreTask,
 ) -> Option<Outcome> {
     if task == StoreTask::Status {
         return Some(Ok(StoreResult::Status(status(state).await)));
     }
-    let outcome = match begin(state, id, task) {
+    let outcome = match begin(state, backups, id, task) {
         Ok(outcome) => outcome,
         Err(error) => return Some(Err(error)),
     };
@@ -148,16 +148,17 @@ pub(crate) async fn work_on(
         .await
         .ok()?
         .clone();
-    state.backups.tasks.0.lock().remove(&id);
+    backups.tasks.0.lock().remove(&id);
     Some(result)
 }
 
 fn begin(
-    state: &Arc<BrokerState>,
+    state: &Arc<CoordinatorState>,
+    backups: &Arc<Backups>,
     id: Uuid,
     task: StoreTask,
 ) -> Result<Arc<SetOnce<Outcome>>, TopicError> {
-    let mut tasks = state.backups.tasks.0.lock();
+    let mut tasks = backups.tasks.0.lock();
     match tasks.get(&id) {
         Some((known, outcome)) if *known == task => return Ok(outcome.clone()),
         Some(_) => {
@@ -177,8 +178,8 @@ fn begin(
     }
     let outcome = Arc::new(SetOnce::new());
     tasks.insert(id, (task.clone(), outcome.clone()));
-    let (state, own) = (state.clone(), outcome.clone());
-    let audit = crate::access::audit::of_store_task(&task);
+    let (state, backups, own) = (state.clone(), backups.clone(), outcome.clone());
+    let audit = audit::of_store_task(&task);
     tokio::spawn(async move {
         let stopped = || {
             Err(TopicError::new(
@@ -186,7 +187,9 @@ fn begin(
                 "this node is stopping: ask another node",
             ))
         };
-        let running = state.stopping.run_until_cancelled(run(&state, id, task));
+        let running = state
+            .stopping
+            .run_until_cancelled(run(&state, &backups, id, task));
         let ended = running.await.unwrap_or_else(stopped);
         audit(&ended);
         let _ = own.set(ended);
@@ -204,7 +207,12 @@ impl From<Error> for TopicError {
     }
 }
 
-async fn run(state: &Arc<BrokerState>, id: Uuid, task: StoreTask) -> Outcome {
+async fn run(
+    state: &Arc<CoordinatorState>,
+    backups: &Arc<Backups>,
+    id: Uuid,
+    task: StoreTask,
+) -> Outcome {
     Ok(match task {
         StoreTask::Status => StoreResult::Status(status(state).await),
         StoreTask::Check => {
@@ -223,7 +231,7 @@ async fn run(state: &Arc<BrokerState>, id: Uuid, task: StoreTask) -> Outcome {
         StoreTask::CreateBackup(name) => {
             let backup =
                 make::make(state, &*session(state)?, id, &name, BackupKind::Manual).await?;
-            let mut newest_ms = state.backups.newest_ms.lock();
+            let mut newest_ms = backups.newest_ms.lock();
             if backup.lacking_partitions == 0 {
                 *newest_ms = newest_ms.map(|ms| ms.max(backup.created_ms));
             }

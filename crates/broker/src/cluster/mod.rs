@@ -164,6 +164,15 @@ impl Cluster {
         self.controller.image()
     }
 
+    /// Whether a broker serves in the epoch of this registration. Only then it can join an ISR.
+    pub(crate) fn serves(&self, node: i32, registered: i64) -> bool {
+        let image = self.image();
+        let is_same = image
+            .broker(node)
+            .is_some_and(|broker| broker.epoch == registered);
+        is_same && image.is_active(node)
+    }
+
     /// Whether this node has reached no majority of the voters for longer than an election takes.
     pub fn has_lost_majority(&self) -> bool {
         self.majority.is_lost(Instant::now())

@@ -4,25 +4,25 @@ use std::sync::Arc;
 
 use prometheus_client::encoding::DescriptorEncoder;
 
-use super::{Candidate, CompactableLog, candidate, compacted};
-use crate::host::HostState;
+use super::{Candidate, CompactableLog, Compaction, candidate, compacted};
 use crate::metrics::encode::{self, PartitionLabel};
-use crate::partitions::Partition;
+use crate::node::NodeState;
+use crate::partitions::{Partition, Partitions};
 
 /// Encodes how many logs are due, and how many cannot be compacted.
 pub(crate) fn encode(
-    state: &HostState,
+    compaction: &Compaction,
     encoder: &mut DescriptorEncoder<'_>,
 ) -> Result<(), std::fmt::Error> {
-    let logs = compacted_logs(state);
-    let uncleanable = state.compaction.uncleanable(&logs);
+    let logs = compacted_logs(&compaction.partitions);
+    let uncleanable = compaction.uncleanable(&logs);
     encode::gauge(
         encoder,
         "compaction_uncleanable_partitions",
         "Partitions that could not be compacted: see the server's log",
         uncleanable,
     )?;
-    let found = candidates(state, &logs);
+    let found = candidates(&compaction.node, &logs);
     let due = found.filter(|(_, found)| found.cleanable.is_due(found.min_dirty_ratio));
     encode::gauge(
         encoder,
@@ -34,12 +34,12 @@ pub(crate) fn encode(
 
 /// Encodes the dirty ratio of the logs that are compacted.
 pub(crate) fn encode_dirty_ratios(
-    state: &HostState,
+    node: &NodeState,
     partitions: &[Arc<Partition>],
     encoder: &mut DescriptorEncoder<'_>,
 ) -> Result<(), std::fmt::Error> {
     let logs: Vec<CompactableLog> = partitions.iter().filter_map(compacted).collect();
-    let ratios = candidates(state, &logs).map(|(taken, found)| {
+    let ratios = candidates(node, &logs).map(|(taken, found)| {
         let label = PartitionLabel {
             topic: taken.partition.topic.clone(),
             partition: taken.partition.index,
@@ -54,18 +54,18 @@ pub(crate) fn encode_dirty_ratios(
     )
 }
 
-fn compacted_logs(state: &HostState) -> Vec<CompactableLog> {
-    let topics = state.partitions.topics();
+fn compacted_logs(partitions: &Partitions) -> Vec<CompactableLog> {
+    let topics = partitions.topics();
     let partitions = topics.iter().flat_map(|topic| topic.partitions());
     partitions.filter_map(compacted).collect()
 }
 
 /// The logs as candidates for compaction.
 fn candidates<'a>(
-    state: &HostState,
+    node: &NodeState,
     logs: &'a [CompactableLog],
 ) -> impl Iterator<Item = (&'a CompactableLog, Candidate)> {
-    let (now_ms, level) = (state.expiry_ms(), state.guard.level());
+    let (now_ms, level) = (node.expiry_ms(), node.guard.level());
     logs.iter().filter_map(move |taken| {
         // The compaction thread logs the error. It is not repeated for each scrape.
         let found = taken.log.cleanable(now_ms).ok()?;

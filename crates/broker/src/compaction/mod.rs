@@ -17,7 +17,6 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dlog_env::Random;
 use dlog_storage::{
     Candidate, Cleanable, CompactionEnd, CompactionOptions, CompactionReport, CompactionTimes,
     HashKey, Log, StorageError, Threads, choose_to_compact,
@@ -30,8 +29,9 @@ pub(crate) use backlog::{encode as encode_metrics, encode_dirty_ratios};
 use pace::{Meter, Pace};
 
 use crate::guard::Level;
-use crate::host::HostState;
-use crate::partitions::{Partition, PartitionKey, PeriodicTask};
+use crate::node::NodeState;
+use crate::partitions::{Partition, PartitionKey, Partitions, PeriodicTask};
+use crate::remote::{self, Remote};
 
 /// A log that could not be compacted is tried again after this long, in ms.
 const RETRY_AFTER_MS: i64 = 3_600_000;
@@ -51,8 +51,11 @@ fn due_ratio(own: f64, level: Level) -> f64 {
 }
 
 /// The state that the compaction threads share.
-#[derive(Debug)]
 pub struct Compaction {
+    node: Arc<NodeState>,
+    partitions: Arc<Partitions>,
+    /// Compaction stops at the end of the copies.
+    remote: Arc<Remote>,
     inner: Mutex<Inner>,
     /// Wakes threads that wait for work.
     changed: Condvar,
@@ -86,8 +89,8 @@ struct Settings {
 }
 
 impl Settings {
-    fn of(state: &HostState) -> Self {
-        let settings = &state.settings().upkeep;
+    fn of(node: &NodeState) -> Self {
+        let settings = &node.settings().upkeep;
         Self {
             threads: match settings.log_cleaner_enable {
                 true => usize::from(settings.log_cleaner_threads),
@@ -110,26 +113,26 @@ struct CompactableLog {
 
 /// The threads. They end with [`Cleaners::stop`], or when the server is gone.
 #[derive(Debug)]
-pub struct Cleaners(Weak<HostState>);
+pub struct Cleaners(Weak<Compaction>);
 
 impl Cleaners {
     /// Starts the threads.
     ///
     /// # Errors
     /// When the operating system gives no thread.
-    pub fn start(state: &Arc<HostState>) -> std::io::Result<Self> {
-        adjust_threads(state)?;
-        Ok(Self(Arc::downgrade(state)))
+    pub fn start(compaction: &Arc<Compaction>) -> std::io::Result<Self> {
+        adjust_threads(compaction)?;
+        Ok(Self(Arc::downgrade(compaction)))
     }
 
     /// Ends the threads: a run that is under way stops where it is, and loses only its last group of
     /// segments.
     pub fn stop(self) {
-        let Some(state) = self.0.upgrade() else {
+        let Some(compaction) = self.0.upgrade() else {
             return;
         };
-        state.compaction.end();
-        let threads = std::mem::take(&mut state.compaction.inner.lock().threads);
+        compaction.end();
+        let threads = std::mem::take(&mut compaction.inner.lock().threads);
         for thread in threads.into_values().flatten() {
             if thread.join().is_err() {
                 tracing::error!(event = "thread_panicked", "a compaction thread panicked");
@@ -143,15 +146,15 @@ impl Cleaners {
 ///
 /// # Errors
 /// When the operating system gives no thread.
-pub(crate) fn adjust_threads(state: &Arc<HostState>) -> std::io::Result<()> {
+pub(crate) fn adjust_threads(compaction: &Arc<Compaction>) -> std::io::Result<()> {
     {
-        let mut inner = state.compaction.inner.lock();
-        for number in 0..Settings::of(state).threads {
+        let mut inner = compaction.inner.lock();
+        for number in 0..Settings::of(&compaction.node).threads {
             if inner.stopping || inner.threads.contains_key(&number) {
                 continue;
             }
-            let weak = Arc::downgrade(state);
-            let thread = match &state.env.threads {
+            let weak = Arc::downgrade(compaction);
+            let thread = match &compaction.node.env.threads {
                 Threads::Simulated(_) => {
                     tokio::spawn(work_in_turn(weak, number));
                     None
@@ -164,35 +167,37 @@ pub(crate) fn adjust_threads(state: &Arc<HostState>) -> std::io::Result<()> {
             inner.threads.insert(number, thread);
         }
     }
-    state.compaction.hurry();
+    compaction.hurry();
     Ok(())
 }
 
 /// Requests come first where they compete for a processor.
 const NICENESS: i32 = 10;
 
-fn work(state: &Weak<HostState>, number: usize) {
+fn work(compaction: &Weak<Compaction>, number: usize) {
     // On Linux this is about the calling thread. Without it compaction works all the same.
     if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
         tracing::debug!(%error, "the priority of a compaction thread cannot be lowered: it competes with requests");
     }
     loop {
-        let Some(state) = state.upgrade() else { return };
-        let hurries = state.compaction.inner.lock().hurries;
-        if is_over(&state, number) {
+        let Some(compaction) = compaction.upgrade() else {
+            return;
+        };
+        let hurries = compaction.inner.lock().hurries;
+        if is_over(&compaction, number) {
             return;
         }
-        if let Some(backoff) = compact_next(&state) {
-            wait(&state, backoff, hurries);
+        if let Some(backoff) = compact_next(&compaction) {
+            wait(&compaction, backoff, hurries);
         }
     }
 }
 
 /// As [`work`], in a simulation: one log at a time, between other tasks.
-async fn work_in_turn(state: Weak<HostState>, number: usize) {
+async fn work_in_turn(compaction: Weak<Compaction>, number: usize) {
     loop {
-        let backoff = match state.upgrade() {
-            Some(state) if !is_over(&state, number) => compact_next(&state),
+        let backoff = match compaction.upgrade() {
+            Some(compaction) if !is_over(&compaction, number) => compact_next(&compaction),
             _ => return,
         };
         tokio::time::sleep(backoff.unwrap_or_default()).await;
@@ -200,13 +205,13 @@ async fn work_in_turn(state: Weak<HostState>, number: usize) {
 }
 
 /// Whether a thread has to end: with the server, or because there are more threads than `log.cleaner.threads`.
-fn is_over(state: &HostState, number: usize) -> bool {
-    let mut inner = state.compaction.inner.lock();
-    if inner.stopping || state.stopping.is_cancelled() {
+fn is_over(compaction: &Compaction, number: usize) -> bool {
+    let mut inner = compaction.inner.lock();
+    if inner.stopping || compaction.node.stopping.is_cancelled() {
         return true;
     }
     // The setting is read under the lock, so that a thread that ends has no place when `adjust_threads` counts.
-    let is_surplus = number >= Settings::of(state).threads;
+    let is_surplus = number >= Settings::of(&compaction.node).threads;
     if is_surplus {
         inner.threads.remove(&number);
     }
@@ -214,43 +219,42 @@ fn is_over(state: &HostState, number: usize) -> bool {
 }
 
 /// Compacts the next log. If none is due, returns the time after which to check again.
-fn compact_next(state: &HostState) -> Option<Duration> {
-    let settings = Settings::of(state);
-    let Some((taken, found)) = take(state) else {
+fn compact_next(compaction: &Compaction) -> Option<Duration> {
+    let settings = Settings::of(&compaction.node);
+    let Some((taken, found)) = take(compaction) else {
         return Some(settings.backoff);
     };
-    let _under_way = InProgress::begin(state, taken.key);
-    run(state, &taken, &found, &settings);
+    let _under_way = InProgress::begin(compaction, taken.key);
+    run(compaction, &taken, &found, &settings);
     None
 }
 
 /// Marks a log as being compacted until this is dropped, also by a panic.
 struct InProgress<'a> {
-    state: &'a HostState,
+    compaction: &'a Compaction,
     key: PartitionKey,
 }
 
 impl<'a> InProgress<'a> {
-    fn begin(state: &'a HostState, key: PartitionKey) -> Self {
-        state.metrics.compaction.began();
-        Self { state, key }
+    fn begin(compaction: &'a Compaction, key: PartitionKey) -> Self {
+        compaction.node.metrics.compaction.began();
+        Self { compaction, key }
     }
 }
 
 impl Drop for InProgress<'_> {
     fn drop(&mut self) {
-        let shared = &self.state.compaction;
-        shared.inner.lock().in_progress.remove(&self.key);
-        self.state.metrics.compaction.is_over();
+        self.compaction.inner.lock().in_progress.remove(&self.key);
+        self.compaction.node.metrics.compaction.is_over();
     }
 }
 
-fn wait(state: &HostState, backoff: Duration, hurries: u64) {
+fn wait(compaction: &Compaction, backoff: Duration, hurries: u64) {
     // Short enough to notice a server that was dropped without an orderly end.
     let time_limit = backoff.clamp(Duration::from_millis(1), Duration::from_secs(60));
-    let mut inner = state.compaction.inner.lock();
+    let mut inner = compaction.inner.lock();
     if !inner.stopping && inner.hurries == hurries {
-        state.compaction.changed.wait_for(&mut inner, time_limit);
+        compaction.changed.wait_for(&mut inner, time_limit);
     }
 }
 
@@ -266,13 +270,13 @@ fn compacted(partition: &Arc<Partition>) -> Option<CompactableLog> {
 }
 
 /// Updates the dirty records of logs that changed, or whose next check is due.
-fn update_dirty(state: &HostState) {
-    let now_ms = state.expiry_ms();
-    let agendas = &state.partitions.agendas;
-    for partition in agendas.take(PeriodicTask::Compaction, now_ms, &state.partitions) {
+fn update_dirty(compaction: &Compaction) {
+    let now_ms = compaction.node.expiry_ms();
+    let agendas = &compaction.partitions.agendas;
+    for partition in agendas.take(PeriodicTask::Compaction, now_ms, &compaction.partitions) {
         // This may read indexes, so the lock is not held.
         let found = compacted(&partition).map(|taken| {
-            state.remote.limit_compaction(state, &partition);
+            compaction.remote.limit_compaction(&partition);
             taken.log.cleanable(now_ms)
         });
         let key = partition.key();
@@ -287,10 +291,11 @@ fn update_dirty(state: &HostState) {
         // The limit also ends with time, and when the disk fills up.
         let is_limited =
             found.is_some() && partition.log().is_ok_and(|log| log.is_compaction_limited());
-        let limit_ms = is_limited.then(|| now_ms + crate::remote::periods(state).sign_of_life_ms());
+        let limit_ms =
+            is_limited.then(|| now_ms + remote::periods(&compaction.node).sign_of_life_ms());
         let next_ms = next_ms.into_iter().chain(limit_ms).min();
         agendas.visit_at(PeriodicTask::Compaction, key, next_ms);
-        let mut inner = state.compaction.inner.lock();
+        let mut inner = compaction.inner.lock();
         match found.filter(|found| found.dirty_bytes > 0) {
             Some(found) => inner.dirty.insert(key, found),
             None => inner.dirty.remove(&key),
@@ -299,10 +304,13 @@ fn update_dirty(state: &HostState) {
 }
 
 /// Takes the next log to compact, and marks it as in progress.
-fn take(state: &HostState) -> Option<(CompactableLog, Cleanable)> {
-    update_dirty(state);
-    let (now_ms, level) = (state.monotonic_ms(), state.guard.level());
-    let mut inner = state.compaction.inner.lock();
+fn take(compaction: &Compaction) -> Option<(CompactableLog, Cleanable)> {
+    update_dirty(compaction);
+    let (now_ms, level) = (
+        compaction.node.monotonic_ms(),
+        compaction.node.guard.level(),
+    );
+    let mut inner = compaction.inner.lock();
     if inner.stopping {
         return None;
     }
@@ -314,7 +322,7 @@ fn take(state: &HostState) -> Option<(CompactableLog, Cleanable)> {
     } = &mut *inner;
     let mut candidates = Vec::new();
     dirty.retain(|key, found| {
-        let topic = state.partitions.topic_by_id(key.0);
+        let topic = compaction.partitions.topic_by_id(key.0);
         let Some(taken) = topic.and_then(|topic| compacted(topic.partition(key.1)?)) else {
             return false;
         };
@@ -342,13 +350,13 @@ fn candidate(taken: &CompactableLog, cleanable: Cleanable, level: Level) -> Cand
 }
 
 /// Whether a run over the log must not wait for clients.
-fn is_behind(state: &HostState, taken: &CompactableLog, found: &Cleanable) -> bool {
+fn is_behind(compaction: &Compaction, taken: &CompactableLog, found: &Cleanable) -> bool {
     let backlog = Backlog {
         dirty_ratio: found.dirty_ratio(),
         due_ratio: taken.log.config().min_cleanable_dirty_ratio,
         was_compacted: found.clean_bytes > 0,
         was_full: {
-            let inner = state.compaction.inner.lock();
+            let inner = compaction.inner.lock();
             inner.covered_in_part.contains(&taken.key)
         },
         is_overdue: found.overdue_ms > 0,
@@ -356,21 +364,22 @@ fn is_behind(state: &HostState, taken: &CompactableLog, found: &Cleanable) -> bo
     backlog.is_behind()
 }
 
-fn run(state: &HostState, taken: &CompactableLog, found: &Cleanable, settings: &Settings) {
+fn run(compaction: &Compaction, taken: &CompactableLog, found: &Cleanable, settings: &Settings) {
     let (topic, partition) = (&taken.partition.topic, taken.partition.index);
     let options = CompactionOptions {
         map_bytes: settings.dedupe_bytes / settings.threads.max(1),
         map_load_factor: settings.load_factor,
-        hash_key: state.compaction.hash_key,
+        hash_key: compaction.hash_key,
     };
     let meter = Meter {
-        state,
+        node: &compaction.node,
+        pace: &compaction.pace,
         log: &taken.log,
-        is_behind: is_behind(state, taken, found),
+        is_behind: is_behind(compaction, taken, found),
         reads_ahead: AtomicBool::new(false),
     };
     let begin = Instant::now();
-    let times = state.time_bounds();
+    let times = compaction.node.time_bounds();
     let times = CompactionTimes {
         now_ms: times.earliest_ms,
         kept_since_ms: times.latest_ms,
@@ -379,10 +388,10 @@ fn run(state: &HostState, taken: &CompactableLog, found: &Cleanable, settings: &
     // The dirty records are known again before a thread chooses the next log.
     taken.partition.changed();
     let took = begin.elapsed();
-    state.metrics.compaction.ended(&result, took);
+    compaction.node.metrics.compaction.ended(&result, took);
     match result {
         Ok(report) => {
-            let mut inner = state.compaction.inner.lock();
+            let mut inner = compaction.inner.lock();
             inner.uncleanable.remove(&taken.key);
             match report.end {
                 CompactionEnd::MapFull => inner.covered_in_part.insert(taken.key),
@@ -402,8 +411,8 @@ fn run(state: &HostState, taken: &CompactableLog, found: &Cleanable, settings: &
             } else {
                 RETRY_AFTER_MS
             };
-            let until_ms = state.monotonic_ms().saturating_add(rest_ms);
-            let mut inner = state.compaction.inner.lock();
+            let until_ms = compaction.node.monotonic_ms().saturating_add(rest_ms);
+            let mut inner = compaction.inner.lock();
             inner
                 .uncleanable
                 .insert(taken.key, (error.to_string(), until_ms));
@@ -435,9 +444,16 @@ fn log_report(topic: &str, partition: i32, report: &CompactionReport, took: Dura
 
 impl Compaction {
     /// Creates the state. Keys of records are hashed with a random key, so that clients cannot choose colliding keys.
-    pub fn new(random: &Random) -> Self {
-        let (high, low) = random.uuid().as_u64_pair();
+    pub(crate) fn new(
+        node: Arc<NodeState>,
+        partitions: Arc<Partitions>,
+        remote: Arc<Remote>,
+    ) -> Self {
+        let (high, low) = node.random.uuid().as_u64_pair();
         Self {
+            node,
+            partitions,
+            remote,
             inner: Mutex::default(),
             changed: Condvar::new(),
             pace: Pace::default(),

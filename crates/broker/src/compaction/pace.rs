@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::append_rate::{AppendRate, reads_ahead};
 use crate::guard::Level;
-use crate::host::HostState;
+use crate::node::NodeState;
 use crate::throttle::Throttle;
 
 /// The speed limit that all runs share.
@@ -58,7 +58,7 @@ impl Pace {
     }
 
     /// Notes `bytes` of a run. Returns how long the run has to wait, and its allowed speed in bytes a second.
-    fn spent(&self, state: &HostState, bytes: u64, is_behind: bool) -> (Duration, f64) {
+    fn spent(&self, node: &NodeState, bytes: u64, is_behind: bool) -> (Duration, f64) {
         let now_ns = self.now_ns();
         let mut shared = self.shared.lock();
         let Shared {
@@ -67,16 +67,16 @@ impl Pace {
             limits,
         } = &mut *shared;
         if append_rate.is_due(now_ns) {
-            let appended = &state.env.shared.appended_to_compacted;
+            let appended = &node.env.shared.appended_to_compacted;
             append_rate.measure(now_ns, appended.load(Ordering::Relaxed));
-            let settings = &state.settings().upkeep;
+            let settings = &node.settings().upkeep;
             *limits = Limits {
                 most: settings.log_cleaner_io_max_bytes_per_second,
                 busy: settings.dlog_cleaner_busy_bytes_per_second,
             };
         }
         // Clients need free space more than speed then.
-        let is_pressed = matches!(state.guard.level(), Level::Throttle | Level::Refuse);
+        let is_pressed = matches!(node.guard.level(), Level::Throttle | Level::Refuse);
         let allowed = if is_behind || is_pressed {
             f64::MAX
         } else {
@@ -92,7 +92,8 @@ impl Pace {
 
 /// The pace of one run.
 pub(super) struct Meter<'a> {
-    pub(super) state: &'a HostState,
+    pub(super) node: &'a NodeState,
+    pub(super) pace: &'a Pace,
     pub(super) log: &'a Log,
     /// The log fell behind, so the run does not wait for clients.
     pub(super) is_behind: bool,
@@ -101,8 +102,7 @@ pub(super) struct Meter<'a> {
 
 impl CompactionMeter for Meter<'_> {
     fn spent(&self, bytes: u64) -> Duration {
-        let pace = &self.state.compaction.pace;
-        let (wait, allowed) = pace.spent(self.state, bytes, self.is_behind);
+        let (wait, allowed) = self.pace.spent(self.node, bytes, self.is_behind);
         self.reads_ahead
             .store(reads_ahead(allowed), Ordering::Relaxed);
         wait
@@ -113,6 +113,6 @@ impl CompactionMeter for Meter<'_> {
     }
 
     fn is_stopped(&self) -> bool {
-        self.state.stopping.is_cancelled() || !self.log.config().cleanup.compact
+        self.node.stopping.is_cancelled() || !self.log.config().cleanup.compact
     }
 }

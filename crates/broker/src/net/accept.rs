@@ -16,12 +16,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::ConnectionInfo;
-use super::clients::{Meter, UsedTopics};
 use super::connection::{self, Ended};
 use super::counts::{ConnectionPermit, PendingLogin};
 use super::ending::log_end;
 use super::listener::BoundListener;
 use super::login::{Beginning, LOGIN_TIMEOUT, Login};
+use super::usage::{Meter, UsedTopics};
 use crate::config::Protocol;
 use crate::state::BrokerState;
 

@@ -260,7 +260,7 @@ impl Reading<'_> {
             Step::CheckPassword(check) => self.state.passwords.check(*check).await,
             Step::CheckToken(message) => {
                 // In a box, or the future of each connection grows by this one.
-                let checked = Box::pin(self.state.check_token(&message)).await;
+                let checked = Box::pin(self.state.tokens.check(&self.state.node, &message)).await;
                 conversation.token_checked(checked)
             }
             step => step,

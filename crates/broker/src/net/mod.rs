@@ -1,8 +1,9 @@
 //! Listeners, connections, frames, replies.
 //!
 //! Each connection is one task, which reads requests, handles them and writes replies. `connection` has its loop, `frame` the
-//! receive buffer, `writer` sends, `reply` is what it sends. `login` answers clients until they have logged in. `clients` lists the
-//! open connections, and `fetches` has their last fetches. `listener` binds ports, `accept` begins connections within the limits of `counts`, and `ending` logs their end.
+//! receive buffer, `writer` sends, `reply` is what it sends. `login` answers clients until they have logged in. `registry` has the
+//! open connections, `usage` their bytes and topics, and `fetches` their last fetches; `clients` lists them. `listener` binds ports,
+//! `accept` begins connections within the limits of `counts`, and `ending` logs their end.
 
 pub(crate) mod accept;
 mod backlog;
@@ -15,7 +16,9 @@ pub mod frame;
 pub mod listener;
 pub(crate) mod log_limit;
 pub(crate) mod login;
+pub(crate) mod registry;
 pub mod reply;
+mod usage;
 pub mod writer;
 
 use std::fmt;
@@ -31,8 +34,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Protocol;
-use clients::{Meter, UsedTopics};
 pub use fetches::FetchNotes;
+use usage::{Meter, UsedTopics};
 
 /// The address at which this machine reaches a port that listens at `address`: the loopback address if the port is open on all
 /// addresses.

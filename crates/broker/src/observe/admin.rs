@@ -12,10 +12,10 @@ use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{DeniedRequests, denied_requests};
-use crate::api::Context;
 use crate::backup::{self, StoreResult, StoreTask};
 use crate::cluster::plan::Planner;
 use crate::cluster::{Answer, Cluster, Command, SecurityChange};
+use crate::context::Context;
 use crate::net::clients::{self, Connected};
 use crate::observe::offline;
 use crate::observe::status::{self, Quorum, Status};
@@ -281,7 +281,7 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
         },
         Question::Rebalance => Command::Rebalance,
         Question::Store { id, task } => {
-            return match backup::work_on(state, id, task).await {
+            return match backup::work_on(state, &state.backups, id, task).await {
                 Some(result) => {
                     result.map_or_else(refused, |result| Reply::Store(Box::new(result)))
                 }

@@ -193,7 +193,7 @@ impl Collector for NodeCollector {
         encode_partitions(encoder, &state)?;
         partitions::encode_first(encoder, &state)?;
         state.metrics.topics.encode(encoder)?;
-        crate::compaction::encode_metrics(&state, encoder)?;
+        crate::compaction::encode_metrics(&state.compaction, encoder)?;
         encode_clients(encoder, &state)?;
         self.coordinators.encode(encoder, &state)?;
         encode_disk(encoder, &state)?;

@@ -2,7 +2,7 @@
 //!
 //! Any node can run it. It has the leader read a piece, and then each other replica the same piece. Each node reads from its own
 //! disk and verifies the checksum of every batch. *Replicas may differ where compaction has run, so there only the checksums are
-//! verified.* A replica that is damaged or differs is copied again (`replication::replacement`).
+//! verified.* A replica that is damaged or differs is copied again (`replacement`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -255,7 +255,7 @@ impl PeerPort {
             (PeerRequest::AwaitEntry(index), Some(cluster)) => cluster.await_entry(index).await,
             (PeerRequest::Report(report), Some(_)) => match self.state.get() {
                 Some(state) => {
-                    replication::handle_report(state, &report);
+                    replication::handle_report(&state.replication, &report);
                     PeerAnswer::Ack
                 }
                 None => {

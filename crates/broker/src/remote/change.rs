@@ -14,8 +14,7 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::led::{Led, Listed};
-use super::{Failed, Session, around, read};
-use crate::host::HostState;
+use super::{Failed, Remote, Session, around, read};
 
 /// Largest number of segments that one change deletes.
 const MAX_DELETIONS: usize = 2 * Store::MAX_PARALLEL;
@@ -28,7 +27,7 @@ const FOOTER_ROOM_BYTES: usize = 512;
 
 /// A change that is under way.
 pub(super) struct Change<'a> {
-    pub(super) state: &'a Arc<HostState>,
+    pub(super) remote: &'a Arc<Remote>,
     pub(super) session: &'a Session,
     pub(super) led: &'a Arc<Led>,
     limits: Limits,
@@ -44,17 +43,17 @@ struct Added {
 
 /// Brings the manifest of a partition up to date. Nothing is written if it is.
 pub(super) async fn run(
-    state: &Arc<HostState>,
+    remote: &Arc<Remote>,
     session: &Session,
     led: &Arc<Led>,
 ) -> Result<(), Failed> {
     let change = Change {
-        state,
+        remote,
         session,
         led,
-        limits: session.limits(state),
+        limits: session.limits(remote),
     };
-    let began_ms = state.monotonic_ms();
+    let began_ms = remote.node.monotonic_ms();
     let (known, inspects, is_round) = {
         let mut known = led.state.lock();
         let inspects = known.needs_inspection;
@@ -73,12 +72,12 @@ pub(super) async fn run(
         }
     };
     if is_round {
-        led.state.lock().round_ms = began_ms + around(state, change.limits.periods.day_ms());
+        led.state.lock().round_ms = began_ms + around(&remote.node, change.limits.periods.day_ms());
     }
     let deleted = change.delete_garbage(&open).await;
     let lists = is_round
         && open.stored().exists()
-        && (inspects || state.random.bytes::<1>()[0].is_multiple_of(ROUNDS_PER_LIST));
+        && (inspects || remote.node.random.bytes::<1>()[0].is_multiple_of(ROUNDS_PER_LIST));
     let objects = if lists {
         Some(change.list_objects(open.stored()).await?)
     } else {
@@ -90,7 +89,7 @@ pub(super) async fn run(
     let garbage_bytes = open.stored().garbage_bytes();
     let id = match is_planted(Fault::ReusedSegmentName) {
         true => Uuid::from_u128(open.stored().change().as_u128() + 1),
-        false => state.random.uuid(),
+        false => remote.node.random.uuid(),
     };
     let draft = open.writer.begin(id);
     draft.retire_orphans(objects.unwrap_or_default(), now_ms, day_ms);
@@ -122,14 +121,14 @@ fn draft(open: &mut OpenManifest) -> Result<&mut Manifest, Failed> {
 
 impl Change<'_> {
     pub(super) fn store_ms(&self) -> i64 {
-        self.session.now_ms(self.state)
+        self.session.now_ms(&self.remote.node)
     }
 
     /// Makes a stored manifest known: to the progress, to backups, to followers and to compaction.
     async fn publish(&self, open: &OpenManifest, tail_end: Option<i64>) -> Result<(), Failed> {
         let (log, manifest) = (self.led.log.clone(), open.stored());
         let remote_end = manifest.remote_end().min(log.log_end_offset());
-        let appended_at_end = self.session.read(self.state, move || {
+        let appended_at_end = self.session.read(self.remote, move || {
             let appended = log.appended_bytes().cast_signed();
             Ok(appended - log.size_from(remote_end)?.cast_signed())
         });
@@ -142,7 +141,7 @@ impl Change<'_> {
                     .note_manifest(manifest, open.size_bytes(), tail_end, appended_at_end);
             }
         }
-        self.state.remote.note_own_marks(self.state, self.led);
+        self.remote.note_own_marks(self.led);
         Ok(())
     }
 
@@ -151,9 +150,9 @@ impl Change<'_> {
         let (archive, periods, now_ms) = (
             &self.session.archive,
             &self.limits.periods,
-            self.state.monotonic_ms(),
+            self.remote.node.monotonic_ms(),
         );
-        if !self.session.may_delete(self.state) || now_ms < self.led.state.lock().deletion_ms {
+        if !self.session.may_delete(self.remote) || now_ms < self.led.state.lock().deletion_ms {
             return Vec::new();
         }
         let due: Vec<_> = open
@@ -171,8 +170,7 @@ impl Change<'_> {
             self.led.state.lock().deletion_ms = now_ms + periods.max_age_ms;
         }
         if !due.is_empty() {
-            self.state
-                .remote
+            self.remote
                 .report("garbage", failure.map(ToString::to_string));
         }
         due.into_iter()
@@ -200,9 +198,8 @@ impl Change<'_> {
             );
             let is_old =
                 self.store_ms() - object.written_ms >= self.limits.periods.backup_life_ms();
-            if name.starts_with(names::LOST) && is_old && self.session.may_delete(self.state) {
-                self.state
-                    .remote
+            if name.starts_with(names::LOST) && is_old && self.session.may_delete(self.remote) {
+                self.remote
                     .note("garbage", archive.store.delete(&object.name).await);
             }
         }
@@ -247,7 +244,7 @@ impl Change<'_> {
         began_ms: i64,
     ) -> Result<(), Failed> {
         let (led, now_ms, facts) = (self.led, self.store_ms(), read::facts(&self.led.log));
-        let log = led.observe(self.state.monotonic_ms());
+        let log = led.observe(self.remote.node.monotonic_ms());
         let (progress, is_flagged, topic) = {
             let known = led.state.lock();
             (
@@ -262,7 +259,7 @@ impl Change<'_> {
             stored.log_start() < log.start || (stored.exists() && stored.origin.topic != topic);
         let added = match (
             is_whole,
-            progress.wanted_segments(&self.limits, self.state.monotonic_ms()),
+            progress.wanted_segments(&self.limits, self.remote.node.monotonic_ms()),
         ) {
             (true, _) => self.copy_whole(open).await?,
             (false, wanted) => {
@@ -279,7 +276,7 @@ impl Change<'_> {
             .filter(|marks| marks.lineage != 0)
             .map(|marks| marks.tail_end);
         if tail_end.is_none() && progress.may_begin_lineage(draft.remote_end()) {
-            draft.origin.lineage = u32::from_le_bytes(self.state.random.bytes()).max(1);
+            draft.origin.lineage = u32::from_le_bytes(self.remote.node.random.bytes()).max(1);
             tail_end = Some(draft.remote_end());
         }
         describe(led, draft, log.end);
@@ -299,11 +296,8 @@ impl Change<'_> {
     /// Replaces all segments in one change. Compaction pauses meanwhile: otherwise a tombstone could disappear after its value
     /// was copied.
     async fn copy_whole(&self, open: &mut OpenManifest) -> Result<Added, Failed> {
-        let _paused = self
-            .state
-            .remote
-            .pause_compaction(self.state, &self.led.partition);
-        let Observed { start, end, .. } = self.led.observe(self.state.monotonic_ms());
+        let _paused = self.remote.pause_compaction(&self.led.partition);
+        let Observed { start, end, .. } = self.led.observe(self.remote.node.monotonic_ms());
         let (stored, facts, now_ms) = (open.stored(), read::facts(&self.led.log), self.store_ms());
         // Just after an election the high watermark may be lower than that of the earlier leader.
         if (end < stored.remote_end() && !stored.segments().is_empty()) || facts.has_passed(end) {
@@ -348,7 +342,7 @@ impl Change<'_> {
             let (from, log) = (draft(open)?.remote_end(), self.led.log.clone());
             let waiting = self
                 .session
-                .read(self.state, move || {
+                .read(self.remote, move || {
                     Ok(read::size_bytes(&log, &(from..end))?)
                 })
                 .await?;
@@ -398,7 +392,7 @@ impl Change<'_> {
         continues: bool,
     ) -> Result<Option<(Range<i64>, bytes::Bytes, dlog_remote::Content)>, Failed> {
         let (led, max_bytes) = (self.led.clone(), self.limits.segment_bytes as usize);
-        let read = self.session.read(self.state, move || {
+        let read = self.session.read(self.remote, move || {
             let mut bytes = Vec::with_capacity(max_bytes.min(waiting as usize) + FOOTER_ROOM_BYTES);
             let (from, mut first_offset, mut last) =
                 (offsets.start, i64::MAX, LastBatch::default());

@@ -12,7 +12,7 @@ use crate::cluster::Command;
 impl Change<'_> {
     /// Returns the manifest, and the offset at which tails continue if that is known.
     pub(super) async fn load(&self) -> Result<(OpenManifest, Option<i64>), Failed> {
-        let (state, led) = (self.state, self.led);
+        let (remote, led) = (self.remote, self.led);
         let mut open = match self
             .session
             .archive
@@ -27,10 +27,10 @@ impl Change<'_> {
         }
         let (manifest, marks, reader) = (
             open.stored().clone(),
-            state.remote.marks_of(led.partition.key()),
+            remote.marks_of(led.partition.key()),
             Arc::clone(led),
         );
-        let agreement = self.session.read(state, move || {
+        let agreement = self.session.read(remote, move || {
             let log = &reader.log;
             let epoch_end = log.end_offset_for_epoch(manifest.leader_epoch());
             let epoch_end = epoch_end.map_or_else(|| log.log_end_offset(), |(_, end)| end);
@@ -53,7 +53,7 @@ impl Change<'_> {
             partition: self.led.partition.key(),
             above: epoch,
         };
-        let cluster = &self.state.cluster;
+        let cluster = &self.remote.cluster;
         if cluster.catch_up().await
             && self
                 .led
@@ -80,7 +80,7 @@ impl Change<'_> {
             .put_once(&name, object::seal(Vec::new(), &lost).into())
             .await?;
 
-        let draft = open.writer.begin(self.state.random.uuid());
+        let draft = open.writer.begin(self.remote.node.random.uuid());
         match agreement.common_end {
             Some(end) => draft.truncate(end, now_ms),
             None => draft.restart_at(led.log.log_start_offset(), now_ms),

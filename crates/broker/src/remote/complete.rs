@@ -4,8 +4,7 @@
 //! records that the earlier leader has not copied. So a node also waits for the records that it has as a follower, or has
 //! found in its logs.
 
-use super::{Session, marks};
-use crate::host::HostState;
+use super::{Remote, Session, marks};
 use crate::partitions::{Partition, PartitionKey};
 
 /// Times are those of the monotonic clock.
@@ -19,22 +18,22 @@ pub(super) struct Completeness {
 
 impl Completeness {
     /// Takes the current state of all partitions, and returns the time.
-    pub(super) fn update(&mut self, state: &HostState, session: &Session) -> Option<i64> {
-        let (now_ms, all_led) = (state.monotonic_ms(), session.all_led());
+    pub(super) fn update(&mut self, remote: &Remote, session: &Session) -> Option<i64> {
+        let (now_ms, all_led) = (remote.node.monotonic_ms(), session.all_led());
         let lags = all_led.iter();
         let lags = lags.map(|led| led.state.lock().progress.lag_ms(now_ms));
         let own_ms = now_ms - lags.max().unwrap_or(0);
         let is_reached = |(key, end): &(PartitionKey, i64)| {
-            let topic = state.partitions.topic_by_id(key.0);
+            let topic = remote.partitions.topic_by_id(key.0);
             topic.is_none_or(|topic| {
                 let partition = topic.partition(key.1);
-                partition.is_none_or(|partition| is_copied_to(state, partition, *end))
+                partition.is_none_or(|partition| is_copied_to(remote, partition, *end))
             })
         };
         if let Some((ms, _)) = self.next.take_if(|(_, ends)| ends.iter().all(is_reached)) {
             self.until_ms = Some(ms);
         }
-        let ends = foreign_ends(state, session);
+        let ends = foreign_ends(remote, session);
         if ends.is_empty() {
             (self.until_ms, self.next) = (Some(own_ms), None);
         } else {
@@ -45,8 +44,8 @@ impl Completeness {
 }
 
 /// The ends of the records that earlier or other leaders have appended, where the store may lack some.
-fn foreign_ends(state: &HostState, session: &Session) -> Vec<(PartitionKey, i64)> {
-    let (topics, all_led) = (state.partitions.topics(), session.led.lock().clone());
+fn foreign_ends(remote: &Remote, session: &Session) -> Vec<(PartitionKey, i64)> {
+    let (topics, all_led) = (remote.partitions.topics(), session.led.lock().clone());
     let partitions = topics.iter().flat_map(|topic| topic.partitions());
     let ends = partitions.filter_map(|partition| {
         let led = all_led.get(&partition.key());
@@ -54,19 +53,19 @@ fn foreign_ends(state: &HostState, session: &Session) -> Vec<(PartitionKey, i64)
             Some(led) => led.state.lock().progress.began_at(),
             None => partition.log().ok()?.log_end_offset(),
         };
-        (!is_copied_to(state, partition, end)).then_some((partition.key(), end))
+        (!is_copied_to(remote, partition, end)).then_some((partition.key(), end))
     });
     ends.collect()
 }
 
 /// Whether the store is known to have the records that a log has before an offset, or needs none of them.
-fn is_copied_to(state: &HostState, partition: &Partition, end: i64) -> bool {
+fn is_copied_to(remote: &Remote, partition: &Partition, end: i64) -> bool {
     let Ok(log) = partition.log() else {
         return true;
     };
-    let known = state.remote.marks_of(partition.key());
+    let known = remote.marks_of(partition.key());
     let copied = known.map_or(0, |marks| marks.tail_end);
     copied.max(log.log_start_offset()) >= end.min(log.log_end_offset())
         || partition.standing().state.is_restoring
-        || !marks::is_copied(state, partition)
+        || !marks::is_copied(remote, partition)
 }

@@ -10,9 +10,8 @@ use dlog_storage::{Log, Role};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use super::{Failed, Session, around, periods};
+use super::{Failed, Remote, Session, around, periods};
 use crate::cluster::message::remote::{CopyState, NodeCopies, NotedEnd};
-use crate::host::HostState;
 use crate::partitions::Partition;
 
 /// A led partition.
@@ -72,7 +71,7 @@ impl Listed {
 impl Led {
     /// `None` if this node does not lead the partition, or has no log of it.
     pub(super) fn new(
-        state: &HostState,
+        remote: &Remote,
         partition: &Arc<Partition>,
         topic: Arc<TopicFacts>,
         is_copied: bool,
@@ -81,7 +80,7 @@ impl Led {
         let Role::Leader { epoch } = log.role() else {
             return None;
         };
-        let now_ms = state.monotonic_ms();
+        let now_ms = remote.node.monotonic_ms();
         let led = LedState {
             progress: Progress::new(epoch, log.log_end_offset(), now_ms),
             topic,
@@ -89,7 +88,7 @@ impl Led {
             listed: None,
             change: None,
             not_before_ms: now_ms,
-            round_ms: now_ms + around(state, periods(state).day_ms()),
+            round_ms: now_ms + around(&remote.node, periods(&remote.node).day_ms()),
             deletion_ms: now_ms,
             flushed_ms: now_ms,
             needs_whole_copy: false,
@@ -234,17 +233,17 @@ impl Session {
         if log.log_end_offset() < noted.end || log.epoch_at(noted.end - 1) != noted.last_epoch {
             return CopyState::Gone;
         }
-        let mut state = led.state.lock();
-        state.progress.need(noted.end);
-        let manifest = state.listed.as_ref().map(|listed| listed.manifest.clone());
+        let mut known = led.state.lock();
+        known.progress.need(noted.end);
+        let manifest = known.listed.as_ref().map(|listed| listed.manifest.clone());
         let manifest = manifest.filter(|it| {
             it.remote_end() >= noted.end
                 && it.log_start() <= start
-                && !state.needs_whole_copy
-                && !state.needs_inspection
+                && !known.needs_whole_copy
+                && !known.needs_inspection
         });
-        let failure = state.failure.clone();
-        drop(state);
+        let failure = known.failure.clone();
+        drop(known);
         match (manifest, failure) {
             (Some(manifest), _) if manifest.origin.compacted_before > noted.end => CopyState::Gone,
             (Some(manifest), _) => {

@@ -19,7 +19,6 @@ use super::{Remote, Session, periods, sleep_ms};
 use crate::cluster::message::remote::RemoteRequest;
 use crate::cluster::{PeerAnswer, PeerRequest, Purpose};
 use crate::guard::Level;
-use crate::host::HostState;
 use crate::partitions::{Partition, PartitionKey};
 
 /// Time limit for a follower's answer.
@@ -43,29 +42,27 @@ struct Known {
 
 /// Keeps a log from being compacted until it is dropped.
 pub(super) struct Paused<'a> {
-    state: &'a HostState,
+    remote: &'a Remote,
     partition: &'a Partition,
 }
 
 impl Drop for Paused<'_> {
     fn drop(&mut self) {
-        self.state
-            .remote
-            .change(self.state, self.partition, |known| {
-                known.pauses = known.pauses.saturating_sub(1);
-            });
+        self.remote.change(self.partition, |known| {
+            known.pauses = known.pauses.saturating_sub(1);
+        });
         self.partition.changed();
     }
 }
 
-pub(super) fn is_copied(state: &HostState, partition: &Partition) -> bool {
-    let settings = &state.settings().remote;
+pub(super) fn is_copied(remote: &Remote, partition: &Partition) -> bool {
+    let settings = &remote.node.settings().remote;
     let has_store = settings
         .dlog_remote_url
         .as_ref()
         .is_some_and(|url| !url.is_empty())
         && !settings.dlog_read_only;
-    let topic = || state.partitions.topic_by_id(partition.topic_id);
+    let topic = || remote.partitions.topic_by_id(partition.topic_id);
     has_store
         && *partition.topic != *PROBE_TOPIC
         && topic().is_none_or(|topic| topic.settings.load().is_copied)
@@ -73,17 +70,17 @@ pub(super) fn is_copied(state: &HostState, partition: &Partition) -> bool {
 
 impl Known {
     /// The offset up to which the log may be compacted. A store that is gone must not fill the disk.
-    fn compaction_limit(&mut self, state: &HostState, committed: i64) -> i64 {
+    fn compaction_limit(&mut self, remote: &Remote, committed: i64) -> i64 {
         let (remote_end, now_ms) = (
             self.marks.map_or(0, |marks| marks.remote_end),
-            state.monotonic_ms(),
+            remote.node.monotonic_ms(),
         );
         self.waits_since_ms =
             (committed > remote_end).then(|| self.waits_since_ms.unwrap_or(now_ms));
-        let has_waited = self
-            .waits_since_ms
-            .is_some_and(|since_ms| now_ms - since_ms >= periods(state).compaction_wait_ms());
-        let is_pressed = matches!(state.guard.level(), Level::Throttle | Level::Refuse);
+        let has_waited = self.waits_since_ms.is_some_and(|since_ms| {
+            now_ms - since_ms >= periods(&remote.node).compaction_wait_ms()
+        });
+        let is_pressed = matches!(remote.node.guard.level(), Level::Throttle | Level::Refuse);
         match self.pauses {
             _ if is_planted(Fault::CompactionPastCopies) => i64::MAX,
             1.. if is_planted(Fault::CompactionDuringCopy) => i64::MAX,
@@ -100,36 +97,35 @@ impl Remote {
     }
 
     /// Sets the offset up to which a log may be compacted now.
-    pub(crate) fn limit_compaction(&self, state: &HostState, partition: &Partition) {
-        match (is_copied(state, partition), partition.log()) {
-            (true, _) => self.change(state, partition, |_| ()),
+    pub(crate) fn limit_compaction(&self, partition: &Partition) {
+        match (is_copied(self, partition), partition.log()) {
+            (true, _) => self.change(partition, |_| ()),
             (false, Ok(log)) => log.limit_compaction(i64::MAX),
             (false, Err(_)) => {}
         }
     }
 
-    pub(super) fn pause_compaction<'a>(
-        &self,
-        state: &'a HostState,
-        partition: &'a Partition,
-    ) -> Paused<'a> {
-        self.change(state, partition, |known| known.pauses += 1);
-        Paused { state, partition }
+    pub(super) fn pause_compaction<'a>(&'a self, partition: &'a Partition) -> Paused<'a> {
+        self.change(partition, |known| known.pauses += 1);
+        Paused {
+            remote: self,
+            partition,
+        }
     }
 
     /// The limit is set under the lock, so that an older one never replaces a newer one.
-    fn change(&self, state: &HostState, partition: &Partition, change: impl FnOnce(&mut Known)) {
+    fn change(&self, partition: &Partition, change: impl FnOnce(&mut Known)) {
         let mut all = self.marks.0.lock();
         let known = all.entry(partition.key()).or_default();
         change(known);
         if let Ok(log) = partition.log() {
-            log.limit_compaction(known.compaction_limit(state, log.high_watermark()));
+            log.limit_compaction(known.compaction_limit(self, log.high_watermark()));
         }
     }
 
-    fn set_marks(&self, state: &HostState, partition: &Partition, marks: Marks) {
+    fn set_marks(&self, partition: &Partition, marks: Marks) {
         let mut has_moved = false;
-        self.change(state, partition, |known| {
+        self.change(partition, |known| {
             has_moved = known
                 .marks
                 .replace(marks)
@@ -145,23 +141,23 @@ impl Remote {
         }
     }
 
-    pub(super) fn note_own_marks(&self, state: &HostState, led: &Led) {
+    pub(super) fn note_own_marks(&self, led: &Led) {
         let marks = led.state.lock().progress.marks();
         if let Some(marks) = marks.filter(|_| led.check_leads().is_ok()) {
-            self.set_marks(state, &led.partition, marks);
+            self.set_marks(&led.partition, marks);
         }
     }
 
     /// Takes the marks of a leader. Returns whether this node follows it in all these partitions.
-    pub(crate) fn note_marks(&self, state: &HostState, all: &[(PartitionId, i32, Marks)]) -> bool {
+    pub(crate) fn note_marks(&self, all: &[(PartitionId, i32, Marks)]) -> bool {
         let noted = all.iter().filter_map(|(id, leader_epoch, marks)| {
-            let partition = state
+            let partition = self
                 .partitions
                 .topic_by_id(id.topic)?
                 .partition(id.partition)?
                 .clone();
             let is_current = !partition.leads() && *leader_epoch >= partition.leader_epoch();
-            is_current.then(|| self.set_marks(state, &partition, *marks))
+            is_current.then(|| self.set_marks(&partition, *marks))
         });
         noted.count() == all.len()
     }
@@ -175,19 +171,19 @@ struct Sent {
 }
 
 /// Sends changed marks to the followers. Never returns.
-pub(super) async fn send(state: &HostState, session: &Session) {
+pub(super) async fn send(remote: &Remote, session: &Session) {
     let mut sent: BTreeMap<i32, Sent> = BTreeMap::new();
     loop {
-        sleep_ms(periods(state).tail_ms / REPORTS_PER_TAIL).await;
+        sleep_ms(periods(&remote.node).tail_ms / REPORTS_PER_TAIL).await;
         let is_hosted = |(topic, index): &PartitionKey| {
-            state
+            remote
                 .partitions
                 .topic_by_id(*topic)
                 .is_some_and(|it| it.partition(*index).is_some())
         };
-        state.remote.marks.0.lock().retain(|key, _| is_hosted(key));
-        let image = state.image();
-        let mut current = current_marks(state, &session.all_led());
+        remote.marks.0.lock().retain(|key, _| is_hosted(key));
+        let image = remote.cluster.image();
+        let mut current = current_marks(remote, &session.all_led());
         let reports = image
             .brokers()
             .filter(|broker| image.is_active(broker.node_id))
@@ -197,7 +193,7 @@ pub(super) async fn send(state: &HostState, session: &Session) {
                     .remove(&broker.node_id)
                     .filter(|sent| sent.registered == broker.epoch);
                 Some(report(
-                    state,
+                    remote,
                     broker.node_id,
                     before.unwrap_or_default(),
                     Sent {
@@ -215,7 +211,7 @@ pub(super) async fn send(state: &HostState, session: &Session) {
 
 /// The marks of the led partitions, by their followers.
 fn current_marks(
-    state: &HostState,
+    remote: &Remote,
     all_led: &[Arc<Led>],
 ) -> BTreeMap<i32, BTreeMap<PartitionId, (i32, Marks)>> {
     let mut by_node: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
@@ -229,7 +225,7 @@ fn current_marks(
             .state
             .replicas
             .iter()
-            .filter(|node| **node != state.node_id())
+            .filter(|node| **node != remote.node.node_id())
         {
             by_node
                 .entry(*node)
@@ -241,7 +237,7 @@ fn current_marks(
 }
 
 /// Returns what the follower has afterwards.
-async fn report(state: &HostState, node: i32, before: Sent, now: Sent) -> (i32, Sent) {
+async fn report(remote: &Remote, node: i32, before: Sent, now: Sent) -> (i32, Sent) {
     let changed = now
         .marks
         .iter()
@@ -253,7 +249,7 @@ async fn report(state: &HostState, node: i32, before: Sent, now: Sent) -> (i32, 
         return (node, now);
     }
     let request = PeerRequest::Remote(RemoteRequest::Marks(changed));
-    match state
+    match remote
         .cluster
         .ask_node(node, Purpose::Copies, &request, ANSWER_TIMEOUT)
         .await

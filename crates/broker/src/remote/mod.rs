@@ -33,7 +33,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_env::Stores;
 use dlog_metadata::configs::broker::RemoteValues;
 use dlog_objects::Location;
 use dlog_remote::Periods;
@@ -42,9 +41,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce, watch};
 
 pub(crate) use self::session::Session;
+use crate::cluster::Cluster;
 use crate::cluster::message::remote::NodeCopies;
 use crate::error::BrokerError;
-use crate::host::HostState;
+use crate::node::NodeState;
+use crate::partitions::Partitions;
 
 /// How long a start waits to learn whether another cluster has replaced this one.
 const MARK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -77,7 +78,9 @@ impl From<dlog_objects::StoreError> for Failed {
 
 /// The copies and restores of this node.
 pub struct Remote {
-    stores: Stores,
+    node: Arc<NodeState>,
+    cluster: Arc<Cluster>,
+    partitions: Arc<Partitions>,
     session: watch::Sender<Option<Arc<Session>>>,
     marks: marks::KnownMarks,
     restores: restoring::Restores,
@@ -113,8 +116,8 @@ pub fn location(settings: &RemoteValues) -> Result<Option<Location>, BrokerError
 }
 
 /// The intervals, by the current settings.
-pub(crate) fn periods(state: &HostState) -> Periods {
-    let settings = &state.settings().remote;
+pub(crate) fn periods(node: &NodeState) -> Periods {
+    let settings = &node.settings().remote;
     Periods {
         tail_ms: settings.dlog_remote_tail_ms,
         max_age_ms: settings.dlog_remote_copy_max_age_ms,
@@ -128,35 +131,40 @@ pub(crate) async fn sleep_ms(ms: i64) {
 }
 
 /// A random time between half and one and a half of this one.
-fn around(state: &HostState, ms: i64) -> i64 {
-    let random = u64::from_le_bytes(state.random.bytes()) >> 1;
+fn around(node: &NodeState, ms: i64) -> i64 {
+    let random = u64::from_le_bytes(node.random.bytes()) >> 1;
     ms / 2 + random.cast_signed() % (ms + 1)
 }
 
 /// The pause after so many failures in a row, in ms.
-fn retry_ms(state: &HostState, failures: u32, most_ms: i64) -> i64 {
-    let first_ms = FIRST_RETRY_MS.min(periods(state).tick_ms());
+fn retry_ms(node: &NodeState, failures: u32, most_ms: i64) -> i64 {
+    let first_ms = FIRST_RETRY_MS.min(periods(node).tick_ms());
     around(
-        state,
+        node,
         (first_ms << failures.saturating_sub(1).min(20)).min(most_ms),
     )
 }
 
 /// Runs work that waits for the disk.
 pub(crate) async fn blocking<T: Send + 'static>(
-    state: &HostState,
+    node: &NodeState,
     work: impl FnOnce() -> Result<T, Failed> + Send + 'static,
 ) -> Result<T, Failed> {
-    state
-        .spawn_blocking(work)
+    node.spawn_blocking(work)
         .await
         .map_err(|error| Failed::Other(error.to_string()))?
 }
 
 impl Remote {
-    pub(crate) fn new(stores: Stores) -> Self {
+    pub(crate) fn new(
+        node: Arc<NodeState>,
+        cluster: Arc<Cluster>,
+        partitions: Arc<Partitions>,
+    ) -> Self {
         Self {
-            stores,
+            node,
+            cluster,
+            partitions,
             session: watch::Sender::new(None),
             marks: marks::KnownMarks::default(),
             restores: restoring::Restores::default(),
@@ -204,10 +212,10 @@ impl Remote {
     }
 
     /// Copies the newest records before the server stops, if the store answers quickly.
-    pub(crate) async fn write_last_tail(&self, state: &Arc<HostState>) {
-        if let Some(session) = self.session().filter(|session| session.is_writable(state)) {
+    pub(crate) async fn write_last_tail(self: &Arc<Self>) {
+        if let Some(session) = self.session().filter(|session| session.is_writable(self)) {
             let _ =
-                tokio::time::timeout(LAST_TAIL_TIMEOUT, tails::write_last(state, &session)).await;
+                tokio::time::timeout(LAST_TAIL_TIMEOUT, tails::write_last(self, &session)).await;
         }
     }
 
@@ -242,9 +250,9 @@ impl Remote {
     }
 
     /// The state of the copies of this node.
-    pub fn status(&self, state: &HostState) -> NodeCopies {
+    pub fn status(&self, node: &NodeState) -> NodeCopies {
         let mut status = NodeCopies {
-            options: state.settings().remote.dlog_remote_options.clone(),
+            options: node.settings().remote.dlog_remote_options.clone(),
             restored_bytes: self.restores.restored_bytes(),
             problems: self.problems.lock().values().cloned().collect(),
             ..NodeCopies::default()
@@ -254,7 +262,7 @@ impl Remote {
             status.url = Some(session.archive.store.url().to_owned());
             status.counts = session.archive.store.counts();
             for led in session.all_led() {
-                led.add_to(&mut status, state.monotonic_ms());
+                led.add_to(&mut status, node.monotonic_ms());
             }
         }
         status
@@ -262,19 +270,19 @@ impl Remote {
 }
 
 /// Copies and restores partitions until the server stops.
-pub(crate) async fn run(state: Arc<HostState>) {
+pub(crate) async fn run(remote: Arc<Remote>) {
     tokio::select! {
         biased;
-        () = state.stopping.cancelled() => {}
-        () = follow_settings(&state) => {}
-        () = restoring::run(&state) => {}
+        () = remote.node.stopping.cancelled() => {}
+        () = follow_settings(&remote) => {}
+        () = restoring::run(&remote) => {}
     }
-    state.remote.session.send_replace(None);
+    remote.session.send_replace(None);
 }
 
 /// The settings for which a session lasts.
-fn session_settings(state: &HostState) -> Option<(Location, u64)> {
-    let settings = &state.settings().remote;
+fn session_settings(remote: &Remote) -> Option<(Location, u64)> {
+    let settings = &remote.node.settings().remote;
     // The settings were checked when they were given.
     let location = location(settings)
         .ok()
@@ -283,18 +291,17 @@ fn session_settings(state: &HostState) -> Option<(Location, u64)> {
     Some((location, settings.dlog_remote_copy_buffer_bytes))
 }
 
-async fn follow_settings(state: &Arc<HostState>) {
-    let remote = &state.remote;
+async fn follow_settings(remote: &Arc<Remote>) {
     loop {
-        let settings = session_settings(state);
+        let settings = session_settings(remote);
         let session = settings.as_ref().and_then(|(location, buffer_bytes)| {
             remote
-                .note(session::WORK, Session::new(state, location, *buffer_bytes))
+                .note(session::WORK, Session::new(remote, location, *buffer_bytes))
                 .map(Arc::new)
         });
         remote.session.send_replace(session.clone());
         let changed = async {
-            while session_settings(state) == settings {
+            while session_settings(remote) == settings {
                 remote.settings_changed.notified().await;
             }
         };
@@ -302,7 +309,7 @@ async fn follow_settings(state: &Arc<HostState>) {
             Some(session) => tokio::select! {
                 biased;
                 () = changed => {}
-                () = session.run(state) => {}
+                () = session.run(remote) => {}
             },
             None => {
                 let _ = remote.mark_is_read.set(());

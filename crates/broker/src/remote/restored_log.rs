@@ -16,7 +16,7 @@ use dlog_storage::record::{Batch, BatchBuilder, patch_base_offset_and_epoch, pat
 use dlog_storage::{AppendMode, Log, StorageError};
 
 use super::Failed;
-use crate::host::HostState;
+use super::Remote;
 use crate::partitions::Partition;
 
 /// Added to the producer ids of a restored topic. Ids stay distinct through 32,767 restores of restored records.
@@ -34,7 +34,7 @@ impl RestoredLog {
     /// Appends the batches of a downloaded piece that the log lacks. Returns their size, and whether further pieces are wanted.
     pub(super) fn append_piece(
         &self,
-        state: &HostState,
+        remote: &Remote,
         archive: &Archive,
         copy: &PartitionCopy,
         piece: &Piece,
@@ -45,7 +45,11 @@ impl RestoredLog {
         {
             Err(error)
                 if error.is_damage()
-                    && state.settings().remote.dlog_remote_restore_skip_damaged =>
+                    && remote
+                        .node
+                        .settings()
+                        .remote
+                        .dlog_remote_restore_skip_damaged =>
             {
                 let (topic, partition) = (&self.partition.topic, self.partition.index);
                 tracing::error!(event = "records_may_be_missing", %topic, partition, from = piece.offsets.start, to = piece.offsets.end, %error, "the restore goes on without these records");
@@ -70,7 +74,7 @@ impl RestoredLog {
         let Some(first) = batches.first() else {
             return Ok((0, first_late.is_none()));
         };
-        let bytes = if self.restore.cluster == state.identity.cluster_id {
+        let bytes = if self.restore.cluster == remote.node.identity.cluster_id {
             with_other_producers(batches)?
         } else {
             // The batches are consecutive slices of the piece.
@@ -78,9 +82,10 @@ impl RestoredLog {
             let size_bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
             bytes.slice(begin..begin + size_bytes)
         };
-        state
+        remote
+            .node
             .guard
-            .admit(state, bytes.len())
+            .admit(&remote.node, bytes.len())
             .map_err(|_| Failed::Other("the disk is full: make room".to_owned()))?;
         self.partition.while_following(self.epoch, |log| {
             begin_at(log, first.header().base_offset.min(copy.offsets.start))?;

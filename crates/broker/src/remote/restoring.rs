@@ -18,10 +18,9 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use super::restored_log::RestoredLog;
-use super::{Failed, blocking, retry_ms, sleep_ms};
+use super::{Failed, Remote, blocking, retry_ms, sleep_ms};
 use crate::cluster::Command;
 use crate::cluster::restore::RestoreStep;
-use crate::host::HostState;
 use crate::partitions::PartitionKey;
 
 /// Number of partitions that are restored at a time.
@@ -85,7 +84,7 @@ impl<T: Clone> Cache<T> {
 
 /// The state that the restores of all partitions share, for one value of `dlog.remote.options`.
 struct Shared {
-    state: Arc<HostState>,
+    remote: Arc<Remote>,
     options: String,
     turns: Semaphore,
     buffer: Arc<Semaphore>,
@@ -104,11 +103,11 @@ struct Running {
 }
 
 /// Never returns.
-pub(super) async fn run(state: &Arc<HostState>) {
-    let mut metadata = state.cluster.controller.watch();
+pub(super) async fn run(remote: &Arc<Remote>) {
+    let mut metadata = remote.cluster.controller.watch();
     loop {
-        if state.image().restores().next().is_some() {
-            restore_all(state).await;
+        if remote.cluster.image().restores().next().is_some() {
+            restore_all(remote).await;
         } else if metadata.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -116,10 +115,10 @@ pub(super) async fn run(state: &Arc<HostState>) {
 }
 
 /// Works until no topic is being restored, or the options of the store change.
-async fn restore_all(state: &Arc<HostState>) {
+async fn restore_all(remote: &Arc<Remote>) {
     let shared = Arc::new(Shared {
-        state: state.clone(),
-        options: state.settings().remote.dlog_remote_options.clone(),
+        remote: remote.clone(),
+        options: remote.node.settings().remote.dlog_remote_options.clone(),
         turns: Semaphore::new(PARALLEL_PARTITIONS),
         buffer: Arc::new(Semaphore::new(BUFFER_BYTES as usize)),
         backups: Cache::default(),
@@ -128,9 +127,9 @@ async fn restore_all(state: &Arc<HostState>) {
         tail_bytes: AtomicU64::new(0),
     });
     let mut running = BTreeMap::new();
-    state.remote.restores.bytes.store(0, Ordering::Relaxed);
+    remote.restores.bytes.store(0, Ordering::Relaxed);
     loop {
-        let image = state.image();
+        let image = remote.cluster.image();
         running = shared.follow(&image, running);
         let failed = running
             .values()
@@ -141,19 +140,19 @@ async fn restore_all(state: &Arc<HostState>) {
                 partition.topic, partition.index
             )
         });
-        state.remote.report("restore", problem);
+        remote.report("restore", problem);
         if image.restores().next().is_none()
-            || state.settings().remote.dlog_remote_options != shared.options
+            || remote.node.settings().remote.dlog_remote_options != shared.options
         {
             return;
         }
-        report_finished(state, &image, &running).await;
+        report_finished(remote, &image, &running).await;
         sleep_ms(CHECK_INTERVAL_MS).await;
     }
 }
 
 async fn report_finished(
-    state: &HostState,
+    remote: &Remote,
     image: &MetadataImage,
     running: &BTreeMap<PartitionKey, Running>,
 ) {
@@ -164,7 +163,7 @@ async fn report_finished(
         .map(|(key, one)| ((*key).into(), one.log.epoch))
         .collect();
     if let Some(own) = image
-        .broker(state.node_id())
+        .broker(remote.node.node_id())
         .filter(|_| !partitions.is_empty())
     {
         let finish = RestoreStep::Finish {
@@ -173,10 +172,10 @@ async fn report_finished(
             partitions,
         };
         // The next look repeats it.
-        let _ = state.cluster.submit(Command::Restore(finish)).await;
+        let _ = remote.cluster.submit(Command::Restore(finish)).await;
         for (topic, _) in image
             .restores()
-            .filter(|(topic, _)| state.image().restore(topic.id).is_none())
+            .filter(|(topic, _)| remote.cluster.image().restore(topic.id).is_none())
         {
             tracing::info!(event = "topic_restored", topic = %topic.name, "all partitions of the topic are restored");
         }
@@ -195,11 +194,11 @@ impl Shared {
         restores.sort_by_key(|(topic, _)| !topic.name.starts_with("__"));
         let mut running = BTreeMap::new();
         for (topic, restore) in restores {
-            let hosted = self.state.partitions.topic_by_id(topic.id);
+            let hosted = self.remote.partitions.topic_by_id(topic.id);
             for partition in hosted.iter().flat_map(|hosted| hosted.partitions()) {
                 let now = topic
                     .partition(partition.index)
-                    .filter(|now| now.is_restoring && now.replicas == [self.state.node_id()]);
+                    .filter(|now| now.is_restoring && now.replicas == [self.remote.node.node_id()]);
                 let Some(epoch) = now.map(|now| now.leader_epoch) else {
                     continue;
                 };
@@ -238,7 +237,7 @@ impl Shared {
                 if is_done {
                     return;
                 }
-                sleep_ms(retry_ms(&shared.state, failures, MAX_RETRY_MS)).await;
+                sleep_ms(retry_ms(&shared.remote.node, failures, MAX_RETRY_MS)).await;
             }
         });
         Running {
@@ -257,7 +256,8 @@ impl Shared {
         let open = async {
             let location = Location::parse(&restore.url, &self.options)
                 .map_err(|error| Error::Refused(error.to_string()))?;
-            let archive = Archive::new(self.state.remote.stores.open(&location), &restore.cluster)?;
+            let archive =
+                Archive::new(self.remote.cluster.stores.open(&location), &restore.cluster)?;
             let backup = match &*restore.backup {
                 NEWEST => None,
                 name => Some(Arc::new(archive.read_backup(name).await?.0)),
@@ -311,7 +311,8 @@ impl Shared {
     ) -> Result<(), Error> {
         if copy.offsets.end < planned.end
             && !self
-                .state
+                .remote
+                .node
                 .settings()
                 .remote
                 .dlog_remote_restore_skip_damaged
@@ -344,18 +345,17 @@ impl Shared {
                 .await
                 .and_then(Result::ok)
                 .ok_or(Failed::Changed)?;
-            let (state, log, copy, archive) = (
-                self.state.clone(),
+            let (remote, log, copy, archive) = (
+                self.remote.clone(),
                 log.clone(),
                 copy.clone(),
                 archive.clone(),
             );
-            let appended = blocking(&self.state, move || {
-                log.append_piece(&state, &archive, &copy, &piece, bytes)
+            let appended = blocking(&self.remote.node, move || {
+                log.append_piece(&remote, &archive, &copy, &piece, bytes)
             });
             let (size_bytes, wants_more) = appended.await?;
-            self.state
-                .remote
+            self.remote
                 .restores
                 .bytes
                 .fetch_add(size_bytes, Ordering::Relaxed);
@@ -363,8 +363,8 @@ impl Shared {
                 break;
             }
         }
-        let (log, now_ms) = (log.clone(), self.state.now_ms());
-        blocking(&self.state, move || log.finish(&copy, now_ms)).await
+        let (log, now_ms) = (log.clone(), self.remote.node.now_ms());
+        blocking(&self.remote.node, move || log.finish(&copy, now_ms)).await
     }
 
     /// Starts the downloads in their order, each when there is room for it. So the oldest piece never waits for a later one.

@@ -10,33 +10,35 @@ use dlog_remote::TopicFacts;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
+use super::Remote;
 use super::led::Led;
 use super::{Failed, Session, change, periods, retry_ms, sleep_ms};
-use crate::host::HostState;
 use crate::partitions::HostedTopic;
 
 /// The definitions of topics, each with the metadata that it was made of.
 type Topics = BTreeMap<Uuid, (Arc<TopicImage>, Arc<TopicFacts>)>;
 
 /// Never returns. Dropping it ends all changes.
-pub(super) async fn run(state: &Arc<HostState>, session: &Arc<Session>) {
+pub(super) async fn run(remote: &Arc<Remote>, session: &Arc<Session>) {
     let (mut changes, mut topics) = (JoinSet::new(), Topics::new());
     loop {
         while changes.try_join_next().is_some() {}
-        let all_led = find_led(state, session, &mut topics);
-        let (limits, now_ms) = (session.limits(state), state.monotonic_ms());
-        let store_ms = session.may_delete(state).then(|| session.now_ms(state));
-        let may_change = session.is_writable(state) && session.answers.load(Ordering::Acquire);
+        let all_led = find_led(remote, session, &mut topics);
+        let (limits, now_ms) = (session.limits(remote), remote.node.monotonic_ms());
+        let store_ms = session
+            .may_delete(remote)
+            .then(|| session.now_ms(&remote.node));
+        let may_change = session.is_writable(remote) && session.answers.load(Ordering::Acquire);
         for led in &all_led {
             observe(led, now_ms, limits.periods.flush_ms());
             if may_change && led.is_due(&limits, now_ms, store_ms) {
                 // The lock keeps a quick change from ending before it is noted.
                 let mut known = led.state.lock();
                 known.change =
-                    Some(changes.spawn(run_change(state.clone(), session.clone(), led.clone())));
+                    Some(changes.spawn(run_change(remote.clone(), session.clone(), led.clone())));
             }
         }
-        report_failures(state, &all_led);
+        report_failures(remote, &all_led);
         sleep_ms(limits.periods.tick_ms()).await;
     }
 }
@@ -44,16 +46,16 @@ pub(super) async fn run(state: &Arc<HostState>, session: &Arc<Session>) {
 /// Only flushed records are copied. Under a policy that flushes rarely, they would wait for minutes.
 fn observe(led: &Led, now_ms: i64, flush_ms: i64) {
     let log = led.observe(now_ms);
-    let mut state = led.state.lock();
-    if led.is_copied && log.end < log.committed && now_ms - state.flushed_ms >= flush_ms {
-        state.flushed_ms = now_ms;
+    let mut known = led.state.lock();
+    if led.is_copied && log.end < log.committed && now_ms - known.flushed_ms >= flush_ms {
+        known.flushed_ms = now_ms;
         led.log.request_flush();
     }
 }
 
 /// Brings the led partitions of the session in line with those of the node.
-fn find_led(state: &HostState, session: &Session, topics: &mut Topics) -> Vec<Arc<Led>> {
-    let (image, hosted) = (state.image(), state.partitions.topics());
+fn find_led(remote: &Remote, session: &Session, topics: &mut Topics) -> Vec<Arc<Led>> {
+    let (image, hosted) = (remote.cluster.image(), remote.partitions.topics());
     let mut before = session.led.lock().clone();
     let (mut now, mut known_topics) = (BTreeMap::new(), std::mem::take(topics));
     for topic in hosted.iter().filter(|topic| *topic.name != *PROBE_TOPIC) {
@@ -74,7 +76,7 @@ fn find_led(state: &HostState, session: &Session, topics: &mut Topics) -> Vec<Ar
                 true => before
                     .remove(&partition.key())
                     .inspect(|led| led.state.lock().topic = facts.clone()),
-                false => Led::new(state, partition, facts.clone(), is_copied).map(Arc::new),
+                false => Led::new(remote, partition, facts.clone(), is_copied).map(Arc::new),
             };
             now.extend(led.map(|led| (partition.key(), led)));
         }
@@ -107,10 +109,10 @@ fn facts(
     Some(now.entry(hosted.id).or_insert(known).1.clone())
 }
 
-async fn run_change(state: Arc<HostState>, session: Arc<Session>, led: Arc<Led>) {
-    let began_ms = state.monotonic_ms();
-    let result = change::run(&state, &session, &led).await;
-    let (periods, now_ms) = (periods(&state), state.monotonic_ms());
+async fn run_change(remote: Arc<Remote>, session: Arc<Session>, led: Arc<Led>) {
+    let began_ms = remote.node.monotonic_ms();
+    let result = change::run(&remote, &session, &led).await;
+    let (periods, now_ms) = (periods(&remote.node), remote.node.monotonic_ms());
     let mut known = led.state.lock();
     tracing::debug!(topic = %led.partition.topic, partition = led.partition.index, ?result, progress = ?known.progress, "a change of a manifest has ended");
     known.change = None;
@@ -124,14 +126,14 @@ async fn run_change(state: Arc<HostState>, session: Arc<Session>, led: Arc<Led>)
                 .as_ref()
                 .map_or(0, |(count, _)| *count)
                 .saturating_add(1);
-            known.not_before_ms = now_ms + retry_ms(&state, failures, periods.max_retry_ms());
+            known.not_before_ms = now_ms + retry_ms(&remote.node, failures, periods.max_retry_ms());
             known.failure = Some((failures, error.to_string()));
         }
     }
 }
 
 /// One problem stands for all partitions. A single failure is none: the next attempt follows within seconds.
-fn report_failures(state: &HostState, all_led: &[Arc<Led>]) {
+fn report_failures(remote: &Remote, all_led: &[Arc<Led>]) {
     let mut failing = all_led.iter().filter(|led| {
         led.state
             .lock()
@@ -156,5 +158,5 @@ fn report_failures(state: &HostState, all_led: &[Arc<Led>]) {
             led.partition.topic, led.partition.index
         )
     });
-    state.remote.report("segments", problem);
+    remote.report("segments", problem);
 }

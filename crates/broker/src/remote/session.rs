@@ -14,8 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::complete::Completeness;
 use super::led::Led;
-use super::{Failed, blocking, marks, periods, retry_ms, scan, sleep_ms, tails};
-use crate::host::HostState;
+use super::{Failed, Remote, blocking, marks, periods, retry_ms, scan, sleep_ms, tails};
+use crate::node::NodeState;
 use crate::partitions::PartitionKey;
 
 /// The name of the store's own problems.
@@ -63,13 +63,13 @@ fn is_unusable(checked: &Checked) -> bool {
 
 impl Session {
     pub(super) fn new(
-        state: &HostState,
+        remote: &Remote,
         location: &Location,
         buffer_bytes: u64,
     ) -> Result<Self, dlog_backup::Error> {
         let archive = Archive::new(
-            state.remote.stores.open(location),
-            &state.identity.cluster_id,
+            remote.cluster.stores.open(location),
+            &remote.node.identity.cluster_id,
         )?;
         let lane = || Archive {
             store: archive.store.lane(),
@@ -80,14 +80,14 @@ impl Session {
             prompt: lane(),
             background: lane(),
             archive,
-            run: u64::from_le_bytes(state.random.bytes()),
+            run: u64::from_le_bytes(remote.node.random.bytes()),
             next_tail: AtomicU64::new(0),
             buffer_bytes,
             buffer: Arc::new(Semaphore::new(buffer_bytes as usize)),
             readers: Semaphore::new(PARALLEL_READS),
             led: Mutex::default(),
             completeness: Mutex::default(),
-            clock_offset_ms: AtomicI64::new(state.now_ms() - state.monotonic_ms()),
+            clock_offset_ms: AtomicI64::new(remote.node.now_ms() - remote.node.monotonic_ms()),
             is_checked: AtomicBool::new(false),
             has_failed_check: AtomicBool::new(false),
             answers: AtomicBool::new(true),
@@ -95,21 +95,24 @@ impl Session {
     }
 
     /// Never returns.
-    pub(super) async fn run(self: &Arc<Self>, state: &Arc<HostState>) {
-        self.log_start(state).await;
+    pub(super) async fn run(self: &Arc<Self>, remote: &Arc<Remote>) {
+        self.log_start(remote).await;
         tokio::select! {
             biased;
-            () = self.watch_mark(state) => {}
-            () = self.keep_checked(state) => {}
-            () = scan::run(state, self) => {}
-            () = tails::run(state, self) => {}
-            () = marks::send(state, self) => {}
+            () = self.watch_mark(remote) => {}
+            () = self.keep_checked(remote) => {}
+            () = scan::run(remote, self) => {}
+            () = tails::run(remote, self) => {}
+            () = marks::send(remote, self) => {}
         }
     }
 
-    async fn log_start(&self, state: &HostState) {
+    async fn log_start(&self, remote: &Remote) {
         let (url, location) = (self.location.url(), self.location.clone());
-        let endpoint = state.spawn_blocking(move || location.endpoint()).await;
+        let endpoint = remote
+            .node
+            .spawn_blocking(move || location.endpoint())
+            .await;
         tracing::info!(
             event = "remote_started",
             url,
@@ -126,30 +129,31 @@ impl Session {
     }
 
     /// Whether objects may be written now.
-    pub(crate) fn is_writable(&self, state: &HostState) -> bool {
-        self.is_checked.load(Ordering::Acquire) && !state.remote.is_superseded()
+    pub(crate) fn is_writable(&self, remote: &Remote) -> bool {
+        self.is_checked.load(Ordering::Acquire) && !remote.is_superseded()
     }
 
     /// The reason why no segment is copied at the moment, if there is one.
-    pub(crate) fn outage(&self, state: &HostState) -> Option<String> {
-        let problems = state.remote.problems.lock();
+    pub(crate) fn outage(&self, remote: &Remote) -> Option<String> {
+        let problems = remote.problems.lock();
         let problem = problems.get(tails::WORK).or(problems.get(WORK)).cloned();
-        problem.filter(|_| !(self.is_writable(state) && self.answers.load(Ordering::Acquire)))
+        problem.filter(|_| !(self.is_writable(remote) && self.answers.load(Ordering::Acquire)))
     }
 
     /// The time by the store's clock, in Unix ms. All times in objects come from it, so a wrong clock of a node shortens no delay.
-    pub(crate) fn now_ms(&self, state: &HostState) -> i64 {
-        state.monotonic_ms() + self.clock_offset_ms.load(Ordering::Relaxed)
+    pub(crate) fn now_ms(&self, node: &NodeState) -> i64 {
+        node.monotonic_ms() + self.clock_offset_ms.load(Ordering::Relaxed)
     }
 
     /// Whether this node and the store agree on the time. Otherwise it is unknown which of them is right.
-    pub(crate) fn may_delete(&self, state: &HostState) -> bool {
-        self.is_writable(state) && (self.now_ms(state) - state.now_ms()).abs() <= MAX_CLOCK_ERROR_MS
+    pub(crate) fn may_delete(&self, remote: &Remote) -> bool {
+        self.is_writable(remote)
+            && (self.now_ms(&remote.node) - remote.node.now_ms()).abs() <= MAX_CLOCK_ERROR_MS
     }
 
-    pub(super) fn limits(&self, state: &HostState) -> Limits {
+    pub(super) fn limits(&self, remote: &Remote) -> Limits {
         Limits {
-            periods: periods(state),
+            periods: periods(&remote.node),
             segment_bytes: MAX_SEGMENT_BYTES.min(self.buffer_bytes / 2),
         }
     }
@@ -171,26 +175,29 @@ impl Session {
     /// Runs work that reads a log. A thousand partitions that move here at once do not take a thousand threads.
     pub(super) async fn read<T: Send + 'static>(
         &self,
-        state: &HostState,
+        remote: &Remote,
         work: impl FnOnce() -> Result<T, Failed> + Send + 'static,
     ) -> Result<T, Failed> {
         let _turn = self.readers.acquire().await;
-        blocking(state, work).await
+        blocking(&remote.node, work).await
     }
 
     /// Tries the operations of the store, and reads its clock.
-    pub(crate) async fn check(&self, state: &Arc<HostState>) -> Checked {
+    pub(crate) async fn check(&self, remote: &Arc<Remote>) -> Checked {
         // This clock does not jump during the check.
-        let (node, offset_ms) = (state.node.clone(), state.now_ms() - state.monotonic_ms());
+        let (node, offset_ms) = (
+            remote.node.clone(),
+            remote.node.now_ms() - remote.node.monotonic_ms(),
+        );
         let clock: Clock = Arc::new(move || node.monotonic_ms() + offset_ms);
         let mut checked = dlog_objects::check(
             &self.prompt.store,
-            &Names::check(state.random.uuid()),
+            &Names::check(remote.node.random.uuid()),
             &clock,
         )
         .await;
         if !is_unusable(&checked) && !self.is_checked.load(Ordering::Acquire) {
-            checked.require("own copies", self.check_owner(state).await);
+            checked.require("own copies", self.check_owner(remote).await);
         }
         let has_failed = is_unusable(&checked);
         self.has_failed_check.store(has_failed, Ordering::Release);
@@ -198,8 +205,10 @@ impl Session {
             self.clock_offset_ms
                 .store(offset_ms + checked.store_ahead_ms, Ordering::Relaxed);
             if self.location.folder().is_some() {
-                let (location, data_dir) = (self.location.clone(), state.config.data_dir.clone());
-                let is_shared = state
+                let (location, data_dir) =
+                    (self.location.clone(), remote.node.config.data_dir.clone());
+                let is_shared = remote
+                    .node
                     .spawn_blocking(move || location.shares_disk_with(&data_dir))
                     .await;
                 checked.note_disk(is_shared.unwrap_or(false));
@@ -208,55 +217,58 @@ impl Session {
         } else if checked.ignores_conditions {
             self.is_checked.store(false, Ordering::Release);
         }
-        state
-            .remote
-            .report(WORK, checked.worst().map(|worst| worst.problem.clone()));
+        remote.report(WORK, checked.worst().map(|worst| worst.problem.clone()));
         checked
     }
 
     /// A node that has just joined may not have the metadata yet.
-    async fn check_owner(&self, state: &HostState) -> Result<(), dlog_backup::Error> {
-        match clusters::check_owner(&self.prompt, &state.image()).await {
-            Err(dlog_backup::Error::Refused(_)) if state.cluster.catch_up().await => {
-                clusters::check_owner(&self.prompt, &state.image()).await
+    async fn check_owner(&self, remote: &Remote) -> Result<(), dlog_backup::Error> {
+        match clusters::check_owner(&self.prompt, &remote.cluster.image()).await {
+            Err(dlog_backup::Error::Refused(_)) if remote.cluster.catch_up().await => {
+                clusters::check_owner(&self.prompt, &remote.cluster.image()).await
             }
             checked => checked,
         }
     }
 
     /// Checks the store until it passes, and then every hour.
-    async fn keep_checked(&self, state: &Arc<HostState>) {
+    async fn keep_checked(&self, remote: &Arc<Remote>) {
         let mut failures = 0;
         loop {
-            self.check(state).await;
-            let checked_ms = state.monotonic_ms();
+            self.check(remote).await;
+            let checked_ms = remote.node.monotonic_ms();
             failures = match self.has_failed_check.load(Ordering::Acquire) {
                 true => failures + 1,
                 false => 0,
             };
             if failures > 0 {
-                sleep_ms(retry_ms(state, failures, periods(state).tail_ms)).await;
+                sleep_ms(retry_ms(
+                    &remote.node,
+                    failures,
+                    periods(&remote.node).tail_ms,
+                ))
+                .await;
             }
             // The check of an operator may fail meanwhile. Its problem is shown until a check succeeds.
             while failures == 0 && !self.has_failed_check.load(Ordering::Acquire) {
-                let left_ms = checked_ms + periods(state).max_age_ms - state.monotonic_ms();
+                let left_ms =
+                    checked_ms + periods(&remote.node).max_age_ms - remote.node.monotonic_ms();
                 if left_ms <= 0 {
                     break;
                 }
-                sleep_ms(left_ms.min(periods(state).tail_ms)).await;
+                sleep_ms(left_ms.min(periods(&remote.node).tail_ms)).await;
             }
         }
     }
 
     /// Reads the mark of a recovery at the start, and then every minute. Without an answer the last one counts.
-    async fn watch_mark(&self, state: &HostState) {
-        let remote = &state.remote;
+    async fn watch_mark(&self, remote: &Remote) {
         loop {
             let mark = self.prompt.recovered_as().await;
             let pause_ms = if mark.is_ok() {
-                periods(state).sign_of_life_ms()
+                periods(&remote.node).sign_of_life_ms()
             } else {
-                periods(state).tail_ms
+                periods(&remote.node).tail_ms
             };
             let new = match mark {
                 Err(dlog_backup::Error::Format { .. }) => Ok(Some("another one".to_owned())),

@@ -12,8 +12,7 @@ use dlog_storage::planted::{Fault, is_planted};
 use futures_util::{StreamExt, stream};
 
 use super::led::Led;
-use super::{Failed, Session, blocking, periods, read, sleep_ms};
-use crate::host::HostState;
+use super::{Failed, Remote, Session, blocking, periods, read, sleep_ms};
 
 /// The name of the problems of tails.
 pub(super) const WORK: &str = "tails";
@@ -39,13 +38,13 @@ struct Filled {
 }
 
 /// Never returns.
-pub(super) async fn run(state: &Arc<HostState>, session: &Session) {
+pub(super) async fn run(remote: &Arc<Remote>, session: &Session) {
     let (mut tried_ms, mut written_ms) = (None::<i64>, None::<i64>);
-    let mut all_ends_ms = state.monotonic_ms();
+    let mut all_ends_ms = remote.node.monotonic_ms();
     loop {
-        let (periods, now_ms) = (periods(state), state.monotonic_ms());
+        let (periods, now_ms) = (periods(&remote.node), remote.node.monotonic_ms());
         let wait_ms = tried_ms.map_or(0, |ms| ms + periods.tail_ms - now_ms);
-        if wait_ms > 0 || !session.is_writable(state) {
+        if wait_ms > 0 || !session.is_writable(remote) {
             sleep_ms(if wait_ms > 0 {
                 wait_ms.min(periods.tick_ms())
             } else {
@@ -56,8 +55,8 @@ pub(super) async fn run(state: &Arc<HostState>, session: &Session) {
         }
         tried_ms = Some(now_ms);
         let answered = session.answers.load(Ordering::Acquire);
-        let waiting = waiting(state, session, now_ms);
-        let complete_ms = session.completeness.lock().update(state, session);
+        let waiting = waiting(remote, session, now_ms);
+        let complete_ms = session.completeness.lock().update(remote, session);
         let is_silent = written_ms
             .is_none_or(|ms| now_ms - ms + periods.tail_ms / 2 >= periods.sign_of_life_ms());
         if waiting.is_empty() && answered && !is_silent {
@@ -69,8 +68,8 @@ pub(super) async fn run(state: &Arc<HostState>, session: &Session) {
         } else {
             session.tail_ends_beyond_segments()
         };
-        let written = write(state, session, &periods, (waiting, ends), complete_ms).await;
-        let answers = state.remote.note(WORK, written).is_some();
+        let written = write(remote, session, &periods, (waiting, ends), complete_ms).await;
+        let answers = remote.note(WORK, written).is_some();
         if answers && has_all_ends {
             all_ends_ms = now_ms;
         }
@@ -88,24 +87,24 @@ pub(super) async fn run(state: &Arc<HostState>, session: &Session) {
 }
 
 /// Writes the waiting records, also those of busy partitions.
-pub(super) async fn write_last(state: &Arc<HostState>, session: &Session) {
-    let periods = periods(state);
+pub(super) async fn write_last(remote: &Arc<Remote>, session: &Session) {
+    let periods = periods(&remote.node);
     let waiting = waiting(
-        state,
+        remote,
         session,
-        state.monotonic_ms() + periods.busy_wait_ms(),
+        remote.node.monotonic_ms() + periods.busy_wait_ms(),
     );
     if !waiting.is_empty() {
-        let complete_ms = session.completeness.lock().update(state, session);
+        let complete_ms = session.completeness.lock().update(remote, session);
         let ends = session.tail_ends_beyond_segments();
         // The records are in the logs, and the next leader copies them.
-        let _ = write(state, session, &periods, (waiting, ends), complete_ms).await;
+        let _ = write(remote, session, &periods, (waiting, ends), complete_ms).await;
     }
 }
 
 /// The records that wait for a tail at this time.
-fn waiting(state: &HostState, session: &Session, at_ms: i64) -> VecDeque<Waiting> {
-    let (limits, now_ms) = (session.limits(state), state.monotonic_ms());
+fn waiting(remote: &Remote, session: &Session, at_ms: i64) -> VecDeque<Waiting> {
+    let (limits, now_ms) = (session.limits(remote), remote.node.monotonic_ms());
     let waiting = session.all_led().into_iter().filter_map(|led| {
         led.observe(now_ms);
         if is_planted(Fault::MissingTail) && led.epoch > 0 {
@@ -123,20 +122,22 @@ fn waiting(state: &HostState, session: &Session, at_ms: i64) -> VecDeque<Waiting
 
 /// `complete_ms` is the monotonic time until which the store has all records, if that is known.
 async fn write(
-    state: &Arc<HostState>,
+    remote: &Arc<Remote>,
     session: &Session,
     periods: &Periods,
     (waiting, ends): (VecDeque<Waiting>, Vec<TailEnd>),
     complete_ms: Option<i64>,
 ) -> Result<(), Failed> {
-    let store_ahead_ms = session.now_ms(state) - state.monotonic_ms();
+    let store_ahead_ms = session.now_ms(&remote.node) - remote.node.monotonic_ms();
     let complete_until_ms = complete_ms.map_or(0, |ms| ms + store_ahead_ms);
     let max_bytes = (session.buffer_bytes / OBJECTS_PER_BUFFER) as usize;
     let filled = stream::unfold(Some(waiting), |waiting| async move {
         let mut waiting = waiting?;
-        let filled = blocking(state, move || Ok((fill(&mut waiting, max_bytes), waiting)))
-            .await
-            .ok()?;
+        let filled = blocking(&remote.node, move || {
+            Ok((fill(&mut waiting, max_bytes), waiting))
+        })
+        .await
+        .ok()?;
         Some((filled.0, Some(filled.1).filter(|rest| !rest.is_empty())))
     });
     // Only the first object of a round has the ends.
@@ -146,18 +147,18 @@ async fn write(
         .boxed()
         .map(|(Filled { body, entries }, ends)| async move {
             let footer = Tail {
-                node: state.node_id(),
+                node: remote.node.node_id(),
                 complete_until_ms,
                 next_within_ms: periods.sign_of_life_ms(),
                 entries: entries.iter().map(|(_, entry)| entry.clone()).collect(),
                 ends,
             };
-            let object = blocking(state, move || Ok(object::seal(body, &footer))).await?;
+            let object = blocking(&remote.node, move || Ok(object::seal(body, &footer))).await?;
             let number = session.next_tail.fetch_add(1, Ordering::Relaxed);
             let name = session
                 .prompt
                 .names
-                .tail(state.node_id(), session.run, number);
+                .tail(remote.node.node_id(), session.run, number);
             session.prompt.put_once(&name, object.into()).await?;
             Ok::<_, Failed>(entries)
         });
@@ -168,7 +169,7 @@ async fn write(
                 .lock()
                 .progress
                 .note_tail(entry.lineage, &entry.offsets);
-            state.remote.note_own_marks(state, &led);
+            remote.note_own_marks(&led);
         }
     }
     Ok(())

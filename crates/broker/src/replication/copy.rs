@@ -9,8 +9,8 @@ use dlog_storage::{AppendMode, Log, StorageError};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 
+use super::Replication;
 use super::compacted::Compacted;
-use crate::host::HostState;
 use crate::partitions::{CopyError, Partition};
 
 /// A change of the log that an answer asks for.
@@ -119,18 +119,21 @@ fn whole_batches(records: &Bytes) -> Result<Bytes, RecordError> {
 
 /// Appends records as they came. The disk guard keeps the reserve from them, as from those of producers.
 pub(super) fn append(
-    state: &HostState,
+    replication: &Replication,
     log: &Log,
     epoch: i32,
     records: Bytes,
 ) -> Result<(), CopyError> {
-    let admitted = state.guard.admit(state, records.len());
+    let admitted = replication
+        .node
+        .guard
+        .admit(&replication.node, records.len());
     admitted.map_err(CopyError::DiskFull)?;
     let mode = AppendMode::Follower {
         leader_epoch: epoch,
     };
     log.append_batches(records, mode)?;
-    state.compaction.client_served();
+    replication.compaction.client_served();
     Ok(())
 }
 
@@ -138,7 +141,7 @@ impl DiskStep {
     /// Changes the log. The partition keeps its role until this returns.
     pub(super) fn run(
         self,
-        state: &HostState,
+        replication: &Replication,
         partition: &Partition,
         epoch: i32,
     ) -> Result<(), CopyError> {
@@ -161,7 +164,12 @@ impl DiskStep {
                     }
                     log.copy_compacted(compacted.holes_before, compacted.deleted_before)
                 })?;
-                append(state, partition.online_log()?, epoch, unlinked.records)?;
+                append(
+                    replication,
+                    partition.online_log()?,
+                    epoch,
+                    unlinked.records,
+                )?;
             }
         }
         Ok(())

@@ -22,10 +22,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::Side;
 use super::copy::{self, DiskStep, Step};
+use super::{Replication, Side};
 use crate::cluster::Traffic;
-use crate::host::HostState;
 use crate::partitions::{CopyError, FetcherMessage, Partition, PartitionKey, Upstream};
 
 /// The newest version of Fetch, as Kafka has it.
@@ -74,7 +73,7 @@ struct CopiedPartition {
 
 /// Fetches from one leader.
 pub(super) struct Fetcher {
-    state: Arc<HostState>,
+    replication: Arc<Replication>,
     upstream: Arc<Upstream>,
     copied: BTreeMap<PartitionKey, CopiedPartition>,
     /// Partitions that the next request names, since something about them is new.
@@ -91,9 +90,9 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    pub(super) fn new(state: Arc<HostState>, upstream: Arc<Upstream>) -> Self {
+    pub(super) fn new(replication: Arc<Replication>, upstream: Arc<Upstream>) -> Self {
         Self {
-            state,
+            replication,
             upstream,
             copied: BTreeMap::new(),
             to_fetch: BTreeSet::new(),
@@ -111,12 +110,18 @@ impl Fetcher {
 
     /// The broker epoch of the leader, which changes with each of its starts.
     fn leader_registration(&self) -> Option<i64> {
-        Some(self.state.image().broker(self.leader())?.epoch)
+        Some(
+            self.replication
+                .cluster
+                .image()
+                .broker(self.leader())?
+                .epoch,
+        )
     }
 
     /// Fetches until the server stops.
     pub(super) async fn run(mut self, mut orders: UnboundedReceiver<FetcherMessage>) {
-        let state = self.state.clone();
+        let replication = self.replication.clone();
         let fetching = async {
             loop {
                 for order in std::mem::take(&mut self.later) {
@@ -156,7 +161,7 @@ impl Fetcher {
         };
         tokio::select! {
             biased;
-            () = state.stopping.cancelled() => {}
+            () = replication.node.stopping.cancelled() => {}
             () = fetching => {}
         }
     }
@@ -270,17 +275,14 @@ impl Fetcher {
     /// Pauses a partition in which this node is not in sync, if it copied more than the throttle allows. Returns
     /// whether it did.
     fn pace(&mut self, key: PartitionKey, bytes: usize) -> bool {
-        let own = self.state.node_id();
+        let own = self.replication.node.node_id();
         let copied = self.copied.get(&key);
         let is_in_sync =
             |copied: &CopiedPartition| copied.partition.standing().state.isr.contains(&own);
         if copied.is_none_or(is_in_sync) {
             return false;
         }
-        let pause = self
-            .state
-            .replication
-            .transferred(&self.state, Side::Follower, key, bytes);
+        let pause = self.replication.transferred(Side::Follower, key, bytes);
         if !pause.is_zero() {
             self.pause_until(key, Instant::now() + pause);
         }
@@ -354,8 +356,13 @@ impl Fetcher {
                 .with_topic_id(id)
                 .with_partitions(partitions)
         });
-        let own = self.state.node_id();
-        let registered = self.state.image().broker(own).map_or(-1, |own| own.epoch);
+        let own = self.replication.node.node_id();
+        let registered = self
+            .replication
+            .cluster
+            .image()
+            .broker(own)
+            .map_or(-1, |own| own.epoch);
         let replica = ReplicaState::default()
             .with_replica_id(BrokerId(own))
             .with_replica_epoch(registered);
@@ -381,7 +388,7 @@ impl Fetcher {
     /// Returns the connection for fetches, and opens it if needed. A machine that has lost power does not finish the handshake,
     /// so the wait also ends when the leader has a newer registration than `registered`.
     async fn connect(&self, registered: Option<i64>) -> Result<Arc<Connection>, ClientError> {
-        let (cluster, leader) = (&self.state.cluster, self.leader());
+        let (cluster, leader) = (&self.replication.cluster, self.leader());
         let has_restarted = async {
             let mut metadata = cluster.controller.watch();
             let changed =
@@ -460,7 +467,7 @@ impl Fetcher {
         &mut self,
         partitions: &mut impl Iterator<Item = (Uuid, PartitionData)>,
     ) -> bool {
-        let journal = self.state.journal.clone();
+        let journal = self.replication.journal.clone();
         let _deferred = journal.defer_commit();
         let mut bytes = 0;
         partitions.any(|(topic_id, data)| {
@@ -477,7 +484,7 @@ impl Fetcher {
         };
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
         let Ok(log) = partition.log() else { return };
-        let own = self.state.node_id();
+        let own = self.replication.node.node_id();
         let is_first = !copied.agrees && !partition.standing().state.isr.contains(&own);
         let step = match copy::read(log, is_first, &mut data) {
             Ok(step) => step,
@@ -492,7 +499,7 @@ impl Fetcher {
         };
         let bytes = records.len();
         if bytes > 0 {
-            if let Err(error) = copy::append(&self.state, log, epoch, records) {
+            if let Err(error) = copy::append(&self.replication, log, epoch, records) {
                 return self.pause_after_error(key, &error);
             }
             self.to_fetch.insert(key);
@@ -509,7 +516,7 @@ impl Fetcher {
         {
             copied.starts_at = start;
             let upstream = self.upstream.clone();
-            self.state.spawn_blocking(move || {
+            self.replication.node.spawn_blocking(move || {
                 let deleted = partition.while_following(epoch, |log| log.delete_records_before(start));
                 match deleted {
                     // A request may wait at the leader until followers have deleted these records.
@@ -531,9 +538,9 @@ impl Fetcher {
         copied.activity = Activity::Disk;
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
         self.leave_out(key);
-        let (state, upstream) = (self.state.clone(), self.upstream.clone());
-        self.state.spawn_blocking(move || {
-            let done = step.run(&state, &partition, epoch);
+        let (replication, upstream) = (self.replication.clone(), self.upstream.clone());
+        self.replication.node.spawn_blocking(move || {
+            let done = step.run(&replication, &partition, epoch);
             upstream.order(FetcherMessage::Done(key, epoch, done));
         });
     }
@@ -551,6 +558,7 @@ mod tests {
     use super::*;
     use crate::BrokerConfig;
     use crate::cluster::PEER_LISTENER;
+    use crate::host::HostState;
     use crate::tests::{coordinators, registered};
 
     /// Registers node 2 in this epoch, with its peer port at `port`.
@@ -583,7 +591,7 @@ mod tests {
         let port = leader.local_addr().unwrap().port();
         register(&state, port, 2).await;
         let (upstream, mut orders, _reports) = Upstream::new(2);
-        let mut fetcher = Fetcher::new(Arc::<HostState>::clone(&state), Arc::new(upstream));
+        let mut fetcher = Fetcher::new(state.replication.clone(), Arc::new(upstream));
         let restarting = async {
             let silent = leader.accept().await.unwrap();
             register(&state, port, 3).await;

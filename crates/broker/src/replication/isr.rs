@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
+use super::Replication;
 use super::lagging::Overdue;
-use crate::cluster::{Answer, Command, IsrProposal};
-use crate::host::HostState;
+use crate::cluster::{Answer, Cluster, Command, IsrProposal};
 use crate::partitions::{Partition, Uncommitted};
 
 /// Largest number of proposals in one command.
@@ -20,23 +20,26 @@ const MAX_PER_COMMAND: usize = 1000;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Sends proposals to the controller, all waiting ones in one command.
-pub(super) async fn propose(state: Arc<HostState>, mut proposals: UnboundedReceiver<IsrProposal>) {
+pub(super) async fn propose(
+    replication: Arc<Replication>,
+    mut proposals: UnboundedReceiver<IsrProposal>,
+) {
     let mut changes = Vec::new();
     loop {
         tokio::select! {
             biased;
-            () = state.stopping.cancelled() => return,
+            () = replication.node.stopping.cancelled() => return,
             count = proposals.recv_many(&mut changes, MAX_PER_COMMAND) => if count == 0 { return },
         }
         let changes = std::mem::take(&mut changes);
         let command = Command::ChangeIsr {
-            node: state.node_id(),
+            node: replication.node.node_id(),
             changes: changes.clone(),
         };
         let answer = tokio::select! {
             biased;
-            () = state.stopping.cancelled() => return,
-            answer = decide(&state, command) => answer,
+            () = replication.node.stopping.cancelled() => return,
+            answer = decide(&replication.cluster, command) => answer,
         };
         let refused = match answer {
             Answer::IsrChanged { refused } => refused,
@@ -46,17 +49,17 @@ pub(super) async fn propose(state: Arc<HostState>, mut proposals: UnboundedRecei
         let refused = refused.into_iter().filter_map(|at| changes.get(at));
         for proposal in refused {
             tracing::debug!(?proposal, "a change of the ISR was refused");
-            let image = state.image();
+            let image = replication.cluster.image();
             let topic = image.topic_by_id(proposal.topic);
             let now = topic.and_then(|topic| topic.partition(proposal.partition));
-            let hosted = state.partitions.topic_by_id(proposal.topic);
+            let hosted = replication.partitions.topic_by_id(proposal.topic);
             let hosted = hosted
                 .as_ref()
                 .and_then(|it| it.partition(proposal.partition));
             if let Some(partition) = hosted {
-                let serves = |node, epoch| state.serves(node, epoch);
+                let serves = |node, epoch| replication.cluster.serves(node, epoch);
                 let next = partition.refused(now, &proposal.change, serves);
-                state.replication.carry_out(partition, next);
+                replication.carry_out(partition, next);
             }
         }
     }
@@ -64,9 +67,9 @@ pub(super) async fn propose(state: Arc<HostState>, mut proposals: UnboundedRecei
 
 /// Sends a command to the controller until it is decided. When this returns, this node has the metadata that the
 /// answer is based on.
-async fn decide(state: &HostState, command: Command) -> Answer {
+async fn decide(cluster: &Cluster, command: Command) -> Answer {
     loop {
-        match state.cluster.submit(command.clone()).await {
+        match cluster.submit(command.clone()).await {
             Ok(answer) => return answer,
             Err(error) => {
                 tracing::warn!(event = "isr_not_decided", %error, "the controller has not decided on a change of in-sync replicas: this node asks again");
@@ -77,27 +80,30 @@ async fn decide(state: &HostState, command: Command) -> Answer {
 }
 
 /// Has other replicas take over partitions that this node cannot write any more.
-pub(super) async fn give_up(state: Arc<HostState>, mut broken: UnboundedReceiver<Arc<Partition>>) {
+pub(super) async fn give_up(
+    replication: Arc<Replication>,
+    mut broken: UnboundedReceiver<Arc<Partition>>,
+) {
     let mut partitions = Vec::new();
     loop {
         tokio::select! {
             biased;
-            () = state.stopping.cancelled() => return,
+            () = replication.node.stopping.cancelled() => return,
             count = broken.recv_many(&mut partitions, MAX_PER_COMMAND) => if count == 0 { return },
         }
         for partition in &partitions {
             // In case no other replica can lead for now.
-            state.replication.check_later(partition);
+            replication.check_later(partition);
             tracing::warn!(event = "replica_given_up", topic = %partition.topic, partition = partition.index, reason = partition.offline_reason().unwrap_or_else(|| "flushes take too long".to_owned()), "this node cannot write to its replica of a partition: other replicas take over");
         }
         let command = Command::GiveUp {
-            node: state.node_id(),
+            node: replication.node.node_id(),
             partitions: partitions.drain(..).map(|one| one.key()).collect(),
         };
         tokio::select! {
             biased;
-            () = state.stopping.cancelled() => return,
-            _ = decide(&state, command) => {}
+            () = replication.node.stopping.cancelled() => return,
+            _ = decide(&replication.cluster, command) => {}
         }
     }
 }
@@ -105,7 +111,7 @@ pub(super) async fn give_up(state: Arc<HostState>, mut broken: UnboundedReceiver
 /// Checks partitions some time after an append: followers that lack its records by then leave the ISR. Their
 /// partitions go to `overdue`, because they may have to stay.
 pub(super) async fn expire(
-    state: Arc<HostState>,
+    replication: Arc<Replication>,
     mut uncommitted: UnboundedReceiver<Uncommitted>,
     overdue: UnboundedSender<Overdue>,
 ) {
@@ -116,10 +122,11 @@ pub(super) async fn expire(
             since,
         }) = uncommitted.recv().await
         {
-            let lag = state.settings().server.replica_lag_time_max_ms;
+            let lag = replication.node.settings().server.replica_lag_time_max_ms;
             tokio::time::sleep_until(since + Duration::from_millis(lag)).await;
-            let next = partition.expire_followers(end, |node, epoch| state.serves(node, epoch));
-            state.replication.carry_out(&partition, next);
+            let next = partition
+                .expire_followers(end, |node, epoch| replication.cluster.serves(node, epoch));
+            replication.carry_out(&partition, next);
             if let Some(late) = Overdue::of(partition, end) {
                 // The receiver ends with the server.
                 let _ = overdue.send(late);
@@ -128,7 +135,7 @@ pub(super) async fn expire(
     };
     tokio::select! {
         biased;
-        () = state.stopping.cancelled() => {}
+        () = replication.node.stopping.cancelled() => {}
         () = next => {}
     }
 }

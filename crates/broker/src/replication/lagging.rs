@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::cluster::PeerRequest;
 use crate::cluster::health::{Lagging, LaggingPartition};
-use crate::host::HostState;
+use crate::cluster::{Cluster, PeerRequest};
 use crate::partitions::{Partition, PartitionKey};
 
 /// Pause before each announcement. Followers that may leave the ISR have left it by then.
@@ -58,29 +57,29 @@ impl Overdue {
 }
 
 /// Announces lagging followers until the server stops.
-pub(super) async fn run(state: Arc<HostState>, mut overdue: UnboundedReceiver<Overdue>) {
+pub(super) async fn run(cluster: Arc<Cluster>, mut overdue: UnboundedReceiver<Overdue>) {
     let announcing = async {
         while let Some(first) = overdue.recv().await {
-            announce(&state, first, &mut overdue).await;
+            announce(&cluster, first, &mut overdue).await;
         }
     };
     tokio::select! {
         biased;
-        () = state.stopping.cancelled() => {}
+        () = cluster.stopping.cancelled() => {}
         () = announcing => {}
     }
 }
 
 /// Announces the lagging followers of `first` and of later partitions, until there are none.
-async fn announce(state: &HostState, first: Overdue, later: &mut UnboundedReceiver<Overdue>) {
+async fn announce(cluster: &Cluster, first: Overdue, later: &mut UnboundedReceiver<Overdue>) {
     let mut watched = BTreeMap::<PartitionKey, _>::from([(first.partition.key(), first)]);
-    let (cluster, mut has_announced) = (&state.cluster, false);
+    let mut has_announced = false;
     while !watched.is_empty() {
         tokio::time::sleep(PAUSE).await;
         while let Ok(next) = later.try_recv() {
             watched.insert(next.partition.key(), next);
         }
-        let (image, mut partitions) = (state.image(), Vec::new());
+        let (image, mut partitions) = (cluster.image(), Vec::new());
         watched.retain(|_, overdue| {
             let lagging = overdue.lagging(|node| cluster.is_there(&image, node));
             let still_lags = lagging.is_some();
@@ -92,7 +91,7 @@ async fn announce(state: &HostState, first: Overdue, later: &mut UnboundedReceiv
         }
         has_announced = true;
         let lagging = Lagging {
-            leader: state.node_id(),
+            leader: cluster.identity.node_id,
             partitions,
         };
         cluster.note_lagging(lagging.clone());

@@ -11,7 +11,6 @@
 //! * `fetcher`: one task for each leader fetches everything that this node copies from it; `copy` applies the answers
 //!   to the logs.
 //! * `upstream`: the tasks for one leader.
-//! * `replacement`: replaces damaged replicas.
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
 //! * `lagging`: announces the followers that lag and must stay in the ISR.
 //! * `throttled`: the replicas to which the throttles apply.
@@ -26,7 +25,6 @@ mod copy;
 mod fetcher;
 mod isr;
 mod lagging;
-mod replacement;
 mod throttled;
 mod upstream;
 
@@ -35,13 +33,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_replication::NodeId;
+use dlog_storage::Journal;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
-use crate::cluster::{self, IsrProposal, Report};
-use crate::host::HostState;
+use crate::cluster::{self, Cluster, IsrProposal, Report};
+use crate::compaction::Compaction;
+use crate::node::NodeState;
 use crate::partitions::{
-    FetchNotice, NextStep, Partition, PartitionAlerts, PartitionKey, Uncommitted, Upstream,
+    FetchNotice, NextStep, Partition, PartitionKey, Partitions, Uncommitted, Upstream,
 };
 use crate::throttle::Throttle;
 pub(crate) use compacted::Compacted;
@@ -52,8 +52,13 @@ use throttled::ThrottledReplicas;
 const MAX_THROTTLE_WAIT: Duration = Duration::from_secs(1);
 
 /// The state of replication on this node.
-#[derive(Debug)]
 pub struct Replication {
+    node: Arc<NodeState>,
+    cluster: Arc<Cluster>,
+    partitions: Arc<Partitions>,
+    journal: Arc<Journal>,
+    /// Compaction slows down while records are copied.
+    compaction: Arc<Compaction>,
     /// The links to the leaders of partitions that this node copies.
     upstreams: Mutex<BTreeMap<NodeId, Arc<Upstream>>>,
     proposals: UnboundedSender<IsrProposal>,
@@ -67,24 +72,22 @@ pub struct Replication {
     throttled: ThrottledReplicas,
 }
 
-/// The receivers of the tasks that follow up on reports of partitions.
-#[derive(Debug)]
-pub(crate) struct AlertReceivers {
-    proposals: UnboundedReceiver<IsrProposal>,
-    uncommitted: UnboundedReceiver<Uncommitted>,
-    broken: UnboundedReceiver<Arc<Partition>>,
-    damaged: UnboundedReceiver<Arc<Partition>>,
-}
-
 impl Replication {
-    /// Creates the state, in which nothing is copied yet. Also returns the channels on which partitions report
-    /// problems, and their receivers for [`start`].
-    pub(crate) fn new() -> (Self, PartitionAlerts, AlertReceivers) {
+    /// Creates the state, in which nothing is copied yet. Also returns the receiver of proposals for [`start`].
+    pub(crate) fn new(
+        node: Arc<NodeState>,
+        cluster: Arc<Cluster>,
+        partitions: Arc<Partitions>,
+        journal: Arc<Journal>,
+        compaction: Arc<Compaction>,
+    ) -> (Self, UnboundedReceiver<IsrProposal>) {
         let (proposals, proposed) = mpsc::unbounded_channel();
-        let (uncommitted, overdue) = mpsc::unbounded_channel();
-        let (broken, given_up) = mpsc::unbounded_channel();
-        let (damaged, damaged_receiver) = mpsc::unbounded_channel();
         let replication = Self {
+            node,
+            cluster,
+            partitions,
+            journal,
+            compaction,
             upstreams: Mutex::default(),
             proposals,
             sessions: Mutex::default(),
@@ -93,26 +96,15 @@ impl Replication {
             copied: Mutex::default(),
             throttled: ThrottledReplicas::default(),
         };
-        let receivers = AlertReceivers {
-            proposals: proposed,
-            uncommitted: overdue,
-            broken: given_up,
-            damaged: damaged_receiver,
-        };
-        let alerts = PartitionAlerts {
-            uncommitted,
-            broken,
-            damaged,
-        };
-        (replication, alerts, receivers)
+        (replication, proposed)
     }
 
     /// The link to a leader. The first call starts its tasks.
-    pub(crate) fn upstream(&self, state: &Arc<HostState>, leader: NodeId) -> Arc<Upstream> {
+    pub(crate) fn upstream(self: &Arc<Self>, leader: NodeId) -> Arc<Upstream> {
         let mut upstreams = self.upstreams.lock();
         let known = upstreams.entry(leader);
         known
-            .or_insert_with(|| upstream::start(state, leader))
+            .or_insert_with(|| upstream::start(self, leader))
             .clone()
     }
 
@@ -133,12 +125,11 @@ impl Replication {
     /// next transfer. Bytes of a partition without a throttle do not count.
     pub(crate) fn transferred(
         &self,
-        state: &HostState,
         side: Side,
         partition: PartitionKey,
         bytes: usize,
     ) -> Duration {
-        let upkeep = &state.settings().upkeep;
+        let upkeep = &self.node.settings().upkeep;
         let (throttle, rate) = match side {
             Side::Leader => (&self.sent, upkeep.leader_replication_throttled_rate),
             Side::Follower => (&self.copied, upkeep.follower_replication_throttled_rate),
@@ -148,11 +139,11 @@ impl Replication {
         if is_limited
             && !self
                 .throttled
-                .contains(&state.image(), state.node_id(), side, partition)
+                .contains(&self.cluster.image(), self.node.node_id(), side, partition)
         {
             return Duration::ZERO;
         }
-        spend(throttle, state, bytes, rate)
+        spend(throttle, &self.node, bytes, rate)
     }
 
     /// Carries out the actions that the leader of a partition requests.
@@ -176,57 +167,62 @@ impl Replication {
     }
 
     /// Checks the waiting partitions, since brokers came, went, or serve again.
-    pub(crate) fn brokers_changed(&self, state: &Arc<HostState>) {
+    pub(crate) fn brokers_changed(&self) {
         let keys = std::mem::take(&mut *self.awaiting_brokers.lock());
         for (topic, index) in keys {
-            let topic = state.partitions.topic_by_id(topic);
+            let topic = self.partitions.topic_by_id(topic);
             if let Some(partition) = topic.as_ref().and_then(|topic| topic.partition(index)) {
-                let next =
-                    partition.check_after_broker_change(|node, epoch| state.serves(node, epoch));
+                let next = partition
+                    .check_after_broker_change(|node, epoch| self.cluster.serves(node, epoch));
                 self.carry_out(partition, next);
             }
         }
     }
 }
 
-fn spend(throttle: &Mutex<Throttle>, state: &HostState, bytes: usize, rate: i64) -> Duration {
-    let now_ns = state.monotonic_ms() as u64 * 1_000_000;
+fn spend(throttle: &Mutex<Throttle>, node: &NodeState, bytes: usize, rate: i64) -> Duration {
+    let now_ns = node.monotonic_ms() as u64 * 1_000_000;
     let wait_ns = throttle.lock().spent(now_ns, bytes as u64, rate as f64);
     Duration::from_nanos(wait_ns).min(MAX_THROTTLE_WAIT)
 }
 
-/// Starts the tasks that change in-sync replicas and replace damaged ones. They run until the server stops.
-pub(crate) fn start(state: &Arc<HostState>, receivers: AlertReceivers) {
-    let runtime = &state.runtime;
-    runtime.spawn(isr::propose(state.clone(), receivers.proposals));
+/// Starts the tasks that change in-sync replicas. They run until the server stops.
+pub(crate) fn start(
+    replication: &Arc<Replication>,
+    proposals: UnboundedReceiver<IsrProposal>,
+    uncommitted: UnboundedReceiver<Uncommitted>,
+    broken: UnboundedReceiver<Arc<Partition>>,
+) {
+    let Replication { node, cluster, .. } = &**replication;
+    let runtime = &node.runtime;
+    runtime.spawn(isr::propose(replication.clone(), proposals));
     let (overdue, to_announce) = mpsc::unbounded_channel();
-    runtime.spawn(isr::expire(state.clone(), receivers.uncommitted, overdue));
-    runtime.spawn(lagging::run(state.clone(), to_announce));
-    runtime.spawn(isr::give_up(state.clone(), receivers.broken));
-    runtime.spawn(replacement::begin(state.clone(), receivers.damaged));
+    runtime.spawn(isr::expire(replication.clone(), uncommitted, overdue));
+    runtime.spawn(lagging::run(cluster.clone(), to_announce));
+    runtime.spawn(isr::give_up(replication.clone(), broken));
 }
 
 /// Handles the progress report of a follower.
-pub(crate) fn handle_report(state: &Arc<HostState>, report: &Report) {
-    if state.cluster.links.has_ended()
-        && let Some(address) = cluster::address_in(&state.image(), report.node)
+pub(crate) fn handle_report(replication: &Replication, report: &Report) {
+    if replication.cluster.links.has_ended()
+        && let Some(address) = cluster::address_in(&replication.cluster.image(), report.node)
     {
         // The node is back.
-        state.cluster.links.note_refused(&address, false);
+        replication.cluster.links.note_refused(&address, false);
     }
     for held in &report.held {
-        let topic = state.partitions.topic_by_id(held.topic);
+        let topic = replication.partitions.topic_by_id(held.topic);
         let partition = topic
             .as_ref()
             .and_then(|topic| topic.partition(held.partition));
         // Otherwise it was moved or deleted. The follower learns that from the metadata, too.
         if let Some(partition) = partition {
-            let serves = |node, epoch| state.serves(node, epoch);
+            let serves = |node, epoch| replication.cluster.serves(node, epoch);
             let next = partition.reported(report.node, report.registered, held, serves);
-            state.replication.carry_out(partition, next);
+            replication.carry_out(partition, next);
         }
     }
     if report.answer_now {
-        state.replication.answer_fetch(report.node);
+        replication.answer_fetch(report.node);
     }
 }

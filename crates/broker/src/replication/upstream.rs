@@ -10,9 +10,9 @@ use std::time::Duration;
 use dlog_replication::NodeId;
 use tokio::sync::mpsc::UnboundedReceiver;
 
+use super::Replication;
 use super::fetcher::Fetcher;
-use crate::cluster::{self, Held, Report};
-use crate::host::HostState;
+use crate::cluster::{self, Cluster, Held, Report};
 use crate::partitions::{ReporterMessage, Upstream};
 
 /// Largest number of partitions in one report.
@@ -23,18 +23,21 @@ const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(20);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts the tasks that copy partitions from a leader and report to it.
-pub(super) fn start(state: &Arc<HostState>, node: NodeId) -> Arc<Upstream> {
+pub(super) fn start(replication: &Arc<Replication>, node: NodeId) -> Arc<Upstream> {
     let (upstream, orders, reports) = Upstream::new(node);
     let upstream = Arc::new(upstream);
-    let fetcher = Fetcher::new(state.clone(), upstream.clone());
-    state.runtime.spawn(fetcher.run(orders));
-    state.runtime.spawn(report(state.clone(), node, reports));
+    let fetcher = Fetcher::new(replication.clone(), upstream.clone());
+    replication.node.runtime.spawn(fetcher.run(orders));
+    replication
+        .node
+        .runtime
+        .spawn(report(replication.clone(), node, reports));
     upstream
 }
 
 /// Reports the progress of this node to a leader, all changed partitions at a time.
 async fn report(
-    state: Arc<HostState>,
+    replication: Arc<Replication>,
     leader: NodeId,
     mut messages: UnboundedReceiver<ReporterMessage>,
 ) {
@@ -42,7 +45,7 @@ async fn report(
     loop {
         tokio::select! {
             biased;
-            () = state.stopping.cancelled() => return,
+            () = replication.node.stopping.cancelled() => return,
             count = messages.recv_many(&mut received, MAX_PARTITIONS_PER_REPORT) => if count == 0 { return },
         }
         let mut partitions = Vec::with_capacity(received.len());
@@ -62,8 +65,8 @@ async fn report(
         }
         let sent = tokio::select! {
             biased;
-            () = state.stopping.cancelled() => return,
-            sent = send_report(&state, leader, held, answer_now) => sent,
+            () = replication.node.stopping.cancelled() => return,
+            sent = send_report(&replication.cluster, leader, held, answer_now) => sent,
         };
         match sent {
             Ok(()) => pause = FIRST_RETRY_PAUSE,
@@ -75,7 +78,7 @@ async fn report(
                 partitions.iter().for_each(|partition| partition.report());
                 if answer_now {
                     // Otherwise the next fetch, which has new partitions, waits for the end of this one.
-                    state.replication.upstream(&state, leader).answer_fetch();
+                    replication.upstream(leader).answer_fetch();
                 }
             }
         }
@@ -83,19 +86,19 @@ async fn report(
 }
 
 async fn send_report(
-    state: &HostState,
+    cluster: &Cluster,
     leader: NodeId,
     held: Vec<Held>,
     answer_now: bool,
 ) -> io::Result<()> {
-    let node = state.node_id();
+    let node = cluster.identity.node_id;
     let report = Report {
         node,
-        registered: state.image().broker(node).map_or(0, |own| own.epoch),
+        registered: cluster.image().broker(node).map_or(0, |own| own.epoch),
         held,
         answer_now,
     };
-    cluster::report(&state.cluster, leader, report).await
+    cluster::report(cluster, leader, report).await
 }
 
 #[cfg(test)]
@@ -135,7 +138,7 @@ mod tests {
             Ok::<_, std::convert::Infallible>((records, ()))
         });
         registered.await.unwrap();
-        state.replication.upstream(&state, 2).answer_fetch();
+        state.replication.upstream(2).answer_fetch();
         for _ in 0..2 {
             // The first connection ends without an answer.
             let (mut report, _) = timeout(Duration::from_secs(20), leader.accept())

@@ -4,7 +4,6 @@
 //! the name is free at once. After `file.delete.delay.ms` they are removed. Last, the metadata forget the topic. *Until
 //! then they keep it, so that the next start continues the deletion after a crash at any moment.*
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,75 +12,16 @@ use std::time::Duration;
 use dlog_metadata::TopicImage;
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_storage::disk::Disk;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster::Command;
+use crate::deletions::Leftover;
 use crate::host::HostState;
 use crate::node::UpkeepWork;
 use crate::partitions::folders::{self, Owner, deleted_name, folder_name};
 
 /// Number of folders that are removed before other work gets its turn.
 const FOLDERS_AT_ONCE: usize = 32;
-
-/// Folders that wait to be removed.
-#[derive(Clone, Debug)]
-enum Leftover {
-    /// The folders of a topic, from this partition on.
-    Topic(Arc<TopicImage>, usize),
-    /// A folder that the metadata do not remember.
-    Folder(PathBuf),
-}
-
-/// All folders that wait to be removed, by the time of their removal.
-#[derive(Debug, Default)]
-pub struct Deletions(Mutex<Waiting>);
-
-#[derive(Debug, Default)]
-struct Waiting {
-    /// The number keeps equal times apart.
-    due: BTreeMap<(Instant, u64), Leftover>,
-    count: u64,
-}
-
-impl Deletions {
-    fn add(&self, at: Instant, leftover: Leftover) {
-        let mut waiting = self.0.lock();
-        let same = |other: &Leftover| match (other, &leftover) {
-            (Leftover::Topic(one, _), Leftover::Topic(other, _)) => one.id == other.id,
-            _ => false,
-        };
-        if waiting.due.values().any(same) {
-            return;
-        }
-        waiting.count += 1;
-        let key = (at, waiting.count);
-        waiting.due.insert(key, leftover);
-    }
-
-    /// The time when the next folder is removed.
-    pub fn next_due(&self) -> Option<Instant> {
-        let waiting = self.0.lock();
-        waiting.due.first_key_value().map(|((at, _), _)| *at)
-    }
-
-    /// Makes the removal of all waiting folders due now: the disk needs the space.
-    pub fn hurry(&self) {
-        let now = Instant::now();
-        let mut waiting = self.0.lock();
-        let due = std::mem::take(&mut waiting.due);
-        let hurried = due
-            .into_iter()
-            .map(|((at, n), left)| ((at.min(now), n), left));
-        waiting.due = hurried.collect();
-    }
-
-    fn take_due(&self) -> Option<Leftover> {
-        let mut waiting = self.0.lock();
-        let first = waiting.due.first_entry()?;
-        (first.key().0 <= Instant::now()).then(|| first.remove())
-    }
-}
 
 /// Renames the folders of a topic whose deletion is durable, and plans their removal.
 pub fn retire_topic(state: &HostState, topic: &Arc<TopicImage>) {

@@ -12,11 +12,12 @@ use std::time::Duration;
 use dlog_storage::{Log, StorageError, Threads};
 use tokio::time::Instant;
 
+pub use crate::deletions::Deletions;
 use crate::guard::{self, Level};
 use crate::host::HostState;
 use crate::node::UpkeepWork;
 use crate::partitions::{Partition, PeriodicTask};
-pub use deletion::{Deletions, retire_topic};
+pub use deletion::retire_topic;
 pub(crate) use deletion::{go_on as go_on_deleting, remove_later, retire_partition};
 use reopening::retry_unopened;
 

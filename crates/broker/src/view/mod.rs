@@ -14,32 +14,29 @@ mod group;
 mod history;
 mod keys;
 mod questions;
+pub(crate) mod shared;
 mod timeline;
 mod transactions;
 mod why;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_view::events::EventLog;
 use dlog_view::figures::Figures;
-use dlog_view::history::History;
-use dlog_view::why::Watches;
-use dlog_view::{Contact, Facts, Readings, Snapshot};
+use dlog_view::{Contact, Facts, Snapshot};
 use futures_util::future::join_all;
-use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{PeerAnswer, PeerRequest, Purpose};
 use crate::internal_topics::is_internal;
-use crate::metrics::Watched;
 use crate::observe::status;
 use crate::state::BrokerState;
 pub use events::events;
 pub(crate) use figures::figures_here;
 pub use history::history;
 pub(crate) use questions::answer;
+pub use shared::View;
+use shared::{Answers, MAX_ROUND_AGE, Published};
 pub use timeline::offsets_at;
 pub use transactions::transactions;
 pub(crate) use why::explain;
@@ -55,67 +52,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Shortest time between two snapshots.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(50);
-
-/// A snapshot whose last round is older was made before a time without requests.
-const MAX_ROUND_AGE: Duration = Duration::from_secs(15);
-
-/// How long the first request waits for the first round.
-const FIRST_ROUND_WAIT: Duration = Duration::from_millis(150);
-
-/// The last snapshot, and the answers that the next one is made of.
-#[derive(Debug, Default)]
-pub struct View {
-    watched: Watched,
-    answers: watch::Sender<Answers>,
-    published: watch::Sender<Option<Published>>,
-    /// The time of this node's first figures, by both clocks.
-    started: OnceLock<(Instant, i64)>,
-    /// Notes the questions for this node's figures.
-    asked: Watched,
-    history: Mutex<History>,
-    events: Arc<Mutex<EventLog>>,
-    watches: Mutex<Watches>,
-    explanations: why::Places,
-}
-
-#[derive(Clone, Debug, Default)]
-struct Answers {
-    readings: Readings,
-    /// Whether the majority of the voters failed to answer in the last round.
-    has_lost_majority: bool,
-    /// When all nodes had answered or timed out for the last time.
-    round_ended: Option<Instant>,
-}
-
-#[derive(Clone, Debug)]
-struct Published {
-    snapshot: Arc<Snapshot>,
-    made: Instant,
-    round_ended: Option<Instant>,
-}
-
-impl View {
-    /// The last snapshot. After a time without requests, this waits for a new one, which may lack figures at first.
-    pub async fn snapshot(&self) -> Arc<Snapshot> {
-        self.watched.note_scrape();
-        let mut published = self.published.subscribe();
-        let is_recent = |at: Instant| at.elapsed() < MAX_ROUND_AGE;
-        let complete = published.wait_for(|it| {
-            it.as_ref()
-                .and_then(|it| it.round_ended)
-                .is_some_and(is_recent)
-        });
-        drop(timeout(FIRST_ROUND_WAIT, complete).await);
-        let recent = published.wait_for(|it| it.as_ref().is_some_and(|it| is_recent(it.made)));
-        // The sender lives as long as `self`.
-        let recent = recent.await.ok().and_then(|it| it.clone());
-        recent.map(|it| it.snapshot).unwrap_or_default()
-    }
-
-    fn started(&self, now_ms: i64) -> (Instant, i64) {
-        *self.started.get_or_init(|| (Instant::now(), now_ms))
-    }
-}
 
 /// Begins to collect events, and starts the task of the snapshot and the history.
 pub(crate) fn start(state: &Arc<BrokerState>) {

@@ -15,7 +15,6 @@ use dlog_view::why::{
     ReportedOffset, hot_partition, why,
 };
 use kafka_protocol::ResponseError;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::group::MAX_PARTITIONS;
@@ -30,21 +29,8 @@ use crate::topics::TopicError;
 /// Time limit of the leaders for the offsets of their partitions.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Limit of explanations in progress on a node.
-const MAX_EXPLANATIONS: usize = 4;
-
 /// How long a further one waits before it is refused.
 const MAX_WAIT: Duration = Duration::from_secs(2);
-
-/// The places for explanations.
-#[derive(Debug)]
-pub(super) struct Places(Semaphore);
-
-impl Default for Places {
-    fn default() -> Self {
-        Self(Semaphore::new(MAX_EXPLANATIONS))
-    }
-}
 
 /// The causes of a group's lag. Those that need rates are found when this node is asked again after some time.
 pub(crate) async fn explain(

@@ -63,7 +63,11 @@ impl NodeSessions {
             stored.or_else(|| self.0.lock().own.expiry_ms(users, public))
         };
         let login = Sessions { cluster_id, users }.check(cookie, expiry_ms, state.now_ms())?;
-        state.accepts_token_of(&login).await.then_some(login)
+        state
+            .tokens
+            .accepts(&state.node, &login)
+            .await
+            .then_some(login)
     }
 }
 

@@ -8,8 +8,8 @@ use dlog_metadata::{BrokerImage, Endpoint};
 use dlog_storage::{AbortedTransaction, SliceBytes};
 use kafka_protocol::ResponseError;
 
-use super::TopicKey;
 use super::read::FetchedPartition;
+use super::wanted::TopicKey;
 use crate::net::reply::{Reply, ReplyPart};
 use crate::replication::Compacted;
 use dlog_protocol::{ProtocolError, RawRequest, put_varint};

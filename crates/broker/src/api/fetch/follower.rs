@@ -6,8 +6,6 @@
 //! A new high watermark is no reason to answer at once: it is sent with the next records or, if there are none, by itself a
 //! little later.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -15,14 +13,14 @@ use dlog_protocol::{ProtocolError, RawRequest};
 use dlog_storage::ReadLimit;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
-use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
-use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{Instant, timeout_at};
 
+use super::follower_sessions::{CopiedPartition, Session};
 use super::read::{FetchedPartition, Target};
 use super::{MAX_WAIT, TopicKey, Wanted, encode, replica_of, take_forgotten, take_wanted};
-use crate::api::Context;
+use crate::context::Context;
 use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
 use crate::partitions::{FetchNotice, Notified, PartitionKey};
@@ -34,88 +32,6 @@ const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(50);
 
 /// Maximum size of an answer in bytes, whatever the follower asks for.
 const MAX_BYTES: usize = 64 << 20;
-
-/// The sessions of followers, by their nodes.
-#[derive(Debug, Default)]
-pub struct FollowerSessions(Mutex<BTreeMap<i32, SessionEntry>>);
-
-#[derive(Debug)]
-struct SessionEntry {
-    id: i32,
-    session: Arc<tokio::sync::Mutex<Session>>,
-}
-
-/// The session of a follower.
-#[derive(Debug)]
-struct Session {
-    node: i32,
-    /// Epoch of the next request.
-    epoch: i32,
-    copied: BTreeMap<PartitionKey, CopiedPartition>,
-    /// The partitions to look at, the one that waits longest first.
-    ready: VecDeque<PartitionKey>,
-    /// The partitions whose records may not all be committed, as far as the follower knows.
-    uncommitted: BTreeSet<PartitionKey>,
-    news: UnboundedReceiver<FetchNotice>,
-    tell: UnboundedSender<FetchNotice>,
-    answer_now: bool,
-}
-
-/// A partition that a follower copies.
-#[derive(Debug)]
-struct CopiedPartition {
-    target: Target,
-    told: Notified,
-    is_ready: bool,
-    /// The throttle of replication allows no more records of the partition until then.
-    throttled_until: Option<Instant>,
-    /// The next answer must contain the partition, even if nothing has changed.
-    must_send: bool,
-    /// The offsets that were sent to the follower last.
-    high_watermark: i64,
-    log_start: i64,
-}
-
-impl FollowerSessions {
-    /// The session of a request, and its id. Epoch 0 begins a new session, which ends an earlier one of the node.
-    fn find(
-        &self,
-        state: &BrokerState,
-        node: i32,
-        (id, epoch): (i32, i32),
-    ) -> Result<(i32, Arc<tokio::sync::Mutex<Session>>), ResponseError> {
-        let mut sessions = self.0.lock();
-        if epoch != 0 {
-            let known = sessions.get(&node).filter(|known| known.id == id);
-            let known = known.ok_or(ResponseError::FetchSessionIdNotFound)?;
-            return Ok((id, known.session.clone()));
-        }
-        if state.image().broker(node).is_none() {
-            return Err(ResponseError::ReplicaNotAvailable);
-        }
-        let (tell, news) = mpsc::unbounded_channel();
-        let random = state.random.uuid().as_u128() as u32;
-        let id = i32::try_from(random >> 1).unwrap_or(1).max(1);
-        let session = Session {
-            node,
-            epoch: 0,
-            copied: BTreeMap::new(),
-            ready: VecDeque::new(),
-            uncommitted: BTreeSet::new(),
-            news,
-            tell: tell.clone(),
-            answer_now: false,
-        };
-        let session = Arc::new(tokio::sync::Mutex::new(session));
-        let known = SessionEntry {
-            id,
-            session: session.clone(),
-        };
-        state.replication.session_begins(node, tell);
-        sessions.insert(node, known);
-        Ok((id, session))
-    }
-}
 
 /// Answers the fetch of a follower.
 pub(super) async fn handle(
@@ -283,7 +199,7 @@ impl Session {
             copied.is_ready = false;
             let is_in_sync = copied.is_in_sync(self.node);
             if !is_in_sync && !copied.must_send {
-                let pause = state.replication.transferred(state, Side::Leader, key, 0);
+                let pause = state.replication.transferred(Side::Leader, key, 0);
                 if !pause.is_zero() {
                     copied.throttle(pause, key, &self.tell);
                     continue;
@@ -305,7 +221,7 @@ impl Session {
             if !is_in_sync {
                 state
                     .replication
-                    .transferred(state, Side::Leader, key, looked.len());
+                    .transferred(Side::Leader, key, looked.len());
             }
             if copied.is_news(&looked) {
                 results.push(looked);

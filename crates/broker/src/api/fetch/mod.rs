@@ -8,86 +8,43 @@
 mod empty;
 mod encode;
 mod follower;
+pub(crate) mod follower_sessions;
 mod nearest;
 mod read;
-mod session;
+pub(crate) mod session;
 mod session_partitions;
+mod wanted;
 
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use tokio::time::Instant;
-use uuid::Uuid;
 
-use super::Context;
-use super::current_leader::{current_leader, endpoints, is_elsewhere};
+use super::current_leader::{current_leader, is_elsewhere};
+use super::metadata::leader_endpoints;
 use crate::access::Rights;
+use crate::context::Context;
 use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
-use crate::partitions::{TopicRef, Waiting};
+use crate::partitions::Waiting;
 use dlog_metadata::{BrokerImage, Endpoint};
 use dlog_protocol::{ProtocolError, RawRequest};
 use dlog_security::acl::{Operation, Resource};
 use dlog_storage::ReadLimit;
-pub use follower::FollowerSessions;
-use kafka_protocol::messages::TopicName;
-use kafka_protocol::protocol::StrBytes;
+pub use follower_sessions::FollowerSessions;
 use nearest::Reader;
 use read::{Evaluation, FetchedPartition, Limits, Target};
 pub use session::FetchSessions;
 use session::{Occasion, Plan};
-
-/// Versions from this one on name topics by id.
-const TOPIC_IDS: i16 = 13;
+pub(super) use wanted::DEBUGGING_REPLICA;
+use wanted::{TOPIC_IDS, TopicKey, Wanted, replica_of};
 
 /// The isolation level `read_committed`: records of open and aborted transactions are left out (KIP-98).
 const READ_COMMITTED: i8 = 1;
 
-/// The replica id of tools that compare replicas, such as `kafka-replica-verification`. Each replica answers for itself. The
-/// tool needs the rights of a consumer, and reads only committed records.
-pub(super) const DEBUGGING_REPLICA: i32 = -2;
-
 /// No fetch waits longer than this, whatever it asks for.
 const MAX_WAIT: Duration = Duration::from_secs(300);
-
-/// How a client names a topic.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum TopicKey {
-    Name(TopicName),
-    Id(Uuid),
-}
-
-impl TopicKey {
-    fn as_ref(&self) -> TopicRef<'_> {
-        match self {
-            Self::Name(name) => TopicRef::Name(name),
-            Self::Id(id) => TopicRef::Id(*id),
-        }
-    }
-
-    /// The name is copied: as a slice it would keep the whole receive buffer with the session.
-    fn new(version: i16, id: Uuid, name: &TopicName) -> Self {
-        if version >= TOPIC_IDS {
-            Self::Id(id)
-        } else {
-            Self::Name(TopicName(StrBytes::from_string(name.to_string())))
-        }
-    }
-}
-
-/// A client's request for one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
-    topic: TopicKey,
-    index: i32,
-    current_leader_epoch: i32,
-    last_fetched_epoch: i32,
-    offset: i64,
-    max_bytes: usize,
-    /// Its number in the client's session.
-    slot: Option<u64>,
-}
 
 /// Answers Fetch.
 ///
@@ -205,16 +162,7 @@ fn name_leaders(ctx: &Context, results: &mut [FetchedPartition]) -> Vec<(BrokerI
         result.current_leader = current_leader(&image, result.topic.as_ref(), result.index);
     }
     let leaders = results.iter().filter_map(|result| result.current_leader);
-    endpoints(ctx, &image, leaders)
-}
-
-/// The node that fetches; negative for clients.
-fn replica_of(request: &FetchRequest, version: i16) -> i32 {
-    if version >= 15 {
-        request.replica_state.replica_id.0
-    } else {
-        request.replica_id.0
-    }
+    leader_endpoints(ctx, &image, leaders)
 }
 
 fn limits(request: &FetchRequest, allowance: Option<usize>) -> Limits {

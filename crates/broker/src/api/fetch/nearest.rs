@@ -7,9 +7,9 @@
 use dlog_replication::NodeId;
 use kafka_protocol::messages::FetchRequest;
 
-use super::{DEBUGGING_REPLICA, replica_of};
+use super::wanted::{DEBUGGING_REPLICA, replica_of};
+use crate::host::HostState;
 use crate::partitions::ServedBy;
-use crate::state::BrokerState;
 
 /// Clients send their rack from this version on.
 const RACKS: i16 = 11;
@@ -24,7 +24,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn of(state: &BrokerState, request: &FetchRequest, version: i16) -> Self {
+    pub(super) fn of(state: &HostState, request: &FetchRequest, version: i16) -> Self {
         if replica_of(request, version) == DEBUGGING_REPLICA {
             return Self {
                 nearer: Vec::new(),

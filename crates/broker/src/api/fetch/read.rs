@@ -9,14 +9,15 @@ use dlog_storage::{
 };
 use kafka_protocol::ResponseError;
 
+use super::empty;
 use super::nearest::Reader;
-use super::{TopicKey, Wanted, empty};
+use super::wanted::{TopicKey, Wanted};
 use crate::api::current_leader::CurrentLeader;
 use crate::error::storage_error_code;
+use crate::host::HostState;
 use crate::net::ConnectionInfo;
 use crate::partitions::{HostedTopic, Partition, ServedBy};
 use crate::replication::Compacted;
-use crate::state::BrokerState;
 
 /// A fetch that begins this many records before the end counts as one of old data, whose index may not be in
 /// memory.
@@ -47,7 +48,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn find(state: &BrokerState, wanted: &Wanted) -> Self {
+    pub(super) fn find(state: &HostState, wanted: &Wanted) -> Self {
         Self::new(
             wanted,
             state.find_partition(wanted.topic.as_ref(), wanted.index),
@@ -91,7 +92,7 @@ impl Target {
 
     /// As `find`, for a follower. The leader may not know yet that the node is a replica. It would ignore the offset that the
     /// follower reports, which is sent only once, so the follower is refused until then.
-    pub(super) fn of_replica(state: &BrokerState, wanted: &Wanted, node: NodeId) -> Self {
+    pub(super) fn of_replica(state: &HostState, wanted: &Wanted, node: NodeId) -> Self {
         let mut target = Self::find(state, wanted);
         let is_replica =
             |partition: &Partition| partition.standing().state.replicas.contains(&node);

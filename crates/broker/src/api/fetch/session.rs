@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::read::{Evaluation, FetchedPartition};
 use super::session_partitions::SessionPartitions;
-use super::{TopicKey, Wanted};
+use super::wanted::{TopicKey, Wanted};
 use crate::partitions::Waiting;
 
 const NO_SESSION: i32 = 0;

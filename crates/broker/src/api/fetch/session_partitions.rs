@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::read::FetchedPartition;
-use super::{TopicKey, Wanted};
+use super::wanted::{TopicKey, Wanted};
 
 /// A partition that a client fetches, and the offsets that were sent to it last.
 #[derive(Debug)]

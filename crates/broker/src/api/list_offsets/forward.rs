@@ -15,7 +15,7 @@ use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionRespons
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};
 
 use super::EARLIEST;
-use crate::api::Context;
+use crate::context::Context;
 use crate::state::BrokerState;
 
 /// Time limit for the answer of a leader. After it the client gets the follower's refusal, and retries.

@@ -30,9 +30,10 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::Context;
-use super::current_leader::{current_leader, endpoints, is_elsewhere};
+use super::current_leader::{current_leader, is_elsewhere};
+use super::metadata::leader_endpoints;
 use crate::access::Traffic;
+use crate::context::Context;
 use crate::error::storage_error_code;
 use crate::guard::Refused;
 use crate::metrics::Waits;
@@ -294,7 +295,7 @@ fn name_leaders(ctx: &Context, response: &mut ProduceResponse) {
             }
         }
     }
-    let endpoints = endpoints(ctx, &image, leaders.into_iter()).into_iter();
+    let endpoints = leader_endpoints(ctx, &image, leaders.into_iter()).into_iter();
     response.node_endpoints = endpoints
         .map(|(broker, endpoint)| {
             NodeEndpoint::default()

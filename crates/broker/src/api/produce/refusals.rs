@@ -6,7 +6,7 @@ use kafka_protocol::messages::ProduceRequest;
 
 use super::{BatchRefusal, named};
 use crate::access::Rights;
-use crate::api::Context;
+use crate::context::Context;
 use crate::internal_topics::is_closed_to;
 use crate::partitions::HostedTopic;
 

@@ -15,7 +15,7 @@ use kafka_protocol::messages::ProduceRequest;
 
 use super::{BatchRefusal, Refusals, named};
 use crate::access::Rights;
-use crate::api::Context;
+use crate::context::Context;
 use crate::transactions::{self, Membership};
 
 /// Clients understand the error TRANSACTION_ABORTABLE from this version on (KIP-890).

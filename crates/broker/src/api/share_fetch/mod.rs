@@ -15,8 +15,8 @@ use dlog_storage::SliceBytes;
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
-use super::Context;
 use super::share_acknowledge::{ReadableTopics, acknowledge, session_key};
+use crate::context::Context;
 use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
 use crate::partitions::{HostedTopic, Partition, TopicRef, Waiting};

@@ -13,10 +13,11 @@ use kafka_protocol::messages::alter_share_group_offsets_response::{
 };
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 
+use crate::api::parts::text;
 use crate::api::permission::check_group;
 use crate::api::share_group_state::code_of;
-use crate::api::{Context, text};
 use crate::cluster::audit::Subject;
+use crate::context::Context;
 use crate::groups::shard_of;
 use crate::share::setup;
 

@@ -11,10 +11,11 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
+use crate::api::parts::{named_once, text};
 use crate::api::permission::check_group;
 use crate::api::share_group_state::code_of;
-use crate::api::{Context, named_once, text};
 use crate::cluster::audit::Subject;
+use crate::context::Context;
 use crate::groups::shard_of;
 use crate::share::setup;
 

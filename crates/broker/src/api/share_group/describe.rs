@@ -13,8 +13,9 @@ use kafka_protocol::messages::{
 
 use crate::access::Rights;
 use crate::api::authorized::{self, NOT_ASKED};
+use crate::api::parts::{named_once, text};
 use crate::api::permission::{check_group, check_topics};
-use crate::api::{Context, named_once, text};
+use crate::context::Context;
 use crate::groups::shard_of;
 
 /// The only assignor of share groups.

@@ -15,8 +15,8 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
 use uuid::Uuid;
 
 use crate::access::Rights;
-use crate::api::Context;
 use crate::api::permission::check_group;
+use crate::context::Context;
 use crate::groups::shard_of;
 use crate::net::reply::Outcome;
 use crate::observe::lag::{self, Position};

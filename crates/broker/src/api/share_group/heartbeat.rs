@@ -11,8 +11,9 @@ use kafka_protocol::messages::share_group_heartbeat_response::{
 };
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
+use crate::api::parts::text;
 use crate::api::permission::{check_group, check_topics};
-use crate::api::{Context, text};
+use crate::context::Context;
 use crate::groups::{Shard, shard_of, share_settings};
 use crate::share::setup;
 

@@ -18,7 +18,7 @@ use crate::reconcile;
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Replaces damaged replicas as soon as that is possible.
-pub(super) async fn begin(state: Arc<HostState>, mut damaged: UnboundedReceiver<Arc<Partition>>) {
+pub(crate) async fn run(state: Arc<HostState>, mut damaged: UnboundedReceiver<Arc<Partition>>) {
     let renewing = async {
         let mut waiting = Vec::new();
         loop {

@@ -1,0 +1,111 @@
+//! The list that `dlog acl denied` prints: the denials of all nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_security::acl::{Acls, Operation, Resource, ResourceType};
+use dlog_security::{AccessSettings, AllowRule, Caller, Decision, decide, decide_any_topic};
+
+use crate::cluster::message::{Denial, DeniedRequests, Times};
+use crate::cluster::{PeerAnswer, PeerRequest};
+use crate::state::BrokerState;
+
+/// Timeout for the answers of other nodes.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The denials of all nodes that answer, without those that the ACLs allow by now.
+pub async fn denied_requests(state: &Arc<BrokerState>) -> DeniedRequests {
+    let others = state
+        .cluster
+        .ask_others(&PeerRequest::Denials, PEER_TIMEOUT);
+    let mut kinds: BTreeMap<_, _> = state.denials.list().into_iter().collect();
+    let mut silent = Vec::new();
+    for (node, answer) in others.await {
+        let Some(PeerAnswer::Denials(denials)) = answer else {
+            silent.push(node);
+            continue;
+        };
+        for (denial, times) in denials {
+            let sum = kinds.entry(denial).or_insert(Times {
+                count: 0,
+                last_ms: times.last_ms,
+            });
+            sum.count += times.count;
+            sum.last_ms = sum.last_ms.max(times.last_ms);
+        }
+    }
+    let (image, settings) = (state.image(), state.settings());
+    kinds.retain(|denial, _| !is_allowed(&image.security().acls, &settings.access, denial));
+    DeniedRequests {
+        kinds: without_needless(kinds),
+        silent,
+    }
+}
+
+/// Whether a request that was denied would be allowed now.
+fn is_allowed(acls: &Acls, settings: &AccessSettings, denial: &Denial) -> bool {
+    let (Ok(principal), Ok(host)) = (denial.principal.parse(), denial.host.parse()) else {
+        return false;
+    };
+    let caller = Caller::new(principal, host);
+    let on = Resource {
+        resource_type: denial.resource_type,
+        name: &denial.resource,
+    };
+    let decision = decide(acls, settings, &caller, denial.operation, on);
+    match denial.operation {
+        Operation::ClusterAction => false,
+        Operation::IdempotentWrite if !decision.is_allowed() => {
+            decide_any_topic(acls, settings, &caller, Operation::Write).is_allowed()
+        }
+        // Some operations are denied in spite of `allow.everyone.if.no.acl.found`.
+        _ => matches!(decision, Decision::Allowed(rule) if rule != AllowRule::NoAclFound),
+    }
+}
+
+/// Leaves out IDEMPOTENT_WRITE of principals that also need WRITE on a topic, which includes it.
+fn without_needless(kinds: BTreeMap<Denial, Times>) -> Vec<(Denial, Times)> {
+    let writes = kinds.keys().filter(|denial| {
+        (denial.operation, denial.resource_type) == (Operation::Write, ResourceType::Topic)
+    });
+    let writers: BTreeSet<_> = writes.map(|denial| denial.principal.clone()).collect();
+    let needed = kinds.into_iter().filter(|(denial, _)| {
+        denial.operation != Operation::IdempotentWrite || !writers.contains(&denial.principal)
+    });
+    needed.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_writer_needs_no_right_to_be_idempotent() {
+        let of = |principal: &str, operation| {
+            let denial = Denial {
+                principal: principal.to_owned(),
+                operation,
+                host: "10.0.0.1".to_owned(),
+                resource_type: ResourceType::Topic,
+                resource: "t".to_owned(),
+            };
+            (
+                denial,
+                Times {
+                    count: 1,
+                    last_ms: 0,
+                },
+            )
+        };
+        let needed = [
+            of("User:a", Operation::Write),
+            of("User:b", Operation::IdempotentWrite),
+        ];
+        let all = needed
+            .iter()
+            .cloned()
+            .chain([of("User:a", Operation::IdempotentWrite)]);
+        assert_eq!(without_needless(all.collect()), needed);
+    }
+}

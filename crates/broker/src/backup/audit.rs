@@ -1,0 +1,38 @@
+//! The lines of the audit log for tasks in the store.
+
+use dlog_backup::topic::Source;
+
+use super::tasks::{StoreResult, StoreTask};
+use crate::cluster::audit::{self, Effect, Subject};
+use crate::request_id;
+use crate::topics::TopicError;
+
+/// Begins the line for a task in the store. Call it in the request, and its result with the outcome of the task. The task outlives
+/// the request, so the line does not depend on a client that waits.
+pub(super) fn of_store_task(
+    task: &StoreTask,
+) -> impl FnOnce(&Result<StoreResult, TopicError>) + use<> {
+    let change = match task {
+        StoreTask::Status | StoreTask::ListBackups | StoreTask::TailEnds => None,
+        StoreTask::Check => Some("checked the store with test objects".to_owned()),
+        StoreTask::CreateBackup(name) => Some(format!("created the backup {name}")),
+        StoreTask::DeleteBackup(name) => Some(format!("deleted the backup {name}")),
+        StoreTask::RestoreTopic(request) => {
+            let source = match &request.source {
+                Source::Backup(name) => format!("the backup {name}"),
+                Source::Lost => "its lost records".to_owned(),
+                _ => "its copies".to_owned(),
+            };
+            let (topic, name) = (&request.topic, &request.new_name);
+            Some(format!(
+                "began to restore the topic {topic} as {name} from {source}"
+            ))
+        }
+    };
+    let caller = request_id::caller();
+    move |outcome| {
+        if let (Some(caller), Some(change), Some(effect)) = (caller, change, Effect::of(outcome)) {
+            audit::log(&caller, Subject::Store, &change, effect);
+        }
+    }
+}

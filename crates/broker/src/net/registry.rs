@@ -1,0 +1,92 @@
+//! The open connections.
+//!
+//! *The totals never fall: the counts of a connection that ends are kept.*
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::ConnectionInfo;
+use super::usage::TransferredBytes;
+use crate::cluster::PEER_LISTENER;
+use crate::config::Protocol;
+
+/// All open connections.
+#[derive(Debug, Default)]
+pub struct Clients(Mutex<ConnectionTable>);
+
+#[derive(Debug, Default)]
+struct ConnectionTable {
+    open: BTreeMap<u64, Arc<ConnectionInfo>>,
+    /// The bytes of connections that have ended.
+    ended: TransferredBytes,
+}
+
+impl Clients {
+    /// A connection begins.
+    pub(super) fn add(&self, connection: &Arc<ConnectionInfo>) {
+        let mut known = self.0.lock();
+        known.open.insert(connection.id, connection.clone());
+    }
+
+    /// A connection has ended.
+    pub(super) fn remove(&self, connection: &ConnectionInfo) {
+        let mut known = self.0.lock();
+        if let Some(ended) = known.open.remove(&connection.id) {
+            let TransferredBytes { received, sent } = ended.meter.transferred();
+            known.ended.received += received;
+            known.ended.sent += sent;
+        }
+    }
+
+    /// The bytes of all connections since the start.
+    pub fn transferred(&self) -> TransferredBytes {
+        let known = self.0.lock();
+        let open = known
+            .open
+            .values()
+            .map(|connection| connection.meter.transferred());
+        open.fold(known.ended, |sum, transferred| TransferredBytes {
+            received: sum.received + transferred.received,
+            sent: sum.sent + transferred.sent,
+        })
+    }
+
+    /// All connections, also those of other nodes.
+    pub(super) fn all(&self) -> Vec<Arc<ConnectionInfo>> {
+        self.0.lock().open.values().cloned().collect()
+    }
+
+    /// The connections of other nodes that speak Kafka's protocol without TLS.
+    fn plaintext_peers(&self) -> Vec<Arc<ConnectionInfo>> {
+        let mut all = self.all();
+        all.retain(|connection| {
+            connection.endpoint.listener == PEER_LISTENER
+                && connection.protocol == Protocol::Plaintext
+        });
+        all
+    }
+
+    /// Number of connections of other nodes that speak Kafka's protocol without TLS.
+    pub(crate) fn count_plaintext_peers(&self) -> usize {
+        self.plaintext_peers().len()
+    }
+
+    /// Ends these connections.
+    pub(crate) fn end_plaintext_peers(&self) {
+        for connection in self.plaintext_peers() {
+            connection.revoke();
+        }
+    }
+
+    /// The connections of clients, not those of other nodes.
+    pub(crate) fn open(&self) -> Vec<Arc<ConnectionInfo>> {
+        let known = self.0.lock();
+        let of_clients = known
+            .open
+            .values()
+            .filter(|connection| connection.endpoint.listener != PEER_LISTENER);
+        of_clients.cloned().collect()
+    }
+}
