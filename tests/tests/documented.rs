@@ -247,8 +247,8 @@ impl Session<'_> {
                 shell.run("dlog topic delete full");
             }
             "dlog cluster verify [TOPIC…]" => shell.run("dlog cluster verify"),
-            "dlog cluster recover --data-dir D --others-are-lost" => {
-                shell.run("dlog cluster recover --data-dir data --others-are-lost");
+            "dlog cluster force-quorum --data-dir D --others-are-lost" => {
+                shell.run("dlog cluster force-quorum --data-dir data --others-are-lost");
             }
             // There is no hanging transaction.
             _ if line.starts_with("dlog transaction abort") => {
@@ -312,7 +312,7 @@ fn documented_commands_work_as_they_stand_there() {
         );
         // Offline tools come after everything that needs a server, and before what changes its folder for good.
         commands.sort_by_key(|line| {
-            let recovers = line.starts_with("dlog cluster recover");
+            let recovers = line.starts_with("dlog cluster force-quorum");
             (recovers, line.starts_with("dlog log "))
         });
         for line in &commands {

@@ -217,7 +217,7 @@ fn a_cluster_restored_from_backups_of_different_times_goes_on_with_the_newest() 
         std::fs::remove_dir_all(&wrong).unwrap();
     }
     let folder = cluster.data_dir(newest).display().to_string();
-    let command = format!("dlog cluster recover --others-are-lost --data-dir {folder}");
+    let command = format!("dlog cluster force-quorum --others-are-lost --data-dir {folder}");
     assert!(refusal.contains(&command), "{refusal}");
     let words = command.split(' ').skip(1);
     must(Command::new(cluster.program()).args(words)).unwrap();

@@ -11,7 +11,7 @@
 //! | `newest` | the newest state of partitions, from manifests and tails |
 //! | [`losses`] | the partitions whose newest state lacks records |
 //! | [`clusters`] | finds the clusters in a store, and deletes one |
-//! | [`recovery`], [`refound`] | the plan of a recovery, and the metadata of the new cluster |
+//! | [`recovery`], [`recovered_metadata`] | the plan of a recovery, and the metadata of the new cluster |
 //! | [`topic`] | the plan for the restore of one topic |
 //! | `transactions` | the transactions that a recovery may have in part |
 //! | [`streams`] | the groups whose local state outlives a recovery |
@@ -30,8 +30,8 @@ mod error;
 pub mod losses;
 mod manifests;
 mod newest;
+pub mod recovered_metadata;
 pub mod recovery;
-pub mod refound;
 pub mod streams;
 pub mod topic;
 mod transactions;
@@ -42,3 +42,7 @@ pub use backups::{BackupList, NewBackup};
 pub use error::{Error, Result};
 pub use manifests::OpenManifest;
 pub use transactions::DoubtfulTransaction;
+
+/// The name of [`recovered_metadata`] in version 0.1.
+#[doc(hidden)]
+pub use recovered_metadata as refound;

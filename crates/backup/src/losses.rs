@@ -14,7 +14,7 @@ use crate::archive::Archive;
 use crate::clusters::Activity;
 use crate::error::{Error, Result};
 use crate::newest::{Manifests, Newest, Stated};
-use crate::refound::{is_left_out, is_recovered};
+use crate::recovered_metadata::{is_left_out, is_recovered};
 
 /// A partition that lacks records.
 #[derive(Clone, Debug, PartialEq, Eq)]

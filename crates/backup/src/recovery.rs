@@ -16,7 +16,7 @@ use crate::clusters::{self, Activity};
 use crate::error::{Error, Result};
 use crate::losses::{Cause, Evidence, Loss, topic_name};
 use crate::newest::{Manifests, Newest};
-use crate::refound::{self, Refounding, TRANSACTION_TOPIC};
+use crate::recovered_metadata::{self, Refounding, TRANSACTION_TOPIC};
 use crate::transactions::{self, DoubtfulTransaction};
 use crate::verify;
 
@@ -169,7 +169,7 @@ impl Recovery {
         partitions.retain(|copy| {
             image
                 .topic_by_id(copy.id.topic)
-                .is_some_and(|topic| refound::is_recovered(&topic.name))
+                .is_some_and(|topic| recovered_metadata::is_recovered(&topic.name))
         });
         let stored = archive.store.folders(&archive.names.topics()).await?;
         let skipped = stored
@@ -329,7 +329,8 @@ impl Recovery {
             keeps_records: request.keeps_records,
             planned,
         };
-        refound::cluster(&self.image, &source).map_err(|error| Error::Refused(error.to_string()))
+        recovered_metadata::cluster(&self.image, &source)
+            .map_err(|error| Error::Refused(error.to_string()))
     }
 
     /// Writes the mark and the plan, and returns the name of the plan. A drill takes its backup as the plan. `None` if the store

@@ -12,7 +12,7 @@ use dlog_storage::record::Batch;
 
 use crate::archive::Archive;
 use crate::error::Result;
-use crate::refound::OFFSETS_TOPIC;
+use crate::recovered_metadata::OFFSETS_TOPIC;
 
 /// The name of the assignor of Kafka Streams, which is the protocol of its groups.
 const PROTOCOL: &str = "stream";

@@ -12,8 +12,8 @@ use crate::clusters;
 use crate::error::{Error, Result};
 use crate::losses::{Cause, Evidence, Loss};
 use crate::newest::Manifests;
+use crate::recovered_metadata::{facts_of, is_left_out};
 use crate::recovery::note_later_use;
-use crate::refound::{facts_of, is_left_out};
 use crate::verify;
 
 /// The state of a topic that an operator asks for.

@@ -26,7 +26,7 @@ pub const ALL: [&str; 3] = [
 ];
 
 /// The topic of the probe's records; see [`crate::observe::probe`].
-pub const PROBE_TOPIC: &str = dlog_backup::refound::PROBE_TOPIC;
+pub const PROBE_TOPIC: &str = dlog_backup::recovered_metadata::PROBE_TOPIC;
 
 /// The client id of the probe.
 pub const PROBE_CLIENT_ID: &str = "dlog-probe";

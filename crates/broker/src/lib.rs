@@ -43,6 +43,7 @@ pub mod coordinator;
 mod deletions;
 pub mod error;
 pub mod expiry_clock;
+pub mod force_quorum;
 pub mod groups;
 pub mod guard;
 pub mod host;
@@ -58,7 +59,6 @@ pub mod partitions;
 pub mod producer_ids;
 mod reconcile;
 pub mod recover;
-pub mod refound;
 pub mod remote;
 mod replacement;
 pub mod replication;
@@ -80,5 +80,8 @@ pub use config::{BrokerConfig, ListenerConfig};
 pub use error::{BrokerError, Result};
 pub use opening::journal::OfflineJournal;
 pub use partitions::folders::folder_of_deleted;
+/// The name of [`recover`] in version 0.1.
+#[doc(hidden)]
+pub use recover as refound;
 pub use settings::Reloaded;
 pub use state::BrokerState;

@@ -1,212 +1,189 @@
-//! Recovers a cluster that lost most of its controllers for good: one remaining node founds a new quorum, with the
-//! metadata that it has.
+//! Founds a new cluster in an empty data folder, from the copies of a lost one. `dlog recover` is the caller.
 //!
-//! Only an operator can decide on this. The lost controllers may have committed changes that this node never received,
-//! and if they return with their old folders, there are two clusters. *The node's partitions are not changed. A replica
-//! that was in sync has all acknowledged records.* A node that stopped in order left the in-sync replicas at that
-//! moment. It still leads partitions whose later in-sync replicas are all lost.
+//! 1. The file `recovery` gets the id of the new cluster.
+//! 2. The store gets the mark that the old cluster was recovered, and the plan.
+//! 3. The folder gets the metadata, in which all partitions wait for their restore.
 //!
-//! Lost nodes that return after all, or that were restored from backups, find out that their quorum was replaced, and
-//! join this node with their logs (`cluster::outdated`).
+//! *An interrupted recovery is repeated with the same folder, and only with that one.* Until step 3 no server starts on the folder.
 
-use std::collections::BTreeSet;
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 
-use dlog_controller::{MetadataState, StoredMetadata, VoterId, elections};
+use dlog_backup::Archive;
+use dlog_backup::recovery::Recovery;
 use dlog_env::Env;
-use dlog_metadata::record::PartitionState;
-use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage};
+use dlog_metadata::configs::broker::BrokerValues;
+use dlog_storage::disk::{self, DirLock, Disk};
 use dlog_storage::lock_dir;
+use serde::{Deserialize, Serialize};
 
+use crate::config::BrokerConfig;
 use crate::error::{BrokerError, Result};
-use crate::{identity, opening};
+// The paths of version 0.1.
+#[doc(hidden)]
+pub use crate::force_quorum::{Recovered, force_quorum as recover, peers};
+use crate::identity::{self, Identity};
+use crate::opening;
 
-/// The remaining node, and the lost ones, as the metadata have them.
-struct Survivor {
-    node: i32,
-    /// The other voters, which are lost.
-    lost: BTreeSet<i32>,
-    /// The metadata before the node reported its stop, if it stopped in order and has not started since.
-    before_stop: Option<Arc<MetadataImage>>,
+/// Name of the file in the data folder.
+const FILE: &str = "recovery";
+
+/// Entries that an empty data folder may have.
+const NO_DATA: [&str; 4] = [".lock", ".reserve", "lost+found", "recovery.tmp"];
+
+/// The content of the file `recovery`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Begun {
+    /// The URL of the store.
+    pub url: String,
+    /// The id of the lost cluster.
+    pub old_cluster: String,
+    /// The id of the new one.
+    pub new_cluster: String,
 }
 
-impl Survivor {
-    /// Whether the node was in sync until it stopped in order, and all later in-sync replicas are lost. Records that
-    /// they acknowledged after the stop are lost with them, and no other node has more records than this one.
-    fn has_newest_records(&self, topic: &TopicImage, now: &PartitionState) -> bool {
-        let index = topic
-            .partitions
-            .iter()
-            .position(|one| std::ptr::eq(one, now));
-        let before = self
-            .before_stop
-            .as_ref()
-            .zip(index)
-            .and_then(|(image, index)| {
-                let topic = image.topic_by_id(topic.id)?;
-                topic.partitions.get(index)
-            });
-        let was_in_sync = before.is_some_and(|before| before.isr.contains(&self.node));
-        was_in_sync && now.replicas.contains(&self.node) && now.isr.is_subset(&self.lost)
+/// A locked data folder that is empty, or has the work of an earlier recovery.
+pub struct RecoveryFolder {
+    env: Env,
+    config: BrokerConfig,
+    begun: Option<Begun>,
+    is_founded: bool,
+    _lock: Box<dyn DirLock>,
+}
+
+fn io(operation: &'static str, path: PathBuf) -> impl FnOnce(std::io::Error) -> BrokerError {
+    move |source| BrokerError::Io {
+        operation,
+        path,
+        source,
     }
 }
 
-/// The records that fence the lost nodes and change the partitions. Where this node is in sync, it has all acknowledged
-/// records, and leads alone.
-fn fence_lost_nodes(image: &MetadataImage, survivor: &Survivor) -> Vec<MetadataRecord> {
-    let own = survivor.node;
-    let others = image.brokers().filter(|broker| broker.node_id != own);
-    let fenced = others.map(|broker| MetadataRecord::BrokerLifeChanged {
-        node_id: broker.node_id,
-        epoch: broker.epoch,
-        life: BrokerLife::Fenced,
-    });
-    let partitions = elections::change_partitions(image, |topic, now| {
-        if survivor.has_newest_records(topic, now) {
-            return now.elect_unclean(|node| node == own);
-        }
-        if !now.isr.contains(&own) {
-            return now.clone();
-        }
-        let others = now.isr.iter().copied().filter(|node| *node != own);
-        others.fold(now.clone(), |state, lost| {
-            state.registered(lost, true, |node| node == own).0
-        })
-    });
-    fenced.chain(partitions).collect()
+fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Begun>> {
+    let path = dir.join(FILE);
+    match disk::read_file(disk, &path, 64 << 10) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        bytes => bytes
+            .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
+            .map(Some)
+            .map_err(io("read", path)),
+    }
 }
 
-/// The result of a recovery: the node, and the partitions of its new quorum.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Recovered {
-    /// The node.
-    pub node_id: i32,
-    /// Number of partitions in which this node is in sync: it has all acknowledged records.
-    pub whole: usize,
-    /// Partitions in which this node was in sync when it was stopped, and only lost nodes were after that.
-    pub until_stop: Vec<String>,
-    /// Partitions that other nodes have, or in which this node was behind. They have no leader until their in-sync
-    /// replicas return, or an operator elects another replica.
-    pub waiting: Vec<String>,
-}
-
-/// The peer addresses of the other nodes in the newest snapshot of a data folder's metadata; none before there is one.
-/// Changes nothing, and the server may run. Blocks on the disk.
-///
-/// # Errors
-/// When the snapshot cannot be read.
-pub fn peers(env: &Env, data_dir: &Path) -> Result<Vec<String>> {
-    let folder = data_dir.join(dlog_controller::FOLDER);
-    let Some(own) = identity::read(&*env.disk, data_dir).filter(|_| folder.is_dir()) else {
-        return Ok(Vec::new());
-    };
-    let image = dlog_controller::newest_snapshot(&env.for_logs(1), &folder)?;
-    let others = image
-        .brokers()
-        .filter(|broker| broker.node_id != own.node_id);
-    Ok(others
-        .filter_map(|broker| crate::cluster::address_in(&image, broker.node_id))
-        .collect())
-}
-
-/// Makes the node of a data folder the only controller of its cluster. The server must not run. Blocks on the disk.
-///
-/// # Errors
-/// When the folder is not that of a controller, is in use, or cannot be read or written. Unless `newer_is_lost`, also when
-/// the node knows of another one with newer metadata.
-pub fn recover(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<Recovered> {
-    let logs = env.for_logs(1);
-    let _lock = lock_dir(&*logs.disk, data_dir)?;
-    let raft = data_dir.join(dlog_controller::FOLDER);
-    let Some(before) = dlog_controller::voter_of(&logs, &raft)? else {
-        return Err(BrokerError::Identity {
-            path: raft,
-            reason: "this data folder has no metadata of a cluster: choose the data folder of a node that ran in the cluster".to_owned(),
-        });
-    };
-    let mut before_stop = None;
-    let look = |state: &MetadataState, records: &[MetadataRecord]| {
-        for record in records {
-            match record {
-                MetadataRecord::BrokerLifeChanged {
-                    node_id,
-                    life: BrokerLife::Stopping,
-                    ..
-                } if *node_id == before.node => before_stop = Some(state.image.clone()),
-                MetadataRecord::BrokerRegistered { node_id, .. } if *node_id == before.node => {
-                    before_stop = None;
-                }
-                _ => {}
-            }
-        }
-    };
-    let stored = StoredMetadata::read(&logs, &raft, before, look)?;
-    let newer = opening::newer_metadata(&*logs.disk, data_dir);
-    if let Some(newer) = newer.filter(|newer| newer.end > stored.end() && !newer_is_lost) {
-        return Err(BrokerError::Split {
+/// Keeps a server from founding an empty cluster in the folder of an interrupted recovery.
+pub(crate) fn check_none_begun(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    match read(disk, dir)? {
+        Some(begun) => Err(BrokerError::Identity {
+            path: dir.join(FILE),
             reason: format!(
-                "node {node} has newer metadata than {dir}. Nothing was changed. Run this command with the data folder of node {node}. Only if that folder is lost for good, add --newer-is-lost: changes and records that only that node has are lost then",
-                node = newer.node,
-                dir = data_dir.display(),
+                "a recovery into this folder was interrupted: run `dlog recover {}` again",
+                begun.url
             ),
-        });
+        }),
+        None => Ok(()),
     }
-    let state = stored.newest;
-    // The node no longer joins the others: they join this one. This comes first, or a crash would leave both.
-    opening::finish_rejoining(&*logs.disk, data_dir)?;
-    let voters = state.membership.membership().voter_ids();
-    let survivor = Survivor {
-        node: before.node,
-        lost: voters
-            .map(|voter| voter.node)
-            .filter(|node| *node != before.node)
-            .collect(),
-        before_stop,
-    };
-    // With a new id, requests of the old quorum are not for this controller, should that quorum return.
-    let voter = VoterId {
-        node: before.node,
-        directory: env.random.uuid(),
-    };
-    let mut image = (*state.image).clone();
-    let address = crate::cluster::address_in(&image, voter.node).unwrap_or_default();
-    if let Some(own) = image.broker(voter.node).cloned() {
-        // Otherwise its next registration would be taken for that of an empty disk.
-        image.apply(&MetadataRecord::BrokerRegistered {
-            node_id: own.node_id,
-            endpoints: own.endpoints,
-            rack: own.rack,
-            directory_id: Some(voter.directory),
-            epoch: image.last_broker_epoch() + 1,
-            reads: own.reads,
-            run: own.run,
-        })?;
-    }
-    for record in fence_lost_nodes(&image, &survivor) {
-        image.apply(&record)?;
-    }
-    dlog_controller::found_quorum(&logs, &raft, voter, &address, &image, Some(&state))?;
-    identity::adopt(&*logs.disk, data_dir, voter)?;
-    let mut recovered = Recovered {
-        node_id: voter.node,
-        whole: 0,
-        until_stop: Vec::new(),
-        waiting: Vec::new(),
-    };
-    for topic in image.topics() {
-        let before = state.image.topic_by_id(topic.id);
-        for (index, now) in topic.partitions.iter().enumerate() {
-            let name = || format!("{}-{index}", topic.name);
-            let before = before.and_then(|topic| topic.partitions.get(index));
-            if !now.isr.contains(&voter.node) {
-                recovered.waiting.push(name());
-            } else if before.is_some_and(|before| before.isr.contains(&voter.node)) {
-                recovered.whole += 1;
-            } else {
-                recovered.until_stop.push(name());
-            }
+}
+
+impl RecoveryFolder {
+    /// Locks the data folder, and creates it if it is missing. Blocks on the disk.
+    ///
+    /// # Errors
+    /// When the settings are not valid, or the folder has other data, is in use or cannot be read.
+    pub fn open(env: &Env, config: &BrokerConfig) -> Result<Self> {
+        opening::check(config)?;
+        let (disk, dir) = (&*env.disk, &config.data_dir);
+        disk.create_dir_all(dir)
+            .map_err(io("create", dir.clone()))?;
+        let lock = lock_dir(disk, dir)?;
+        let begun = read(disk, dir)?;
+        let entries = disk.list(dir).map_err(io("list", dir.clone()))?;
+        if let Some(entry) = entries
+            .iter()
+            .find(|entry| begun.is_none() && !NO_DATA.contains(&&*entry.name))
+        {
+            return Err(BrokerError::Identity {
+                path: dir.clone(),
+                reason: format!(
+                    "a recovery needs an empty data folder, and this one has {}: choose another one with --data-dir. To restore one topic into a running cluster, use `dlog topic restore`",
+                    entry.name
+                ),
+            });
         }
+        if BrokerValues::given(&config.settings)
+            .server
+            .cluster_id
+            .is_some_and(|id| begun.as_ref().is_none_or(|it| it.new_cluster != id))
+        {
+            let reason = "a recovered cluster gets a new id, so that old nodes cannot join it: remove this setting on all nodes".to_owned();
+            return Err(BrokerError::Config {
+                name: "cluster.id",
+                reason,
+            });
+        }
+        let is_founded =
+            dlog_controller::voter_of(&env.for_logs(1), &dir.join(dlog_controller::FOLDER))?
+                .is_some();
+        Ok(Self {
+            env: env.clone(),
+            config: config.clone(),
+            begun,
+            is_founded,
+            _lock: lock,
+        })
     }
-    Ok(recovered)
+
+    /// The recovery that an earlier command has begun in this folder.
+    pub fn begun(&self) -> Option<&Begun> {
+        self.begun.as_ref()
+    }
+
+    /// Whether that recovery has founded its cluster, so that a server can start.
+    pub fn is_founded(&self) -> bool {
+        self.is_founded
+    }
+
+    /// Founds the new cluster, and returns its id. `store_ms` is the time of the store. Blocks on the disk.
+    ///
+    /// # Errors
+    /// When another recovery came first, or the store or the disk fails.
+    pub async fn found(mut self, recovery: Recovery, store_ms: i64) -> Result<String> {
+        let cluster_id = self.note(recovery.archive())?;
+        let (env, dir) = (&self.env, &self.config.data_dir);
+        let image = recovery
+            .begin(&cluster_id, env.random.uuid(), store_ms)
+            .await?;
+        let node_id = BrokerValues::given(&self.config.settings).server.node_id;
+        let identity = Identity {
+            cluster_id,
+            node_id,
+            directory_id: env.random.uuid(),
+        };
+        identity::write(&*env.disk, dir, &identity)?;
+        // The controller records the peer address when the node has registered.
+        opening::found_cluster(
+            &env.for_logs(1),
+            &dir.join(dlog_controller::FOLDER),
+            &identity,
+            "",
+            image,
+        )?;
+        Ok(identity.cluster_id)
+    }
+
+    /// Writes the id of the new cluster into the folder, unless an earlier attempt has chosen one.
+    fn note(&mut self, archive: &Archive) -> Result<String> {
+        let new_cluster = self.begun.take().map_or_else(
+            || identity::kafka_uuid(self.env.random.uuid()),
+            |begun| begun.new_cluster,
+        );
+        let begun = Begun {
+            url: archive.store.url().to_owned(),
+            old_cluster: archive.names.cluster().to_owned(),
+            new_cluster,
+        };
+        let path = self.config.data_dir.join(FILE);
+        let json = serde_json::to_vec(&begun).map_err(std::io::Error::from);
+        json.and_then(|json| disk::replace_file(&*self.env.disk, &path, &json))
+            .map_err(io("write", path))?;
+        Ok(begun.new_cluster)
+    }
 }

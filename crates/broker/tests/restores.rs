@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use dlog_backup::recovered_metadata::OFFSET_GAP;
 use dlog_backup::recovery::{Recovery, Request};
-use dlog_backup::refound::OFFSET_GAP;
 use dlog_backup::topic::Source;
 use dlog_backup::verify::{self, Depth};
 use dlog_backup::{Archive, clusters};
 use dlog_broker::Broker;
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_broker::cluster::Command;
-use dlog_broker::refound::RecoveryFolder;
+use dlog_broker::recover::RecoveryFolder;
 use dlog_objects::{SimFaults, SimObjects, Store};
 use dlog_storage::record::BatchBuilder;
 use dlog_storage::{AppendMode, ReadLimit};

@@ -19,7 +19,7 @@ use anyhow::Context as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser, Subcommand};
 
-use commands::remote;
+use commands::connection;
 use commands::serve::ServeArgs;
 
 /// The version and the commit, from `build.rs`.
@@ -74,7 +74,7 @@ enum Command {
     /// Limit the bytes that clients send and receive.
     Quota(commands::quota::QuotaArgs),
     /// Check, show and verify the copies in object storage.
-    Remote(commands::store::StoreArgs),
+    Remote(commands::remote::StoreArgs),
     /// Make, list, verify, copy and delete backups in object storage.
     Backup(commands::backup::BackupArgs),
     /// Start a new cluster with the data of a lost one, from object storage.
@@ -149,7 +149,7 @@ fn run(command: Option<Command>) -> anyhow::Result<ExitCode> {
         Some(Command::User(arguments)) => return commands::user::run(arguments),
         Some(Command::Acl(arguments)) => return commands::acl::run(arguments),
         Some(Command::Quota(arguments)) => return commands::quota::run(arguments),
-        Some(Command::Remote(arguments)) => return commands::store::run(arguments),
+        Some(Command::Remote(arguments)) => return commands::remote::run(arguments),
         Some(Command::Backup(arguments)) => return commands::backup::run(arguments),
         Some(Command::Recover(arguments)) => return commands::recover::run(&arguments),
         Some(Command::Bench(arguments)) => return commands::bench::run(arguments),
@@ -275,9 +275,9 @@ fn main() -> ExitCode {
     dlog_env::release::set_name(BUILD_NAME);
     match run(parse().command) {
         Ok(code) => code,
-        Err(error) if remote::is_broken_pipe(&error) => ExitCode::SUCCESS,
+        Err(error) if connection::is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            remote::print_error(&error);
+            connection::print_error(&error);
             ExitCode::FAILURE
         }
     }

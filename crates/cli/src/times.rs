@@ -6,7 +6,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 
-use crate::commands::remote::now_ms;
+use crate::commands::connection::now_ms;
 
 /// A duration in ms: `1h`, `7d`, `1h 30m`, `500ms`, `P1D`, or a number of ms. A day has 24 hours.
 pub fn duration_ms(text: &str) -> Result<i64, String> {

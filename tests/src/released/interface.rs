@@ -70,15 +70,25 @@ fn add_flags(program: &Path, words: &[&str], lines: &mut Lines) -> Result<()> {
         let flags = flags.take_while(|word| word.starts_with('-'));
         lines.extend(flags.map(|flag| format!("{name} {flag}")));
     }
-    for line in section("Commands:")
-        .into_iter()
-        .filter(|line| !line.starts_with("   "))
-    {
-        if let Some(command) = line.split_whitespace().next().filter(|it| *it != "help") {
-            add_flags(program, &[words, &[command]].concat(), lines)?;
-        }
+    for command in command_names(&section("Commands:")) {
+        add_flags(program, &[words, &[&command]].concat(), lines)?;
     }
     Ok(())
+}
+
+/// The names and aliases in the list of commands that `-h` prints.
+fn command_names(list: &[&str]) -> Vec<String> {
+    let entries = list.iter().filter(|line| !line.starts_with("   "));
+    let names = entries.filter_map(|line| line.split_whitespace().next());
+    let text = list.join(" ");
+    let aliases = text
+        .split("[alias")
+        .skip(1)
+        .filter_map(|rest| rest.split([':', ']']).nth(1));
+    let all = names.chain(aliases.flat_map(|list| list.split(',')).map(str::trim));
+    all.filter(|name| *name != "help")
+        .map(str::to_owned)
+        .collect()
 }
 
 fn settings(program: &Path) -> Result<Lines> {

@@ -163,7 +163,7 @@ impl Duties<'_> {
             || state
                 .image()
                 .topics()
-                .all(|topic| !dlog_backup::refound::is_recovered(&topic.name))
+                .all(|topic| !dlog_backup::recovered_metadata::is_recovered(&topic.name))
         {
             return Ok(periods.tail_ms);
         }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_backup::refound::is_recovered;
+use dlog_backup::recovered_metadata::is_recovered;
 use dlog_backup::verify::Sizes;
 use dlog_backup::{Archive, Error, NewBackup};
 use dlog_metadata::MetadataImage;

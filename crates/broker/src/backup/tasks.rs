@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_backup::refound::LEADER_EPOCH_GAP;
+use dlog_backup::recovered_metadata::LEADER_EPOCH_GAP;
 use dlog_backup::topic::{self, Source};
 use dlog_backup::{BackupList, Error};
 use dlog_metadata::restore::Restore;

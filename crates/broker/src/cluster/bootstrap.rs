@@ -35,7 +35,7 @@ const FIRST_REPORT: Duration = Duration::from_secs(3);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The way out when a cluster has no controller, for all nodes that wait for one.
-pub(crate) const WAY_OUT: &str = "Start the missing nodes; if they have new addresses, list those in --join. A node without its folder answers, but its data folder is empty or outdated: if its disk is only not mounted, stop the node, mount the disk, and start the node again. Only if the disks of most of these nodes are lost for good, or were restored from backups, stop the node with the newest metadata, run `dlog cluster recover --others-are-lost --data-dir` with its data folder, and start it again";
+pub(crate) const WAY_OUT: &str = "Start the missing nodes; if they have new addresses, list those in --join. A node without its folder answers, but its data folder is empty or outdated: if its disk is only not mounted, stop the node, mount the disk, and start the node again. Only if the disks of most of these nodes are lost for good, or were restored from backups, stop the node with the newest metadata, run `dlog cluster force-quorum --others-are-lost --data-dir` with its data folder, and start it again";
 
 /// A node with an empty data folder that enters a cluster.
 pub(crate) struct Newcomer<'a> {

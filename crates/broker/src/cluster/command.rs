@@ -581,7 +581,7 @@ fn renew_run(image: &MetadataImage, node: i32, epoch: i64, run: Uuid) -> Vec<Met
     // An earlier renewal may arrive late. The ids of a process only grow.
     let is_next = |broker: &&BrokerImage| broker.epoch == epoch && broker.run < Some(run);
     let broker = image.broker(node).filter(is_next);
-    // `dlog cluster recover` takes the last registration for the end of a stop, so one that stops keeps its id.
+    // `dlog cluster force-quorum` takes the last registration for the end of a stop, so one that stops keeps its id.
     let renewed = broker.filter(|broker| broker.life != BrokerLife::Stopping);
     renewed.map_or_else(Vec::new, |broker| renewal::records(broker, run))
 }

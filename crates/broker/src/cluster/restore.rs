@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_backup::refound::restoring_topic;
+use dlog_backup::recovered_metadata::restoring_topic;
 use dlog_metadata::record::RESTORE_VERSION;
 use dlog_metadata::restore::Restore;
 use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage};

@@ -120,7 +120,7 @@ fn find_owner(
         let identity = identify(&image, Some(voter))?;
         return Ok(Owner::Member(identity, Start::Again));
     }
-    crate::refound::check_none_begun(disk, dir)?;
+    crate::recover::check_none_begun(disk, dir)?;
     let old = before_raft::read(logs, dir)?;
     let image = old.unwrap_or_default();
     if image.cluster_id().is_none() {

@@ -163,10 +163,10 @@ pub(super) enum Returned {
 /// The error for nodes that disagree on the metadata, with the steps that an operator has to take.
 pub(super) fn explain(data_dir: &Path, own: i32, split: Split) -> BrokerError {
     let dir = data_dir.display();
-    let recover = "`dlog cluster recover --others-are-lost --data-dir FOLDER` with its data folder, and start it. Then start the others: they join it by themselves, and keep their logs";
+    let recover = "`dlog cluster force-quorum --others-are-lost --data-dir FOLDER` with its data folder, and start it. Then start the others: they join it by themselves, and keep their logs";
     let reason = match split {
         Split::Newest => format!(
-            "most voters were restored from older backups, and this node, {own}, has the newest metadata. Nothing was changed. To continue with these metadata, run `dlog cluster recover --others-are-lost --data-dir {dir}`, and start this node again. The other nodes join it by themselves, and keep their logs"
+            "most voters were restored from older backups, and this node, {own}, has the newest metadata. Nothing was changed. To continue with these metadata, run `dlog cluster force-quorum --others-are-lost --data-dir {dir}`, and start this node again. The other nodes join it by themselves, and keep their logs"
         ),
         Split::Contradiction {
             controller,
@@ -176,7 +176,7 @@ pub(super) fn explain(data_dir: &Path, own: i32, split: Split) -> BrokerError {
             newest = if is_newer { own } else { controller },
         ),
         Split::OldQuorum { controller } => format!(
-            "node {controller} still leads the quorum that this node replaced (dlog cluster recover). Stop the nodes of that quorum, start this node, and then start them again: they join it by themselves, and keep their logs"
+            "node {controller} still leads the quorum that this node replaced (dlog cluster force-quorum). Stop the nodes of that quorum, start this node, and then start them again: they join it by themselves, and keep their logs"
         ),
     };
     BrokerError::Split { reason }

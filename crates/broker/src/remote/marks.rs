@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_backup::refound::PROBE_TOPIC;
+use dlog_backup::recovered_metadata::PROBE_TOPIC;
 use dlog_remote::{Marks, PartitionId};
 use dlog_storage::planted::{Fault, is_planted};
 use futures_util::future::join_all;

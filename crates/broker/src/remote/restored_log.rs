@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dlog_backup::refound::OFFSET_GAP;
+use dlog_backup::recovered_metadata::OFFSET_GAP;
 use dlog_backup::{Archive, Error};
 use dlog_metadata::restore::Restore;
 use dlog_remote::{PartitionCopy, Piece};
@@ -15,8 +15,7 @@ use dlog_storage::record::control::EndTxnMarker;
 use dlog_storage::record::{Batch, BatchBuilder, patch_base_offset_and_epoch, patch_producer_id};
 use dlog_storage::{AppendMode, Log, StorageError};
 
-use super::Failed;
-use super::Remote;
+use super::{Failed, Remote};
 use crate::partitions::Partition;
 
 /// Added to the producer ids of a restored topic. Ids stay distinct through 32,767 restores of restored records.

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use dlog_backup::refound::{PROBE_TOPIC, facts_of};
+use dlog_backup::recovered_metadata::{PROBE_TOPIC, facts_of};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_remote::TopicFacts;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use super::Remote;
 use super::led::Led;
-use super::{Failed, Session, change, periods, retry_ms, sleep_ms};
+use super::{Failed, Remote, Session, change, periods, retry_ms, sleep_ms};
 use crate::partitions::HostedTopic;
 
 /// The definitions of topics, each with the metadata that it was made of.

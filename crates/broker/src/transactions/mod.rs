@@ -31,7 +31,7 @@ pub(crate) use partitions::add_once;
 pub use partitions::{Membership, join};
 
 /// Name of the topic that transactions are kept in.
-pub const STATE_TOPIC: &str = dlog_backup::refound::TRANSACTION_TOPIC;
+pub const STATE_TOPIC: &str = dlog_backup::recovered_metadata::TRANSACTION_TOPIC;
 
 /// Producer ids that a coordinator takes at once.
 const PRODUCER_ID_COUNT: i64 = 20;

@@ -7,7 +7,7 @@ use dlog_backup::recovery::{Recovery, Request};
 use dlog_backup::{Archive, Error};
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_broker::observe::admin::{KEY, Question, Reply};
-use dlog_broker::refound::RecoveryFolder;
+use dlog_broker::recover::RecoveryFolder;
 use dlog_broker::{Broker, BrokerConfig};
 use dlog_env::{Env, Stores};
 use dlog_objects::{Backend, SimFaults, SimObjects, Store};
@@ -113,7 +113,8 @@ impl Bucket {
                         .iter()
                         .find(|copy| copy.id == partition.key().into());
                     let log = partition.log().unwrap();
-                    let is_left_out = !dlog_backup::refound::is_recovered(&partition.topic);
+                    let is_left_out =
+                        !dlog_backup::recovered_metadata::is_recovered(&partition.topic);
                     is_left_out
                         || copy.is_some_and(|copy| {
                             copy.offsets == (log.log_start_offset()..log.high_watermark())

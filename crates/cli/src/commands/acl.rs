@@ -15,7 +15,7 @@ use dlog_security::acl::{AclPrincipal, CLUSTER_NAME, Operation, ResourceType};
 use serde_json::json;
 
 use super::cluster::ask;
-use super::remote::{self, EXIT_CODES, NotFound, RemoteArgs};
+use super::connection::{self, EXIT_CODES, NotFound, RemoteArgs};
 use rules::{RuleArgs, Selection};
 
 use crate::text::{Escaped, write_line};
@@ -111,7 +111,7 @@ fn resource(text: &str) -> Result<(ResourceType, String), String> {
 /// Runs `dlog acl`.
 pub fn run(arguments: AclArgs) -> Result<ExitCode> {
     let AclArgs { remote, command } = arguments;
-    remote::run(async move {
+    connection::run(async move {
         let client = remote.connect().await?;
         match command {
             AclCommand::Add(rules) => {
@@ -175,10 +175,10 @@ async fn remove(
         return Err(NotFound("no ACL fits these options".to_owned()).into());
     }
     selected.iter().try_for_each(|acl| print(remote, acl))?;
-    remote::confirm(&format!("Remove {} ACL(s)?", selected.len()), yes)?;
+    connection::confirm(&format!("Remove {} ACL(s)?", selected.len()), yes)?;
     let fields: Vec<_> = selected.iter().map(ListedAcl::fields).collect();
     let removed = client.remove_acls(&fields).await?;
-    remote::note(&format!("{removed} ACL(s) removed"));
+    connection::note(&format!("{removed} ACL(s) removed"));
     Ok(())
 }
 
@@ -197,7 +197,7 @@ fn print(remote: &RemoteArgs, acl: &ListedAcl) -> Result<()> {
     let kind = name_of(kind, acl.resource_type);
     let pattern = PatternType::from_code(acl.pattern_type);
     if remote.json {
-        return remote::print_json(&json!({
+        return connection::print_json(&json!({
             "principal": acl.principal,
             "permission": permission,
             "operation": operation,
@@ -230,7 +230,9 @@ async fn show_mode(remote: &RemoteArgs, client: &Client) -> Result<()> {
         bail!("unexpected answer");
     };
     if remote.json {
-        return remote::print_json(&json!({ "mode": mode, "users": users, "acls": acls.len() }));
+        return connection::print_json(
+            &json!({ "mode": mode, "users": users, "acls": acls.len() }),
+        );
     }
     writeln!(io::stdout(), "{mode}\n{}", summary(&users, acls.len()))?;
     Ok(())
@@ -263,10 +265,10 @@ async fn change_mode(
         }
         AccessMode::On => "Requests that no ACL allows then fail; dlog acl denied lists them.",
     };
-    remote::confirm(&format!("{effect} Change the mode to {mode}?"), yes)?;
+    connection::confirm(&format!("{effect} Change the mode to {mode}?"), yes)?;
     ask(client, &Question::SetAclMode(mode)).await?;
     match remote.json {
-        true => remote::print_json(&json!({ "mode": mode })),
+        true => connection::print_json(&json!({ "mode": mode })),
         false => Ok(writeln!(io::stdout(), "the mode is {mode}")?),
     }
 }
@@ -283,11 +285,11 @@ async fn check(remote: &RemoteArgs, client: &Client, question: AclCheck) -> Resu
     };
     if remote.json {
         let decision = json!({ "allowed": is_allowed, "rule": rule, "mode": mode });
-        remote::print_json(&decision)?;
+        connection::print_json(&decision)?;
     } else {
         write_line!(io::stdout(), "{rule}")?;
         if mode != AccessMode::On {
-            remote::note(&format!(
+            connection::note(&format!(
                 "the mode is {mode}: requests succeed whatever the ACLs say, until dlog acl mode on"
             ));
         }

@@ -11,9 +11,9 @@ use dlog_objects::{Location, Stores};
 use dlog_remote::{Backup, BackupKind, names};
 use serde_json::{Value, json};
 
-use super::remote::{self, EXIT_CODES, RemoteArgs};
-use super::store::access::{PlaceArgs, Progress, in_cluster, print_table};
-use super::store::{depth, print_verified};
+use super::connection::{self, EXIT_CODES, RemoteArgs};
+use super::remote::access::{PlaceArgs, Progress, in_cluster, print_table};
+use super::remote::{depth, print_verified};
 use crate::times;
 use crate::units::shown_bytes;
 
@@ -89,7 +89,7 @@ pub fn name(text: &str) -> Result<String, names::InvalidName> {
 /// Runs `dlog backup`.
 pub fn run(arguments: BackupArgs) -> Result<ExitCode> {
     let BackupArgs { remote, command } = arguments;
-    remote::run(async move {
+    connection::run(async move {
         match command {
             BackupCommand::Create { name } => {
                 let name = name.unwrap_or_else(|| {
@@ -153,14 +153,14 @@ async fn list(remote: &RemoteArgs, place: &PlaceArgs) -> Result<BackupList> {
 }
 
 async fn delete(remote: &RemoteArgs, place: &PlaceArgs, name: &str, yes: bool) -> Result<()> {
-    remote::confirm(&format!("Delete the backup {name}?"), yes)?;
+    connection::confirm(&format!("Delete the backup {name}?"), yes)?;
     if place.is_own() {
         in_cluster(remote, StoreTask::DeleteBackup(name.to_owned())).await?;
     } else {
         place.archive(remote).await?.delete_backup(name).await?;
     }
     match remote.json {
-        true => remote::print_json(&json!({ "name": name, "result": "deleted" })),
+        true => connection::print_json(&json!({ "name": name, "result": "deleted" })),
         false => Ok(writeln!(io::stdout(), "deleted {name}")?),
     }
 }
@@ -193,14 +193,14 @@ pub(super) fn lack(backup: &Backup) -> Option<String> {
 }
 
 fn print_done(remote: &RemoteArgs, what: &str, backup: &Backup) -> Result<()> {
-    lack(backup).inspect(|lack| remote::note(lack));
+    lack(backup).inspect(|lack| connection::note(lack));
     if !backup.is_atomic {
-        remote::note(
+        connection::note(
             "the backup is not atomic, because a partition had no leader or leaders changed: it may have transactions in part",
         );
     }
     if remote.json {
-        return remote::print_json(&as_json(backup));
+        return connection::print_json(&as_json(backup));
     }
     let until = backup
         .expires_ms
@@ -217,18 +217,18 @@ fn print_done(remote: &RemoteArgs, what: &str, backup: &Backup) -> Result<()> {
 
 fn print_list(remote: &RemoteArgs, list: &BackupList) -> Result<()> {
     for (name, reason) in &list.unusable {
-        remote::note(&format!("the backup {name} cannot be used: {reason}"));
+        connection::note(&format!("the backup {name} cannot be used: {reason}"));
     }
     let lacks = list.backups.iter().filter_map(lack);
-    lacks.for_each(|lack| remote::note(&lack));
+    lacks.for_each(|lack| connection::note(&lack));
     if remote.json {
         return list
             .backups
             .iter()
-            .try_for_each(|backup| remote::print_json(&as_json(backup)));
+            .try_for_each(|backup| connection::print_json(&as_json(backup)));
     }
     if list.backups.is_empty() {
-        remote::note("there is no backup yet: `dlog backup create` makes one");
+        connection::note("there is no backup yet: `dlog backup create` makes one");
         return Ok(());
     }
     let rows = list.backups.iter().map(|backup| {

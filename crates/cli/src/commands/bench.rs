@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-use super::remote::{self, EXIT_CODES, RemoteArgs};
+use super::connection::{self, EXIT_CODES, RemoteArgs};
 use fetch::FetchArgs;
 use group::GroupArgs;
 use load::LoadArgs;
@@ -59,7 +59,7 @@ enum BenchCommand {
 /// Runs `dlog bench`.
 pub fn run(arguments: BenchArgs) -> Result<ExitCode> {
     let BenchArgs { remote, command } = arguments;
-    remote::run(async move {
+    connection::run(async move {
         let report = match command {
             BenchCommand::Produce(load) => produce::run(&remote, load).await?,
             BenchCommand::Fetch(fetch) => fetch::run(&remote, fetch).await?,

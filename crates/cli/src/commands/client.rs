@@ -9,7 +9,7 @@ use dlog_broker::net::clients::{Connected, ConnectedClient};
 use dlog_broker::observe::admin::{Question, Reply};
 
 use super::cluster::ask;
-use super::remote::{self, EXIT_CODES, RemoteArgs};
+use super::connection::{self, EXIT_CODES, RemoteArgs};
 use crate::text::{Escaped, write_line};
 
 /// Options of `dlog client`.
@@ -38,7 +38,7 @@ enum ClientCommand {
 pub fn run(arguments: ClientArgs) -> Result<ExitCode> {
     let ClientArgs { remote, command } = arguments;
     let ClientCommand::List { topic } = command;
-    remote::run(async move {
+    connection::run(async move {
         let client = remote.connect().await?;
         let Reply::Clients(mut connected) = ask(&client, &Question::Clients).await? else {
             bail!("unexpected answer");
@@ -49,17 +49,20 @@ pub fn run(arguments: ClientArgs) -> Result<ExitCode> {
             connected.clients.retain(uses);
         }
         match remote.json {
-            true => connected.clients.iter().try_for_each(remote::print_json)?,
+            true => connected
+                .clients
+                .iter()
+                .try_for_each(connection::print_json)?,
             false => print(&connected)?,
         }
         if connected.others > 0 {
-            remote::note(&format!(
+            connection::note(&format!(
                 "{} more connections are not shown: only the 1,000 busiest of each node are",
                 connected.others
             ));
         }
         for node in &connected.silent {
-            remote::note(&format!("node {node} did not report its connections"));
+            connection::note(&format!("node {node} did not report its connections"));
         }
         Ok(ExitCode::from(u8::from(!connected.silent.is_empty())))
     })

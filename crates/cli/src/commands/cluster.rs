@@ -17,7 +17,7 @@ use dlog_client::Client;
 use dlog_metadata::BrokerLife;
 use kafka_protocol::ResponseError;
 
-use super::remote::{self, EXIT_CODES, NotFound, RemoteArgs, topic_partitions};
+use super::connection::{self, EXIT_CODES, NotFound, RemoteArgs, topic_partitions};
 use crate::text::write_line;
 
 /// Time between two requests for the current state.
@@ -82,16 +82,17 @@ enum ClusterCommand {
     /// Create the files for a cluster with TLS and logins: a certificate authority, certificates and settings for each node, and
     /// the administrator's login for clients.
     Secure(secure::SecureArgs),
-    /// When most controllers are lost for good: make the stopped node with this data folder the only controller of its cluster.
+    /// When most voters are lost for good: make the stopped node with this data folder the only voter of its cluster.
     ///
     /// Start this node before all others. Lost nodes that come back, and nodes restored from backups, detect that they were
     /// replaced, and join this node with their data. Started without this node, they would form a second cluster. Empty nodes
     /// join with --join.
-    Recover {
+    #[command(visible_alias = "recover")]
+    ForceQuorum {
         /// Data folder of the remaining node. If several remain, choose the one that ran last.
         #[arg(long, value_name = "FOLDER", value_parser = crate::paths::parser())]
         data_dir: PathBuf,
-        /// The lost controllers will not come back with their old data folders.
+        /// Confirms that the other voters cannot form a majority again, and that their newer metadata may be lost.
         #[arg(long, required = true)]
         others_are_lost: bool,
         /// Continue although another node is known to have newer metadata: its data folder is lost for good.
@@ -103,24 +104,24 @@ enum ClusterCommand {
 /// Runs `dlog cluster`.
 pub fn run(arguments: ClusterArgs) -> Result<ExitCode> {
     let ClusterArgs { remote, command } = arguments;
-    if let ClusterCommand::Recover {
+    if let ClusterCommand::ForceQuorum {
         data_dir,
         newer_is_lost,
         ..
     } = &command
     {
-        return recover(data_dir, *newer_is_lost);
+        return force_quorum(data_dir, *newer_is_lost);
     }
     if let ClusterCommand::Secure(arguments) = &command {
         return secure::run(arguments);
     }
-    remote::run(async move {
+    connection::run(async move {
         let client = remote.connect().await?;
         match command {
             ClusterCommand::Status => {
                 let status = status(&client).await?;
                 match remote.json {
-                    true => remote::print_json(&status)?,
+                    true => connection::print_json(&status)?,
                     false => print(&status)?,
                 }
                 return Ok(ExitCode::from(u8::from(!status.has_majority)));
@@ -147,11 +148,11 @@ pub fn run(arguments: ClusterArgs) -> Result<ExitCode> {
             ClusterCommand::Elect { topics, unclean } => {
                 let partitions = match topics.is_empty() {
                     true => None,
-                    false => Some(remote::resolve(&client, &topics).await?),
+                    false => Some(connection::resolve(&client, &topics).await?),
                 };
                 let elected = client.elect_leaders(partitions.as_ref(), unclean).await?;
                 match remote.json {
-                    true => remote::print_json(&serde_json::json!({ "elected": elected }))?,
+                    true => connection::print_json(&serde_json::json!({ "elected": elected }))?,
                     false => println!("{elected} partition(s) have another leader"),
                 }
             }
@@ -163,7 +164,7 @@ pub fn run(arguments: ClusterArgs) -> Result<ExitCode> {
                 return verify::run(&remote, &client, options).await;
             }
             // Handled above: they work without a running broker.
-            ClusterCommand::Recover { .. } | ClusterCommand::Secure(_) => {}
+            ClusterCommand::ForceQuorum { .. } | ClusterCommand::Secure(_) => {}
             ClusterCommand::Rebalance => {
                 while matches!(ask(&client, &Question::Rebalance).await?, Reply::GoesOn) {
                     tokio::time::sleep(STATUS_INTERVAL).await;
@@ -175,9 +176,9 @@ pub fn run(arguments: ClusterArgs) -> Result<ExitCode> {
     })
 }
 
-fn recover(data_dir: &Path, newer_is_lost: bool) -> Result<ExitCode> {
+fn force_quorum(data_dir: &Path, newer_is_lost: bool) -> Result<ExitCode> {
     let env = dlog_env::Env::real();
-    let recovered = dlog_broker::recover::recover(&env, data_dir, newer_is_lost)?;
+    let recovered = dlog_broker::force_quorum::force_quorum(&env, data_dir, newer_is_lost)?;
     println!(
         "node {} is the only controller now: start it as before, and then the others",
         recovered.node_id
@@ -213,7 +214,7 @@ fn print_balanced(remote: &RemoteArgs, status: &Status) -> Result<ExitCode> {
     if remote.json {
         let away: Vec<i32> = away.map(|node| node.id).collect();
         let code = ExitCode::from(u8::from(!away.is_empty()));
-        remote::print_json(&serde_json::json!({ "passed_over": away }))?;
+        connection::print_json(&serde_json::json!({ "passed_over": away }))?;
         return Ok(code);
     }
     let away: Vec<_> = away
@@ -248,7 +249,7 @@ pub(super) async fn ask(client: &Client, question: &Question) -> Result<Reply> {
             Err(NotFound(message).into())
         }
         Reply::Refused { code, message } if code == ResponseError::TopicAlreadyExists.code() => {
-            Err(remote::Exists(message).into())
+            Err(connection::Exists(message).into())
         }
         Reply::Refused { code, message }
             if code == ResponseError::ClusterAuthorizationFailed.code() =>
@@ -280,7 +281,7 @@ async fn safe_to_stop(remote: &RemoteArgs, client: &Client, node: i32) -> Result
     if remote.json {
         let answer =
             serde_json::json!({ "node": node, "safe": reasons.is_empty(), "reasons": reasons });
-        remote::print_json(&answer)?;
+        connection::print_json(&answer)?;
     } else if reasons.is_empty() {
         println!("node {node} can be stopped");
     } else {
@@ -312,7 +313,7 @@ async fn until_gone(client: &Client, node: i32) -> Result<()> {
         }
         if leaving.replicas < left {
             left = leaving.replicas;
-            remote::note(&format!("{left} partitions are still on node {node}"));
+            connection::note(&format!("{left} partitions are still on node {node}"));
         }
         tokio::time::sleep(STATUS_INTERVAL).await;
     }

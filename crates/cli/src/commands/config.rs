@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use dlog_client::{ClientError, ConfigResource};
 use serde_json::json;
 
-use super::remote::{self, RemoteArgs, setting};
+use super::connection::{self, RemoteArgs, setting};
 use super::serve::ServeArgs;
 use crate::config::resolve::default_of_topics;
 use crate::config::{ConfigError, print};
@@ -93,7 +93,7 @@ pub fn run(arguments: ConfigArgs) -> anyhow::Result<ExitCode> {
             remote,
             broker,
             all,
-        } => return remote::run(async move { show(&remote, target(broker), all).await }),
+        } => return connection::run(async move { show(&remote, target(broker), all).await }),
         ConfigCommand::Set {
             remote,
             broker,
@@ -112,14 +112,14 @@ pub fn run(arguments: ConfigArgs) -> anyhow::Result<ExitCode> {
             (remote, broker, changes.collect())
         }
     };
-    remote::run(async move {
+    connection::run(async move {
         let client = remote.connect().await?;
-        remote::check_resets(&client, target(broker), &changes).await?;
+        connection::check_resets(&client, target(broker), &changes).await?;
         let changed = client.change_settings(target(broker), &changes).await;
         changed.map_err(|error| with_default_hint(error, &changes))?;
         for (name, value) in &changes {
             if remote.json {
-                remote::print_json(&json!({ "name": name, "value": value }))?;
+                connection::print_json(&json!({ "name": name, "value": value }))?;
             } else {
                 let of = target(broker);
                 match value {
@@ -158,7 +158,9 @@ async fn show(remote: &RemoteArgs, of: ConfigResource<'_>, all: bool) -> anyhow:
     for setting in settings.iter().filter(|setting| all || setting.is_set) {
         if remote.json {
             let (name, value) = (&setting.name, &setting.value);
-            remote::print_json(&json!({ "name": name, "value": value, "is_set": setting.is_set }))?;
+            connection::print_json(
+                &json!({ "name": name, "value": value, "is_set": setting.is_set }),
+            )?;
         } else {
             let value = setting.value.as_deref().unwrap_or("(hidden or unset)");
             write_line!(io::stdout(), "{} = {value}", setting.name)?;

@@ -18,8 +18,8 @@ use clap::Args;
 use dlog_client::{ClientError, Fetched, Position, TopicPartition};
 use regex::Regex;
 
+use super::connection::{self, EXIT_CODES, INTERRUPTED, RemoteArgs};
 use super::log::render;
-use super::remote::{self, EXIT_CODES, INTERRUPTED, RemoteArgs};
 use crate::times;
 use print::{Format, Printer, Template};
 
@@ -143,7 +143,7 @@ pub(super) fn position(text: &str) -> Result<Position, String> {
 
 /// Runs `dlog consume`.
 pub fn run(arguments: ConsumeArgs) -> Result<ExitCode> {
-    remote::run(async move {
+    connection::run(async move {
         if let Some(name) = arguments.names().find(|name| name.contains('%')) {
             bail!("{name:?} is not a topic; use --template to say how a record is printed");
         }
@@ -161,13 +161,13 @@ pub fn run(arguments: ConsumeArgs) -> Result<ExitCode> {
             Some(group) => member::consume(&arguments, group, &mut output).await?,
             None => tokio::select! {
                 done = reading::consume(&arguments, &mut output) => done.map(|()| true)?,
-                () = remote::stop_signal() => false,
+                () = connection::stop_signal() => false,
             },
         };
         if is_done {
             return Ok(ExitCode::SUCCESS);
         }
-        remote::note(&format!(
+        connection::note(&format!(
             "interrupted after {}",
             render::count(output.printed, "record")
         ));

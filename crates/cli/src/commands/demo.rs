@@ -28,7 +28,7 @@ use ratatui::widgets::Widget as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::remote;
+use super::connection;
 use script::{Action, Script};
 use stage::Stage;
 
@@ -60,11 +60,11 @@ pub fn run(arguments: &DemoArgs) -> Result<ExitCode> {
     if !arguments.node.is_empty() {
         return nodes::become_node(&arguments.node);
     }
-    remote::run(async {
+    connection::run(async {
         // Dropping the demo ends its nodes and restores the terminal.
         tokio::select! {
             biased;
-            ended = end_signal() => ended.map(|()| ExitCode::from(remote::INTERRUPTED)),
+            ended = end_signal() => ended.map(|()| ExitCode::from(connection::INTERRUPTED)),
             done = demo(arguments) => done,
         }
     })
@@ -76,7 +76,7 @@ async fn end_signal() -> Result<()> {
     let mut quit = signal(SignalKind::quit())?;
     tokio::select! {
         biased;
-        () = remote::stop_signal() => {}
+        () = connection::stop_signal() => {}
         _ = hangup.recv() => {}
         _ = quit.recv() => {}
     }
@@ -90,7 +90,7 @@ async fn demo(arguments: &DemoArgs) -> Result<ExitCode> {
         (None, None) if io::stdin().is_terminal() && io::stdout().is_terminal() => None,
         (None, None) => SCRIPT.parse().ok(),
     };
-    remote::note("starting three nodes");
+    connection::note("starting three nodes");
     let mut stage = Stage::set_up(script.is_some()).await?;
     let totals = match script {
         None => {

@@ -150,7 +150,7 @@ pub fn run(arguments: &DoctorArgs) -> Result<ExitCode> {
     let mut out = io::stdout().lock();
     for finding in &findings {
         if arguments.json {
-            super::remote::print_json(finding)?;
+            super::connection::print_json(finding)?;
             continue;
         }
         let word = match finding.level {
@@ -411,7 +411,7 @@ fn peers(config: &BrokerConfig) -> Vec<Finding> {
         let others = config.join.iter().filter(|peer| !is_own(config, peer));
         return others.map(|peer| check_peer(peer)).collect();
     }
-    match dlog_broker::recover::peers(&Env::real(), folder) {
+    match dlog_broker::force_quorum::peers(&Env::real(), folder) {
         Ok(peers) if peers.is_empty() => {
             let text =
                 "no other node is known here; dlog cluster status shows those of a running cluster";

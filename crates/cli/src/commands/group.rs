@@ -13,7 +13,7 @@ use dlog_client::{
 };
 use serde_json::json;
 
-use super::remote::{self, EXIT_CODES, RemoteArgs, now_ms, topic_partitions};
+use super::connection::{self, EXIT_CODES, RemoteArgs, now_ms, topic_partitions};
 use crate::text::write_line;
 use crate::times;
 
@@ -115,7 +115,7 @@ struct ResetArgs {
 /// Runs `dlog group`.
 pub fn run(arguments: GroupArgs) -> Result<ExitCode> {
     let GroupArgs { remote, command } = arguments;
-    remote::run(async move {
+    connection::run(async move {
         let client = remote.connect().await?;
         match command {
             GroupCommand::List { states, kinds, lag } => {
@@ -132,11 +132,11 @@ pub fn run(arguments: GroupArgs) -> Result<ExitCode> {
             GroupCommand::Delete { groups } => {
                 let delete =
                     async |group: &str| client.delete_group(group).await.map(|()| "deleted");
-                remote::each(&groups, delete, |what, group| done(&remote, what, group)).await?;
+                connection::each(&groups, delete, |what, group| done(&remote, what, group)).await?;
             }
             GroupCommand::ResetOffsets(arguments) => reset(&remote, &client, &arguments).await?,
             GroupCommand::DeleteOffsets { group, topics } => {
-                let partitions = remote::resolve(&client, &topics).await?;
+                let partitions = connection::resolve(&client, &topics).await?;
                 client.delete_offsets(&group, &partitions).await?;
                 done(&remote, "forgotten", &group)?;
             }
@@ -147,7 +147,7 @@ pub fn run(arguments: GroupArgs) -> Result<ExitCode> {
 
 fn done(remote: &RemoteArgs, what: &str, group: &str) -> Result<()> {
     if remote.json {
-        return remote::print_json(&json!({"group": group, "result": what}));
+        return connection::print_json(&json!({"group": group, "result": what}));
     }
     let what = match what {
         "forgotten" => "forgot offsets of",
@@ -181,7 +181,7 @@ async fn list(
                 object["lag"] = lag.records.into();
                 object["lag_is_known"] = lag.is_known.into();
             }
-            remote::print_json(&object)?;
+            connection::print_json(&object)?;
         } else {
             let kind = if group.kind.is_empty() {
                 "?"
@@ -254,7 +254,7 @@ impl Ends {
     /// `None` if the topic was deleted, `Some(None)` if the end of the partition is not known.
     async fn of(&mut self, client: &Client, topic: &str, partition: i32) -> Option<Option<i64>> {
         if !self.0.contains_key(topic) {
-            let ends = match remote::partitions_of(client, topic, &[]).await {
+            let ends = match connection::partitions_of(client, topic, &[]).await {
                 Ok(partitions) => {
                     let ends = client.known_offsets(topic, &partitions, Position::End, false);
                     Some(ends.await.0)
@@ -337,7 +337,7 @@ async fn describe(remote: &RemoteArgs, client: &Client, group: &str) -> Result<(
         is_known: progress.iter().all(|line| line.end.is_some()),
     };
     if remote.json {
-        return remote::print_json(&as_json(&info, &progress, lag));
+        return connection::print_json(&as_json(&info, &progress, lag));
     }
     let mut out = io::stdout().lock();
     let mut head = format!("{}  {}  {}", info.group, info.state, info.kind);
@@ -439,7 +439,7 @@ async fn reset(remote: &RemoteArgs, client: &Client, arguments: &ResetArgs) -> R
         }
         of_group
     } else {
-        remote::resolve(client, &arguments.topics).await?
+        connection::resolve(client, &arguments.topics).await?
     };
     let mut plan: BTreeMap<(String, i32), i64> = BTreeMap::new();
     for (topic, partitions) in &partitions {
@@ -461,7 +461,7 @@ async fn reset(remote: &RemoteArgs, client: &Client, arguments: &ResetArgs) -> R
             .get(&(topic.clone(), *partition))
             .map(|committed| committed.offset);
         if remote.json {
-            remote::print_json(&json!({
+            connection::print_json(&json!({
                 "group": group,
                 "topic": topic,
                 "partition": partition,
@@ -475,7 +475,7 @@ async fn reset(remote: &RemoteArgs, client: &Client, arguments: &ResetArgs) -> R
         }
     }
     if !arguments.execute && !remote.json {
-        remote::note("nothing was changed; add --execute to change the offsets");
+        connection::note("nothing was changed; add --execute to change the offsets");
     }
     Ok(())
 }
@@ -490,7 +490,7 @@ async fn destination(
 ) -> Result<BTreeMap<i32, i64>> {
     let at = async |position| {
         let found = client.offsets(topic, partitions, position, false);
-        found.await.map_err(remote::with_partition_hint(topic))
+        found.await.map_err(connection::with_partition_hint(topic))
     };
     let first = at(Position::Beginning).await?;
     let end = at(Position::End).await?;

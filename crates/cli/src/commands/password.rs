@@ -9,7 +9,7 @@ use dlog_env::Random;
 use dlog_security::Secret;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-use super::remote;
+use super::connection;
 use crate::{paths, text};
 
 /// Letters of generated passwords. None of them needs quotes in a shell or in a file.
@@ -92,7 +92,7 @@ async fn from_terminal(user: &str) -> Result<String> {
             let user = user.to_owned();
             move || ask_twice(&user)
         }) => typed??,
-        () = remote::stop_signal() => bail!("interrupted: nothing was changed"),
+        () = connection::stop_signal() => bail!("interrupted: nothing was changed"),
     };
     Ok(typed)
 }

@@ -26,10 +26,10 @@ use serde_json::json;
 use tokio::io::{AsyncBufRead, BufReader};
 use tokio::time::Instant;
 
-use super::log::render;
-use super::remote::{
+use super::connection::{
     self, EXIT_CODES, INTERRUPTED, RemoteArgs, key_value, now_ms, parse_acks, parse_compression,
 };
+use super::log::render;
 use crate::text::unescape;
 use crate::times;
 use crate::units::bytes_in;
@@ -126,7 +126,7 @@ fn timestamp_ms(text: &str) -> Result<i64, String> {
 
 /// Runs `dlog produce`.
 pub fn run(arguments: ProduceArgs) -> Result<ExitCode> {
-    remote::run(async move { produce(&arguments).await })
+    connection::run(async move { produce(&arguments).await })
 }
 
 async fn produce(arguments: &ProduceArgs) -> Result<ExitCode> {
@@ -166,7 +166,7 @@ async fn produce(arguments: &ProduceArgs) -> Result<ExitCode> {
     };
     let (done, interrupted) = tokio::select! {
         done = sending.read_all() => (done, false),
-        () = remote::stop_signal() => (Ok(()), true),
+        () = connection::stop_signal() => (Ok(()), true),
     };
     sending.finish(done, interrupted).await
 }
@@ -205,7 +205,7 @@ fn report_delays(producer: &mut Producer, progress: ProgressBar) {
         let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
         if last.is_none_or(|last| last.elapsed() >= NOTE_INTERVAL) {
             *last = Some(Instant::now());
-            progress.suspend(|| remote::note(&format!("{error}; trying again")));
+            progress.suspend(|| connection::note(&format!("{error}; trying again")));
         }
     });
 }
@@ -345,7 +345,7 @@ impl Sending<'_> {
         let value = first.value.as_deref().unwrap_or_default();
         if self.arguments.remote.json && is_text && input::is_printed_record(value) {
             self.progress.suspend(|| {
-                remote::note("each line is sent as a value: --json changes only the output, and --input json reads such lines as records");
+                connection::note("each line is sent as a value: --json changes only the output, and --input json reads such lines as records");
             });
         }
     }
@@ -405,7 +405,7 @@ impl Sending<'_> {
     async fn finish(mut self, read: Result<()>, interrupted: bool) -> Result<ExitCode> {
         let flushed = tokio::select! {
             flushed = self.producer.flush() => flushed.map_err(Into::into),
-            () = remote::stop_signal() => Err(anyhow::anyhow!("interrupted while waiting for acknowledgements")),
+            () = connection::stop_signal() => Err(anyhow::anyhow!("interrupted while waiting for acknowledgements")),
         };
         self.count();
         self.progress.finish_and_clear();
@@ -414,7 +414,7 @@ impl Sending<'_> {
         let failed = (self.sent.saturating_sub(acknowledged)).max(self.producer.failed_records());
         let done = read.and(flushed);
         if self.arguments.remote.json {
-            remote::print_json(&json!({
+            connection::print_json(&json!({
                 "topic": self.arguments.topic,
                 "records": acknowledged,
                 "failed": failed,
@@ -426,7 +426,7 @@ impl Sending<'_> {
                 0 => String::new(),
                 failed => format!(", {failed} not"),
             };
-            remote::note(&format!(
+            connection::note(&format!(
                 "{} acknowledged{failed}, in {seconds:.1} s",
                 render::count(acknowledged, "record")
             ));
@@ -434,7 +434,7 @@ impl Sending<'_> {
         let is_repeatable = !self.arguments.files.is_empty();
         if failed == 0 && acknowledged > 0 && (done.is_err() || interrupted && is_repeatable) {
             let wrong = done.as_ref().err().and_then(|error| error.downcast_ref());
-            remote::note(&how_to_continue(self.skipped, acknowledged, wrong));
+            connection::note(&how_to_continue(self.skipped, acknowledged, wrong));
         }
         done?;
         ensure!(

@@ -10,7 +10,7 @@ use dlog_client::{Client, QuotaTarget, QuotaValues};
 use dlog_security::UserName;
 use serde_json::json;
 
-use super::remote::{self, EXIT_CODES, NotFound, RemoteArgs, key_value};
+use super::connection::{self, EXIT_CODES, NotFound, RemoteArgs, key_value};
 use super::user::user_name;
 use crate::text::write_line;
 use crate::units;
@@ -109,7 +109,7 @@ fn rate(text: &str) -> Result<(String, f64), String> {
 /// Runs `dlog quota`.
 pub fn run(arguments: QuotaArgs) -> Result<ExitCode> {
     let QuotaArgs { remote, command } = arguments;
-    remote::run(async move {
+    connection::run(async move {
         let client = remote.connect().await?;
         match command {
             QuotaCommand::Set { target, quotas } => {
@@ -154,7 +154,7 @@ async fn remove(
 
 fn done(remote: &RemoteArgs, what: &str, target: &QuotaTarget) -> Result<()> {
     if remote.json {
-        return remote::print_json(&json!({ "clients": target, "result": what }));
+        return connection::print_json(&json!({ "clients": target, "result": what }));
     }
     write_line!(io::stdout(), "{what} quotas of {}", shown(target))?;
     Ok(())
@@ -162,7 +162,7 @@ fn done(remote: &RemoteArgs, what: &str, target: &QuotaTarget) -> Result<()> {
 
 fn print(remote: &RemoteArgs, target: &QuotaTarget, values: &QuotaValues) -> Result<()> {
     if remote.json {
-        return remote::print_json(&json!({ "clients": target, "quotas": values }));
+        return connection::print_json(&json!({ "clients": target, "quotas": values }));
     }
     let values: Vec<_> = values
         .iter()

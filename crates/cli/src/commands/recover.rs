@@ -7,11 +7,11 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::clusters;
+use dlog_backup::recovered_metadata::{is_left_out, is_recovered};
 use dlog_backup::recovery::{Recovery, Request};
-use dlog_backup::refound::{is_left_out, is_recovered};
 use dlog_backup::streams::{self, Streams};
 use dlog_broker::BrokerConfig;
-use dlog_broker::refound::RecoveryFolder;
+use dlog_broker::recover::RecoveryFolder;
 use dlog_env::Env;
 use dlog_metadata::configs::broker::{BrokerValues, RemoteValues};
 use dlog_objects::{Location, Store};
@@ -19,9 +19,9 @@ use dlog_remote::PartitionCopy;
 use dlog_remote::names::Names;
 use uuid::Uuid;
 
+use super::remote::access::store_time_ms;
 use super::serve::{self, ServeArgs};
-use super::store::access::store_time_ms;
-use super::{backup, remote};
+use super::{backup, connection};
 use crate::text::Escaped;
 use crate::times::shown;
 use crate::units::shown_bytes;
@@ -78,11 +78,11 @@ pub fn run(arguments: &RecoverArgs) -> Result<ExitCode> {
     {
         Ok(resolved) => resolved.server.broker,
         Err(error) => {
-            remote::print_error(&error);
+            connection::print_error(&error);
             return Ok(ExitCode::from(serve::WRONG_USAGE));
         }
     };
-    let prepared = remote::run(async {
+    let prepared = connection::run(async {
         prepare_folder(arguments, &config).await?;
         Ok(ExitCode::SUCCESS)
     })?;
@@ -105,7 +105,7 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
         return Ok(());
     }
     if location.folder().is_none() {
-        remote::note(&format!(
+        connection::note(&format!(
             "the endpoint of {} is {}",
             location.url(),
             location.endpoint()
@@ -141,9 +141,9 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
         describe_new_cluster(&recovery, arguments, dir, copies_to)?
     );
     recovery.check_loss()?;
-    remote::confirm("Recover?", arguments.yes)?;
+    connection::confirm("Recover?", arguments.yes)?;
     let new_cluster = folder.found(recovery, now_ms).await?;
-    remote::note(&format!(
+    connection::note(&format!(
         "the new cluster is {new_cluster}; `dlog remote status` shows the progress of its restore"
     ));
     Ok(())
@@ -152,7 +152,7 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
 /// Returns the time of the store in Unix ms, and whether the store refuses writes. Without a write, this machine's clock counts.
 async fn try_store(store: &Store, is_drill: bool) -> Result<(i64, bool)> {
     if is_drill {
-        return Ok((remote::now_ms(), false));
+        return Ok((connection::now_ms(), false));
     }
     let failure = match store_time_ms(store).await {
         Ok(now_ms) => return Ok((now_ms, false)),
@@ -161,8 +161,8 @@ async fn try_store(store: &Store, is_drill: bool) -> Result<(i64, bool)> {
     let name = Names::check(Uuid::new_v4());
     match store.create(&name, "check".into()).await {
         Err(error) if error.kind.is_refusal() => {
-            remote::note(&error.to_string());
-            Ok((remote::now_ms(), true))
+            connection::note(&error.to_string());
+            Ok((connection::now_ms(), true))
         }
         Err(_) => Err(failure),
         Ok(_) => {
@@ -198,7 +198,7 @@ fn is_resumed(
         );
     }
     if folder.is_founded() {
-        remote::note(&format!(
+        connection::note(&format!(
             "{dir} has the recovery of {old} already: the server starts with that, whatever --backup, --nodes and --read-only say now"
         ));
     }
@@ -269,7 +269,7 @@ fn describe(recovery: &Recovery, arguments: &RecoverArgs) -> Result<String> {
         .as_ref()
         .map(|backup| backup.created_ms)
         .or(recovery.activity.last_write_ms);
-    let age_hours = state_ms.map_or(0, |ms| (remote::now_ms() - ms) / 3_600_000);
+    let age_hours = state_ms.map_or(0, |ms| (connection::now_ms() - ms) / 3_600_000);
     if age_hours > 0 && !arguments.keep_records {
         writeln!(
             text,

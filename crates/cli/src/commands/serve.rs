@@ -25,7 +25,7 @@ use dlog_console::{Console, ConsoleState, Health, Reach};
 use dlog_env::Env;
 use dlog_grpc::GrpcServer;
 
-use super::remote::DEFAULT_BROKER;
+use super::connection::DEFAULT_BROKER;
 use crate::config::{ConfigError, PortAddress, ServerConfig};
 use logging::Loggers;
 use pid_file::PidFile;
@@ -50,7 +50,7 @@ pub fn run(arguments: &ServeArgs) -> anyhow::Result<ExitCode> {
         Ok(resolved) => resolved,
         // A restart does not help. Supervisors recognise that by this exit code.
         Err(error) if !error.is_temporary() => {
-            super::remote::note(&error.to_string());
+            super::connection::note(&error.to_string());
             return Ok(ExitCode::from(WRONG_USAGE));
         }
         Err(error) => bail!("{error}"),

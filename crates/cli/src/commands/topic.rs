@@ -15,12 +15,12 @@ use dlog_client::{
 use kafka_protocol::ResponseError;
 use serde_json::json;
 
-use super::consume::position;
-use super::log::render;
-use super::remote::{
+use super::connection::{
     self, EXIT_CODES, RemoteArgs, check_resets, now_ms, setting, topic_partitions,
     with_partition_hint,
 };
+use super::consume::position;
+use super::log::render;
 use crate::text::write_line;
 
 /// Options of `dlog topic`.
@@ -157,7 +157,7 @@ pub fn ls(arguments: LsArgs) -> Result<ExitCode> {
 /// Runs `dlog topic`.
 pub fn run(arguments: TopicArgs) -> Result<ExitCode> {
     let TopicArgs { remote, command } = arguments;
-    remote::run(async move {
+    connection::run(async move {
         match command {
             TopicCommand::Create {
                 names,
@@ -173,7 +173,7 @@ pub fn run(arguments: TopicArgs) -> Result<ExitCode> {
                     let created = client.create_topic(name, partitions, replicas, &configs);
                     result(created.await, ("created", "exists"), excused)
                 };
-                remote::each(&names, create, |what, name| done(&remote, what, name)).await?;
+                connection::each(&names, create, |what, name| done(&remote, what, name)).await?;
             }
             TopicCommand::List(arguments) => list(&remote, &arguments).await?,
             TopicCommand::Restore(arguments) => return restore::run(&remote, arguments).await,
@@ -209,7 +209,7 @@ pub fn run(arguments: TopicArgs) -> Result<ExitCode> {
                     let deleted = client.delete_topic(name).await;
                     result(deleted, ("deleted", "missing"), excused)
                 };
-                remote::each(&names, delete, |what, name| done(&remote, what, name)).await?;
+                connection::each(&names, delete, |what, name| done(&remote, what, name)).await?;
             }
         }
         Ok(ExitCode::SUCCESS)
@@ -257,7 +257,9 @@ async fn alter(
         client
             .set_replicas(name, replicas.unsigned_abs().into())
             .await?;
-        remote::note("replicas are being moved; dlog cluster status shows when all are in sync");
+        connection::note(
+            "replicas are being moved; dlog cluster status shows when all are in sync",
+        );
     }
     done(remote, "altered", name)
 }
@@ -269,21 +271,23 @@ async fn move_replicas(
     to: Option<Vec<i32>>,
 ) -> Result<()> {
     let client = remote.connect().await?;
-    let partitions = remote::partitions_of(&client, name, named)
+    let partitions = connection::partitions_of(&client, name, named)
         .await?
         .into_iter();
     client
         .move_replicas(name, partitions.map(|index| (index, to.clone())).collect())
         .await?;
     if to.is_some() {
-        remote::note("replicas are being moved; dlog cluster status shows when all are in sync");
+        connection::note(
+            "replicas are being moved; dlog cluster status shows when all are in sync",
+        );
     }
     done(remote, "altered", name)
 }
 
 fn done(remote: &RemoteArgs, what: &str, name: &str) -> Result<()> {
     if remote.json {
-        return remote::print_json(&json!({ "topic": name, "result": what }));
+        return connection::print_json(&json!({ "topic": name, "result": what }));
     }
     write_line!(io::stdout(), "{what} topic {name}")?;
     Ok(())
@@ -309,7 +313,7 @@ async fn list(remote: &RemoteArgs, arguments: &ListArgs) -> Result<()> {
                 object["bytes_of_replicas"] = size.all.into();
                 object["nodes_that_do_not_tell"] = json!(size.silent);
             }
-            remote::print_json(&object)?;
+            connection::print_json(&object)?;
         } else if let Some(size) = size {
             let silent: Vec<String> = size.silent.iter().map(i32::to_string).collect();
             let (least, silent) = match silent.is_empty() {
@@ -383,14 +387,14 @@ async fn delete_records(
     execute: bool,
 ) -> Result<()> {
     let client = remote.connect().await?;
-    let partitions = remote::partitions_of(&client, topic, partitions).await?;
+    let partitions = connection::partitions_of(&client, topic, partitions).await?;
     let at = async |position, committed| {
         let found = client.offsets(topic, &partitions, position, committed);
         found.await.map_err(with_partition_hint(topic))
     };
     let first = at(Position::Beginning, false).await?;
     let end = at(Position::End, false).await?;
-    remote::check_position(before, end.values().copied(), true)?;
+    connection::check_position(before, end.values().copied(), true)?;
     // The first offset in each partition whose record has a timestamp in the future, by this clock.
     let future = match before {
         Position::Timestamp(_) => {
@@ -419,7 +423,7 @@ async fn delete_records(
     for (partition, next) in &done {
         let first = first.get(partition).copied().unwrap_or(*next);
         if remote.json {
-            remote::print_json(&json!({
+            connection::print_json(&json!({
                 "topic": topic,
                 "partition": partition,
                 "first_offset": first,
@@ -435,13 +439,13 @@ async fn delete_records(
         }
     }
     for (partition, offset) in &held {
-        remote::note(&format!(
+        connection::note(&format!(
             "{topic}-{partition}: the record at offset {offset} has a timestamp in the future, so this record and all later ones stay; \
              --before also takes an offset"
         ));
     }
     if !execute && !remote.json {
-        remote::note("nothing was deleted; add --execute to delete the records");
+        connection::note("nothing was deleted; add --execute to delete the records");
     }
     Ok(())
 }
@@ -466,7 +470,7 @@ async fn describe(remote: &RemoteArgs, client: &Client, name: &str, all: bool) -
             .iter()
             .map(|setting| (setting.name.clone(), json!(setting.value)))
             .collect();
-        return remote::print_json(&json!({
+        return connection::print_json(&json!({
             "topic": topic.name,
             "id": topic.id,
             "partitions": partitions_json(&topic, &first, &next),

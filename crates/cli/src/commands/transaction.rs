@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use dlog_client::{ActiveProducer, Client, TransactionFilter};
 use serde_json::json;
 
-use super::remote::{self, EXIT_CODES, RemoteArgs, now_ms};
+use super::connection::{self, EXIT_CODES, RemoteArgs, now_ms};
 use crate::text::write_line;
 use crate::times;
 
@@ -86,7 +86,7 @@ enum TransactionCommand {
 /// Runs `dlog transaction`.
 pub fn run(arguments: TransactionArgs) -> Result<ExitCode> {
     let TransactionArgs { remote, command } = arguments;
-    remote::run(async move {
+    connection::run(async move {
         let client = remote.connect().await?;
         match command {
             TransactionCommand::List {
@@ -112,7 +112,7 @@ pub fn run(arguments: TransactionArgs) -> Result<ExitCode> {
             TransactionCommand::Terminate { id } => {
                 client.terminate_transaction(&id).await?;
                 match remote.json {
-                    true => remote::print_json(
+                    true => connection::print_json(
                         &json!({ "transactional_id": id, "result": "terminated" }),
                     )?,
                     false => write_line!(
@@ -137,7 +137,7 @@ pub fn run(arguments: TransactionArgs) -> Result<ExitCode> {
 async fn list(remote: &RemoteArgs, client: &Client, filter: &TransactionFilter) -> Result<()> {
     for one in client.transactions(filter).await? {
         if remote.json {
-            remote::print_json(&json!({
+            connection::print_json(&json!({
                 "transactional_id": one.transactional_id,
                 "coordinator": one.coordinator,
                 "producer_id": one.producer_id,
@@ -164,7 +164,7 @@ async fn describe(remote: &RemoteArgs, client: &Client, id: &str) -> Result<()> 
     let start_ms = (is_open && info.start_ms >= 0).then_some(info.start_ms);
     let open_for_ms = start_ms.map(|start_ms| now_ms() - start_ms);
     if remote.json {
-        return remote::print_json(&json!({
+        return connection::print_json(&json!({
             "transactional_id": info.transactional_id,
             "state": info.state,
             "producer_id": info.producer_id,
@@ -201,7 +201,7 @@ fn show_producer(
     producer: &ActiveProducer,
 ) -> Result<()> {
     if remote.json {
-        return remote::print_json(&json!({
+        return connection::print_json(&json!({
             "topic": topic,
             "partition": partition,
             "producer_id": producer.producer_id,
@@ -297,7 +297,7 @@ async fn abort(
         .abort_in_partition(topic, partition, producer)
         .await?;
     if remote.json {
-        return remote::print_json(&json!({
+        return connection::print_json(&json!({
             "topic": topic,
             "partition": partition,
             "start_offset": start_offset,

@@ -13,8 +13,8 @@ use kafka_protocol::ResponseError;
 use serde_json::json;
 
 use super::cluster::ask;
+use super::connection::{self, EXIT_CODES, NotFound, RemoteArgs};
 use super::password::PasswordArgs;
-use super::remote::{self, EXIT_CODES, NotFound, RemoteArgs};
 use crate::text::write_line;
 
 /// Options of `dlog user`.
@@ -68,7 +68,7 @@ pub fn user_name(text: &str) -> Result<UserName, String> {
 /// Runs `dlog user`.
 pub fn run(arguments: UserArgs) -> Result<ExitCode> {
     let UserArgs { remote, command } = arguments;
-    remote::run(async move {
+    connection::run(async move {
         let client = remote.connect().await?;
         match command {
             UserCommand::Add { name, password } => {
@@ -125,7 +125,7 @@ fn print(remote: &RemoteArgs, name: &UserName, done: &str, generated: Option<&st
         if let Some(password) = generated {
             line["password"] = password.into();
         }
-        return remote::print_json(&line);
+        return connection::print_json(&line);
     }
     let mut out = io::stdout();
     write_line!(out, "{done} {name}")?;
@@ -138,7 +138,7 @@ fn print(remote: &RemoteArgs, name: &UserName, done: &str, generated: Option<&st
 async fn end_sessions(remote: &RemoteArgs, client: &Client) -> Result<()> {
     ask(client, &Question::EndSessions).await?;
     if remote.json {
-        return remote::print_json(&json!({ "result": "ended" }));
+        return connection::print_json(&json!({ "result": "ended" }));
     }
     Ok(writeln!(io::stdout(), "ended all sessions of the console")?)
 }
@@ -148,7 +148,9 @@ async fn list(remote: &RemoteArgs, client: &Client) -> Result<()> {
         let mechanisms = user.mechanisms.iter().map(|mechanism| mechanism.name());
         let mechanisms: Vec<_> = mechanisms.collect();
         match remote.json {
-            true => remote::print_json(&json!({ "user": user.name, "mechanisms": mechanisms }))?,
+            true => {
+                connection::print_json(&json!({ "user": user.name, "mechanisms": mechanisms }))?;
+            }
             false => write_line!(io::stdout(), "{}  {}", user.name, mechanisms.join(", "))?,
         }
     }

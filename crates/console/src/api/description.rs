@@ -5,8 +5,8 @@ use utoipa::OpenApi;
 
 use super::error::ApiError;
 use super::{
-    clients, density, events, group, groups, history, moves, nodes, overview, records, reset,
-    security, session, settings, topic, topic_changes, topics, transactions, trim, why,
+    clients, events, group, groups, history, moves, nodes, overview, records, reset, security,
+    session, settings, timeline, topic, topic_changes, topics, transactions, trim, why,
 };
 
 #[derive(OpenApi)]
@@ -36,7 +36,7 @@ use super::{
         events::failover,
 
         topics::list, topic::read, topic::settings, clients::of_topic,
-        density::read,
+        timeline::read,
         trim::plan,
         trim::execute,
         topic_changes::create, topic_changes::alter, topic_changes::delete,

@@ -4,7 +4,7 @@
 //! * `overview`, `topics`, `groups`, `nodes`: lists, which come from the shared snapshot. `problems`: the findings of the overview.
 //! * `topic`, `group`: details, which are read for each request. `topic_changes`, `trim`, `reset`: their changes.
 //! * `clients`, `transactions`, `settings`, `moves`: the pages for operations.
-//! * `history`, `events`, `why`, `density`: answers that all nodes contribute to.
+//! * `history`, `events`, `why`, `timeline`: answers that all nodes contribute to.
 //! * `records`: reads and writes records.
 //! * `security`: users, ACLs, quotas and denied requests.
 //! * `wire`, `error`: the forms of requests and answers.
@@ -14,7 +14,6 @@
 mod audit;
 mod caller;
 mod clients;
-mod density;
 #[cfg(test)]
 mod description;
 mod error;
@@ -31,6 +30,7 @@ mod reset;
 mod security;
 mod session;
 mod settings;
+mod timeline;
 mod topic;
 mod topic_changes;
 mod topics;
@@ -86,7 +86,7 @@ impl Api {
             reading: records::ReadLimits::default(),
             changing: Mutex::new(()),
             logins: Semaphore::new(session::MAX_LOGINS),
-            densities: Semaphore::new(density::MAX_REQUESTS),
+            densities: Semaphore::new(timeline::MAX_REQUESTS),
         }
     }
 }
@@ -128,7 +128,7 @@ fn of_topics() -> Router<Arc<ConsoleState>> {
         .route("/topics/{topic}", one)
         .route("/topics/{topic}/settings", get(topic::settings))
         .route("/topics/{topic}/clients", get(clients::of_topic))
-        .route("/topics/{topic}/density", get(density::read))
+        .route("/topics/{topic}/density", get(timeline::read))
         .route("/topics/{topic}/trim/plan", post(trim::plan))
         .route("/topics/{topic}/trim", post(trim::execute))
         .route("/topics/{topic}/records", post(records::produce::produce))

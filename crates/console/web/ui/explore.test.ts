@@ -3,7 +3,7 @@
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Density } from "../src/api/types";
-import { totals } from "../src/pages/timeline/density";
+import { totals } from "../src/pages/timeline/buckets";
 import { button, check, open, PHONE, rows, shows } from "./browser";
 import { api, Cluster, IS_FULL } from "./cluster";
 import { java } from "./programs";

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
-use dlog_backup::refound::is_recovered;
+use dlog_backup::recovered_metadata::is_recovered;
 use dlog_remote::PartitionId;
 use dlog_storage::record::control::EndTxnMarker;
 use dlog_storage::record::{Batch, Record};

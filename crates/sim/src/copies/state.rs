@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use dlog_backup::recovery::{Recovery, Request};
-use dlog_broker::refound::RecoveryFolder;
+use dlog_broker::recover::RecoveryFolder;
 use dlog_broker::{BrokerConfig, BrokerState};
 use dlog_env::Env;
 use dlog_remote::{Backup, PartitionId};

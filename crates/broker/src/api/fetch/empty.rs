@@ -12,7 +12,7 @@
 //! offsets, with one record **before** the fetch offset. Each client drops that record. Most then continue behind the batch, and so
 //! reach the end of the log. Sarama and kafkajs advance by one offset, so a fetch waits before it returns only a placeholder.
 
-use dlog_backup::refound::OFFSET_GAP;
+use dlog_backup::recovered_metadata::OFFSET_GAP;
 use dlog_storage::record::control::ControlType;
 use dlog_storage::record::{BATCH_HEADER_BYTES, BatchBuilder, BatchHeader};
 use dlog_storage::{Log, LogSlice, ReadLimit, SliceBytes, StorageError};

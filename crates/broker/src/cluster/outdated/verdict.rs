@@ -17,7 +17,7 @@ pub(crate) enum Outdated {
     Confirmed,
     /// Most nodes that vote lack entries that were committed, and this one is among them.
     Lacking,
-    /// `dlog cluster recover` has founded another quorum since, without this node's vote.
+    /// `dlog cluster force-quorum` has founded another quorum since, without this node's vote.
     Replaced,
     /// The cluster has admitted the node with another data folder since.
     OtherFolder,
@@ -30,7 +30,9 @@ impl Outdated {
             Self::Registered => "the node has run since the folder was copied",
             Self::Confirmed => "the node had confirmed metadata that the folder lacks",
             Self::Lacking => "most voters, including this node, lack committed metadata",
-            Self::Replaced => "the cluster was recovered without this node (dlog cluster recover)",
+            Self::Replaced => {
+                "the cluster was recovered without this node (dlog cluster force-quorum)"
+            }
             Self::OtherFolder => "the node has joined the cluster with another data folder since",
         }
     }
@@ -103,7 +105,7 @@ pub(crate) enum Split {
         /// Whether the folder has more entries than the controller.
         is_newer: bool,
     },
-    /// The quorum of this controller was replaced by `dlog cluster recover`, and its nodes still run.
+    /// The quorum of this controller was replaced by `dlog cluster force-quorum`, and its nodes still run.
     OldQuorum {
         /// The controller's node.
         controller: i32,
@@ -571,7 +573,7 @@ mod tests {
         let old = folder(1, 18, [1, 2, 3]);
         let mut new = folder(3, 18, [1, 2, 3]);
         let last = LogId::new_term_index(2, (1 << 32) + 18);
-        // `dlog cluster recover` gives the node a new directory id.
+        // `dlog cluster force-quorum` gives the node a new directory id.
         new.voter.directory = Uuid::from_u128(8);
         let alone = Membership::new_with_defaults(vec![BTreeSet::from([new.voter])], []);
         new.newest.last_applied = Some(last);

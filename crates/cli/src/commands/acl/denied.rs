@@ -13,7 +13,7 @@ use dlog_security::acl::{Operation, ResourceType};
 use serde_json::json;
 
 use crate::commands::cluster::ask;
-use crate::commands::remote::{self, RemoteArgs};
+use crate::commands::connection::{self, RemoteArgs};
 use crate::text::is_hidden;
 use crate::times;
 
@@ -31,7 +31,7 @@ pub(super) async fn list(remote: &RemoteArgs, client: &Client) -> Result<ExitCod
             line["count"] = times.count.into();
             line["last_ms"] = times.last_ms.into();
             line["command"] = json!(command);
-            remote::print_json(&line)?;
+            connection::print_json(&line)?;
             continue;
         }
         let sum = commands.entry(command).or_default();
@@ -43,7 +43,7 @@ pub(super) async fn list(remote: &RemoteArgs, client: &Client) -> Result<ExitCod
         writeln!(io::stdout(), "{command}  # {count} time(s), last {last}")?;
     }
     for node in &denied.silent {
-        remote::note(&format!("node {node} did not report its denials"));
+        connection::note(&format!("node {node} did not report its denials"));
     }
     Ok(ExitCode::from(u8::from(!denied.silent.is_empty())))
 }

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use super::load::{self, Lane, LoadArgs, PRODUCE_VERSION};
 use super::pace::Pace;
 use super::report::{Report, histogram, record, watched};
-use crate::commands::remote::RemoteArgs;
+use crate::commands::connection::RemoteArgs;
 
 /// Default rate, in records per second.
 const DEFAULT_RATE: u64 = 1000;
@@ -114,7 +114,7 @@ pub(super) async fn run(remote: &RemoteArgs, load: LoadArgs) -> Result<Report> {
     let consumer = Consumer::new(own, &load.topic, &[], Position::End, config).await?;
     let records = Arc::new(AtomicU64::new(0));
     let values = Arc::new(load.values());
-    let run = crate::commands::remote::now_ms() as u64 ^ u64::from(std::process::id()) << 44;
+    let run = crate::commands::connection::now_ms() as u64 ^ u64::from(std::process::id()) << 44;
     let rate = load.batch_rate(load.rate.unwrap_or(DEFAULT_RATE));
     let pace = Pace::start(Some(rate), load.length());
     let counts_from = pace.due(0) + Duration::from_secs(load.warmup);

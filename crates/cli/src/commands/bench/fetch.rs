@@ -11,7 +11,7 @@ use dlog_client::{Consumer, ConsumerConfig, Position};
 use tokio::task::JoinSet;
 
 use super::report::{Report, watched};
-use crate::commands::remote::RemoteArgs;
+use crate::commands::connection::RemoteArgs;
 use crate::times::whole_seconds;
 use crate::units::bytes_in;
 

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 
 use super::group_member::{ClassicMember, ConsumerMember, GroupAndTopic};
 use super::report::{Latency, histogram, record, watched};
-use crate::commands::remote::{self, RemoteArgs, now_ms};
+use crate::commands::connection::{self, RemoteArgs, now_ms};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct GroupArgs {
@@ -408,7 +408,7 @@ async fn hold() -> Result<()> {
     });
     tokio::select! {
         read = reading => drop(read?),
-        () = remote::stop_signal() => {}
+        () = connection::stop_signal() => {}
     }
     Ok(())
 }
@@ -416,7 +416,7 @@ async fn hold() -> Result<()> {
 impl GroupReport {
     fn print(&self, remote: &RemoteArgs) -> Result<()> {
         if remote.json {
-            return remote::print_json(self);
+            return connection::print_json(self);
         }
         println!(
             "{} groups of {} members with {} partitions; the first was complete after {:.0} ms",

@@ -13,7 +13,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::commands::remote::{now_ms, parse_acks, parse_compression};
+use crate::commands::connection::{now_ms, parse_acks, parse_compression};
 use crate::times::whole_seconds;
 use crate::units::bytes_in;
 

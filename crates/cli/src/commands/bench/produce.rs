@@ -22,7 +22,7 @@ use super::identity::Identity;
 use super::load::{self, Lane, LoadArgs};
 use super::pace::Pace;
 use super::report::{Report, watched};
-use crate::commands::remote::RemoteArgs;
+use crate::commands::connection::RemoteArgs;
 use batches::{Batches, Contents};
 use routes::Routes;
 use sender::Sender;

@@ -17,7 +17,7 @@ use super::identity::Identity;
 use super::load::{self, LoadArgs, PRODUCE_VERSION};
 use super::pace::Pace;
 use super::report::{Report, histogram, record, watched};
-use crate::commands::remote::{RemoteArgs, now_ms};
+use crate::commands::connection::{RemoteArgs, now_ms};
 
 /// Longest run; producers are counted, not timed.
 const MAX_DURATION: Duration = Duration::from_secs(3600);

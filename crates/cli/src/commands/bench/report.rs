@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
 use super::pace::Pace;
-use crate::commands::remote::{self, RemoteArgs};
+use crate::commands::connection::{self, RemoteArgs};
 
 /// Results of a run.
 #[derive(Debug, Serialize)]
@@ -110,7 +110,7 @@ impl Report {
 
     pub(super) fn print(&self, remote: &RemoteArgs) -> Result<()> {
         if remote.json {
-            return remote::print_json(self);
+            return connection::print_json(self);
         }
         let mut out = io::stdout().lock();
         writeln!(

@@ -27,7 +27,7 @@ use super::identity::Identity;
 use super::load::{self, Lane, LoadArgs, PRODUCE_VERSION};
 use super::pace::Pace;
 use super::report::{Report, histogram, record, watched};
-use crate::commands::remote::{RemoteArgs, now_ms};
+use crate::commands::connection::{RemoteArgs, now_ms};
 
 /// From this version of EndTxn on, a producer gets a new epoch with each transaction, and partitions
 /// become part of it by being written to (KIP-890).

@@ -19,8 +19,8 @@ use dlog_metadata::configs::broker::SecurityValues;
 use dlog_security::UserName;
 
 use super::authority::{self, Authority, Issued, create_public, create_secret};
+use crate::commands::connection::{client_file, note};
 use crate::commands::password::generate;
-use crate::commands::remote::{client_file, note};
 use crate::commands::user::user_name;
 use crate::config::print::literal;
 

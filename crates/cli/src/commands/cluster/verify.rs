@@ -12,7 +12,7 @@ use dlog_broker::observe::verify::Verified;
 use dlog_client::{Client, Position};
 use serde_json::json;
 
-use super::super::remote::{self, NotFound, RemoteArgs};
+use super::super::connection::{self, NotFound, RemoteArgs};
 use super::{STATUS_INTERVAL, ask};
 use crate::text::Escaped;
 use crate::units::bytes_in;
@@ -68,7 +68,7 @@ fn print_report(remote: &RemoteArgs, report: &Report) -> Result<()> {
     let (partitions, bytes) = (report.partitions, report.bytes);
     let (damaged, unread) = (report.damaged.len(), report.unread.len());
     if remote.json {
-        return remote::print_json(&json!({
+        return connection::print_json(&json!({
             "partitions": partitions,
             "bytes": bytes,
             "damaged_replicas": damaged,
@@ -138,7 +138,7 @@ async fn verify(
                 continue;
             }
             if remote.json {
-                remote::print_json(&json!({
+                connection::print_json(&json!({
                     "partition": name,
                     "node": finding.node,
                     "damaged": finding.is_damaged,

@@ -15,7 +15,7 @@ use kafka_protocol::ResponseError;
 
 use super::reading::{damaged_record, report_damage};
 use super::{ConsumeArgs, Output, RETRY_PAUSE};
-use crate::commands::remote;
+use crate::commands::connection;
 
 /// Interval between commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ pub(super) async fn consume(
     group: &str,
     output: &mut Output<'_>,
 ) -> Result<bool> {
-    let stop = remote::stop_signal();
+    let stop = connection::stop_signal();
     tokio::pin!(stop);
     let mut member = tokio::select! {
         joined = join(arguments, group) => joined?,
@@ -117,7 +117,7 @@ async fn join(arguments: &ConsumeArgs, group: &str) -> Result<GroupConsumer> {
             let found = client.refresh(name, false).await;
             let error = found.err().and_then(|error| error.response_error());
             if error == Some(ResponseError::UnknownTopicOrPartition) {
-                remote::note(&format!("there is no topic {name} yet; waiting for it"));
+                connection::note(&format!("there is no topic {name} yet; waiting for it"));
             }
         }
     }

@@ -16,8 +16,8 @@ use regex::Regex;
 use uuid::Uuid;
 
 use super::{ConsumeArgs, Output, RETRY_PAUSE, is_worth_waiting};
+use crate::commands::connection;
 use crate::commands::log::render;
-use crate::commands::remote;
 
 /// How long to wait silently for the start offsets of all partitions. After that, the user gets a
 /// note.
@@ -65,7 +65,7 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
     }
     match &reading.last_error {
         Some(error) if !reading.pending.is_empty() => {
-            remote::note(&format!(
+            connection::note(&format!(
                 "{error}; trying again, and reading the other partitions"
             ));
         }
@@ -73,7 +73,7 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
             let ends = reading.ends.iter().flat_map(BTreeMap::values).copied();
             // With --until or --committed, these ends may lie before the last record.
             let are_all = arguments.until.is_none() && !arguments.committed;
-            remote::check_position(arguments.from(), ends, are_all)?;
+            connection::check_position(arguments.from(), ends, are_all)?;
         }
     }
     reading.show_progress();
@@ -113,7 +113,7 @@ pub(super) fn damaged_record(error: anyhow::Error) -> Result<ClientError> {
 
 /// Tells the user that the rest of a partition is not read.
 pub(super) fn report_damage(error: &ClientError) {
-    remote::note(&format!(
+    connection::note(&format!(
         "{error}; the rest of this partition is not read: `dlog cluster verify` repairs it from another replica, `dlog log salvage` without one"
     ));
 }
@@ -165,7 +165,7 @@ impl RetryLimit {
             return Err(error.into());
         }
         if !std::mem::replace(&mut self.has_reported, true) {
-            remote::note(&format!("{error}; trying again"));
+            connection::note(&format!("{error}; trying again"));
         }
         tokio::time::sleep(RETRY_PAUSE).await;
         Ok(())
@@ -317,7 +317,7 @@ impl Reading<'_> {
 
     /// Stops reading a deleted topic, until a new one with its name exists.
     fn forget(&mut self, topic: &Arc<str>) {
-        remote::note(&format!(
+        connection::note(&format!(
             "topic {topic} was deleted; a new one of this name is read from its beginning"
         ));
         let of_topic = |partition: &TopicPartition| partition.0 == *topic;
@@ -479,7 +479,7 @@ impl Reading<'_> {
         let Some(first) = first.filter(|first| next.is_some_and(|(_, next)| next < *first)) else {
             return Err(error.into());
         };
-        remote::note(&format!(
+        connection::note(&format!(
             "records of {topic}-{index} were deleted before they were read; going on at offset {first}"
         ));
         self.fetcher.seek(partition, first);

@@ -17,7 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::numbers::{Ledger, Totals, totals};
 use super::writes::{SLICE, Writes};
-use crate::commands::remote::now_ms;
+use crate::commands::connection::now_ms;
 
 /// The topic.
 pub const TOPIC: &str = "numbers";

@@ -10,7 +10,7 @@ use dlog_view::why::{Explanation, Verdict};
 use tokio::time::{Instant, sleep};
 
 use crate::commands::cluster::ask;
-use crate::commands::remote::{self, RemoteArgs};
+use crate::commands::connection::{self, RemoteArgs};
 use crate::text::write_line;
 
 /// The command watches a group for at most this time.
@@ -31,12 +31,12 @@ pub(super) async fn run(remote: &RemoteArgs, client: &Client, group: String) -> 
             break found;
         }
         if std::mem::take(&mut is_first) {
-            remote::note("watching the group, for 15 to 80 s");
+            connection::note("watching the group, for 15 to 80 s");
         }
         sleep(PAUSE).await;
     };
     match remote.json {
-        true => remote::print_json(&found),
+        true => connection::print_json(&found),
         false => Ok(print(&found)?),
     }
 }

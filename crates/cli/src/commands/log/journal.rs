@@ -12,7 +12,7 @@ use dlog_storage::{Journal, StorageError};
 use serde_json::json;
 
 use super::{ReplayArgs, render};
-use crate::commands::remote::note;
+use crate::commands::connection::note;
 
 const LOSS_NOTE: &str = "the next start reports a loss to the cluster; until then, releases without a journal refuse the folder";
 

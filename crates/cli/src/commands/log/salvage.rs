@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::journal::{self, Unfit};
 use super::{SalvageArgs, dump, logs_at, progress_bar, render};
+use crate::commands::connection::{self, now_ms};
 use crate::commands::consume::print::{Format, Printer, Template};
-use crate::commands::remote::{self, now_ms};
 
 /// Shows damage, repairs it if asked to, or prints the records of a `.salvage` file. Returns whether all is sound.
 pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
@@ -85,7 +85,7 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
             (true, true) => writeln!(out, "the rest is sound, and can be served again")?,
             (true, false) => {
                 out.flush()?;
-                remote::note(
+                connection::note(
                     "nothing was changed; --skip removes only these records, --cut also all that follow them",
                 );
             }
@@ -186,11 +186,11 @@ fn print(path: &Path, out: &mut impl Write) -> Result<()> {
         failed.is_none()
     })?;
     if batches == 0 {
-        remote::note(&format!("no batch in {} is sound", path.display()));
+        connection::note(&format!("no batch in {} is sound", path.display()));
     }
     if in_transactions > 0 {
         let count = render::count(in_transactions as u64, "record");
-        remote::note(&format!(
+        connection::note(&format!(
             "{count} belong to transactions, of which some may have been aborted"
         ));
     }

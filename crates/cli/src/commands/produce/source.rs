@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
 use super::input::{Input, JSON_FORM, Parsed, Parser, WrongField};
 use super::splitter::Splitter;
-use crate::commands::remote::note;
+use crate::commands::connection::note;
 use crate::text::{self, FromUtf16, Utf16};
 
 /// Longest record in the input, in bytes: Kafka's brokers take no larger request.

@@ -13,8 +13,8 @@ use dlog_client::{Client, ClientError};
 use serde_json::json;
 
 use crate::commands::backup;
-use crate::commands::remote::{self, RemoteArgs};
-use crate::commands::store::access::{self, Progress};
+use crate::commands::connection::{self, RemoteArgs};
+use crate::commands::remote::access::{self, Progress};
 use crate::text::write_line;
 use crate::times;
 use crate::units::shown_bytes;
@@ -45,7 +45,7 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = times::time_ms)]
     until: Option<i64>,
     /// A setting of the new topic, such as retention.ms=-1 to keep records that are older than its retention. Repeatable.
-    #[arg(short, long = "config", value_name = "NAME=VALUE", value_parser = remote::setting)]
+    #[arg(short, long = "config", value_name = "NAME=VALUE", value_parser = connection::setting)]
     configs: Vec<(String, String)>,
     /// Return when the restore has begun. `dlog remote status` shows its progress.
     #[arg(long)]
@@ -86,13 +86,13 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
     };
     if !begun.without_manifests.is_empty() {
         let partitions = &begun.without_manifests;
-        remote::note(&format!(
+        connection::note(&format!(
             "the partitions {partitions:?} stay empty, because their manifests are missing: --backup NAME may have their records"
         ));
     }
     if !begun.with_gaps.is_empty() {
         let partitions = &begun.with_gaps;
-        remote::note(&format!(
+        connection::note(&format!(
             "the partitions {partitions:?} lack records: `dlog remote verify` or `dlog backup list` names the cause"
         ));
     }
@@ -103,7 +103,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
     let lacks_records = !(begun.without_manifests.is_empty() && begun.with_gaps.is_empty());
     let code = ExitCode::from(u8::from(lacks_records));
     if remote.json {
-        remote::print_json(
+        connection::print_json(
             &json!({ "topic": new_name, "result": result, "size_bytes": begun.size_bytes }),
         )?;
         return Ok(code);
@@ -144,7 +144,7 @@ async fn wait(client: &Client, topic: &str, size_bytes: u64) -> Result<()> {
                     .filter(|problem| problem.starts_with(topic));
                 problems
                     .filter(|problem| shown.insert((*problem).clone()))
-                    .for_each(|problem| remote::note(problem));
+                    .for_each(|problem| connection::note(problem));
                 has_answered = true;
             }
             // The next request goes to another node.

@@ -4,7 +4,7 @@ import type { JSX } from "preact";
 import { topicPath } from "../../api/client";
 import { usePoll } from "../../api/poll";
 import type { Density, RecordQuery } from "../../api/types";
-import { bars, bucketOf, edgeMs, scaled, totals } from "../timeline/density";
+import { bars, bucketOf, edgeMs, scaled, totals } from "../timeline/buckets";
 import { Axis } from "../timeline/lanes";
 import type { Reader } from "./reader";
 

@@ -7,7 +7,7 @@ import type { Density, PartitionDensity } from "../../api/types";
 import { zone } from "../../frame/state";
 import { durationText, whole } from "../../lib/format";
 import { secondsText } from "../../lib/time";
-import { bars, bucketOf, edgeMs, placeOf, scaled, totals } from "./density";
+import { bars, bucketOf, edgeMs, placeOf, scaled, totals } from "./buckets";
 
 /** The shades of a lane. */
 const LEVELS = 5;

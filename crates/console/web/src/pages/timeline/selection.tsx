@@ -12,7 +12,7 @@ import { parseTime, timeText } from "../../lib/time";
 import { Field } from "../../parts/dialog";
 import { Failed } from "../../parts/layout";
 import { MAX_PARTITIONS } from "../records/query";
-import { edgeMs, totals } from "./density";
+import { edgeMs, totals } from "./buckets";
 import type { Range } from "./lanes";
 
 /** Leaders look up both ends in each partition. */

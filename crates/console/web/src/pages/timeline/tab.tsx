@@ -13,7 +13,7 @@ import { Failed, OlderNodes, Panel, Pick, Warning } from "../../parts/layout";
 import { Plot } from "../../parts/plot";
 import { Pager } from "../../parts/table";
 import { Lag, Name } from "../../parts/values";
-import { edgeMs, totals } from "./density";
+import { edgeMs, totals } from "./buckets";
 import { Lanes, type Positions, type Range } from "./lanes";
 import { isoOf, Selection, select } from "./selection";
 

@@ -11,7 +11,7 @@ use dlog_objects::Operation;
 use serde_json::{Value, json};
 
 use super::access::{self, print_table};
-use crate::commands::remote::{self, RemoteArgs};
+use crate::commands::connection::{self, RemoteArgs};
 use crate::text::write_line;
 use crate::units::shown_bytes;
 
@@ -28,7 +28,7 @@ pub(super) async fn run(remote: &RemoteArgs) -> Result<ExitCode> {
             restoring,
             ..
         } = &status;
-        remote::print_json(&json!({
+        connection::print_json(&json!({
             "cluster_id": cluster_id, "is_read_only": is_read_only, "nodes": nodes, "restoring": restoring, "problems": problems,
         }))?;
     } else {

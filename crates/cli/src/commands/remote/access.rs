@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use uuid::Uuid;
 
 use crate::commands::cluster::ask;
-use crate::commands::remote::{RemoteArgs, now_ms};
+use crate::commands::connection::{RemoteArgs, now_ms};
 use crate::text::write_line;
 use crate::times;
 
