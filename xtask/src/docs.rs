@@ -73,6 +73,7 @@ pub fn check(root: &Path) -> Result<()> {
         ));
     }
     findings.extend(undocumented_dependencies(root)?);
+    findings.extend(dead_runbooks(root)?);
     for document in documents(root)? {
         findings.extend(dead_links(&document)?);
     }
@@ -174,12 +175,21 @@ fn dead_links(document: &Path) -> Result<Vec<String>> {
     let mut dead = Vec::new();
     for (name, target) in links(&text) {
         let file = target.split('#').next().unwrap_or(target);
-        if file.is_empty() || file.contains("://") {
+        if file.contains("://") {
             continue;
         }
-        let path = folder.join(file);
+        let path = if file.is_empty() {
+            document.to_owned()
+        } else {
+            folder.join(file)
+        };
+        let anchor = target.split_once('#').map(|(_, anchor)| anchor);
         if !path.exists() {
             dead.push(format!("{}: {target} does not exist", document.display()));
+        } else if let Some(anchor) = anchor
+            && !has_heading(&read(&path)?, anchor)
+        {
+            dead.push(format!("{}: {target} names no heading", document.display()));
         } else if let Some(name) = identifier(name).filter(|_| file.ends_with(".rs"))
             && !has_word(&read(&path)?, name)
         {
@@ -187,6 +197,45 @@ fn dead_links(document: &Path) -> Result<Vec<String>> {
         }
     }
     Ok(dead)
+}
+
+/// The runbooks that messages of the program name, and that do not exist.
+fn dead_runbooks(root: &Path) -> Result<Vec<String>> {
+    let runbooks = read(&root.join("docs/RUNBOOKS.md"))?;
+    let (mut sources, mut dead) = (Vec::new(), Vec::new());
+    collect(&root.join("crates"), "rs", &mut sources)?;
+    for source in sources {
+        for rest in read(&source)?.split("RUNBOOKS.md#").skip(1) {
+            let anchor = rest.split(|c| !is_in_anchor(c)).next().unwrap_or_default();
+            if !has_heading(&runbooks, anchor) {
+                dead.push(format!(
+                    "{}: there is no runbook {anchor}",
+                    source.display()
+                ));
+            }
+        }
+    }
+    Ok(dead)
+}
+
+fn is_in_anchor(c: char) -> bool {
+    c.is_alphanumeric() || c == '-' || c == '_'
+}
+
+/// Whether a document has a heading with this anchor, by the rule of GitHub.
+fn has_heading(text: &str, anchor: &str) -> bool {
+    let mut headings = text.lines().filter(|line| line.starts_with('#'));
+    headings.any(|line| {
+        let title = line
+            .trim_start_matches('#')
+            .trim()
+            .to_lowercase()
+            .replace(' ', "-");
+        title
+            .chars()
+            .filter(|c| is_in_anchor(*c))
+            .eq(anchor.chars())
+    })
 }
 
 /// The links of a document: text and target.

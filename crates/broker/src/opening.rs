@@ -404,7 +404,7 @@ fn warn_of_loss(image: &MetadataImage, lossy: &[String]) {
             event = "leader_to_be_chosen",
             partitions = waiting.len(),
             examples = examples(&waiting),
-            "these partitions have no leader: only this node had all their records, and its disk was lost, restored from a backup, or replaced for a while. To elect the best replica that is left, which may lack records, run: dlog cluster elect --unclean TOPIC"
+            "these partitions have no leader: only this node had all their records, and it has lost some. To accept the loss, run dlog cluster elect --unclean TOPIC; see docs/RUNBOOKS.md#restoring-a-node-from-its-backup"
         );
     }
 }
@@ -489,7 +489,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         commit_lines: crate::access::CommitLines::default(),
         quotas: Quotas::default(),
         passwords: Passwords::new(&folder.process),
-        tokens: Arc::<Tokens>::default(),
+        tokens: Arc::new(Tokens::default()),
         backups: Arc::default(),
     });
     state.tokens.apply_settings(&state);

@@ -34,8 +34,8 @@ const FIRST_REPORT: Duration = Duration::from_secs(3);
 /// Interval of the log lines about the wait.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The way out when a cluster has no controller, for all nodes that wait for one.
-pub(crate) const WAY_OUT: &str = "Start the missing nodes; if they have new addresses, list those in --join. A node without its folder answers, but its data folder is empty or outdated: if its disk is only not mounted, stop the node, mount the disk, and start the node again. Only if the disks of most of these nodes are lost for good, or were restored from backups, stop the node with the newest metadata, run `dlog cluster force-quorum --others-are-lost --data-dir` with its data folder, and start it again";
+/// The next step when a cluster has no controller, for all nodes that wait for one.
+pub(crate) const WAY_OUT: &str = "Start the missing nodes; see docs/RUNBOOKS.md#no-controller";
 
 /// A node with an empty data folder that enters a cluster.
 pub(crate) struct Newcomer<'a> {

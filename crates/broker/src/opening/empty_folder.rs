@@ -55,7 +55,7 @@ pub(super) fn report_joined(config: &BrokerConfig, entrance: &Entrance, identity
             event = "data_folder_empty",
             %dir,
             node,
-            "the data folder was empty, but this node had data before: it copies all of it from the other nodes into this folder. If the old disk is not lost but only not mounted, stop this server, mount that disk, and start the server again: it keeps the records there, and copies only newer ones"
+            "the data folder was empty, but this node had data before: it copies all of it from the other nodes. Check that its disk is mounted; see docs/RUNBOOKS.md#the-data-disk-was-not-mounted"
         ),
         Entrance::Joined { .. } => tracing::info!(
             event = "data_folder_empty",

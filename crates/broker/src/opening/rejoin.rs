@@ -163,16 +163,16 @@ pub(super) enum Returned {
 /// The error for nodes that disagree on the metadata, with the steps that an operator has to take.
 pub(super) fn explain(data_dir: &Path, own: i32, split: Split) -> BrokerError {
     let dir = data_dir.display();
-    let recover = "`dlog cluster force-quorum --others-are-lost --data-dir FOLDER` with its data folder, and start it. Then start the others: they join it by themselves, and keep their logs";
+    let runbook = "docs/RUNBOOKS.md#restoring-a-cluster-from-backups";
     let reason = match split {
         Split::Newest => format!(
-            "most voters were restored from older backups, and this node, {own}, has the newest metadata. Nothing was changed. To continue with these metadata, run `dlog cluster force-quorum --others-are-lost --data-dir {dir}`, and start this node again. The other nodes join it by themselves, and keep their logs"
+            "most voters were restored from older backups, and this node, {own}, has the newest metadata. To continue with them, run `dlog cluster force-quorum --others-are-lost --data-dir {dir}`; see {runbook}"
         ),
         Split::Contradiction {
             controller,
             is_newer,
         } => format!(
-            "the metadata in {dir} contradict those of node {controller}, the controller: one of the two was restored from a backup. No record was removed. Node {newest} has the newest metadata. To continue with them, stop all nodes, run {recover}",
+            "the metadata in {dir} contradict those of node {controller}, the controller: one of the two was restored from a backup. No record was removed. Node {newest} has the newest metadata; see {runbook}",
             newest = if is_newer { own } else { controller },
         ),
         Split::OldQuorum { controller } => format!(

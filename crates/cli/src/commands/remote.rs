@@ -131,7 +131,7 @@ pub(super) fn print_verified(
             0 if is_quick => "all are there; their records were not read".to_owned(),
             0 => "all are sound".to_owned(),
             count => {
-                format!("{count} cannot be used; docs/RUNBOOKS.md has the steps for damaged copies")
+                format!("{count} cannot be used; see docs/RUNBOOKS.md#damaged-copies")
             }
         };
         writeln!(

@@ -340,12 +340,12 @@ fn log_wait(newest: i32, silent: &BTreeSet<i32>, old_release: Option<&str>) {
         None if !silent.is_empty() => tracing::warn!(
             event = "waiting_to_join",
             missing = silent,
-            "this node has an outdated data folder, and waits for a controller to admit it. Start the missing nodes ({silent}) with their data folders: one of them may have the newest metadata. Only if their disks are lost for good, continue with node {newest}, which has the newest metadata of the others: stop it, run `dlog cluster force-quorum --others-are-lost --data-dir` with its data folder, and start it again. Then this node joins it"
+            "this node has an outdated data folder, and waits for a controller. Start the missing nodes ({silent}): one may have newer metadata than node {newest}, the newest of the others. See docs/RUNBOOKS.md#no-controller"
         ),
         None => tracing::warn!(
             event = "waiting_to_join",
             newest,
-            "this node has an outdated data folder, and waits for a controller to admit it: a majority of the other nodes must be running. If most nodes were restored from backups, or are lost, node {newest} has the newest metadata: stop it, run `dlog cluster force-quorum --others-are-lost --data-dir` with its data folder, and start it again. Then this node joins it"
+            "this node has an outdated data folder, and waits for a controller: node {newest} has the newest metadata. See docs/RUNBOOKS.md#restoring-a-cluster-from-backups"
         ),
     }
 }
