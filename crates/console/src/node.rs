@@ -27,6 +27,16 @@ pub trait Node: Send + Sync + 'static {
     /// The facts about this node that never change.
     fn info(&self) -> &NodeInfo;
 
+    /// The name of the cluster, if it has one.
+    fn cluster_name(&self) -> Option<String> {
+        None
+    }
+
+    /// The numbers of partitions and of replicas that a new topic gets by default.
+    fn topic_defaults(&self) -> Option<(i32, usize)> {
+        None
+    }
+
     /// Whether the port checks logins.
     fn has_logins(&self) -> bool;
 

@@ -62,6 +62,9 @@ pub struct TopicFigures {
     pub led_bytes: u64,
     /// Offsets between the start and the high watermark of these partitions.
     pub led_offsets: u64,
+    /// Number of these partitions that have records. Version 0.1 does not report it.
+    #[serde(default)]
+    pub led_with_records: usize,
     /// Size of all replicas on the node.
     pub replica_bytes: u64,
 }
@@ -99,6 +102,12 @@ pub struct Lag {
     pub known_partitions: usize,
     /// Number of partitions whose leader has not answered.
     pub unknown_partitions: usize,
+    /// Number of the known partitions that have no records. Version 0.1 does not report it.
+    #[serde(default)]
+    pub empty_partitions: usize,
+    /// Number of partitions with records and without a committed offset. The snapshot adds it.
+    #[serde(skip)]
+    pub uncommitted_partitions: usize,
 }
 
 impl Lag {
@@ -110,6 +119,8 @@ impl Lag {
             age_ms: self.age_ms.max(other.age_ms),
             known_partitions: self.known_partitions + other.known_partitions,
             unknown_partitions: self.unknown_partitions + other.unknown_partitions,
+            empty_partitions: self.empty_partitions + other.empty_partitions,
+            uncommitted_partitions: self.uncommitted_partitions + other.uncommitted_partitions,
         }
     }
 }

@@ -7,7 +7,7 @@ use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 
 use crate::figures::Lag;
-use crate::groups::{self, GroupSummary};
+use crate::groups::{self, GroupSummary, TopicLag};
 use crate::reading::{Contact, Reading, Readings, p99};
 use crate::topics::TopicSummary;
 
@@ -92,7 +92,18 @@ impl Snapshot {
         let offsets = snapshot.topic(OFFSETS_TOPIC);
         let have_moved = offsets.is_none_or(|topic| topic.health.without_leader == 0);
         let keeps_groups = |node| (facts.is_there)(node) || !have_moved;
-        snapshot.groups = groups::merge(facts, readings, keeps_groups);
+        let mut groups = groups::merge(facts, readings, keeps_groups);
+        for TopicLag { topic, lag } in groups.iter_mut().flat_map(|it| it.lag.iter_mut().flatten())
+        {
+            let size = snapshot
+                .topic(topic)
+                .and_then(|it| it.size)
+                .unwrap_or_default();
+            let committed = (lag.known_partitions + lag.unknown_partitions)
+                .saturating_sub(lag.empty_partitions);
+            lag.uncommitted_partitions = size.partitions_with_records.saturating_sub(committed);
+        }
+        snapshot.groups = groups;
         snapshot.readers = readers(&snapshot.groups);
         snapshot
     }

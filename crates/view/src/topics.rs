@@ -58,6 +58,8 @@ pub struct Size {
     pub bytes: u64,
     /// Offsets that can be read. Compaction and transactions make them more than the records.
     pub offsets: u64,
+    /// Number of partitions that have records.
+    pub partitions_with_records: usize,
 }
 
 impl TopicSummary {
@@ -107,6 +109,9 @@ fn size(topic: &TopicImage, leaders: &[i32], readings: &Readings) -> Option<Size
         Some(Size {
             bytes: sum.bytes.saturating_add(figures.led_bytes),
             offsets: sum.offsets.saturating_add(figures.led_offsets),
+            partitions_with_records: sum
+                .partitions_with_records
+                .saturating_add(figures.led_with_records),
         })
     });
     sum.filter(|_| !leaders.is_empty())

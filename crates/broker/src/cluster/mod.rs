@@ -164,6 +164,11 @@ impl Cluster {
         self.controller.image()
     }
 
+    /// The number of replicas that a new topic gets by default.
+    pub fn default_replicas(&self) -> usize {
+        self.planner(&self.image()).default_replication_factor()
+    }
+
     /// Whether a broker serves in the epoch of this registration. Only then it can join an ISR.
     pub(crate) fn serves(&self, node: i32, registered: i64) -> bool {
         let image = self.image();

@@ -428,7 +428,7 @@ pub(crate) async fn watch_majority(cluster: Arc<Cluster>, stop: CancellationToke
             tracing::warn!(
                 event = "controller_missing",
                 nodes = cluster.voter_nodes(),
-                "this node cannot reach a majority of these nodes: until it can, partitions that lose their leader stay without one, and no metadata can be changed"
+                "this node cannot reach a majority of these nodes: until it can, partitions that lose their leader stay without one, and no metadata can be changed; see docs/RUNBOOKS.md#no-controller"
             );
         } else if is_found && before >= 2 {
             tracing::info!(

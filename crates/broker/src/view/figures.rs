@@ -101,6 +101,7 @@ fn counters(topic: &HostedTopic) -> TopicFigures {
             let offsets = log.high_watermark() - log.log_start_offset();
             figures.led_bytes += bytes;
             figures.led_offsets += u64::try_from(offsets).unwrap_or(0);
+            figures.led_with_records += usize::from(offsets > 0);
         }
     }
     figures
@@ -132,6 +133,8 @@ pub(super) fn by_topic(group: &lag::GroupLag, measured_ms: i64) -> GroupLag {
             age_ms: one.since_ms.map(|ms| measured_ms.saturating_sub(ms).max(0)),
             known_partitions: usize::from(one.is_known),
             unknown_partitions: usize::from(!one.is_known),
+            empty_partitions: usize::from(one.is_empty),
+            ..Lag::default()
         });
     }
     GroupLag {

@@ -69,7 +69,7 @@ pub(super) struct GroupDetails {
     topics: Vec<String>,
     /// Null while it is unknown.
     lag: Option<GroupLag>,
-    /// Number of partitions with a member and records, and without a committed offset. `lag` leaves them out.
+    /// Number of partitions with records and without a committed offset. `lag` leaves them out.
     uncommitted_partitions: usize,
     /// The partition with the most unread records is first.
     partitions: Vec<OffsetRow>,
@@ -159,6 +159,15 @@ pub(super) async fn ahead_of(
     caller.ahead(&positions).await
 }
 
+/// Number of partitions with records and without an offset, in the topics that a group has offsets in.
+async fn uncommitted_in_list(caller: &Caller, id: &str) -> usize {
+    let snapshot = caller.node().snapshot().await;
+    let group = snapshot.groups.iter().find(|it| *it.group.id == *id);
+    let topics = group.into_iter().flat_map(|it| it.lag.iter().flatten());
+    let seen = topics.filter(|it| caller.sees_topic(&it.topic));
+    seen.map(|it| it.lag.uncommitted_partitions).sum()
+}
+
 /// Shows a group.
 #[cfg_attr(test, utoipa::path(get, path = "/group", params(DetailsQuery), responses((status = 200, body = GroupDetails))))]
 pub(super) async fn read(
@@ -182,12 +191,17 @@ pub(super) async fn read(
         rows.push((lag, offset_row(key, *owner, committed, ahead, lag)));
     }
     rows.sort_by_key(|(lag, _)| Reverse(lag.map(|lag| lag.records)));
-    let total = rows
+    let mut total = rows
         .iter()
         .filter_map(|(lag, _)| *lag)
         .fold(Lag::default(), Lag::plus);
     let is_uncommitted = |row: &OffsetRow| row.committed.is_none() && row.start != row.end;
-    let uncommitted = rows.iter().filter(|it| is_uncommitted(&it.1)).count();
+    let uncommitted = if info.members.is_empty() {
+        uncommitted_in_list(&caller, &query.id).await
+    } else {
+        rows.iter().filter(|it| is_uncommitted(&it.1)).count()
+    };
+    total.uncommitted_partitions = uncommitted;
     let (rows, page) = Page::cut(rows, query.after, query.limit, MAX_ROWS);
     let partitions = rows.into_iter().map(|(_, row)| row).collect();
     let mut topics: Vec<_> = owners.keys().map(|key| &key.0).collect();
@@ -274,7 +288,7 @@ fn lag(committed: &CommittedOffset, ahead: Option<Ahead>, now_ms: i64) -> Lag {
         records,
         age_ms: since_ms.map(|ms| now_ms.saturating_sub(ms).max(0)),
         known_partitions: 1,
-        unknown_partitions: 0,
+        ..Lag::default()
     }
 }
 

@@ -90,6 +90,8 @@ pub(super) struct GroupLag {
     is_behind: bool,
     /// Partitions that these numbers leave out, because their leader has not answered.
     unknown_partitions: usize,
+    /// Partitions with records that these numbers leave out, because the group has no offset there.
+    uncommitted_partitions: usize,
 }
 
 impl GroupLag {
@@ -100,6 +102,7 @@ impl GroupLag {
             age_ms: lag.age_ms.map(Long),
             is_behind: is_behind(lag),
             unknown_partitions: lag.unknown_partitions,
+            uncommitted_partitions: lag.uncommitted_partitions,
         })
     }
 }

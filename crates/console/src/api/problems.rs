@@ -66,9 +66,15 @@ pub(super) fn find(
     groups: &[SeenGroup<'_>],
 ) -> Vec<Problem> {
     let mut problems = Vec::from_iter((!has_controller).then_some(Problem::NoController));
+    // A node that is down is the usual cause of the problems of partitions.
+    let (down, others): (Vec<_>, Vec<_>) = nodes
+        .iter()
+        .flat_map(of_node)
+        .partition(|it| matches!(it, Problem::NodeDown { .. }));
+    problems.extend(down);
     problems.extend(affected(topics, |it| it.without_leader).map(Problem::WithoutLeader));
     problems.extend(affected(topics, |it| it.below_minimum).map(Problem::BelowMinimum));
-    problems.extend(nodes.iter().flat_map(of_node));
+    problems.extend(others);
     problems.extend(affected(topics, |it| it.under_replicated).map(Problem::UnderReplicated));
     problems.extend(
         groups

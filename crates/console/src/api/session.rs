@@ -22,6 +22,8 @@ pub(super) const MAX_LOGINS: usize = 10;
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct Session {
     cluster_id: String,
+    /// The setting `cluster.name`.
+    cluster_name: Option<String>,
     node: i32,
     /// The address at which Kafka clients reach this node.
     bootstrap: Option<String>,
@@ -35,6 +37,10 @@ pub(super) struct Session {
     missing_rights: Vec<&'static str>,
     /// Whether the user may create topics with some name.
     may_create_topics: bool,
+    /// The partitions of a new topic that names no number.
+    default_partitions: Option<i32>,
+    /// The replicas of a new topic that names no number.
+    default_replicas: Option<usize>,
 }
 
 /// A user with a password, or a token of an identity provider.
@@ -53,7 +59,11 @@ pub(super) async fn read(caller: Caller) -> Json<Session> {
     let (node, image) = (caller.node(), caller.node().image());
     let info = node.info();
     let user = caller.principal().and_then(|it| it.strip_prefix("User:"));
+    let (default_partitions, default_replicas) = node.topic_defaults().unzip();
     Json(Session {
+        cluster_name: node.cluster_name(),
+        default_partitions,
+        default_replicas,
         cluster_id: info.cluster_id.clone(),
         node: info.id,
         bootstrap: image

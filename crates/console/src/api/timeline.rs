@@ -70,7 +70,7 @@ struct PartitionDensity {
 }
 
 /// Counts the records of a topic by time.
-#[cfg_attr(test, utoipa::path(get, path = "/topics/{topic}/density", operation_id = "density_read", tag = "density", params(("topic" = String, Path), DensityQuery), responses((status = 200, body = Density))))]
+#[cfg_attr(test, utoipa::path(get, path = "/topics/{topic}/density", tag = "density", params(("topic" = String, Path), DensityQuery), responses((status = 200, body = Density))))]
 pub(super) async fn read(
     caller: Caller,
     InPath(name): InPath<String>,

@@ -12,7 +12,7 @@ import { ORDERS, openShop, order } from "./shop";
 const cluster = new Cluster();
 const url = (fragment = "") => cluster.node(1).url + fragment;
 beforeAll(async () => {
-  await cluster.addThree(["--console-access", "open", "--broker-session-timeout-ms", "30000"]);
+  await cluster.addThree(["--console-access", "open", "--cluster-name", "shop-eu", "--broker-session-timeout-ms", "30000"]);
   await openShop(cluster);
   await cluster.untilHealthy();
 });
@@ -41,6 +41,8 @@ test("the overview leads to the group with the highest lag", async () => {
   const page = await open(url());
   await shows(page, /billing has a lag of (19|2\d) min.* in orders/);
   await shows(rows(page, "Busiest topics").first(), /payments\s+\d{2,3}\s.*ledger/s);
+  await shows(page.locator(".top"), "shop-eu · node 1");
+  await shows(page.locator(".last-events"), /topics? created/);
   await check(page, "overview");
   await page.locator(".problem", { hasText: "billing" }).getByRole("link").click();
   await shows(page.locator("h1"), /billing has no members and a lag of (19|2\d) min/);
@@ -48,7 +50,7 @@ test("the overview leads to the group with the highest lag", async () => {
   for (const [keys, table, first] of [
     ["gg", "Groups", /billing.*(19|2\d) min.*1200/s],
     ["gn", "Nodes", /node 1.*yes/s],
-    ["gt", "Topics", /orders\s+in sync\s+6\s+3.*billing/s],
+    ["gt", "Topics", /orders\s+in sync\s+6\s+3\s+1200\s.*billing/s],
   ] as const) {
     await page.keyboard.type(keys);
     await shows(rows(page, table).first(), first);
@@ -82,13 +84,11 @@ test("records are browsed, searched and saved", async () => {
   await addFilter(page, "Value has", "declined");
   await shows(page, "24 records. All 1,200 offsets are read.");
   await addFilter(page, "Key is", "c-81707");
-  await shows(page, /6 records\..*puts this key into partition \d, so the other 5 are left out/);
+  await shows(page, "6 records. All 1,200 offsets are read.");
   await rows(page, "Records").last().click();
   await shows(page.locator("[data-part=value]"), /"order": 9007199254741000,\s+"status": "declined",\s+"amount": 8\.10,/);
   await check(page, "records");
   await cluster.run(["topic", "create", "copy", "--partitions", "6"]);
-  await button(page, "Search them too").click();
-  await shows(page, "6 records. All 1,200 offsets are read.");
   await cluster.run(["produce", "copy", "--input", "json"], await saved(page, () => button(page, "Save results").click()));
   const copied = await cluster.run(["consume", "copy", "--from", "beginning"]);
   expect(copied).toBe([7, 207, 407, 607, 807, 1007].map((at) => `${order(at).value}\n`).join(""));
@@ -218,6 +218,7 @@ test("a reset is refused if a member joins or an offset changes after its plan",
 test("a topic is created, changed and deleted, also when answers are lost", async () => {
   const page = await open(url("#/topics"));
   await button(page, "Create topic…").click();
+  expect(await page.getByLabel("Replicas").getAttribute("placeholder")).toBe("default: 3");
   await page.getByLabel("Name").fill("returns");
   await page.getByLabel("Settings").fill("retention.ms = soon");
   await button(page, "Create").click();
@@ -285,7 +286,7 @@ test("the repeated hour at the end of summer time has two names", async () => {
   expect(decodeURIComponent(page.url())).toContain("from=2026-10-25T01:15:00.000Z");
 });
 
-test("the API refuses lost updates and outdated cursors, and admits a produce that has failed in part", async () => {
+test("the API refuses lost updates, tails a key in new partitions, and admits a produce that has failed in part", async () => {
   const node = cluster.node(1);
   await cluster.run(["topic", "create", "small", "--partitions", "2", "--config", "max.message.bytes=1000"]);
   const statuses = ["1h", "2h", "3h"].map(
@@ -305,7 +306,9 @@ test("the API refuses lost updates and outdated cursors, and admits a produce th
   const tail = { order: "live", filters: [{ field: "key", test: "is", text: "a" }] };
   const { cursor } = await api<RecordAnswer>(node, "topics/small/records/query", tail);
   await request(node, "PATCH", "topics/small", { partitions: { expected: 2, total: 7 } });
-  expect(await error("records/query", { ...tail, cursor })).toBe("changed");
+  await api(node, "topics/small/records", { records: [{ key: "a", value: "new", partition: 6 }] });
+  const tailed = async () => (await api<RecordAnswer>(node, "topics/small/records/query", { ...tail, cursor })).records;
+  await expect.poll(tailed).toMatchObject([{ partition: 6 }]);
 });
 
 test("a record with many headers is saved whole", async () => {

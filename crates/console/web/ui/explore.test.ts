@@ -4,7 +4,7 @@ import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Density } from "../src/api/types";
 import { totals } from "../src/pages/timeline/buckets";
-import { button, check, open, PHONE, rows, shows } from "./browser";
+import { button, check, go, open, PHONE, rows, shows } from "./browser";
 import { api, Cluster, IS_FULL } from "./cluster";
 import { java } from "./programs";
 import { openShop, order } from "./shop";
@@ -34,8 +34,6 @@ test("one order is followed through four topics, one of which has another partit
   const page = await open(url("#/topics/orders"));
   await rows(page, "Records").filter({ hasText: "ordered" }).click();
   await page.getByRole("link", { name: "Follow this key" }).click();
-  await shows(page.locator("h1"), "o-17 has 4 records in 3 topics.");
-  await button(page, "emails: Search the other 5").click();
   await shows(page.locator("h1"), "o-17 has 5 records in 4 topics.");
   await page.mouse.move(0, 0);
   await shows(
@@ -43,9 +41,7 @@ test("one order is followed through four topics, one of which has another partit
     /orders.*ordered.*\+2\.0 s\s+payments.*declined.*paid.*shipments.*shipped.*\+10 s\s+emails.*mailed/s,
   );
   await check(page, "follow");
-  expect((await cluster.shell(await page.locator(".command code").innerText())).trim().split("\n").length).toBeGreaterThanOrEqual(
-    4,
-  );
+  expect((await cluster.shell(await page.locator(".command code").innerText())).trim().split("\n").length).toBe(5);
   await page.getByLabel("Topics, at most 20").fill("payments; missing");
   await button(page, "Follow").click();
   await shows(page, /o-17 has 2 records in 1 topic\..*There is no topic missing/s);
@@ -172,6 +168,10 @@ test("timestamps from 1970 and from next year, and compacted topics, are labelle
   const page = await open(url("#/topics/odd/timeline?span=5m"), PHONE);
   await shows(page, /About 5 offsets are not shown.*about 10 offsets.*About 3 are older\. Compaction removes records/s);
   await check(page, "phone-timeline");
+  await go(page, "#/topics/orders/timeline");
+  await shows(page.locator(".readers"), "billing");
+  expect((await page.locator(".readers .name").boundingBox())?.width).toBeGreaterThan(30);
+  await go(page, "#/topics/odd/timeline?span=5m");
   await button(page, "All").tap();
   await shows(page, /1970-01-01.*about 13 offsets/s);
 });

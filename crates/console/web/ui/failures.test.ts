@@ -74,6 +74,10 @@ test("no list waits for a node that hangs", async () => {
   // A list that waited would take the second that a node has for its answer.
   expect(slowestMs).toBeLessThan(900);
   await check(page, "node-down");
+  await go(page, "#/");
+  await shows(page.locator("h1"), /^Node 3 is down\./);
+  await shows(page.locator(".problem").first(), "Node 3 is down.");
+  await check(page, "overview-node-down");
   cluster.node(3).process?.kill("SIGCONT");
 });
 

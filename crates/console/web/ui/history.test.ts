@@ -116,7 +116,7 @@ test("a new page has the lag from before it opened", async () => {
     (await api<History>(cluster.node(2), "group/history?id=billing")).points.flatMap((it) => it.amount ?? []);
   await expect.poll(async () => (await lags()).map(Math.round)).toContain(ORDERS);
   await button(page, "24 h").click();
-  await button(page, "values").click();
+  await button(page, "Show as a table: Lag").click();
   await shows(page.locator(".plot table"), /(19|2\d) min/);
   await check(page, "group-history");
 });

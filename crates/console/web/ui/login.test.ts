@@ -78,7 +78,7 @@ test("a user sees only its topics and groups, and the missing rights of its acti
   await logIn(page, "ann");
   await shows(page, /1 topic · 6 partitions.*1,200 unread records/s);
   await go(page, "#/topics/orders");
-  await shows(page, /Needs DELETE on the topic.*Needs WRITE on the topic.*100 records/s);
+  await shows(page, /Needs WRITE on the topic.*Needs DELETE on the topic.*100 records/s);
   expect(await button(page, "Produce…").isDisabled()).toBe(true);
   await check(page, "missing-rights");
   for (const path of [

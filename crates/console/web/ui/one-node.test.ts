@@ -82,7 +82,7 @@ test("a read-only console has no buttons for changes, and its API refuses them",
     ["#/topics/greetings/partitions", "partition 0"],
     ["#/topics/greetings/settings", "retention.ms"],
     ["#/group?id=readers", "greetings · 0"],
-    ["#/access/quotas", "no such quota"],
+    ["#/access/quotas", "No quota is listed"],
     ["#/settings", "log.retention.ms"],
   ] as const) {
     await go(page, fragment);

@@ -32,6 +32,10 @@ export type Task =
   | { kind: "produce"; topic: string; rates: number[]; key?: string; reports?: boolean }
   /** It stays open until a line arrives on standard input. */
   | { kind: "transact"; id: string; topics: string[] }
+  /** Writes one record for each key, in the partition that the library chooses. */
+  | { kind: "keys"; topic: string; keys: string[] }
+  /** Writes a record in a transaction that is aborted, and one in a transaction that is committed. */
+  | { kind: "abort"; topic: string }
   | { kind: "avro"; topic: string; schema: object; value: string };
 
 export interface Program {

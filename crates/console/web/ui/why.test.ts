@@ -130,7 +130,9 @@ test("each cause is named first within 30 s, and a healthy group gets none", { t
 
 test("the page and the command explain a cause, and lead to its records", async () => {
   const page = await open(cluster.node(2).url);
-  await page.getByRole("link", { name: "Why?" }).first().click();
+  // The overview has one line for many groups, which leads to their list.
+  await page.locator(".problem", { hasText: "groups are behind" }).getByRole("link", { name: "Show" }).click();
+  await page.getByRole("link", { name: "c-no_members" }).first().click();
   await shows(page, "Why is this group behind?");
   await go(page, groupHref("c-one_key"));
   await shows(page.locator(".cause").first(), /One key fills hot-0.*sampled records have the key merchant-42.*What helps/s);

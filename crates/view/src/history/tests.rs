@@ -10,7 +10,7 @@ fn lag_of(group: &str, records: i64) -> GroupLag {
         records,
         age_ms: Some(records * 10),
         known_partitions: 1,
-        unknown_partitions: 0,
+        ..Lag::default()
     };
     GroupLag {
         id: group.into(),

@@ -166,6 +166,12 @@ impl Partition {
         unread().unwrap_or(0)
     }
 
+    /// The offsets in the log, if the group has committed none of them.
+    pub(super) fn records_without_commit(&self) -> i64 {
+        let log = self.log.filter(|_| self.committed.is_none());
+        log.map_or(0, |log| log.end.saturating_sub(log.start).max(0))
+    }
+
     /// The transaction that keeps the group behind here. Healthy readers wait for others all the time.
     pub(super) fn long_blocker(&self) -> Option<&Blocker> {
         let is_old = self

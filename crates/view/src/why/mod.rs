@@ -142,7 +142,12 @@ pub fn why(facts: &Facts) -> Explanation {
             let stalls = stalled::find(facts, &readers);
             is_measuring |= stalls.is_measuring;
             causes.extend(stalls.causes);
-            causes.extend(capacity::find(facts, &stalls.others));
+            let not_begun = stalled::not_begun(&stalls.others);
+            // The lag in the partitions with an offset may fall while the whole lag grows.
+            let may_catch_up = not_begun.is_none();
+            causes.extend(not_begun);
+            let found = capacity::find(facts, &stalls.others).into_iter();
+            causes.extend(found.filter(|it| may_catch_up || it.kind != "catching_up"));
         }
     }
     // While rebalances go on, no cause with rates comes before them.
@@ -168,9 +173,13 @@ fn sentences(facts: &Facts) -> Vec<String> {
         .iter()
         .map(Partition::unread)
         .fold(0, i64::saturating_add);
+    let is_part = all
+        .iter()
+        .any(|it| it.log.is_none() || it.records_without_commit() > 0);
     let mut sentences = vec![format!(
-        "The group has {} and {} in {}.",
+        "The group has {} and {}{} in {}.",
         count(facts.members.len(), "member"),
+        if is_part { "at least " } else { "" },
         count(unread, "unread record"),
         count(all.len(), "partition"),
     )];

@@ -1,4 +1,4 @@
-//! The causes of single readers: a quota, a hanging member, missing commits, and partitions without a member.
+//! The causes of single readers: a quota, a hanging member, missing commits, and partitions without a member or an offset.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::Cause;
 use super::blocked::STOPPED_AFTER_MS;
 use super::connections::{Clients, Connections, IDLE_AFTER_MS};
 use super::facts::{Facts, MAX_COMMIT_PAUSE_MS, Reader};
-use super::words::{agree, count, duration, names, unread_bars};
+use super::words::{agree, count, duration, names, partition_names, unread_bars};
 
 /// Fetches are far ahead of the commits from this many records on, or from half of the lag.
 const FAR_AHEAD_RECORDS: i64 = 1_000;
@@ -172,6 +172,26 @@ fn quota(readers: &[&Reader<'_>]) -> Option<Cause> {
         detail,
         remedy,
     )
+}
+
+/// The partitions without an offset, of readers that move and are behind in other partitions.
+pub(super) fn not_begun(readers: &[&Reader<'_>]) -> Option<Cause> {
+    let behind = readers.iter().filter(|it| it.unread() > 0);
+    let all = behind.flat_map(|it| it.partitions.iter().copied());
+    let waiting: Vec<_> = all.filter(|it| it.records_without_commit() > 0).collect();
+    let first = waiting.first()?;
+    let records = waiting.iter().map(|it| it.records_without_commit());
+    let title = format!(
+        "The group has committed nothing in {}",
+        count(waiting.len(), "partition")
+    );
+    let detail = format!(
+        "The lag leaves out up to {} in {}. So it can fall while the group gets further behind.",
+        count(records.fold(0, i64::saturating_add), "record"),
+        partition_names(&waiting),
+    );
+    let remedy = "A member that is behind reads one partition for a long time before the next. Add members, or make them faster. With auto.offset.reset=latest it skips these records.";
+    Some(Cause::new("not_begun", title, detail, remedy).at(first))
 }
 
 fn without_member(reader: &Reader<'_>) -> Cause {

@@ -471,3 +471,24 @@ fn a_group_with_young_unread_records_learns_why_it_is_not_behind() {
     let expected = "The oldest of them is 3 s old. A group is behind from 60 s on.";
     assert_eq!(found.facts[1], expected);
 }
+
+#[test]
+fn a_group_without_offsets_in_some_partitions_does_not_catch_up() {
+    let mut facts = lagging(healthy(1, 6), None, 500);
+    assert_eq!(kinds(&facts), ["catching_up"]);
+    for partition in &mut facts.partitions[2..] {
+        partition.committed = None;
+        partition.before.as_mut().unwrap().consumed = None;
+    }
+    let found = why(&facts);
+    assert_eq!(kinds(&facts), ["not_begun"]);
+    assert_eq!(
+        found.causes[0].title,
+        "The group has committed nothing in 4 partitions"
+    );
+    assert!(
+        found.facts[0].contains("at least 100,000 unread"),
+        "{:?}",
+        found.facts
+    );
+}

@@ -211,6 +211,7 @@ impl PartitionLag {
             offset,
             records: 0,
             is_known: false,
+            is_empty: false,
             done: 0,
             first: offset,
             since_ms: None,
@@ -235,6 +236,7 @@ impl PartitionLag {
             return;
         };
         self.is_known = true;
+        self.is_empty = ahead.end <= ahead.start;
         (self.stable, self.waits_at) = (ahead.stable, ahead.waits_at());
         self.first = self.offset.max(ahead.start);
         self.records = ahead.unread(self.offset, self.done);

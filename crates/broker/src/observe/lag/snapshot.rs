@@ -51,6 +51,8 @@ pub struct PartitionLag {
     pub records: i64,
     /// Whether the leader has answered since the group committed `offset`. Otherwise `records` is 0.
     pub is_known: bool,
+    /// Whether the leader has answered that the partition has no records.
+    pub is_empty: bool,
     /// Number of records after `offset` that members of a share group have finished.
     pub(super) done: i64,
     /// Offset of the first unread record. It is not `offset` if that record was deleted.

@@ -64,6 +64,16 @@ impl Node for ThisNode {
         &self.info
     }
 
+    fn cluster_name(&self) -> Option<String> {
+        let name = self.broker.settings().server.cluster_name.clone();
+        name.filter(|name| !name.is_empty())
+    }
+
+    fn topic_defaults(&self) -> Option<(i32, usize)> {
+        let partitions = self.broker.settings().topics.num_partitions;
+        Some((partitions, self.broker.cluster.default_replicas()))
+    }
+
     fn has_logins(&self) -> bool {
         self.logins.has_logins()
     }

@@ -1,5 +1,7 @@
 //! The state of a query between two requests. Clients send it back unchanged, but it is checked like all input.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
@@ -19,8 +21,9 @@ pub(super) struct Cursor {
     pub(super) topic: Uuid,
     /// The time of the first request, Unix ms.
     pub(super) began_ms: i64,
-    /// The only partition that is read, because it is that of the key.
-    pub(super) key_partition: Option<i32>,
+    /// Whether a partition was unavailable. From then on no partition waits for another one.
+    #[serde(default)]
+    pub(super) has_failed: bool,
     /// Number of offsets in all ranges when they were looked up.
     pub(super) total: i64,
     /// The partitions whose range is not known yet, because their leader has not answered.
@@ -86,6 +89,15 @@ impl Cursor {
         self.unknown
             .retain(|at| found.iter().all(|range| range.partition != *at));
         self.ranges.extend(found);
+    }
+
+    /// Takes out the ranges of other partitions, as long as one of `first` has offsets to read.
+    pub(super) fn postpone_all_but(&mut self, first: &BTreeSet<i32>) -> Vec<Range> {
+        let is_first = |range: &Range| first.contains(&range.partition);
+        if self.has_failed || !self.ranges.iter().any(|it| is_first(it) && it.len() > 0) {
+            return Vec::new();
+        }
+        self.ranges.extract_if(.., |it| !is_first(it)).collect()
     }
 
     /// All partitions.

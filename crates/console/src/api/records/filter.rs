@@ -8,6 +8,7 @@ use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer as _};
 use serde_json::value::RawValue;
 
+use super::text;
 use crate::api::error::{ApiError, Result};
 use crate::api::wire::{check_count, check_name};
 
@@ -17,7 +18,7 @@ const MAX_FILTERS: usize = 16;
 /// Limit of the names in the paths of all JSON fields. Each name takes one pass over a value.
 const MAX_PATH_NAMES: usize = 16;
 
-/// A condition on a record. Case matters.
+/// A condition on a record.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -29,6 +30,19 @@ pub(super) struct Filter {
     /// Numbers in JSON are compared as they are written: `1.10` is not `1.1`.
     #[serde(default)]
     pub(super) text: String,
+    /// Whether `text` has the bytes as hex.
+    #[serde(default)]
+    pub(super) is_hex: bool,
+    /// Whether upper and lower case are the same.
+    #[serde(default)]
+    pub(super) ignores_case: bool,
+}
+
+/// A filter, with the bytes that it compares.
+#[derive(Clone, Debug)]
+struct Condition {
+    filter: Filter,
+    bytes: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -48,7 +62,7 @@ pub(super) enum Field {
 pub(super) enum Test {
     /// The field is the text.
     Is,
-    /// The field contains the text.
+    /// The field contains the text, as it is or with the escapes of JSON.
     Has,
     /// The field is null.
     Null,
@@ -57,7 +71,9 @@ pub(super) enum Test {
 /// All conditions of a query.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Matcher {
-    filters: Vec<Filter>,
+    conditions: Vec<Condition>,
+    /// How often the conditions may go through a record.
+    passes: usize,
     from_ms: Option<i64>,
     until_ms: Option<i64>,
 }
@@ -80,7 +96,11 @@ impl Matcher {
         }
         check_count("names in paths", path_names(&filters), MAX_PATH_NAMES)?;
         Ok(Self {
-            filters,
+            passes: path_names(&filters) + 2 * filters.iter().filter(|it| it.ignores_case).count(),
+            conditions: filters
+                .into_iter()
+                .map(Condition::new)
+                .collect::<Result<_>>()?,
             from_ms,
             until_ms,
         })
@@ -88,18 +108,20 @@ impl Matcher {
 
     /// Whether most records may fail to match.
     pub(super) fn is_search(&self) -> bool {
-        !self.filters.is_empty()
+        !self.conditions.is_empty()
     }
 
     /// How often the filters may parse a record. A request unpacks that much less, so that it ends in time.
     pub(super) fn passes(&self) -> usize {
-        path_names(&self.filters).max(1)
+        self.passes.max(1)
     }
 
     /// The key that all matching records have.
-    pub(super) fn key(&self) -> Option<&str> {
-        let is_key = |it: &&Filter| it.field == Field::Key && it.test == Test::Is;
-        self.filters.iter().find(is_key).map(|it| it.text.as_str())
+    pub(super) fn key(&self) -> Option<&[u8]> {
+        let is_key =
+            |it: &Filter| it.field == Field::Key && it.test == Test::Is && !it.ignores_case;
+        let found = self.conditions.iter().find(|it| is_key(&it.filter));
+        found.map(|it| &it.bytes[..])
     }
 
     pub(super) fn matches(&self, record: &RecordRef<'_>) -> bool {
@@ -108,14 +130,26 @@ impl Matcher {
             && self
                 .until_ms
                 .is_none_or(|until_ms| record.timestamp_ms < until_ms)
-            && self.filters.iter().all(|filter| filter.matches(record))
+            && self.conditions.iter().all(|it| it.matches(record))
     }
 }
 
-impl Filter {
+impl Condition {
+    fn new(filter: Filter) -> Result<Self> {
+        let bytes = match (filter.is_hex, filter.ignores_case) {
+            (false, false) => filter.text.clone().into_bytes(),
+            (false, true) => text::lowercase(filter.text.as_bytes()),
+            (true, false) => text::from_hex(&filter.text).ok_or_else(|| {
+                ApiError::invalid("hex has pairs of the digits 0 to 9 and a to f")
+            })?,
+            (true, true) => return Err(ApiError::invalid("a filter with hex cannot ignore case")),
+        };
+        Ok(Self { filter, bytes })
+    }
+
     fn matches(&self, record: &RecordRef<'_>) -> bool {
-        let name = self.name.as_deref().unwrap_or_default();
-        match self.field {
+        let name = self.filter.name.as_deref().unwrap_or_default();
+        match self.filter.field {
             Field::Key => self.passes(record.key),
             Field::Value => self.passes(record.value),
             Field::Header => record
@@ -129,18 +163,22 @@ impl Filter {
     }
 
     fn passes(&self, bytes: Option<&[u8]>) -> bool {
-        match (self.test, bytes) {
+        let Filter {
+            test, ignores_case, ..
+        } = self.filter;
+        match (test, bytes) {
             (Test::Null, bytes) => bytes.is_none(),
             (_, None) => false,
-            (Test::Is, Some(bytes)) => bytes == self.text.as_bytes(),
-            (Test::Has, Some(bytes)) => memchr::memmem::find(bytes, self.text.as_bytes()).is_some(),
+            (Test::Is, Some(bytes)) if ignores_case => text::lowercase(bytes) == self.bytes,
+            (Test::Is, Some(bytes)) => bytes == self.bytes,
+            (Test::Has, Some(bytes)) => text::contains(bytes, &self.bytes, ignores_case),
         }
     }
 
     /// A string is compared without its quotes and escapes. All other values are compared as they are written.
     fn passes_json(&self, field: &RawValue) -> bool {
         let written = field.get();
-        if self.test == Test::Null {
+        if self.filter.test == Test::Null {
             return written == "null";
         }
         let text = serde_json::from_str(written).map_or(Cow::Borrowed(written), Cow::<str>::Owned);
@@ -208,7 +246,10 @@ mod tests {
                 name: None,
                 test,
                 text: text.to_owned(),
+                is_hex: false,
+                ignores_case: false,
             };
+            let filter = Condition::new(filter).unwrap();
             json_field(value, name).is_some_and(|field| filter.passes_json(field))
         };
         assert!(passes(value, "id", Test::Is, "9007199254740993"));

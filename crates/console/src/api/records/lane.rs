@@ -1,15 +1,15 @@
 //! The reading of one partition during one request: the next fetch, and the matches that wait for their turn.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use dlog_client::FetchAt;
+use dlog_client::{FetchAt, Fetched};
 use dlog_storage::record::{Batch, Fault, RecordError, RecordRef};
 use serde::{Deserialize, Serialize};
 
 use super::MAX_BATCH_BYTES;
 use super::cursor::Range;
 use super::filter::Matcher;
-use super::shown::Record;
+use super::shown::{Record, Uncommitted};
 use crate::api::wire::Long;
 
 /// Size limit of the fetch of a partition. A single batch may be larger.
@@ -18,7 +18,7 @@ pub(super) const MAX_FETCH_BYTES: usize = 4 << 20;
 /// The window of a fetch backwards grows at most by this factor at a time.
 const MAX_GROWTH: i64 = 8;
 
-/// The order of the records. Partitions are merged by timestamp.
+/// The order of the records. Partitions are merged by timestamp, but the likely partitions of a key come before the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -91,6 +91,33 @@ pub(super) struct Piece {
     /// The offset up to which the query can read now.
     pub(super) end: i64,
     pub(super) high_watermark: i64,
+    /// The batches that readers of committed records do not get, by their first offset.
+    pub(super) uncommitted: BTreeMap<i64, Uncommitted>,
+}
+
+impl Piece {
+    /// The first offsets of the batches with records of transactions.
+    pub(super) fn transactional(&self) -> impl Iterator<Item = i64> {
+        let headers = self.batches.iter().map(Batch::header);
+        let of_transactions = headers.filter(|it| it.is_transactional() && !it.is_control());
+        of_transactions.map(|it| it.base_offset)
+    }
+
+    /// Compares the batches with the answer to the same fetch for committed records.
+    pub(super) fn compare(&mut self, committed: &Fetched) {
+        let state = |offset: i64| {
+            // An answer without batches ends at its fetch offset, which may lie inside an open batch.
+            if !committed.has_moved() || offset >= committed.next_offset() {
+                return Some(Uncommitted::Undecided);
+            }
+            let found = committed
+                .batches
+                .binary_search_by_key(&offset, |it| it.header().base_offset);
+            found.is_err().then_some(Uncommitted::Aborted)
+        };
+        let states = self.transactional().filter_map(|at| Some((at, state(at)?)));
+        self.uncommitted = states.collect();
+    }
 }
 
 /// The state that the lanes of one round share while they take their pieces.
@@ -256,7 +283,7 @@ impl Lane {
             if batch.header().base_offset >= self.range.to {
                 break;
             }
-            if !self.has_room(round) || !self.scan(batch, round) {
+            if !self.has_room(round) || !self.scan(batch, piece, round) {
                 return;
             }
             self.range.from = batch.header().next_offset().min(self.range.to);
@@ -284,7 +311,7 @@ impl Lane {
         let fitting = (to - start) as f64 * f64::from(asked.max_bytes) * 0.75 / bytes.max(1) as f64;
         self.range.window = (fitting as i64).clamp(1, self.range.window.saturating_mul(MAX_GROWTH));
         for batch in inside().rev() {
-            if !self.has_room(round) || !self.scan(batch, round) {
+            if !self.has_room(round) || !self.scan(batch, piece, round) {
                 return;
             }
             self.range.to = batch.header().base_offset.max(self.range.from);
@@ -297,7 +324,7 @@ impl Lane {
     }
 
     /// Adds the matches of a batch. Returns `false` if they did not all fit; the range then ends at the last one that did.
-    fn scan(&mut self, batch: &Batch, round: &mut Round<'_>) -> bool {
+    fn scan(&mut self, batch: &Batch, piece: &Piece, round: &mut Round<'_>) -> bool {
         let header = batch.header();
         if header.is_control() {
             return true;
@@ -305,7 +332,8 @@ impl Lane {
         let scanned = batch.section(MAX_BATCH_BYTES).and_then(|section| {
             let work = section.bytes().len() * round.matcher.passes();
             round.room_bytes = round.room_bytes.saturating_sub(work);
-            self.keep(section.refs(), round)
+            let uncommitted = piece.uncommitted.get(&header.base_offset).copied();
+            self.keep(section.refs(), uncommitted, round)
         });
         scanned.unwrap_or_else(|error| {
             let reason = match error.fault() {
@@ -330,6 +358,7 @@ impl Lane {
     fn keep<'a>(
         &mut self,
         records: impl Iterator<Item = Result<RecordRef<'a>, RecordError>>,
+        uncommitted: Option<Uncommitted>,
         round: &Round<'_>,
     ) -> Result<bool, RecordError> {
         let (room, is_backward) = (
@@ -369,8 +398,10 @@ impl Lane {
             }
         }
         let partition = self.range.partition;
-        self.matches
-            .extend(kept.iter().map(|record| Record::new(partition, record)));
+        self.matches.extend(
+            kept.iter()
+                .map(|record| Record::new(partition, record, uncommitted)),
+        );
         Ok(is_all)
     }
 }

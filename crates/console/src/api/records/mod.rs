@@ -1,7 +1,8 @@
 //! Reads and writes records, as a Kafka client with the rights of the caller.
 //!
 //! * `query`: browses, searches and tails. `reading` sends its fetches. `scan` and `lane` decide what to fetch and what to deliver.
-//!   `cursor` carries the state to the next request. `filter` and `shown` match and preview records.
+//!   `cursor` carries the state to the next request. `filter` and `shown` match and preview records. `likely` has the
+//!   partitions that a search for a key reads first. `text` finds text in bytes.
 //! * `download`: one whole record. `produce`: new records.
 //!
 //! Invariants: the server keeps no state between requests. A cursor covers only delivered records and records that did not match, so
@@ -11,6 +12,7 @@ mod cursor;
 pub(super) mod download;
 mod filter;
 mod lane;
+mod likely;
 pub(super) mod produce;
 pub(super) mod query;
 mod reading;
@@ -18,6 +20,7 @@ mod scan;
 mod shown;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,6 +8,7 @@ use dlog_client::{Client, ClientError, Outgoing, Producer, ProducerConfig};
 use dlog_storage::record::Header;
 use serde::{Deserialize, Serialize};
 
+use super::text::from_hex;
 use crate::api::caller::Changer;
 use crate::api::error::{ApiError, Result};
 use crate::api::now_ms;
@@ -188,23 +189,10 @@ fn bytes_of(name: &str, text: Option<String>, hex: Option<String>) -> Result<Opt
             )));
         }
     };
-    let digits = hex
-        .chars()
-        .filter(|c| !c.is_whitespace())
-        .map(|c| c.to_digit(16));
-    let digits: Option<Vec<u32>> = digits.collect();
-    let wrong = || {
+    let bytes = from_hex(&hex).ok_or_else(|| {
         ApiError::invalid(format!(
             "{name}_hex must have pairs of the digits 0 to 9 and a to f"
         ))
-    };
-    let digits = digits
-        .filter(|digits| digits.len() % 2 == 0)
-        .ok_or_else(wrong)?;
-    Ok(Some(
-        digits
-            .chunks(2)
-            .map(|pair| (pair[0] * 16 + pair[1]) as u8)
-            .collect(),
-    ))
+    })?;
+    Ok(Some(bytes.into()))
 }

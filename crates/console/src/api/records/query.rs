@@ -13,6 +13,7 @@ use super::cursor::{Cursor, MAX_PARTITIONS, Range, offsets_in};
 use super::filter::{Filter, Matcher};
 use super::lane::{Gap, GapReason, Order};
 use super::learn_leaders;
+use super::likely::likely_partitions;
 use super::reading::Reading;
 use super::scan::Scan;
 use super::shown::Record;
@@ -31,9 +32,9 @@ const MAX_RECORDS: usize = 500;
 pub(in crate::api) struct RecordQuery {
     #[serde(default)]
     pub(super) order: Order,
-    /// At most 1,000. Without it: the partition of the key in `filters`, or the first 1,000.
+    /// At most 1,000. Without it: the first 1,000, and those that are likely for the key in `filters`.
     partitions: Option<Vec<i32>>,
-    /// Searches a key in all partitions, not only in the one that Kafka's partitioner selects.
+    /// Searches a key in all partitions at once. Without it, the partitions that clients choose for the key are read first.
     #[serde(default)]
     any_partition: bool,
     /// The first offset in each partition. A live tail begins at the end without this and `from_ms`.
@@ -71,7 +72,7 @@ pub(in crate::api) struct RecordAnswer {
     remaining: Long,
     /// The time up to which all partitions were read.
     reached_ms: Option<Long>,
-    /// The only partition that is read, because Kafka's partitioner selects it for the key.
+    /// The partition that Java's partitioner selects for the key, if the likely partitions are read first.
     key_partition: Option<i32>,
     /// Partitions of the topic that the query leaves out.
     other_partitions: usize,
@@ -97,8 +98,21 @@ pub(in crate::api) async fn query(
     let topic = caller.topic(&name)?;
     caller.require(Operation::Read, Resource::topic(&name))?;
     let matcher = query.matcher()?;
-    let (partitions, key_partition) = query.choose(&topic, &matcher)?;
-    let mut cursor = query.cursor(&topic, &partitions, key_partition)?;
+    let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    let key = matcher
+        .key()
+        .filter(|_| query.partitions.is_none() && count > 1);
+    let mut first = key
+        .map(|key| likely_partitions(key, count))
+        .unwrap_or_default();
+    let partitions = query.choose(&topic, &first)?;
+    if query.any_partition || query.order == Order::Live {
+        first.clear();
+    }
+    let key_partition = key
+        .filter(|_| !first.is_empty())
+        .map(|key| partition_for_key(key, count));
+    let mut cursor = query.cursor(&topic, &partitions)?;
     let place = caller
         .api
         .reading
@@ -120,6 +134,7 @@ pub(in crate::api) async fn query(
         )
         .await;
     cursor.add(found);
+    let later = cursor.postpone_all_but(&first);
     let limit = query.limit.unwrap_or(MAX_RECORDS).clamp(1, MAX_RECORDS);
     let scan = reading
         .run(Scan::new(query.order, matcher, limit, &cursor.ranges))
@@ -136,7 +151,7 @@ pub(in crate::api) async fn query(
     Ok(Json(RecordAnswer {
         key_partition,
         other_partitions: topic.partitions.len() - partitions.len(),
-        ..answer(query.order, cursor, scan)
+        ..answer(query.order, cursor, scan, later)
     }))
 }
 
@@ -154,12 +169,8 @@ impl RecordQuery {
         )
     }
 
-    /// The partitions to read, and the partition of the key if that is the only one.
-    fn choose(
-        &self,
-        topic: &TopicImage,
-        matcher: &Matcher,
-    ) -> Result<(BTreeSet<i32>, Option<i32>)> {
+    /// The partitions to read. They include `likely`, unless the query names them.
+    fn choose(&self, topic: &TopicImage, likely: &BTreeSet<i32>) -> Result<BTreeSet<i32>> {
         let count = topic.partitions.len();
         if let Some(named) = &self.partitions {
             check_count("partitions", named.len(), MAX_PARTITIONS)?;
@@ -168,54 +179,38 @@ impl RecordQuery {
                     "{} has {count} partitions, and none is {at}",
                     topic.name
                 ))),
-                None => Ok((named.iter().copied().collect(), None)),
+                None => Ok(named.iter().copied().collect()),
             };
         }
-        Ok(
-            match matcher.key().filter(|_| !self.any_partition && count > 1) {
-                Some(key) => {
-                    let partition =
-                        partition_for_key(key.as_bytes(), i32::try_from(count).unwrap_or(i32::MAX));
-                    (BTreeSet::from([partition]), Some(partition))
-                }
-                None => ((0..).take(count.min(MAX_PARTITIONS)).collect(), None),
-            },
-        )
+        let others = (0..).take(count).filter(|at| !likely.contains(at));
+        Ok(likely
+            .iter()
+            .copied()
+            .chain(others)
+            .take(MAX_PARTITIONS)
+            .collect())
     }
 
     /// The cursor of the request, or a new one. A live tail reads a new partition from its beginning.
-    fn cursor(
-        &self,
-        topic: &TopicImage,
-        partitions: &BTreeSet<i32>,
-        key_partition: Option<i32>,
-    ) -> Result<Cursor> {
+    fn cursor(&self, topic: &TopicImage, partitions: &BTreeSet<i32>) -> Result<Cursor> {
         let Some(text) = &self.cursor else {
             return Ok(Cursor {
                 topic: topic.id,
                 began_ms: now_ms(),
-                key_partition,
+                has_failed: false,
                 total: 0,
                 unknown: partitions.iter().copied().collect(),
                 ranges: Vec::new(),
             });
         };
         let mut cursor = Cursor::decode(text)?;
-        let changed = |how| {
-            let message = format!("{} {how}", topic.name);
-            ApiError::new(
+        if cursor.topic != topic.id {
+            let message = format!("{} was deleted and created again", topic.name);
+            return Err(ApiError::new(
                 StatusCode::CONFLICT,
                 "changed",
                 message,
                 "Begin the query again.",
-            )
-        };
-        if cursor.topic != topic.id {
-            return Err(changed("was deleted and created again"));
-        }
-        if cursor.key_partition != key_partition {
-            return Err(changed(
-                "has more partitions now, so the key may go to another one",
             ));
         }
         if self.order == Order::Live {
@@ -231,8 +226,14 @@ impl RecordQuery {
     }
 }
 
-fn answer(order: Order, mut cursor: Cursor, scan: Scan) -> RecordAnswer {
-    let (rest, reached_ms) = (scan.rest(), scan.reached_ms());
+/// `later` has the ranges that the request has not scanned.
+fn answer(order: Order, mut cursor: Cursor, scan: Scan, later: Vec<Range>) -> RecordAnswer {
+    let rest = scan.rest();
+    let reached_ms = if later.is_empty() {
+        scan.reached_ms()
+    } else {
+        None
+    };
     let read = cursor.ranges.iter().zip(&rest).filter_map(|(before, now)| {
         let (from, to) = match order {
             Order::Newest => (now.to, before.to),
@@ -246,9 +247,11 @@ fn answer(order: Order, mut cursor: Cursor, scan: Scan) -> RecordAnswer {
     });
     let read = read.collect();
     let mut gaps = scan.gaps;
+    cursor.has_failed |= gaps.iter().any(|gap| gap.reason == GapReason::Unavailable);
     let silent = |at: &i32| Gap::unavailable(*at, "its leader does not answer".to_owned());
     gaps.extend(cursor.unknown.iter().map(silent));
     cursor.ranges = rest;
+    cursor.ranges.extend(later);
     cursor
         .ranges
         .retain(|range| order == Order::Live || range.len() > 0);

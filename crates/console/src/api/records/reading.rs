@@ -98,21 +98,18 @@ impl Reading<'_> {
     /// Fetches until the scan is complete, or its time is over. The first round is always sent.
     pub(super) async fn run(&self, mut scan: Scan) -> Result<Scan> {
         let (limits, deadline) = (&self.caller.api.reading, Instant::now() + SCAN_TIME);
-        let config = ConsumerConfig {
-            max_bytes: ROUND_BYTES as i32,
-            committed_only: self.query.committed_only,
-            ..ConsumerConfig::default()
-        };
         loop {
             let (fetches, began) = (scan.next_fetches(), Instant::now());
             if fetches.is_empty() {
                 return Ok(scan);
             }
-            let fetching =
-                self.client
-                    .fetch_once(&self.topic.name, &fetches, &config, LEADER_TIMEOUT);
-            let outcomes = self.outcomes(&fetches, fetching.await).await?;
-            limits.count(outcomes.iter().map(Outcome::bytes).sum(), began);
+            let results = self.fetch(&fetches, self.query.committed_only).await;
+            let mut outcomes = self.outcomes(&fetches, results).await?;
+            let mut bytes = outcomes.iter().map(Outcome::bytes).sum();
+            if !self.query.committed_only {
+                bytes += self.mark_uncommitted(&fetches, &mut outcomes).await;
+            }
+            limits.count(bytes, began);
             let taking = move || {
                 scan.take(outcomes);
                 scan
@@ -122,6 +119,38 @@ impl Reading<'_> {
                 return Ok(scan);
             }
         }
+    }
+
+    async fn fetch(&self, fetches: &[FetchAt], committed_only: bool) -> Vec<FetchResult> {
+        let config = ConsumerConfig {
+            max_bytes: ROUND_BYTES as i32,
+            committed_only,
+            ..ConsumerConfig::default()
+        };
+        self.client
+            .fetch_once(&self.topic.name, fetches, &config, LEADER_TIMEOUT)
+            .await
+    }
+
+    /// Repeats the fetches that returned transactions, because only a fetch of committed records names the aborted ones. Returns
+    /// the bytes that this has read.
+    async fn mark_uncommitted(&self, fetches: &[FetchAt], outcomes: &mut [Outcome]) -> usize {
+        let has_transactions = |outcome: &Outcome| matches!(outcome, Outcome::Piece(piece) if piece.transactional().next().is_some());
+        let repeated = fetches
+            .iter()
+            .zip(outcomes)
+            .filter(|(_, outcome)| has_transactions(outcome));
+        let (again, outcomes): (Vec<FetchAt>, Vec<&mut Outcome>) =
+            repeated.map(|(at, outcome)| (*at, outcome)).unzip();
+        let bytes = outcomes.iter().map(|outcome| outcome.bytes()).sum();
+        for (outcome, committed) in outcomes.into_iter().zip(self.fetch(&again, true).await) {
+            match (&mut *outcome, committed) {
+                (Outcome::Piece(piece), Ok(committed)) => piece.compare(&committed),
+                (_, Err(error)) => *outcome = Outcome::Unavailable(error.to_string()),
+                (_, Ok(_)) => {}
+            }
+        }
+        bytes
     }
 
     async fn outcomes(
@@ -150,6 +179,7 @@ impl Reading<'_> {
                     end: fetched.end,
                     high_watermark: fetched.high_watermark,
                     batches: fetched.batches.into(),
+                    uncommitted: BTreeMap::new(),
                 })),
             }
         });

@@ -35,6 +35,20 @@ pub(super) struct Record {
     /// The first 32.
     headers: Vec<RecordHeader>,
     header_count: usize,
+    /// Set if readers of committed records do not get the record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    uncommitted: Option<Uncommitted>,
+}
+
+/// The reason why readers of committed records do not get a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) enum Uncommitted {
+    /// Its transaction was aborted.
+    Aborted,
+    /// Its transaction is open, or the record lies behind an open transaction.
+    Undecided,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -44,7 +58,7 @@ struct RecordHeader {
     value: Option<Preview>,
 }
 
-/// The beginning of some bytes: as `text` if all of them are UTF-8, otherwise as `hex`.
+/// The beginning of some bytes: as `text` if all of them are UTF-8, and as `hex` if not. UTF-8 with control characters has both.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Preview {
@@ -61,30 +75,34 @@ struct Preview {
 impl Preview {
     fn new(bytes: &[u8], limit: usize) -> Self {
         let text = str::from_utf8(bytes).ok();
+        let shown = &bytes[..bytes.len().min(limit)];
+        let is_binary = text.is_none() || shown.iter().copied().any(is_control);
         Self {
             bytes: bytes.len(),
             text: text.map(|text| text[..text.floor_char_boundary(limit)].to_owned()),
-            hex: text
-                .is_none()
-                .then(|| hex(&bytes[..bytes.len().min(limit)])),
+            hex: is_binary.then(|| hex(shown)),
             is_cut: bytes.len() > limit,
         }
     }
 
     /// JSON writes a control character as six bytes, and others as at most two.
     fn answer_bytes(&self) -> usize {
-        let text = self.text.as_ref().or(self.hex.as_ref());
         let escaped = |byte: u8| match byte {
             ..b' ' => 6,
             b'"' | b'\\' => 2,
             _ => 1,
         };
-        text.map_or(0, |text| text.bytes().map(escaped).sum())
+        let both = [&self.text, &self.hex].into_iter().flatten();
+        both.flat_map(|text| text.bytes()).map(escaped).sum()
     }
 }
 
 impl Record {
-    pub(super) fn new(partition: i32, record: &RecordRef<'_>) -> Self {
+    pub(super) fn new(
+        partition: i32,
+        record: &RecordRef<'_>,
+        uncommitted: Option<Uncommitted>,
+    ) -> Self {
         let headers = record
             .headers()
             .take(MAX_HEADERS)
@@ -100,6 +118,7 @@ impl Record {
             value: record.value.map(|value| Preview::new(value, PREVIEW_BYTES)),
             headers: headers.collect(),
             header_count: record.header_count(),
+            uncommitted,
         }
     }
 
@@ -154,6 +173,11 @@ fn push_pair(line: &mut Vec<u8>, key: Option<&[u8]>, value: Option<&[u8]>) -> Re
     Ok(())
 }
 
+/// Whether text has no use for a byte. The escape character colours the lines of logs.
+fn is_control(byte: u8) -> bool {
+    byte.is_ascii_control() && !b"\t\n\r\x1b".contains(&byte)
+}
+
 fn hex(bytes: &[u8]) -> String {
     let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble)]);
     bytes
@@ -176,5 +200,8 @@ mod tests {
         let binary = Preview::new(b"ab\xff", 2);
         assert_eq!((binary.text, binary.hex.as_deref()), (None, Some("6162")));
         assert!(!Preview::new(b"ab", 2).is_cut);
+        let number = Preview::new(&65_i64.to_be_bytes(), 8);
+        assert_eq!(number.hex.as_deref(), Some("0000000000000041"));
+        assert_eq!(Preview::new(b"a\tb\r\n", 8).hex, None);
     }
 }

@@ -1,5 +1,7 @@
 //! Queries against a model of logs, from seeds. Each matching record must be delivered once, in order, by requests that all make progress.
 
+use std::collections::BTreeMap;
+
 use dlog_client::FetchAt;
 use dlog_storage::record::{Batch, BatchBuilder, Compression};
 use rand::rngs::StdRng;
@@ -29,7 +31,7 @@ fn random_log(random: &mut StdRng, partition: i32) -> Log {
     for _ in 0..random.random_range(0..30) {
         log.end += [0, 0, 0, 7, 1 << 33][random.random_range(0..5)];
         let mut builder = BatchBuilder::new().base_offset(log.end);
-        let value = vec![0; [0, 100, 3000, 40_000][random.random_range(0..4)]];
+        let value = vec![b'x'; [0, 100, 3000, 40_000][random.random_range(0..4)]];
         for _ in 0..random.random_range(1..12) {
             time_ms += random.random_range(0..50);
             let is_wanted = random.random_range(0..8) == 0;
@@ -71,6 +73,7 @@ fn fetch(logs: &[Log], fetches: &[FetchAt]) -> Vec<Outcome> {
                 .map_or(at.offset, |it| it.header().next_offset()),
             end: log.end,
             high_watermark: log.end,
+            uncommitted: BTreeMap::new(),
             batches,
         })
     });
@@ -83,6 +86,8 @@ fn only_wanted() -> Matcher {
         name: None,
         test: Test::Is,
         text: "wanted".to_owned(),
+        is_hex: false,
+        ignores_case: false,
     };
     Matcher::new(vec![filter], None, None).unwrap()
 }
@@ -229,6 +234,7 @@ fn an_open_transaction_is_named_and_only_a_live_tail_waits_for_it() {
             next: 5,
             end: 5,
             high_watermark: 9,
+            uncommitted: BTreeMap::new(),
         };
         scan.take(vec![Outcome::Piece(piece)]);
         assert_eq!(scan.gaps, [Gap::of(0, GapReason::OpenTransaction, 5, 9)]);

@@ -76,6 +76,7 @@ export type Problem =
       topic: string;
     };
 export type Part = "key" | "value" | "record";
+export type Uncommitted = "aborted" | "undecided";
 export type Target =
   | "earliest"
   | "latest"
@@ -252,6 +253,8 @@ export interface FailoverSteps {
 }
 export interface Filter {
   field: Field;
+  ignores_case?: boolean;
+  is_hex?: boolean;
   name?: string | null;
   test: Test;
   text?: string;
@@ -281,6 +284,7 @@ export interface GroupLag {
   age_ms?: Long | null;
   is_behind: boolean;
   records: Long;
+  uncommitted_partitions: number;
   unknown_partitions: number;
 }
 export interface MemberRow {
@@ -563,6 +567,7 @@ export interface ShownRecord {
   offset: Long;
   partition: number;
   timestamp_ms: Long;
+  uncommitted?: Uncommitted | null;
   value?: Preview | null;
 }
 export interface RecordHeader {
@@ -622,6 +627,9 @@ export interface ResetRequest {
 export interface Session {
   bootstrap?: string | null;
   cluster_id: string;
+  cluster_name?: string | null;
+  default_partitions?: number | null;
+  default_replicas?: number | null;
   has_logins: boolean;
   is_read_only: boolean;
   may_create_topics: boolean;

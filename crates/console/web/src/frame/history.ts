@@ -3,6 +3,7 @@
 import { signal } from "@preact/signals";
 import type { GroupLag, Overview } from "../api/types";
 import { type Point, withPoint } from "../parts/plot";
+import { isPartial } from "../parts/values";
 
 interface History {
   records: Point[];
@@ -17,7 +18,7 @@ export const history = signal<History>({ records: [], latency: [], lag: [], topi
 /** A lag in ms for a plot. Unread records without a timestamp have no age. */
 export function lagMs(lag: GroupLag | null | undefined): number | null {
   if (lag?.age_ms != null) return Number(lag.age_ms);
-  return lag?.records === "0" && lag.unknown_partitions === 0 ? 0 : null;
+  return lag?.records === "0" && !isPartial(lag) ? 0 : null;
 }
 
 export function addSamples(overview: Overview): void {

@@ -54,7 +54,17 @@ export function TopBar(): JSX.Element {
         <img src="icon.svg" alt="" width="18" height="18" /> dlog
       </a>
       <span class="dim cut">
-        <span class="minor">{session.value?.cluster_id} · </span>node {session.value?.node}
+        <span class="minor" title={`Cluster id ${session.value?.cluster_id}`}>
+          {session.value?.cluster_name ? (
+            <b class="cluster">
+              <Name of={session.value.cluster_name} />
+            </b>
+          ) : (
+            session.value?.cluster_id
+          )}{" "}
+          ·{" "}
+        </span>
+        node {session.value?.node}
       </span>
       <button
         type="button"

@@ -73,8 +73,24 @@ export function parseSize(text: string): number {
   return Math.round(Number(number) * 1024 ** (unit ? "kmgt".indexOf(unit.toLowerCase()) + 1 : 0));
 }
 
+/** The characters that text has no use for. The node adds hex to the previews that have one. */
+// biome-ignore lint/suspicious/noControlCharactersInRegex: they are the subject
+export const CONTROLS = /[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f\x7f]/g;
+
 export function hexOf(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+/** The big-endian integer in 4 or 8 bytes, as Java's serializers write it. */
+export function integerOf(hex: string): string | undefined {
+  return hex.length === 8 || hex.length === 16 ? String(BigInt.asIntN(hex.length * 4, BigInt(`0x${hex}`))) : undefined;
+}
+
+/** The 8 bytes of a big-endian integer. */
+export function hexOfInteger(text: string): string {
+  const number = BigInt(parseWhole(text, "The key"));
+  if (BigInt.asIntN(64, number) !== number) throw new Error("The key must fit into 64 bits.");
+  return BigInt.asUintN(64, number).toString(16).padStart(16, "0");
 }
 
 /** Reads lines of `name=value`. */

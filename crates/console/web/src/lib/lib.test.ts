@@ -1,8 +1,9 @@
 import { execFileSync } from "node:child_process";
 import { expect, test } from "vitest";
 import { groupHref, parseAddress, topicHref } from "./address";
-import { durationText, parsePartitions, parseWhole, rateText, sizeText, whole } from "./format";
+import { durationText, hexOfInteger, integerOf, parsePartitions, parseWhole, rateText, sizeText, whole } from "./format";
 import { indented, isJson } from "./json";
+import { axisStep } from "./scale";
 import { commandLine } from "./shell";
 import { parseTime, timeText } from "./time";
 
@@ -69,4 +70,15 @@ test("numbers", () => {
   expect(() => parseWhole("1.5", "It")).toThrow();
   expect(parsePartitions("3, 0 - 2;3", 10)).toEqual([3, 0, 1, 2]);
   expect(() => parsePartitions("0-999999999", 10)).toThrow("at most 10");
+});
+
+test("integer keys are read and written", () => {
+  expect(["000000000000002a", "ffffffff", "00ff"].map(integerOf)).toEqual(["42", "-1", undefined]);
+  expect(["42", "-1"].map(hexOfInteger)).toEqual(["000000000000002a", "ffffffffffffffff"]);
+  expect(() => hexOfInteger("9223372036854775808")).toThrow("64 bits");
+});
+
+test("an axis has round steps that reach the highest value", () => {
+  expect([0, 7, 200, 9412].map((highest) => axisStep(highest, false))).toEqual([0.5, 5, 100, 5000]);
+  expect([0, 372_000, 500_000_000].map((highest) => axisStep(highest, true))).toEqual([1000, 300_000, 259_200_000]);
 });

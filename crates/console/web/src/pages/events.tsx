@@ -7,12 +7,14 @@ import type { EventList, EventRow } from "../api/types";
 import { address, curl, useView, zone } from "../frame/state";
 import { href } from "../lib/address";
 import { counted, durationText, listed } from "../lib/format";
-import { timeText } from "../lib/time";
+import { secondsText, timeText } from "../lib/time";
 import { Failed, Frozen, Head, Panel } from "../parts/layout";
 import { type Column, Pager, Table } from "../parts/table";
 import { Flag } from "../parts/values";
 
 const PAGE_ROWS = 100;
+const LAST_EVENTS = 8;
+const LAST_INTERVAL_MS = 5000;
 const PROBLEMS = ["node_ended", "node_silent", "node_fenced", "node_restarted", "leaders_lost", "isr_shrank"];
 const FAILOVERS = ["node_ended", "node_silent", "node_fenced", "node_stopping", "node_restarted"];
 
@@ -20,7 +22,7 @@ function textOf({ kind, node, controller, setting, count, topic_count }: EventRo
   const [partitions, replicas, topics] = [counted(count, "partition"), counted(count, "replica"), counted(topic_count, "topic")];
   const texts: Record<string, string> = {
     node_ended: `The process of node ${node} ended`,
-    node_silent: `Node ${node} gave its last answer`,
+    node_silent: `Node ${node} stopped answering`,
     node_started: `Node ${node} started`,
     node_restarted: `Node ${node} started again before it was fenced`,
     node_serves: `Node ${node} began to serve`,
@@ -31,10 +33,10 @@ function textOf({ kind, node, controller, setting, count, topic_count }: EventRo
     node_removed: `Node ${node} left the cluster`,
     controller_elected: "A new controller was elected",
     leaders_left: `${partitions} of node ${node} got a new leader`,
-    leaders_lost: `${partitions} of node ${node} lost the leader`,
+    leaders_lost: `${partitions} of node ${node} had no leader any more`,
     leaders_came: `Node ${node} became the leader of ${partitions}`,
     isr_shrank: `${replicas} of node ${node} fell out of sync`,
-    isr_grew: `${replicas} of node ${node} got in sync`,
+    isr_grew: `${replicas} of node ${node} caught up`,
     move_began: `${partitions} began to move`,
     move_ended: `${counted(count, "move")} ended`,
     topic_created: `${topics} created, with ${partitions}`,
@@ -49,7 +51,7 @@ function textOf({ kind, node, controller, setting, count, topic_count }: EventRo
     gap_start: `Earlier events are missing: node ${node} started`,
     gap_snapshot: `Events are missing: node ${node} loaded a snapshot of the metadata`,
     gap_fenced: `Events are missing: node ${node} was fenced`,
-    gap_dropped: "Earlier events are dropped",
+    gap_dropped: "Earlier events were dropped",
   };
   return texts[kind] ?? kind;
 }
@@ -72,6 +74,32 @@ function Text({ event }: { event: EventRow }): JSX.Element {
 
 function spanText({ first_ms, last_ms }: EventRow): string {
   return Number(last_ms) - Number(first_ms) >= 100 ? durationText(Number(last_ms) - Number(first_ms)) : "";
+}
+
+/** The newest events, for the overview. */
+export function LastEvents(): JSX.Element {
+  const { data } = usePoll<EventList>("events", { limit: LAST_EVENTS }, LAST_INTERVAL_MS);
+  const events = data?.events.filter((it) => !it.kind.startsWith("gap_")) ?? [];
+  return (
+    <Panel
+      title="Events"
+      tools={
+        <a href="#/events" aria-label="All events">
+          All
+        </a>
+      }
+    >
+      <ul class="item last-events">
+        {events.map((it) => (
+          <li key={`${it.entry} ${it.kind} ${it.node} ${it.setting}`}>
+            <code class="dim">{secondsText(Number(it.first_ms), zone.value, now())}</code>
+            <span class="name">{PROBLEMS.includes(it.kind) ? <Flag>{textOf(it)}</Flag> : textOf(it)}</span>
+          </li>
+        ))}
+        {data && events.length === 0 && <li class="dim">Nothing has changed.</li>}
+      </ul>
+    </Panel>
+  );
 }
 
 export function EventsPage(): JSX.Element {

@@ -29,7 +29,7 @@ export function FirstMinute(): JSX.Element {
   return (
     <div class="first">
       <Head
-        title={topic ? "The first topic is there." : "The cluster runs, and has no topics yet."}
+        title={topic ? "The first topic exists." : "The cluster runs, and has no topics yet."}
         facts={`Every Kafka client works with ${broker}. Records appear here when they arrive.`}
       />
       <div class="halves">

@@ -6,7 +6,7 @@ import { Failure, now } from "../api/client";
 import { usePoll } from "../api/poll";
 import type { RecordQuery, ShownRecord, TopicList } from "../api/types";
 import { address, setQuery, useView, zone } from "../frame/state";
-import { topicHref } from "../lib/address";
+import { type Query, topicHref } from "../lib/address";
 import { counted, durationText, sentence, whole } from "../lib/format";
 import { parseTime, timeText } from "../lib/time";
 import { Field } from "../parts/dialog";
@@ -16,7 +16,7 @@ import { Name, Num } from "../parts/values";
 import { recordCommand } from "./records/query";
 import { NOTHING, type Results, readOn } from "./records/reader";
 import { decodedPreview } from "./records/schemas";
-import { Line, recordId } from "./records/table";
+import { Line, recordId, Uncommitted } from "./records/table";
 import { Axis } from "./timeline/lanes";
 
 const MAX_TOPICS = 20;
@@ -32,6 +32,12 @@ interface Found {
 
 function namesOf(text = ""): string[] {
   return [...new Set(text.split(/[\s,;]+/).filter(Boolean))];
+}
+
+/** The parameter that finds the key in the records tab. */
+function keyFilter(): Query {
+  const { key, hex } = address.value.query;
+  return { [hex ? "key.hex" : "key"]: key };
 }
 
 /** Runs the searches, and keeps the results of those whose query stays the same. */
@@ -65,7 +71,7 @@ function useSearches(searches: [string, RecordQuery][]): { results: Results[]; i
 }
 
 function Form({ topics }: { topics: string[] }): JSX.Element {
-  const { key, from } = address.value.query;
+  const { key, from, hex } = address.value.query;
   const [failure, setFailure] = useState<Failure>();
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
@@ -74,7 +80,7 @@ function Form({ topics }: { topics: string[] }): JSX.Element {
     try {
       const fromMs = field("from").trim() ? parseTime(field("from"), zone.value, now()) : undefined;
       const since = fromMs === undefined ? null : new Date(fromMs).toISOString();
-      setQuery({ key: field("key"), topics: namesOf(field("topics")).join(",") || null, from: since, any: null });
+      setQuery({ key: field("key"), topics: namesOf(field("topics")).join(",") || null, from: since });
       setFailure(undefined);
     } catch (error) {
       setFailure(Failure.of(error));
@@ -83,7 +89,7 @@ function Form({ topics }: { topics: string[] }): JSX.Element {
   return (
     <>
       <form key={JSON.stringify([key, from, topics])} class="panel fields" onSubmit={submit}>
-        <Field label="Key">
+        <Field label={hex ? "Key, as hex" : "Key"}>
           <input name="key" required autocomplete="off" defaultValue={key} />
         </Field>
         <Field label={`Topics, at most ${MAX_TOPICS}`}>
@@ -113,25 +119,14 @@ function Coverage({
 }): JSX.Element {
   if (failure && !failure.isTemporary) return <span class="bad">{sentence(failure.message)}</span>;
   if (!answer) return <>{isReading ? "Waiting." : "Not searched."}</>;
-  const { key, from, any } = address.value.query;
   const done = String(BigInt(answer.total) - BigInt(answer.remaining));
-  const isLeftOut = answer.key_partition != null && answer.other_partitions > 0;
   return (
     <>
       {counted(count, "record")} in {answer.cursor === null ? "" : `the newest ${whole(done)} of `}
       {counted(answer.total, "offset")}
-      {isLeftOut
-        ? ` of partition ${answer.key_partition}. `
-        : answer.other_partitions > 0
-          ? " of the first 1,000 partitions. "
-          : ". "}
-      {isLeftOut && (
-        <button type="button" class="link" onClick={() => setQuery({ any: [...namesOf(any), topic].join(",") }, true)}>
-          <span class="unseen">{topic}: </span>Search the other {whole(answer.other_partitions)}
-        </button>
-      )}{" "}
+      {answer.other_partitions > 0 ? " of 1,000 partitions. " : ". "}
       {(gaps.length > 0 || (answer.cursor !== null && !isReading)) && (
-        <a class="underlined" href={topicHref(topic, "records", { key, from, any: namesOf(any).includes(topic) })}>
+        <a class="underlined" href={topicHref(topic, "records", { ...keyFilter(), from: address.value.query.from })}>
           {gaps.length > 0 ? "The search has gaps" : "Continue in the topic"}
         </a>
       )}
@@ -171,7 +166,7 @@ function Records({ found }: { found: Found[] }): JSX.Element {
   const link = ({ topic, record, ms }: Found): JSX.Element => (
     <a
       class="open"
-      href={topicHref(topic, "records", { key: address.value.query.key, partitions: record.partition, record: recordId(record) })}
+      href={topicHref(topic, "records", { ...keyFilter(), partitions: record.partition, record: recordId(record) })}
     >
       {timeText(ms, zone.value, now())}
     </a>
@@ -185,7 +180,16 @@ function Records({ found }: { found: Found[] }): JSX.Element {
       class: "minor dim",
       cell: ({ record }) => [`${record.partition} · `, <Num key="offset" of={record.offset} />],
     },
-    { title: "Value", class: "wide", cell: ({ topic, record }) => <Line of={decodedPreview(topic, "value", record.value)} /> },
+    {
+      title: "Value",
+      class: "wide",
+      cell: ({ topic, record }) => (
+        <>
+          <Uncommitted of={record} />
+          <Line of={decodedPreview(topic, "value", record.value)} />
+        </>
+      ),
+    },
   ];
   return (
     <div class="records">
@@ -210,18 +214,17 @@ function useTopics(): { topics: string[]; leftOut: number } {
 }
 
 export function FollowPage(): JSX.Element {
-  const { key, from, any } = address.value.query;
+  const { key, from, hex } = address.value.query;
   const { topics, leftOut } = useTopics();
   const fromMs = Date.parse(from ?? "");
-  const queryOf = (topic: string): RecordQuery => ({
+  const query: RecordQuery = {
     order: "newest",
-    filters: [{ field: "key", test: "is", text: key }],
+    filters: [{ field: "key", test: "is", text: key, is_hex: Boolean(hex) }],
     from_ms: Number.isNaN(fromMs) ? undefined : String(fromMs),
-    any_partition: namesOf(any).includes(topic),
-  });
+  };
   const searched = key === undefined ? [] : topics;
-  const { results, isReading, stop } = useSearches(searched.map((topic) => [topic, queryOf(topic)]));
-  const commands = searched.map((topic) => recordCommand(topic, queryOf(topic)));
+  const { results, isReading, stop } = useSearches(searched.map((topic) => [topic, query]));
+  const commands = searched.map((topic) => recordCommand(topic, query));
   useView("Follow a key", commands.every(Boolean) ? commands.join("; ") : undefined);
   const found = useMemo(() => {
     const all = searched.flatMap((topic, at) =>
@@ -239,10 +242,7 @@ export function FollowPage(): JSX.Element {
         ];
   return (
     <>
-      <Head
-        title={title}
-        facts="Each topic is read in the partition that Kafka's partitioner selects. A producer with another partitioner uses another one."
-      >
+      <Head title={title} facts="All partitions are searched. Those that clients usually choose for the key come first.">
         {isReading && (
           <button type="button" onClick={stop}>
             Stop

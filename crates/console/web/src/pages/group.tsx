@@ -8,9 +8,9 @@ import { topicHref } from "../lib/address";
 import { counted, durationText, whole } from "../lib/format";
 import { lacks } from "../parts/dialog";
 import { Action, Failed, Head, OlderNodes, Panel } from "../parts/layout";
-import { Plot, type Point, withPoint } from "../parts/plot";
+import { Plot, type Point, SpanPick, withPoint } from "../parts/plot";
 import { type Column, Pager, Table } from "../parts/table";
-import { Flag, Lag, LagRecords, lagText, Name, Num } from "../parts/values";
+import { Flag, isPartial, Lag, LagRecords, lagText, Name, Num } from "../parts/values";
 import { DeleteGroupDialog, DeleteOffsetDialog } from "./group-changes";
 import { ResetDialog, UndoNote } from "./reset";
 import type { Undo } from "./undo";
@@ -87,6 +87,7 @@ export function GroupPage({ id }: { id: string }): JSX.Element {
   return (
     <>
       <Head title={title} facts={`${data.state} · ${data.kind} group · ${counted(data.topics.length, "topic")}`}>
+        <SpanPick />
         <Action blocked={blocked} onClick={() => setReset({})}>
           Reset offsets…
         </Action>
@@ -125,7 +126,8 @@ function LagPlot({ group }: { group: GroupDetails }): JSX.Element {
   return (
     <Plot
       title="Lag"
-      aside={group.lag && counted(group.lag.records, "record")}
+      aside={group.lag && `${isPartial(group.lag) ? "at least " : ""}${counted(group.lag.records, "record")}`}
+      isLag
       history={["group/history", { id: group.id }]}
       points={points}
       text={durationText}

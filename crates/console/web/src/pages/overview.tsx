@@ -6,13 +6,14 @@ import { dlog, overview, session, useView } from "../frame/state";
 import { groupHref } from "../lib/address";
 import { counted, durationText, rateText, sizeText, whole } from "../lib/format";
 import { Head, Panel } from "../parts/layout";
-import { Plot, Sparkline } from "../parts/plot";
+import { Plot, SpanPick, Sparkline } from "../parts/plot";
 import { type Column, Table } from "../parts/table";
 import { Lag, Name, Rate } from "../parts/values";
+import { LastEvents } from "./events";
 import { FirstMinute } from "./first-minute";
 import { LatencyPlot } from "./latency";
 import { DiskUse, NodeState, safetyText } from "./nodes/list";
-import { Problems } from "./problems";
+import { findingCount, Problems } from "./problems";
 import { TOPIC_COLUMNS } from "./topics";
 
 const SINCE_OPENED: Column<TopicRow> = {
@@ -30,17 +31,22 @@ export function OverviewPage(): JSX.Element {
   return isNew.current && totals.topic_count <= 1 && totals.problem_count === 0 ? <FirstMinute /> : <Cluster totals={totals} />;
 }
 
-function headline({ controller, health, problem_count }: Overview): string {
-  const some = (count: number, one: string, more: string): string =>
-    `${counted(count, "partition")} ${count === 1 ? one : more}.`;
-  const state =
+/** The cause comes before its effects. The findings below it have the numbers of partitions. */
+function headline(totals: Overview): string {
+  const { controller, health, problems } = totals;
+  const down = problems.flatMap((it) => (it.kind === "node_down" ? [it.node] : []));
+  const cause = down.length > 0 && (down.length === 1 ? `Node ${down[0]} is down.` : `Nodes ${down.join(", ")} are down.`);
+  const effect =
     (controller == null && "No controller has a majority.") ||
-    (health.without_leader > 0 && some(health.without_leader, "has no leader", "have no leader")) ||
-    (health.under_replicated > 0 && some(health.under_replicated, "is not in sync", "are not in sync")) ||
+    (health.without_leader > 0 && "Some partitions have no leader.") ||
+    (health.below_minimum > 0 && "Some partitions refuse writes.") ||
+    (cause && "All partitions have a leader.") ||
+    (health.under_replicated > 0 && "Some replicas are not in sync.") ||
     "All partitions are in sync.";
-  return problem_count === 0
-    ? state
-    : `${state} ${counted(problem_count, "thing")} need${problem_count === 1 ? "s" : ""} attention.`;
+  const count = cause ? 0 : findingCount(totals);
+  return [cause, effect, count > 0 && `${counted(count, "thing")} need${count === 1 ? "s" : ""} attention.`]
+    .filter(Boolean)
+    .join(" ");
 }
 
 function Cluster({ totals }: { totals: Overview }): JSX.Element {
@@ -50,12 +56,14 @@ function Cluster({ totals }: { totals: Overview }): JSX.Element {
   const counts = [
     counted(totals.node_count, "node"),
     counted(totals.topic_count, "topic"),
-    `${counted(totals.partition_count, "partition")} besides internal ones`,
+    counted(totals.partition_count, "partition"),
   ];
   const safety = totals.node_count === totals.nodes.length ? [safetyText(totals.nodes)] : [];
   return (
     <>
-      <Head title={headline(totals)} facts={[...counts, ...safety].join(" · ")} />
+      <Head title={headline(totals)} facts={[...counts, ...safety].join(" · ")}>
+        <SpanPick />
+      </Head>
       <div class="columns">
         <div class="stack">
           <Problems totals={totals} />
@@ -70,20 +78,23 @@ function Cluster({ totals }: { totals: Overview }): JSX.Element {
             />
           </Panel>
         </div>
-        <Panel title="Nodes, with internal topics" tools={<a href="#/nodes">All {totals.node_count}</a>}>
-          {totals.nodes.map((node) => (
-            <div key={node.id} class="item">
-              <div class="row">
-                <b>node {node.id}</b>
-                <span class="grow dim">
-                  <NodeState node={node} />
-                </span>
-                <span class="dim">leads {whole(node.leads)}</span>
+        <div class="stack">
+          <Panel title="Nodes, with internal topics" tools={<a href="#/nodes">All {totals.node_count}</a>}>
+            {totals.nodes.map((node) => (
+              <div key={node.id} class="item">
+                <div class="row">
+                  <b>node {node.id}</b>
+                  <span class="grow dim">
+                    <NodeState node={node} />
+                  </span>
+                  <span class="dim">leads {whole(node.leads)}</span>
+                </div>
+                <DiskUse node={node} />
               </div>
-              <DiskUse node={node} />
-            </div>
-          ))}
-        </Panel>
+            ))}
+          </Panel>
+          <LastEvents />
+        </div>
       </div>
     </>
   );
@@ -104,7 +115,8 @@ function Plots({ totals }: { totals: Overview }): JSX.Element {
       </Plot>
       <LatencyPlot />
       <Plot
-        title="Highest lag in time"
+        title="Highest lag"
+        isLag
         aside={groupLink}
         history={[group ? "group/history" : undefined, { id: group?.id }]}
         points={history.value.lag}

@@ -5,11 +5,11 @@ import type { Affected, Overview, Problem } from "../api/types";
 import { groupHref, href, topicHref } from "../lib/address";
 import { counted, sizeText, whole } from "../lib/format";
 import { Panel } from "../parts/layout";
-import { Flag, lagText, Name } from "../parts/values";
+import { Flag, isPartial, lagText, Name } from "../parts/values";
 
 interface Finding {
   title: ComponentChildren;
-  text: string;
+  text: ComponentChildren;
   target?: string;
   isBad?: boolean;
 }
@@ -18,7 +18,7 @@ function ofPartitions({ partitions, topics, topic }: Affected, state: string, te
   const others = topics > 1 ? ` and ${counted(topics - 1, "other topic")}` : "";
   return {
     title: `${counted(partitions, "partition")} of ${topic}${others} ${partitions === 1 ? "has" : "have"} ${state}.`,
-    text,
+    text: topics > 1 ? `${text} Internal topics count here, too.` : text,
     target: topics > 1 ? href(["topics"], { sort: "problems", internal: true }) : topicHref(topic, "partitions"),
   };
 }
@@ -62,35 +62,57 @@ function finding(problem: Problem): Finding {
         text: "dlog cluster status has the reasons.",
         isBad: true,
       };
-    case "group_behind":
+    case "group_behind": {
+      const bound = isPartial(problem.lag) ? "at least " : "";
       return {
-        title: [<Name key="group" of={problem.group} />, ` has a lag of ${lagText(problem.lag)} in ${problem.topic}.`],
-        text: `It has ${counted(problem.lag.records, "unread record")} and ${problem.members === 0 ? "no members" : counted(problem.members, "member")}.`,
+        title: [<Name key="group" of={problem.group} />, ` has a lag of ${bound}${lagText(problem.lag)} in ${problem.topic}.`],
+        text: `It has ${bound}${counted(problem.lag.records, "unread record")} and ${problem.members === 0 ? "no members" : counted(problem.members, "member")}.`,
         target: groupHref(problem.group),
       };
+    }
   }
+}
+
+/** More groups that are behind are one finding. */
+const MAX_SINGLE_GROUPS = 2;
+
+function ofManyGroups(count: number, { group, lag }: Extract<Problem, { kind: "group_behind" }>): Finding {
+  return {
+    title: `${counted(count, "group")} are behind.`,
+    text: ["The highest lag is that of ", <Name key="group" of={group} />, `: ${lagText(lag)}.`],
+    target: "#/groups",
+  };
+}
+
+/** The number of things that need attention. Many groups that are behind count as one. */
+export function findingCount({ problem_count, groups_behind }: Overview): number {
+  return groups_behind > MAX_SINGLE_GROUPS ? Math.max(1, problem_count - groups_behind + 1) : problem_count;
 }
 
 export function Problems({ totals }: { totals: Overview }): JSX.Element | null {
   if (totals.problem_count === 0) return null;
-  const hidden = totals.problem_count - totals.problems.length;
+  const isFolded = totals.groups_behind > MAX_SINGLE_GROUPS;
+  const worst = totals.problems.find((it) => it.kind === "group_behind");
+  const shown = totals.problems.filter((it) => !isFolded || it.kind !== "group_behind" || it === worst);
+  const hidden = findingCount(totals) - shown.length;
   return (
     <Panel>
-      {totals.problems.map((problem) => {
-        const { title, text, target = "#/nodes", isBad } = finding(problem);
+      {shown.map((problem) => {
+        const isMany = isFolded && problem === worst;
+        const { title, text, target = "#/nodes", isBad } = isMany ? ofManyGroups(totals.groups_behind, worst) : finding(problem);
         const key = problem.kind + ("node" in problem ? problem.node : "group" in problem ? problem.group : "");
         return (
           <div key={key} class="item row problem">
             <p class="grow">
               <Flag isBad={isBad}>{title}</Flag> <span class="dim">{text}</span>
             </p>
-            <a class="button small open" href={target}>
-              {problem.kind === "group_behind" ? "Why?" : "Show"}
+            <a class="button small main open" href={target}>
+              {problem.kind === "group_behind" && !isMany ? "Why?" : "Show"}
             </a>
           </div>
         );
       })}
-      {hidden > 0 && <footer class="dim">{whole(hidden)} more are in the lists of groups and nodes.</footer>}
+      {hidden > 0 && <footer class="dim">The lists of groups and nodes have {whole(hidden)} more.</footer>}
     </Panel>
   );
 }

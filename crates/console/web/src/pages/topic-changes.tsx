@@ -5,7 +5,7 @@ import { useLayoutEffect, useState } from "preact/hooks";
 import { change, readIfExists, topicPath } from "../api/client";
 import { usePoll } from "../api/poll";
 import type { ClientList, GroupList, NewTopic, TopicChange, TopicDetails } from "../api/types";
-import { dlog, goTo } from "../frame/state";
+import { dlog, goTo, session } from "../frame/state";
 import { topicHref } from "../lib/address";
 import { counted, parsePairs, parseWhole, sizeText, whole } from "../lib/format";
 import { type Change, ChangeDialog, Field } from "../parts/dialog";
@@ -53,10 +53,14 @@ export function CreateDialog({ onClose }: { onClose: () => void }): JSX.Element 
       </Field>
       <div class="halves">
         <Field label="Partitions">
-          <input name="partitions" inputmode="numeric" placeholder="default" />
+          <input
+            name="partitions"
+            inputmode="numeric"
+            placeholder={`default: ${session.value?.default_partitions ?? "unknown"}`}
+          />
         </Field>
         <Field label="Replicas">
-          <input name="replicas" inputmode="numeric" placeholder="default" />
+          <input name="replicas" inputmode="numeric" placeholder={`default: ${session.value?.default_replicas ?? "unknown"}`} />
         </Field>
       </div>
       <Field label="Settings" hint="One on each line. Values may have units, such as 7d or 10GB.">

@@ -15,6 +15,7 @@ import { Flag, Name, Num, Size } from "../parts/values";
 import { ClientsTab } from "./clients";
 import { GroupTable } from "./groups";
 import { MoveDialog } from "./nodes/moves";
+import { ProduceDialog } from "./records/produce";
 import { RecordsTab } from "./records/tab";
 import { TimelineTab } from "./timeline/tab";
 import { DeleteDialog, GrowDialog } from "./topic-changes";
@@ -28,9 +29,15 @@ const PAGE_PARTITIONS = 100;
 export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Element {
   const { data, failure } = usePoll<TopicDetails>(topicPath(name), { limit: 0 });
   const [isDeleting, setIsDeleting] = useState(false);
+  const [isProducing, setIsProducing] = useState(false);
   return (
     <>
       <Head title={<Name of={name} />} facts={data && <Facts topic={data} />}>
+        {data && (
+          <Action isMain blocked={lacks(data.missing_rights, "WRITE", "topic")} onClick={() => setIsProducing(true)}>
+            Produce…
+          </Action>
+        )}
         {data && (
           <Action blocked={lacks(data.missing_rights, "DELETE", "topic") ?? noController()} onClick={() => setIsDeleting(true)}>
             Delete…
@@ -40,6 +47,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
       <Failed action="Cannot show the topic" failure={failure} />
       {data && <Tabs label="Parts of the topic" tabs={TABS.map((it) => [it, topicHref(name, it.toLowerCase())])} current={tab} />}
       {data && <Tab key={data.id} topic={data} tab={tab} />}
+      {isProducing && <ProduceDialog topic={name} onClose={() => setIsProducing(false)} />}
       {isDeleting && <DeleteDialog name={name} shown={data} onClose={() => setIsDeleting(false)} />}
     </>
   );

@@ -27,6 +27,15 @@ export const TOPIC_COLUMNS = {
   state: { title: "State", sort: "problems", cell: (topic) => <Health of={topic.health} /> },
   partitions: { title: "Partitions", sort: "partitions", class: "number minor", cell: (topic) => <Num of={topic.partitions} /> },
   replicas: { title: "Replicas", class: "number minor", cell: (topic) => topic.replicas },
+  records: {
+    title: "Records",
+    class: "number minor",
+    cell: (topic) => (
+      <span title="Offsets that can be read. Compaction and transactions make them more than the records.">
+        <Num of={topic.offsets} />
+      </span>
+    ),
+  },
   traffic: { title: "Records/s", sort: "traffic", class: "number", cell: (topic) => <Rate of={topic.traffic?.records_in} /> },
   size: { title: "Size", sort: "size", class: "number", cell: (topic) => <TopicSize topic={topic} /> },
   groups: { title: "Groups and their lag", class: "wide chips", cell: (topic) => <Readers topic={topic} /> },
@@ -56,7 +65,7 @@ function Readers({ topic }: { topic: TopicRow }): JSX.Element {
   return (
     <>
       {topic.groups.map(({ id, lag }) => (
-        <a key={id} class="chip" href={groupHref(id)}>
+        <a key={id} class={lag?.is_behind ? "chip behind" : "chip"} href={groupHref(id)}>
           <Name of={id} />
           <span class="dim">
             <Lag of={lag} />

@@ -65,7 +65,7 @@ const COLUMNS: Column<TransactionRow>[] = [
 
 function blocked({ missing_right, is_hanging, state }: TransactionRow): string | undefined {
   if (missing_right) return `Needs ${missing_right}`;
-  return is_hanging || state === "Ongoing" ? undefined : state ? "It is ending" : "Not yet known to hang";
+  return is_hanging || state === "Ongoing" ? undefined : state ? "It is ending" : "Not known to hang yet";
 }
 
 function headline({ page, hanging }: TransactionList): string {

@@ -101,17 +101,20 @@ interface ActionProps {
   onClick: () => void;
   /** The reason why the change cannot be made now. */
   blocked?: string;
+  /** Whether it is the most usual action of its page. */
+  isMain?: boolean;
   children: ComponentChildren;
 }
 
 /** The button of a change. A read-only console has none. */
-export function Action({ onClick, blocked, children }: ActionProps): JSX.Element | null {
+export function Action({ onClick, blocked, isMain, children }: ActionProps): JSX.Element | null {
   const id = useId();
   if (session.value?.is_read_only) return null;
   return (
     <span class="action">
       <button
         type="button"
+        class={isMain && !blocked ? "main" : undefined}
         aria-disabled={Boolean(blocked)}
         aria-describedby={blocked && id}
         onClick={blocked ? undefined : onClick}

@@ -7,7 +7,9 @@ import { usePoll } from "../api/poll";
 import type { History, HistoryGap } from "../api/types";
 import { historySpan, olderNodes, zone } from "../frame/state";
 import type { Query } from "../lib/address";
+import { axisStep } from "../lib/scale";
 import { secondsText } from "../lib/time";
+import { Icon } from "./icon";
 import { Pick } from "./layout";
 
 /** A time and its value; `null` where the value is unknown. */
@@ -38,22 +40,43 @@ function axes(points: Point[]): { fromMs: number; spanMs: number; top: number } 
   return { fromMs: lastMs - spanMs, spanMs, top: Math.max(0, ...points.map(([, value]) => value ?? 0)) };
 }
 
-/** The lines between known points, in a square of 100 units. */
-function lines(points: Point[], maxStepMs = MAX_STEP_MS): string {
-  const { fromMs, spanMs, top } = axes(points);
-  const steps = points.map(([time, value], at) => {
-    if (value === null) return "";
+/** The runs of known points, each as places in a square of 100 units. `top` is the value at its upper edge. */
+function runs(points: Point[], top: number, maxStepMs = MAX_STEP_MS): [string, string][][] {
+  const { fromMs, spanMs } = axes(points);
+  const all: [string, string][][] = [];
+  points.forEach(([time, value], at) => {
+    if (value === null) return;
     const [beforeMs = 0, before = null] = points[at - 1] ?? [];
-    const place = `${(((time - fromMs) / spanMs) * 100).toFixed(2)} ${(96 - (top && (value / top) * 88)).toFixed(1)}`;
-    return before !== null && time - beforeMs <= maxStepMs ? `L${place}` : `M${place}h0`;
+    if (before === null || time - beforeMs > maxStepMs) all.push([]);
+    all.at(-1)?.push([(((time - fromMs) / spanMs) * 100).toFixed(2), (100 - (top && (value / top) * 100)).toFixed(1)]);
   });
-  return steps.join("");
+  return all;
+}
+
+function line(run: [string, string][]): string {
+  return `M${run.map((place) => place.join(" ")).join("L")}h0`;
+}
+
+function area(run: [string, string][]): string {
+  return `${line(run)}V100H${run[0]?.[0]}z`;
+}
+
+/** The switch between the time spans of all plots. A page has one. */
+export function SpanPick(): JSX.Element {
+  return (
+    <Pick label="Time of the plots" options={SPANS} value={historySpan.value} onPick={(span) => (historySpan.value = span)} />
+  );
 }
 
 export function Sparkline({ points }: { points: Point[] }): JSX.Element {
   return (
     <svg class="sparkline" viewBox="0 0 100 100" preserveAspectRatio="none" aria-hidden="true">
-      <path class="line" d={lines(points)} />
+      <path
+        class="line"
+        d={runs(points, axes(points).top * 1.1)
+          .map(line)
+          .join("")}
+      />
     </svg>
   );
 }
@@ -70,8 +93,8 @@ function gapText({ node, reason, from_ms, until_ms }: HistoryGap): string {
 }
 
 /** The history at an address, without the answers for earlier addresses. */
-function useHistory([path, query]: Source): History | undefined {
-  const all = { ...query, span: historySpan.value };
+function useHistory([path, query]: Source, span: string): History | undefined {
+  const all = { ...query, span };
   const { data, source } = usePoll<History>(path, all, HISTORY_INTERVAL_MS);
   return path && source === apiAddress(path, all) ? data : undefined;
 }
@@ -90,11 +113,25 @@ interface Props {
   /** Times with a label. */
   marks?: [number, string][];
   text: (value: number) => string;
+  /** Whether the values are a lag in ms. */
+  isLag?: boolean;
+  /** The time span, if the page has a switch of its own. */
+  span?: "hour" | "day";
 }
 
-export function Plot({ title, aside, children, history: source, points: seen, marks = [], text }: Props): JSX.Element {
+export function Plot({
+  title,
+  aside,
+  children,
+  history: source,
+  points: seen,
+  marks = [],
+  text,
+  isLag = false,
+  span,
+}: Props): JSX.Element {
   const [hasTable, setHasTable] = useState(false);
-  const history = useHistory(source);
+  const history = useHistory(source, span ?? historySpan.value);
   const recorded = (history?.points ?? []).map(({ at_ms, value }): Point => [Number(at_ms), value ?? null]);
   const lastMs = recorded.findLast(([, value]) => value !== null)?.[0] ?? 0;
   const newer = seen.filter(([ms]) => ms > lastMs);
@@ -103,40 +140,46 @@ export function Plot({ title, aside, children, history: source, points: seen, ma
   const place = (ms: number | string): number => Math.max(0, Math.min(100, ((Number(ms) - fromMs) / spanMs) * 100));
   const summary = `${title} since ${clock(points[0]?.[0] ?? now())}: at most ${text(top)}`;
   const shownMarks = marks.filter(([ms]) => ms >= fromMs);
+  const step = axisStep(top, isLag);
+  const drawn = runs(points, 2 * step, history && 2 * Number(history.step_ms));
   return (
-    <section class="panel plot">
+    <section class={isLag ? "panel plot lag" : "panel plot"}>
       <div class="row">
         <h2>{title}</h2>
         <span class="dim grow number cut">{aside}</span>
+        <button
+          type="button"
+          class="plain"
+          title="Show as a table"
+          aria-label={`Show as a table: ${title}`}
+          aria-expanded={hasTable}
+          onClick={() => setHasTable(!hasTable)}
+        >
+          <Icon name="table" />
+        </button>
       </div>
       {children && <p class="figure">{children}</p>}
-      <div class="row axis">
-        <span class="grow">{top > 0 && `highest ${text(top)}`}</span>
-        {source[0] && (
-          <Pick
-            label={`Time of the plot ${title}`}
-            options={SPANS}
-            value={historySpan.value}
-            onPick={(span) => (historySpan.value = span)}
+      <div class="chart">
+        <svg viewBox="0 0 100 100" preserveAspectRatio="none" role="img" aria-label={summary}>
+          <path
+            class="gap"
+            d={history?.gaps.map((gap) => `M${place(gap.from_ms)} 0H${place(gap.until_ms)}V100H${place(gap.from_ms)}z`).join("")}
           />
-        )}
-      </div>
-      <svg viewBox="0 0 100 100" preserveAspectRatio="none" role="img" aria-label={summary}>
-        <path
-          class="gap"
-          d={history?.gaps.map((gap) => `M${place(gap.from_ms)} 0H${place(gap.until_ms)}V96H${place(gap.from_ms)}z`).join("")}
-        />
-        <path class="grid" d="M0 8H100M0 52H100M0 96H100" />
-        <path class="mark" d={shownMarks.map(([ms]) => `M${place(ms)} 0V100`).join("")} />
-        <path class="line" d={lines(points, history && 2 * Number(history.step_ms))} />
-        <path class="present" d="M100 0V100" />
-      </svg>
-      <div class="row axis">
-        <span>{clock(fromMs)}</span>
-        <button type="button" class="link grow" aria-expanded={hasTable} onClick={() => setHasTable(!hasTable)}>
-          values
-        </button>
-        <span>now</span>
+          <path class="grid" d="M0 0H100M0 50H100M0 100H100" />
+          <path class="area" d={drawn.map(area).join("")} />
+          <path class="mark" d={shownMarks.map(([ms]) => `M${place(ms)} 0V100`).join("")} />
+          <path class="line" d={drawn.map(line).join("")} />
+          <path class="present" d="M100 -6V100" />
+        </svg>
+        <div class="axis scale" aria-hidden="true">
+          <span>{text(2 * step).replace(".0 ", " ")}</span>
+          <span>{text(step).replace(".0 ", " ")}</span>
+          <span>0</span>
+        </div>
+        <div class="row axis">
+          <span class="grow">{clock(fromMs)}</span>
+          <span>now</span>
+        </div>
       </div>
       <Notes history={history} marks={shownMarks} />
       {hasTable && <Values points={points} label={summary} text={text} />}

@@ -44,16 +44,21 @@ export function Old({ sinceMs }: { sinceMs: Long | null | undefined }): JSX.Elem
   return sinceMs == null ? null : <span class="faint"> · {durationText(now() - Number(sinceMs))} old</span>;
 }
 
+/** Whether the numbers leave out partitions. */
+export function isPartial(lag: GroupLag): boolean {
+  return lag.unknown_partitions + lag.uncommitted_partitions > 0;
+}
+
 export function lagText(lag: GroupLag): string {
   if (lag.age_ms != null) return durationText(lag.age_ms);
   if (lag.records !== "0") return counted(lag.records, "record");
-  return lag.unknown_partitions > 0 ? "unknown" : "none";
+  return isPartial(lag) ? "unknown" : "none";
 }
 
 /** A lag in time. */
 export function Lag({ of }: { of: GroupLag | null | undefined }): JSX.Element {
   if (!of) return <Unknown />;
-  const text = (of.unknown_partitions > 0 && of.records !== "0" ? "at least " : "") + lagText(of);
+  const text = (isPartial(of) && of.records !== "0" ? "at least " : "") + lagText(of);
   return of.is_behind ? <Flag>{text} behind</Flag> : <>{text}</>;
 }
 
@@ -61,7 +66,7 @@ export function Lag({ of }: { of: GroupLag | null | undefined }): JSX.Element {
 export function LagRecords({ of }: { of: GroupLag | null | undefined }): JSX.Element {
   return (
     <>
-      {of && of.unknown_partitions > 0 && "at least "}
+      {of && isPartial(of) && "at least "}
       <Num of={of?.records} />
     </>
   );

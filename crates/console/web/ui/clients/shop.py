@@ -82,8 +82,27 @@ def transact(task):
         say(f"refused {task['id']} {error.args[0].name()}")
 
 
+def keys(task):
+    producer = Producer(BASE)
+    for key in task["keys"]:
+        producer.produce(task["topic"], json.dumps({"customer": key, "name": "Müller"}), key)
+    producer.flush()
+    say("written keys")
+
+
+def abort(task):
+    producer = Producer(BASE | {"transactional.id": "aborts"})
+    producer.init_transactions()
+    for value, end in (("undone", producer.abort_transaction), ("done", producer.commit_transaction)):
+        producer.begin_transaction()
+        producer.produce(task["topic"], value)
+        producer.flush()
+        end()
+    say("written transactions")
+
+
 for each in json.loads(sys.argv[2]):
-    work = {"consume": consume, "produce": produce, "transact": transact}[each["kind"]]
+    work = {"consume": consume, "produce": produce, "transact": transact, "keys": keys, "abort": abort}[each["kind"]]
     threading.Thread(target=work, args=(each,), daemon=True).start()
 for _ in sys.stdin:
     COMMIT.set()

@@ -58,6 +58,9 @@ settings! {
     /// Id that a new cluster gets; without it a random one.
     cluster_id: Option<String> = ("cluster.id", None, Any, ReadOnly);
 
+    /// Name of the cluster in the console; without it the cluster id. Give all nodes the same name.
+    cluster_name: Option<String> = ("cluster.name", None, Any, ReadOnly);
+
     /// File that gets the process id while the server runs.
     pid_file: Option<String> = ("pid.file", None, Path, ReadOnly);
 

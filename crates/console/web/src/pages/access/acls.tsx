@@ -100,7 +100,7 @@ export function Acls(): JSX.Element {
           rows={list.data?.acls ?? []}
           rowKey={aclKey}
           source={`${list.source} ${list.data?.page.total}`}
-          empty={mode === "off" ? "ACLs are off: each client may do everything." : "There is no such ACL."}
+          empty={mode === "off" ? "ACLs are off: each client may do everything." : "No ACL is listed."}
         />
       </List>
       {isAdding && <AddDialog start={NEW_ACL} onClose={() => setIsAdding(false)} />}
@@ -211,7 +211,7 @@ export function Denials(): JSX.Element {
           rows={list.data?.denials ?? []}
           rowKey={key}
           source={list.source}
-          empty="No such request was denied since the nodes started."
+          empty="No denial is listed. The nodes keep denials only since their start."
         />
       </List>
       {allowed && <AddDialog start={allowed} onClose={() => setAllowed(undefined)} />}

@@ -45,7 +45,7 @@ export function Quotas(): JSX.Element {
           rows={list.data?.quotas ?? []}
           rowKey={quotaKey}
           source={`${list.source} ${list.data?.page.total}`}
-          empty="There is no such quota."
+          empty="No quota is listed."
         />
       </List>
       {dialog && <QuotaDialog quota={dialog.quota} onClose={() => setDialog(undefined)} />}
@@ -88,7 +88,7 @@ function QuotaDialog({ quota, onClose }: { quota?: Quota; onClose: () => void })
         <Field label="Produce, per second" hint="Such as 10MB. Empty for no limit.">
           <input name="produce" defaultValue={String(quota?.producer_byte_rate ?? "")} />
         </Field>
-        <Field label="Fetch, per second" hint="Each node counts on its own.">
+        <Field label="Fetch, per second" hint="Each node applies the limit separately.">
           <input name="fetch" defaultValue={String(quota?.consumer_byte_rate ?? "")} />
         </Field>
       </div>

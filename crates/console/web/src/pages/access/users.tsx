@@ -2,7 +2,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { change, read } from "../../api/client";
 import type { UserList } from "../../api/types";
-import { dlog, session, useView } from "../../frame/state";
+import { address, dlog, session, useView } from "../../frame/state";
 import { blockedBy, type Change, ChangeDialog, Field } from "../../parts/dialog";
 import { Action, Warning } from "../../parts/layout";
 import { List, useList } from "../../parts/list";
@@ -46,7 +46,7 @@ export function Users(): JSX.Element {
           rows={list.data?.users ?? []}
           rowKey={(user) => user}
           source={`${list.source} ${list.data?.page.total}`}
-          empty="No such user has a password."
+          empty={address.value.query.filter ? "No user matches the filter." : "No user has a password."}
         />
       </List>
       {dialog?.removes && dialog.user ? (
@@ -63,7 +63,7 @@ function PasswordDialog({ user, onClose }: { user?: string; onClose: () => void 
     const body = { user: user ?? field("user").trim(), password: field("password") };
     return {
       send: async () => {
-        if (!user && (await exists(body.user))) throw new Error(`The user ${body.user} exists. Its row sets a new password.`);
+        if (!user && (await exists(body.user))) throw new Error(`The user ${body.user} exists. Use New password in its row.`);
         await change("PUT", "users", { body });
       },
       // No request shows a password, and setting it twice does no harm.

@@ -23,10 +23,10 @@ const KINDS = [
 
 const BEGINNINGS: Record<string, [string, string]> = {
   node_ended: ["is gone", "Its port refuses connections."],
-  node_silent: ["stops responding", "This is its last answer."],
+  node_silent: ["stops responding", "The controller got its last answer then."],
   node_stopping: ["begins to stop", "It hands over its partitions."],
   node_restarted: ["has started again", "It was not fenced, so no node knows when its process ended."],
-  node_fenced: ["is lost", "No node remembers since when."],
+  node_fenced: ["is lost", "The time is unknown."],
 };
 
 interface Step {
@@ -156,7 +156,7 @@ export function FailoverTab({ tabs }: { tabs: JSX.Element }): JSX.Element {
   return (
     <>
       <Head
-        title={failover ? headline(failover, own) : data ? "The events have no failover." : "Failover"}
+        title={failover ? headline(failover, own) : data ? "No failover is recorded." : "Failover"}
         facts={
           data && (leaderless > 0 ? `${counted(leaderless, "partition")} without a leader.` : "All partitions have a leader.")
         }

@@ -36,7 +36,7 @@ const COLUMNS: Column<NodeRow>[] = [
 ];
 
 function safety({ state, reasons_to_keep: reasons }: NodeRow): JSX.Element | string {
-  if (state === "down") return "is down";
+  if (state === "down") return "already stopped";
   if (!reasons) return "not checked";
   if (reasons.length === 0) return "yes";
   return (

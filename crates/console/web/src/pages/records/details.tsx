@@ -6,18 +6,20 @@ import { apiAddress, Failure, now, read, readFile, topicPath } from "../../api/c
 import type { Preview, RecordAnswer, ShownRecord } from "../../api/types";
 import { setQuery, zone } from "../../frame/state";
 import { href, topicHref } from "../../lib/address";
-import { hexOf, sizeText, whole } from "../../lib/format";
+import { hexOf, integerOf, sizeText, whole } from "../../lib/format";
 import { indented, isJson } from "../../lib/json";
 import { timeText } from "../../lib/time";
 import { Icon } from "../../parts/icon";
 import { Action, Copy, Failed, Panel, Pick, Warning } from "../../parts/layout";
 import { Num } from "../../parts/values";
-import { isWhole, recordPath } from "./save";
+import { headersOf, MAX_BYTES } from "./produce";
+import { bytesOf, recordPath, wholeRecord } from "./save";
 import { decoded, schemaOf } from "./schemas";
-import { Line, recordId } from "./table";
+import { recordId, Uncommitted } from "./table";
 
 /** Larger keys and values can only be downloaded. */
 const MAX_SHOWN_BYTES = 256 << 10;
+const MAX_HEADERS = 200;
 const FORMATS = [
   ["json", "JSON"],
   ["text", "Text"],
@@ -64,20 +66,32 @@ function Part({ title, topic, path, preview }: PartProps): JSX.Element {
   const result = decoded(topic, part, shown);
   const [bySchema, misfit] = result instanceof Failure ? [undefined, result] : [result];
   const fits = { json: Boolean(bySchema) || isJson(shown.text ?? "", shown.is_cut), text: shown.text != null, hex: true };
-  const wanted = chosen ?? (misfit ? "hex" : FORMATS.map(([format]) => format).find((format) => fits[format])) ?? "hex";
+  const number = shown.hex && integerOf(shown.hex);
+  const wanted =
+    chosen ??
+    (misfit || (shown.hex != null && !bySchema) ? "hex" : FORMATS.map(([format]) => format).find((format) => fits[format])) ??
+    "hex";
   const showAll = async (): Promise<void> => {
     const bytes = new Uint8Array(await readFile(path, { part }));
-    const content =
-      shown.text == null ? { hex: hexOf(bytes) } : { text: new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes) };
+    const content = {
+      hex: shown.hex && hexOf(bytes),
+      text: shown.text && new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes),
+    };
     setShown({ bytes: bytes.length, is_cut: false, ...content });
   };
   return (
     <div class="item">
-      <div class="row">
+      <div class="row wrap">
         <h3>{title}</h3>
-        <a class="grow" href={apiAddress(path, { part })} download>
+        <a class="grow whole" href={apiAddress(path, { part })} download>
           Download {sizeText(shown.bytes)}
         </a>
+        {!shown.is_cut && (
+          <Copy
+            text={(wanted === "hex" ? shown.hex : wanted === "json" && bySchema?.json) || (shown.text ?? shown.hex ?? "")}
+            label={`Copy ${part}`}
+          />
+        )}
         <Pick label={`Format of the ${part}`} options={FORMATS} value={wanted} onPick={setChosen} />
       </div>
       {!fits[wanted] && <p class="dim">This is not {wanted === "json" ? "JSON" : "UTF-8 text"}, so it is shown as hex.</p>}
@@ -93,6 +107,11 @@ function Part({ title, topic, path, preview }: PartProps): JSX.Element {
           format={fits[wanted] ? wanted : "hex"}
         />
       </pre>
+      {number && !bySchema && (
+        <p class="dim">
+          As a big-endian integer: <code>{number}</code>
+        </p>
+      )}
       {shown.is_cut && (
         <p class="dim">
           These are the first 2 KiB.{schemaOf(topic, part) && " The schema needs all bytes."}{" "}
@@ -142,10 +161,19 @@ interface Props {
   /** The reason why the user cannot produce. */
   blocked?: string;
   onProduce: (record: ShownRecord) => void;
+  onSend: (record: ShownRecord) => void;
 }
 
-export function Details({ topic, id, listed, blocked, onProduce }: Props): JSX.Element {
+export function Details({ topic, id, listed, blocked, onProduce, onSend }: Props): JSX.Element {
   const { record, failure } = useRecord(topic, id, listed);
+  const [refusal, setRefusal] = useState<Failure>();
+  const produce = async (preview: ShownRecord): Promise<void> => {
+    const like = await wholeRecord(topic, preview);
+    // This throws for headers that the dialog cannot take.
+    headersOf(like);
+    onProduce(like);
+  };
+  const tooLarge = record && bytesOf(record) > MAX_BYTES ? `The limit is ${sizeText(MAX_BYTES)}` : undefined;
   const close = (): void => setQuery({ record: null });
   useEffect(() => {
     const onKey = (event: KeyboardEvent): unknown => event.key === "Escape" && !document.querySelector("dialog") && close();
@@ -166,10 +194,14 @@ export function Details({ topic, id, listed, blocked, onProduce }: Props): JSX.E
       <Panel title={title} tools={tools}>
         <Failed action="Cannot show the record" failure={failure} />
         {record && <Parts topic={topic} record={record} />}
-        {record && isWhole(record) && (
+        <Failed action="Cannot produce the record again" failure={refusal} />
+        {record && (
           <footer>
-            <Action blocked={blocked} onClick={() => onProduce(record)}>
+            <Action blocked={blocked ?? tooLarge} onClick={() => produce(record).catch((error) => setRefusal(Failure.of(error)))}>
               Produce again…
+            </Action>
+            <Action blocked={tooLarge} onClick={() => onSend(record)}>
+              Send to…
             </Action>
           </footer>
         )}
@@ -190,6 +222,7 @@ function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.E
     <>
       <p class="item row">
         <span class="grow">
+          <Uncommitted of={record} />
           {timeText(Number(record.timestamp_ms), zone.value)} {zone.value}
         </span>
         <a href={apiAddress(path, { part: "record" })} download>
@@ -197,27 +230,54 @@ function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.E
         </a>
       </p>
       <Part title="Key" topic={topic} path={path} preview={record.key} />
-      {record.key?.text != null && !record.key.is_cut && (
+      {record.key && !record.key.is_cut && (
         <p class="item">
-          <a href={href(["follow"], { key: record.key.text, origin: topic, from: dayBefore(record) })}>
+          <a
+            href={href(["follow"], {
+              key: record.key.hex ?? record.key.text,
+              hex: record.key.hex != null,
+              origin: topic,
+              from: dayBefore(record),
+            })}
+          >
             Follow this key through other topics
           </a>
         </p>
       )}
       <Part title="Value" topic={topic} path={path} preview={record.value} />
-      {record.header_count > 0 && (
-        <div class="item">
-          <h3>
-            Headers{record.header_count > record.headers.length && `, ${record.headers.length} of ${whole(record.header_count)}`}
-          </h3>
-          {record.headers.map(({ key, value }, at) => (
-            <pre key={at}>
-              <Line of={key} />: <Line of={value} />
-              {value && value.bytes > 200 && <span class="dim">… {sizeText(value.bytes)}</span>}
-            </pre>
-          ))}
-        </div>
-      )}
+      {record.header_count > 0 && <Headers topic={topic} preview={record} />}
     </>
+  );
+}
+
+/** The headers of a record. Long ones, such as stack traces, are read again unless the record is large. */
+function Headers({ topic, preview }: { topic: string; preview: ShownRecord }): JSX.Element {
+  const [{ headers, header_count }, setRecord] = useState(preview);
+  const [failure, setFailure] = useState<Failure>();
+  useEffect(() => {
+    const isCut = headers.length < header_count || headers.some(({ key, value }) => key.is_cut || value?.is_cut);
+    if (isCut && bytesOf(preview) <= MAX_BYTES)
+      wholeRecord(topic, preview).then(setRecord, (error) => setFailure(Failure.of(error)));
+  }, []);
+  const shown = headers.slice(0, MAX_HEADERS);
+  const text = (of: Preview): string => (of.hex == null ? (of.text ?? "") : `0x${of.hex}`);
+  return (
+    <div class="item headers">
+      <h3>Headers{header_count > shown.length && `, ${whole(shown.length)} of ${whole(header_count)}`}</h3>
+      {shown.map(({ key, value }, at) => (
+        <div key={at} class="row">
+          <pre class="grow">
+            <bdi class="dim">{text(key)}</bdi>:{" "}
+            {value ? <bdi>{text(value).slice(0, MAX_SHOWN_BYTES)}</bdi> : <i class="faint">null</i>}
+            {value?.hex && integerOf(value.hex) && <span class="dim"> · {integerOf(value.hex)}</span>}
+            {value && (value.is_cut || text(value).length > MAX_SHOWN_BYTES) && (
+              <span class="dim">… {sizeText(value.bytes)}</span>
+            )}
+          </pre>
+          {value && !value.is_cut && <Copy text={text(value)} />}
+        </div>
+      ))}
+      <Failed action="Cannot read the whole headers" failure={failure} />
+    </div>
   );
 }

@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { Failure, now } from "../../api/client";
 import { setQuery, zone } from "../../frame/state";
 import type { Query } from "../../lib/address";
-import { parsePartitions, parseWhole } from "../../lib/format";
+import { hexOfInteger, parsePartitions, parseWhole } from "../../lib/format";
 import { parseTime, timeText } from "../../lib/time";
 import { Icon } from "../../parts/icon";
 import { Failed } from "../../parts/layout";
@@ -15,7 +15,10 @@ import { filterOf, MAX_PARTITIONS, type Params } from "./query";
 /** By parameter: its title, and an example of its text. Without an example it has no text. */
 const KINDS = new Map<string, [string, string?]>([
   ["value.has", ["Value has", "declined"]],
+  ["value.like", ["Value has, in any case", "müller"]],
   ["key", ["Key is", "c-81734"]],
+  ["key.long", ["Key is the 64-bit integer", "81734"]],
+  ["key.hex", ["Key is the hex", "00ff"]],
   ["key.has", ["Key has", "c-81"]],
   ["json", ["JSON field", "customer.id=c-81734"]],
   ["header", ["Header", "trace-id=4bf92f"]],
@@ -33,6 +36,7 @@ function paramsOf(kind: string, text: string): Query {
   if (!KINDS.get(kind)?.[1]) return { [kind]: true };
   if (kind === "from" || kind === "until") return { [kind]: new Date(parseTime(text, zone.value, now())).toISOString() };
   if (kind === "offset") return { offset: parseWhole(text, "The offset"), order: "oldest" };
+  if (kind === "key.long") return { "key.hex": hexOfInteger(text) };
   if (kind === "partitions") parsePartitions(text, MAX_PARTITIONS);
   if (kind !== "json" && kind !== "header") return { [kind]: text };
   const [, name, value] = /^\s*([^=]+?)\s*=\s*(.*)$/.exec(text) ?? [];
@@ -44,6 +48,7 @@ function paramsOf(kind: string, text: string): Query {
 function described(name: string, text: string): [string, string?] | undefined {
   const filter = filterOf(name, text);
   if (filter?.name) return [`${KINDS.get(filter.field)?.[0]} ${filter.name} is`, text];
+  if (name === "key.long") return undefined;
   const [title, example] = KINDS.get(name) ?? (filter ? ["Value is", text] : []);
   const ms = name === "from" || name === "until" ? Date.parse(text) : Number.NaN;
   if (!title) return undefined;

@@ -22,7 +22,7 @@ export function Histogram({
   query: RecordQuery;
   reader: Reader;
 }): JSX.Element {
-  const partitions = answer?.key_partition ?? query.partitions?.slice(0, MAX_PARTITIONS).join(",");
+  const partitions = query.partitions?.slice(0, MAX_PARTITIONS).join(",");
   const path = answer && !query.from_offset ? topicPath(topic, "/density") : undefined;
   const { data } = usePoll<Density>(path, { from_ms: query.from_ms, until_ms: query.until_ms, partitions }, INTERVAL_MS);
   const done = answer ? 1 - Number(answer.remaining) / Math.max(1, Number(answer.total)) : 0;

@@ -1,3 +1,4 @@
+import { signal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { change, Failure, now, read, topicPath } from "../../api/client";
@@ -5,6 +6,22 @@ import type { NewHeader, NewRecord, Preview, Produced, RecordAnswer, RecordQuery
 import { hexOf, parsePairs, parseWhole } from "../../lib/format";
 import { type Change, ChangeDialog, Field } from "../../parts/dialog";
 import { Pick, Warning } from "../../parts/layout";
+import { field as fieldOf } from "./save";
+
+/** The limit of the keys, values and headers in one request. */
+export const MAX_BYTES = 1 << 20;
+
+/** Counts the writes of this page, so that a list of records can read them. */
+export const written = signal(0);
+
+/** The headers of a whole record, as the API takes them. */
+export function headersOf({ headers }: ShownRecord): NewHeader[] {
+  return headers.map(({ key, value }) => {
+    if (key.text == null)
+      throw new Error("The name of a header is not text. Save the results, and use dlog produce --input json.");
+    return { key: key.text, ...fieldOf("value", value) };
+  });
+}
 
 const FORMS = [
   ["text", "Text"],
@@ -19,7 +36,7 @@ const CLOCK_MARGIN_MS = 1000;
 /** The first form and text of a field. Text fields would drop carriage returns, so such text begins as hex. */
 function initial(preview: Preview | null | undefined): [Form, string] {
   if (!preview) return ["null", ""];
-  if (preview.text != null && !preview.text.includes("\r")) return ["text", preview.text];
+  if (preview.hex == null && preview.text != null && !preview.text.includes("\r")) return ["text", preview.text];
   return ["hex", preview.hex ?? hexOf(new TextEncoder().encode(preview.text ?? ""))];
 }
 
@@ -47,9 +64,9 @@ function Bytes({ title, rows, start }: { title: string; rows: number; start: [Fo
 async function isWritten(topic: string, record: NewRecord, sinceMs: number): Promise<boolean> {
   const has = (preview: Preview | null | undefined, text?: string | null, hex?: string | null): boolean => {
     if (!preview) return text == null && hex == null;
-    const [form, shown] = initial(preview);
-    const given = form === "hex" ? hex?.replace(/\s/g, "").toLowerCase() : text;
-    return preview.is_cut ? Boolean(given?.startsWith(shown)) : given === shown;
+    const asHex = (text?: string | null): string => hexOf(new TextEncoder().encode(text ?? ""));
+    const [shown, given] = [preview.hex ?? asHex(preview.text), hex?.replace(/\s/g, "").toLowerCase() ?? asHex(text)];
+    return (text ?? hex) != null && (preview.is_cut ? given.startsWith(shown) : given === shown);
   };
   const query: RecordQuery = { order: "oldest", from_ms: String(Math.round(sinceMs - CLOCK_MARGIN_MS)) };
   do {
@@ -67,13 +84,11 @@ interface Props {
   topic: string;
   /** A record to write again. */
   like?: ShownRecord;
-  onDone?: () => void;
   onClose: () => void;
 }
 
-export function ProduceDialog({ topic, like, onDone, onClose }: Props): JSX.Element {
-  const headers =
-    like?.headers.map(({ key, value }): NewHeader => ({ key: key.text ?? "", value: value?.text, value_hex: value?.hex })) ?? [];
+export function ProduceDialog({ topic, like, onClose }: Props): JSX.Element {
+  const headers = like ? headersOf(like) : [];
   const headerLines = headers.map(({ key, value }) => `${key}=${value?.replace(/[\r\n]/g, " ") ?? ""}`).join("\n");
   const prepare = (field: (name: string) => string): Change => {
     const bytes = (name: string): object =>
@@ -95,7 +110,7 @@ export function ProduceDialog({ topic, like, onDone, onClose }: Props): JSX.Elem
       },
       isMade: () => isWritten(topic, record, sentMs),
       done: () => {
-        onDone?.();
+        written.value++;
         const [batch] = produced?.batches ?? [];
         return batch
           ? `The record is written to partition ${batch.partition}, offset ${batch.offset}.`
@@ -115,8 +130,8 @@ export function ProduceDialog({ topic, like, onDone, onClose }: Props): JSX.Elem
           <input name="partition" inputmode="numeric" defaultValue={like ? String(like.partition) : ""} />
         </Field>
       </div>
-      {headers.some((header) => header.value == null) && (
-        <Warning>Some headers are not text. They stay as they are unless you edit the headers.</Warning>
+      {headers.some((header) => header.value == null || /[\r\n]/.test(header.value)) && (
+        <Warning>Some headers are not text, or have several lines. They stay as they are unless you edit the headers.</Warning>
       )}
     </ChangeDialog>
   );

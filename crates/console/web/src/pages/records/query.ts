@@ -10,8 +10,10 @@ export const MAX_PARTITIONS = 1000;
 
 export type Params = Record<string, string>;
 
-/** The filter of a parameter such as `key`, `value.has`, `value.null`, `header.trace-id` or `json.customer.id`. */
+/** The filter of a parameter such as `key`, `key.hex`, `value.has`, `value.like`, `value.null`, `header.trace-id` or `json.customer.id`. */
 export function filterOf(name: string, text: string): Filter | undefined {
+  if (name === "key.hex") return { field: "key", test: "is", text, is_hex: true };
+  if (name === "value.like") return { field: "value", test: "has", text, ignores_case: true };
   const [, field, test = "is"] = /^(key|value)(?:\.(has|null))?$/.exec(name) ?? [];
   if (field) return { field, test, text } as Filter;
   const [, named, rest] = /^(header|json)\.(.+)$/s.exec(name) ?? [];
@@ -42,7 +44,7 @@ export function recordQuery(params: Params, nowMs: number): RecordQuery {
 /** The command that reads the same records. `dlog consume` filters only by key. */
 export function recordCommand(topic: string, query: RecordQuery): string | undefined {
   const { filters = [], from_ms, from_offset, until_ms, order } = query;
-  const key = filters.find((filter) => filter.field === "key" && filter.test === "is");
+  const key = filters.find((filter) => filter.field === "key" && filter.test === "is" && !filter.is_hex);
   if (filters.length > Number(Boolean(key)) || (from_ms && from_offset)) return curl(topicPath(topic, "/records/query"), query);
   const time = (ms?: string | null): string | undefined => (ms ? new Date(Number(ms)).toISOString() : undefined);
   const start = { live: "end", oldest: "beginning", newest: key || until_ms ? "beginning" : "-100" }[order ?? "newest"];

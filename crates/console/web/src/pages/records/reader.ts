@@ -37,7 +37,19 @@ export interface Reader extends Results {
 
 export const NOTHING: Results = { records: [], count: 0, gaps: [] };
 
-function withAnswer(last: Results, answer: RecordAnswer, isLive: boolean): Results {
+/** Sorts by time, in the direction of `sign`. The records of one partition keep their order, whatever their timestamps are. */
+function byTime(records: ShownRecord[], sign: number): ShownRecord[] {
+  const reached = new Map<number, number>();
+  const timed = records.map((record) => {
+    const time = Math.max(reached.get(record.partition) ?? -Infinity, sign * Number(record.timestamp_ms));
+    reached.set(record.partition, time);
+    return { record, time };
+  });
+  return timed.sort((one, other) => one.time - other.time).map((it) => it.record);
+}
+
+function withAnswer(last: Results, answer: RecordAnswer, order: RecordQuery["order"]): Results {
+  const isLive = order === "live";
   const records = isLive
     ? [...answer.records.toReversed(), ...last.records].slice(0, MAX_ROWS)
     : [...last.records, ...answer.records].slice(-MAX_ROWS);
@@ -47,7 +59,9 @@ function withAnswer(last: Results, answer: RecordAnswer, isLive: boolean): Resul
   const distinct = new Map(gaps.map((gap) => [`${gap.partition} ${gap.reason} ${gap.from}`, gap]));
   const lasting = [...distinct.values()].filter((gap) => gap.reason !== "unavailable").slice(0, MAX_GAPS);
   const unavailable = answer.gaps.filter((gap) => gap.reason === "unavailable");
-  return { records, count: last.count + answer.records.length, gaps: [...unavailable, ...lasting], answer };
+  // The likely partitions of a key come before the others.
+  const merged = answer.key_partition == null ? records : byTime(records, order === "oldest" ? 1 : -1);
+  return { records: merged, count: last.count + answer.records.length, gaps: [...unavailable, ...lasting], answer };
 }
 
 function pauseAfter(answer: RecordAnswer, isLive: boolean): number {
@@ -72,7 +86,7 @@ export async function readOn(
     try {
       const body = { ...query, cursor: last.answer?.cursor, limit: isLive ? undefined : wanted - last.count };
       const answer = await read<RecordAnswer>(topicPath(topic, "/records/query"), { body, signal: stop, timeoutMs: TIMEOUT_MS });
-      [last, pauseMs] = [withAnswer(last, answer, isLive), pauseAfter(answer, isLive)];
+      [last, pauseMs] = [withAnswer(last, answer, query.order), pauseAfter(answer, isLive)];
     } catch (error) {
       [last, pauseMs] = [{ ...last, failure: Failure.of(error) }, RETRY_PAUSE_MS];
     }
@@ -82,9 +96,10 @@ export async function readOn(
   }
 }
 
-export function useReader(topic: string, query: RecordQuery): Reader {
+/** The reading begins again when `writes` changes. */
+export function useReader(topic: string, query: RecordQuery, writes = 0): Reader {
   const [restarts, setRestarts] = useState(0);
-  const source = JSON.stringify([topic, query, restarts]);
+  const source = JSON.stringify([topic, query, restarts, writes]);
   const [state, setState] = useState({ source, results: NOTHING, isReading: true });
   const running = useRef(new AbortController());
   const begin = (results: Results): void => {

@@ -2,7 +2,7 @@
 
 import { Failure, readFile, topicPath } from "../../api/client";
 import type { Preview, ShownRecord } from "../../api/types";
-import { sizeText } from "../../lib/format";
+import { CONTROLS, hexOf, sizeText } from "../../lib/format";
 import { saveFile } from "../../parts/layout";
 
 /** The size limit of the keys and values in a file, which the browser holds in memory. */
@@ -18,7 +18,32 @@ export function isWhole({ key, value, headers, header_count }: ShownRecord): boo
   return headers.length === header_count && !parts.some((part) => part?.is_cut);
 }
 
-function field(name: string, preview: Preview | null | undefined): object {
+type Pair = Partial<Record<"key" | "key_hex" | "value" | "value_hex", string | null>>;
+
+function previewOf(text?: string | null, hex?: string | null): Preview | null {
+  if (hex != null) return { bytes: hex.length / 2, is_cut: false, hex };
+  if (text == null) return null;
+  const bytes = new TextEncoder().encode(text);
+  return { bytes: bytes.length, is_cut: false, text, hex: text.search(CONTROLS) < 0 ? undefined : hexOf(bytes) };
+}
+
+/** The record without cuts. It is read again if its preview lacks a part. */
+export async function wholeRecord(topic: string, record: ShownRecord): Promise<ShownRecord> {
+  if (isWhole(record)) return record;
+  const file = await readFile(recordPath(topic, record), { part: "record" });
+  const line: Pair & { headers: Pair[] } = JSON.parse(new TextDecoder().decode(file));
+  const pair = (it: Pair) => ({ key: previewOf(it.key, it.key_hex), value: previewOf(it.value, it.value_hex) });
+  return { ...record, ...pair(line), headers: line.headers.map(pair) as ShownRecord["headers"] };
+}
+
+/** The bytes of the key, the value and the headers in a preview. */
+export function bytesOf({ key, value, headers }: ShownRecord): number {
+  const parts = [key, value, ...headers.flatMap((header) => [header.key, header.value])];
+  return parts.reduce((sum, part) => sum + (part?.bytes ?? 0), 0);
+}
+
+/** A key or a value in the form of the API and of `dlog produce --input json`. */
+export function field(name: string, preview: Preview | null | undefined): object {
   return preview?.hex == null ? { [name]: preview?.text ?? null } : { [`${name}_hex`]: preview.hex };
 }
 

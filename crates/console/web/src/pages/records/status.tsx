@@ -37,18 +37,7 @@ function progressText(answer: RecordAnswer, order: Order): string {
 
 function LeftOut({ answer, params }: { answer: RecordAnswer; params: Params }): JSX.Element | null {
   if (answer.other_partitions === 0 || params.partitions) return null;
-  if (answer.key_partition == null)
-    return <> Only the first {whole(MAX_PARTITIONS)} partitions are read; the filter “Partitions” chooses others.</>;
-  return (
-    <>
-      {" "}
-      Kafka's partitioner puts this key into partition {answer.key_partition}, so the other {whole(answer.other_partitions)} are
-      left out.{" "}
-      <button type="button" class="link" onClick={() => setQuery({ any: true })}>
-        Search them too
-      </button>
-    </>
-  );
+  return <> Only {whole(MAX_PARTITIONS)} partitions are read; the filter “Partitions” chooses others.</>;
 }
 
 export function Gaps({ gaps }: { gaps: Gap[] }): JSX.Element {

@@ -4,19 +4,21 @@ import type { JSX } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { Failure, now } from "../../api/client";
 import type { RecordQuery, ShownRecord, TopicDetails } from "../../api/types";
-import { address, dlog, setQuery, useView } from "../../frame/state";
+import { address, dlog, session, setQuery, useView } from "../../frame/state";
+import { whole } from "../../lib/format";
 import { lacks } from "../../parts/dialog";
 import { Action, Failed, Panel, Pick, Warning } from "../../parts/layout";
 import { Details } from "./details";
 import { Filters } from "./filters";
 import { Histogram } from "./histogram";
-import { ProduceDialog } from "./produce";
+import { ProduceDialog, written } from "./produce";
 import { orderOf, type Params, recordCommand, recordQuery } from "./query";
 import { type Reader, useReader } from "./reader";
 import { saveRecords } from "./save";
 import { SchemaButton } from "./schema-dialog";
+import { SendDialog } from "./send";
 import { Status } from "./status";
-import { RecordTable } from "./table";
+import { RecordTable, recordId } from "./table";
 
 const ORDERS = [
   ["newest", "Newest first"],
@@ -58,6 +60,23 @@ function emptyText(topic: string, { answer }: Reader, query: RecordQuery): JSX.E
   );
 }
 
+/** The records that the user has ticked. Another search clears them. */
+function useSelection({ source }: Reader): {
+  records: Map<string, ShownRecord>;
+  set: (all: ShownRecord[]) => void;
+  toggle: (one: ShownRecord) => void;
+} {
+  const none = useMemo(() => new Map<string, ShownRecord>(), [source]);
+  const [state, setState] = useState({ source, records: none });
+  const records = state.source === source ? state.records : none;
+  const set = (all: ShownRecord[]): void => setState({ source, records: new Map(all.map((it) => [recordId(it), it])) });
+  const toggle = (one: ShownRecord): void => {
+    const others = [...records.values()].filter((it) => recordId(it) !== recordId(one));
+    set(others.length < records.size ? others : [...others, one]);
+  };
+  return { records, set, toggle };
+}
+
 function Records({
   topic: { name, missing_rights },
   query,
@@ -68,8 +87,10 @@ function Records({
   params: Params;
 }): JSX.Element {
   useView(name, recordCommand(name, query));
-  const reader = useReader(name, query);
-  const [producing, setProducing] = useState<{ like?: ShownRecord }>();
+  const reader = useReader(name, query, query.order === "live" ? 0 : written.value);
+  const [producing, setProducing] = useState<ShownRecord>();
+  const [sending, setSending] = useState<ShownRecord[]>();
+  const selection = useSelection(reader);
   const [saving, setSaving] = useState<Failure | "busy">();
   const [order, blocked] = [orderOf(params), lacks(missing_rights, "WRITE", "topic")];
   // Records that are on the screen go with the right to read them.
@@ -85,6 +106,17 @@ function Records({
     <>
       <div class="row tools">
         <Pick label="Order" options={ORDERS} value={order} onPick={(order) => setQuery({ order, record: null })} />
+        {selection.records.size > 0 && (
+          <>
+            <Action onClick={() => setSending([...selection.records.values()])}>Send {whole(selection.records.size)} to…</Action>
+            <button type="button" onClick={() => selection.set(reader.records)}>
+              Select all {whole(reader.records.length)}
+            </button>
+            <button type="button" onClick={() => selection.set([])}>
+              Select none
+            </button>
+          </>
+        )}
         <span class="grow" />
         <SchemaButton topic={name} sample={reader.records} />
         <button type="button" onClick={reader.restart}>
@@ -93,9 +125,6 @@ function Records({
         <button type="button" disabled={reader.count === 0 || saving === "busy" || Boolean(unreadable)} onClick={save}>
           Save results
         </button>
-        <Action blocked={blocked} onClick={() => setProducing({})}>
-          Produce…
-        </Action>
       </div>
       {saving !== "busy" && <Failed action="The results are not saved" failure={saving} />}
       {unreadable ? (
@@ -113,6 +142,8 @@ function Records({
               records={reader.records}
               query={params}
               source={reader.source}
+              selected={selection.records}
+              onSelect={session.value?.is_read_only ? undefined : selection.toggle}
               empty={emptyText(name, reader, query)}
             />
           </Panel>
@@ -123,18 +154,15 @@ function Records({
               id={params.record}
               listed={reader.records}
               blocked={blocked}
-              onProduce={(like) => setProducing({ like })}
+              onProduce={setProducing}
+              onSend={(record) => setSending([record])}
             />
           )}
         </div>
       )}
-      {producing && (
-        <ProduceDialog
-          topic={name}
-          like={producing.like}
-          onDone={order === "live" ? undefined : reader.restart}
-          onClose={() => setProducing(undefined)}
-        />
+      {producing && <ProduceDialog topic={name} like={producing} onClose={() => setProducing(undefined)} />}
+      {sending && (
+        <SendDialog topic={name} records={sending} onDone={() => selection.set([])} onClose={() => setSending(undefined)} />
       )}
     </>
   );

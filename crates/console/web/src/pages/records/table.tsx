@@ -4,15 +4,17 @@ import { now } from "../../api/client";
 import type { Preview, ShownRecord } from "../../api/types";
 import { zone } from "../../frame/state";
 import { topicHref } from "../../lib/address";
-import { whole } from "../../lib/format";
+import { CONTROLS, integerOf, whole } from "../../lib/format";
 import { timeText } from "../../lib/time";
 import { type Column, Table } from "../../parts/table";
-import { Num } from "../../parts/values";
+import { Flag, Num } from "../../parts/values";
 import type { Params } from "./query";
 import { decodedPreview } from "./schemas";
 
 /** The characters of a preview that a row has room for. */
 const ROW_CHARS = 200;
+/** Longer text stays text in a row, also with control characters. */
+const MAX_ID_BYTES = 16;
 /** A live tail draws only its newest rows, so that the browser keeps up. */
 const LIVE_ROWS = 100;
 
@@ -25,7 +27,10 @@ export function recordId({ partition, offset }: ShownRecord): string {
 export function Line({ of, marked }: { of: Preview | null | undefined; marked?: string }): JSX.Element {
   if (!of) return <i class="faint">null</i>;
   if (of.bytes === 0) return <i class="faint">empty</i>;
-  const text = (of.text ?? `0x${of.hex}`).slice(0, ROW_CHARS);
+  const number = of.hex && integerOf(of.hex);
+  const isText = of.text != null && (of.hex == null || of.bytes > MAX_ID_BYTES);
+  const all = isText ? (of.text ?? "") : `${number ? `${number} · ` : ""}0x${of.hex}`;
+  const text = all.slice(0, ROW_CHARS).replace(CONTROLS, "·");
   const at = marked ? text.indexOf(marked) : -1;
   if (!marked || at < 0) return <bdi>{text}</bdi>;
   return (
@@ -37,7 +42,20 @@ export function Line({ of, marked }: { of: Preview | null | undefined; marked?: 
   );
 }
 
+/** Marks a record that readers of committed records do not get. */
+export function Uncommitted({ of }: { of: ShownRecord }): JSX.Element | null {
+  if (!of.uncommitted) return null;
+  return (
+    <>
+      <Flag>{of.uncommitted === "aborted" ? "aborted" : "not committed yet"}</Flag>{" "}
+    </>
+  );
+}
+
 interface Props {
+  /** The selected records, by `recordId`. Without `onSelect` the rows have no boxes. */
+  selected?: Map<string, ShownRecord>;
+  onSelect?: (record: ShownRecord) => void;
   topic: string;
   records: ShownRecord[];
   /** The parameters of the address. */
@@ -46,14 +64,24 @@ interface Props {
   empty?: ComponentChildren;
 }
 
-export function RecordTable({ topic, records, query, source, empty }: Props): JSX.Element {
+export function RecordTable({ topic, records, query, source, empty, selected, onSelect }: Props): JSX.Element {
   const [showsAll, setShowsAll] = useState(false);
   const shown = query.order === "live" && !showsAll ? records.slice(0, LIVE_ROWS) : records;
   const columns = useMemo((): Column<ShownRecord>[] => {
     const link = (record: ShownRecord): JSX.Element => (
-      <a class="open" href={topicHref(topic, "records", { ...query, record: recordId(record) })}>
-        {timeText(Number(record.timestamp_ms), zone.value, now())}
-      </a>
+      <>
+        {onSelect && (
+          <input
+            type="checkbox"
+            aria-label={`Select partition ${record.partition}, offset ${record.offset}`}
+            checked={selected?.has(recordId(record))}
+            onChange={() => onSelect(record)}
+          />
+        )}
+        <a class="open" href={topicHref(topic, "records", { ...query, record: recordId(record) })}>
+          {timeText(Number(record.timestamp_ms), zone.value, now())}
+        </a>
+      </>
     );
     return [
       { title: `Time, ${zone.value}`, cell: link },
@@ -70,10 +98,15 @@ export function RecordTable({ topic, records, query, source, empty }: Props): JS
       {
         title: "Value",
         class: "wide",
-        cell: (record) => <Line of={decodedPreview(topic, "value", record.value)} marked={query["value.has"]} />,
+        cell: (record) => (
+          <>
+            <Uncommitted of={record} />
+            <Line of={decodedPreview(topic, "value", record.value)} marked={query["value.has"] ?? query["value.like"]} />
+          </>
+        ),
       },
     ];
-  }, [topic, query, zone.value]);
+  }, [topic, query, zone.value, selected]);
   const rowClass = (record: ShownRecord): string | undefined => (recordId(record) === query.record ? "chosen" : undefined);
   return (
     <div class="records">

@@ -22,6 +22,7 @@ const BUCKETS = 120;
 const LANES = 32;
 const TICK_MS = 5000;
 const INTERVAL_MS = 10_000;
+const HOUR_MS = 3_600_000;
 const SPANS = [
   ["5m", "5 min"],
   ["30m", "30 min"],
@@ -75,7 +76,7 @@ function Notes({ all, isPresent }: { all: Density; isPresent: boolean }): JSX.El
     `The plot has about ${counted(
       totals(all).reduce((sum, count) => sum + count, 0),
       "offset",
-    )}, by the timestamps of producers. Each record has one, and so has the end of each transaction.`,
+    )}, by the timestamps of producers. Each record and each end of a transaction takes one offset.`,
     uncounted > 0 && `It lacks ${counted(uncounted, "partition")}.`,
     sum("before") > 0 && `About ${whole(sum("before"))} are older.`,
     all.is_compacted && "Compaction removes records, and their offsets still count.",
@@ -135,9 +136,10 @@ export function TimelineTab({ topic: { name, partition_count: count } }: { topic
     usePosition(name, groups[2]?.id),
     usePosition(name, groups[3]?.id),
   ];
+  const lengthMs = SPAN_MS.get(span);
   const shown = count > LANES ? paged.data : all;
   const legend = (
-    <p class="row wrap grow">
+    <p class="row wrap grow readers">
       {groups.map(({ id, lag }, at) => (
         <a key={id} class="chip" href={groupHref(id)} title="Its marks are at the end of the oldest unread batches">
           <b class={`g${at}`} aria-hidden="true">
@@ -174,6 +176,7 @@ export function TimelineTab({ topic: { name, partition_count: count } }: { topic
       <Plot
         title="Records received per second"
         aside="by the clocks of the nodes"
+        span={lengthMs && lengthMs <= HOUR_MS ? "hour" : "day"}
         history={["history/traffic", { topic: name }]}
         points={[]}
         text={rateText}
