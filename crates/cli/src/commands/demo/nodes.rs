@@ -43,6 +43,8 @@ pub struct NodeProcess {
     pub process: Process,
     /// Where clients reach it.
     pub address: SocketAddr,
+    /// Its HTTP port, with the console.
+    pub http: SocketAddr,
 }
 
 /// The nodes.
@@ -68,12 +70,13 @@ impl Nodes {
     /// When there are no free ports or no folder for the data, or the program cannot be started.
     pub fn start() -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("dlog-demo-").tempdir();
-        let mut addresses = free_addresses(COUNT * 2)?.into_iter();
+        let mut addresses = free_addresses(COUNT * 3)?.into_iter();
         let nodes = (1..=COUNT).filter_map(|id| {
             let now = NodeProcess {
                 id,
                 process: Process::Ended,
                 address: addresses.next()?,
+                http: addresses.next()?,
             };
             Some(Node {
                 now,
@@ -167,7 +170,8 @@ impl Node {
         let log = data.with_extension("log");
         let log = File::options().create(true).append(true).open(log)?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["demo", "--", "--http", "off", "--join", join]);
+        command.args(["demo", "--", "--cluster-name", "demo", "--join", join]);
+        command.args(["--http", &self.now.http.to_string()]);
         command.args(["--node-id", &self.now.id.to_string()]);
         command.args(["--kafka", &self.now.address.to_string()]);
         command.args(["--peer", &self.peer.to_string()]);
@@ -191,7 +195,7 @@ fn listed(addresses: impl Iterator<Item = SocketAddr>) -> String {
 
 fn free_addresses(count: i32) -> Result<Vec<SocketAddr>> {
     // Two demos that start at the same time begin their search at different ports.
-    let first = u16::try_from(std::process::id() * 8 % 8_000)? + PORTS.start;
+    let first = u16::try_from(std::process::id() * 10 % 10_000)? + PORTS.start;
     let ports = (first..PORTS.end).map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     // All are held until the last one is found.
     let free = ports.filter_map(|address| Some((address, TcpListener::bind(address).ok()?)));

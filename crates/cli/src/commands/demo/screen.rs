@@ -221,9 +221,12 @@ impl Widget for &Scene<'_> {
         ])
         .areas(area.inner(Margin::new(1, 0)));
         let name = format!("{:LABEL$} ", "dlog demo").bold();
+        let running = self.nodes.iter().find(|it| it.process == Process::Runs);
+        let console = running.map(|it| format!("; console: http://{}", it.http));
         let title_line = vec![
             name,
-            "kill a node: nothing is lost, and writes go on".into(),
+            "kill a node, lose nothing".into(),
+            console.unwrap_or_default().into(),
         ];
         Line::from(title_line).render(title, buf);
         table.render(nodes, buf);
@@ -255,7 +258,7 @@ mod tests {
     use crate::commands::demo::story::tests::seen;
 
     const SCREEN: &str = "
- dlog demo         kill a node: nothing is lost, and writes go on
+ dlog demo         kill a node, lose nothing; console: http://127.0.0.1:20000
 
                    node 1              node 2              node 3
  state             serving             killed              paused
@@ -286,6 +289,7 @@ mod tests {
             id,
             process,
             address,
+            http: address,
         }
     }
 

@@ -19,6 +19,7 @@ use super::script::Action;
 use super::story::{ClusterState, Story};
 use super::writes::Writes;
 use crate::commands::cluster;
+use crate::commands::connection::note;
 
 /// Time between two requests for the state of the cluster.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
@@ -65,6 +66,11 @@ impl Stage {
         let bootstrap = nodes.bootstrap();
         let ready = timeout(CLUSTER_TIMEOUT, until_ready(&mut nodes, &bootstrap)).await;
         ready.context("the nodes did not find each other in time")??;
+        let consoles = nodes
+            .now()
+            .into_iter()
+            .map(|it| format!("http://{}", it.http));
+        note(&format!("consoles: {}", Vec::from_iter(consoles).join(" ")));
         let client = connect(&bootstrap, CLUSTER_TIMEOUT).await?;
         let settings = SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let replicas = i16::try_from(COUNT)?;
