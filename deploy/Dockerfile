@@ -14,11 +14,10 @@ WORKDIR /source
 COPY . .
 # `dlog --version` shows it.
 ARG SOURCE_COMMIT
-# Symbols stay, so that a panic can be read; debug information would double the size.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/source/target \
     cargo build --profile dist --locked --package dlog \
-    && strip --strip-debug -o /dlog target/dist/dlog
+    && cp target/dist/dlog /dlog
 
 FROM scratch AS archive
 COPY bin/dlog /dlog

@@ -100,7 +100,7 @@ fn fill(root: &Path, program: &Path, folder: &Path) -> Result<()> {
         fs::create_dir_all(path.parent().context("it is below the folder")?)?;
         Ok(path)
     };
-    // Symbols stay, so that a panic can be read; debug information would double the size.
+    // A program from another profile than `dist` may have debug information.
     let mut strip = Command::new("strip");
     strip.args(["--strip-debug", "-o"]).arg(place("bin/dlog")?);
     must(strip.arg(program))?;
