@@ -521,8 +521,8 @@ def make(board: Board) -> str:
         for panel in panels:
             made.with_panel(graph(panel) if isinstance(panel, Graph) else number(panel))
     built = made.build()
-    for at, panel in enumerate(built.panels, start=1):
-        panel.id_val = at
+    for at, placed in enumerate(built.panels or [], start=1):
+        placed.id_val = at
     return json.dumps(built, cls=JSONEncoder, indent=1, sort_keys=True) + "\n"
 
 

@@ -18,6 +18,8 @@ import queue
 import sys
 import threading
 import time
+from collections.abc import Iterable, Iterator
+from typing import Any
 
 import grpc
 
@@ -26,6 +28,10 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "proto"))
 common, _ = grpc.protos_and_services("distributedlog/v1/common.proto")
 producer, producer_service = grpc.protos_and_services("distributedlog/v1/producer.proto")
 consumer, consumer_service = grpc.protos_and_services("distributedlog/v1/consumer.proto")
+
+# The classes of messages exist only at run time.
+Message = Any
+Requests = queue.SimpleQueue[Message]
 
 # Lines and bytes in a message, which may have 4 MiB, and messages that may wait for their acknowledgement.
 LINES = 100
@@ -40,7 +46,7 @@ PASSING = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
 class Cluster:
     """How to reach the nodes."""
 
-    def __init__(self, arguments):
+    def __init__(self, arguments: argparse.Namespace) -> None:
         self.nodes = arguments.nodes.split(",")
         self.ca = arguments.ca and pathlib.Path(arguments.ca).read_bytes()
         self.login = None  # The metadata of each call.
@@ -49,15 +55,15 @@ class Cluster:
             login = base64.b64encode(f"{arguments.user}:{password}".encode()).decode()
             self.login = [("authorization", f"Basic {login}")]
 
-    def connect(self, node):
+    def connect(self, node: str) -> grpc.Channel:
         if self.ca:
             return grpc.secure_channel(node, grpc.ssl_channel_credentials(self.ca), OPTIONS)
         return grpc.insecure_channel(node, OPTIONS)
 
 
-def messages(lines):
+def messages(lines: Iterable[bytes]) -> Iterator[Message]:
     """Puts lines into messages."""
-    def message(records):
+    def message(records: list[Message]) -> Message:
         return producer.ProduceStreamRequest(records=producer.ProduceStreamRecords(records=records))
 
     records, size = [], 0
@@ -74,15 +80,15 @@ def messages(lines):
 class Outbox:
     """Sends messages as they come. A new stream first gets those that the last one did not acknowledge."""
 
-    def __init__(self, messages):
+    def __init__(self, messages: Iterable[Message]) -> None:
         self.lock = threading.Lock()
         self.room = threading.Semaphore(WINDOW)
-        self.waiting = collections.deque()  # Not acknowledged.
-        self.requests = None  # Those of the current stream.
+        self.waiting: collections.deque[Message] = collections.deque()  # Not acknowledged.
+        self.requests: Requests | None = None  # Those of the current stream.
         # It waits for input, while the main thread reads answers and notices a node that fails.
         threading.Thread(target=self.fill, args=[messages], daemon=True).start()
 
-    def fill(self, messages):
+    def fill(self, messages: Iterable[Message]) -> None:
         for message in itertools.chain(messages, [None]):  # None ends our side of the stream.
             self.room.acquire()
             with self.lock:
@@ -90,24 +96,24 @@ class Outbox:
                 if self.requests:
                     self.requests.put(message)
 
-    def send_to(self, requests):
+    def send_to(self, requests: Requests) -> None:
         with self.lock:
             for message in self.waiting:
                 requests.put(message)
             self.requests = requests
 
-    def acknowledged(self):
+    def acknowledged(self) -> None:
         self.waiting.popleft()
         self.room.release()
 
 
-def produce(cluster, topic, outgoing):
+def produce(cluster: Cluster, topic: str, outgoing: Iterable[Message]) -> tuple[int, int]:
     """Writes messages. Returns how many records were written and how many were refused."""
     outbox = Outbox(outgoing)
     token = b""
     written = refused = 0
     for node in itertools.cycle(cluster.nodes):
-        requests = queue.SimpleQueue()
+        requests = Requests()
         start = producer.ProduceStreamStart(topic=topic, resume_token=token)
         requests.put(producer.ProduceStreamRequest(start=start))
         try:
@@ -134,15 +140,16 @@ def produce(cluster, topic, outgoing):
             time.sleep(0.2)
         finally:
             requests.put(None)  # Ends our side of the stream.
+    raise ValueError("no node is given")
 
 
-def consume(cluster, topic, group, count):
+def consume(cluster: Cluster, topic: str, group: str, count: int) -> None:
     """Prints records as a member of a group, and commits them. Ends after `count` records, if that is not 0."""
     printed = 0
     member = ""  # Goes on at the next node.
     beginning = common.Position(edge=common.EDGE_BEGINNING)
     for node in itertools.cycle(cluster.nodes):
-        requests = queue.SimpleQueue()
+        requests = Requests()
         start = consumer.SubscribeStart(topics=[topic], group=group, member_id=member, **{"from": beginning})
         requests.put(consumer.SubscribeRequest(start=start))
         try:
@@ -178,7 +185,7 @@ def consume(cluster, topic, group, count):
             requests.put(None)
 
 
-def main():
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("command", choices=["produce", "consume"])
     parser.add_argument("topic")

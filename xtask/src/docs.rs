@@ -22,8 +22,9 @@ const END: &str = "<!-- apis:end -->";
 /// # Errors
 /// When a file cannot be read or written, or does not have the expected form.
 pub fn write(root: &Path) -> Result<()> {
-    let (path, _, wanted) = compatibility(root)?;
-    fs::write(&path, wanted).with_context(|| format!("cannot write {}", path.display()))?;
+    for (path, _, wanted) in [compatibility(root)?, clients(root)?] {
+        fs::write(&path, wanted).with_context(|| format!("cannot write {}", path.display()))?;
+    }
     let describe = [
         "test",
         "--quiet",
@@ -65,12 +66,13 @@ pub fn write(root: &Path) -> Result<()> {
 /// When they are not.
 pub fn check(root: &Path) -> Result<()> {
     let mut findings = Vec::new();
-    let (path, found, wanted) = compatibility(root)?;
-    if found != wanted {
-        findings.push(format!(
-            "{} is not up to date: run cargo xtask docs",
-            path.display()
-        ));
+    for (path, found, wanted) in [compatibility(root)?, clients(root)?] {
+        if found != wanted {
+            findings.push(format!(
+                "{} is not up to date: run cargo xtask docs",
+                path.display()
+            ));
+        }
     }
     findings.extend(undocumented_dependencies(root)?);
     findings.extend(dead_runbooks(root)?);
@@ -100,6 +102,32 @@ fn compatibility(root: &Path) -> Result<(PathBuf, String, String)> {
         }
     }
     let wanted = replace_between(&text, BEGIN, END, &table)?;
+    Ok((path, text, wanted))
+}
+
+/// The document with the programs of `examples/clients`, as [`compatibility`].
+fn clients(root: &Path) -> Result<(PathBuf, String, String)> {
+    let path = root.join("docs/CLIENTS.md");
+    let text = read(&path)?;
+    let mut wanted = text.clone();
+    for (file, language) in [
+        ("Orders.java", "java"),
+        ("orders.py", "python"),
+        ("orders.go", "go"),
+        ("orders.cjs", "js"),
+    ] {
+        let code = read(&root.join("examples/clients").join(file))?;
+        let (begin, end) = (
+            format!("<!-- {file}:begin -->"),
+            format!("<!-- {file}:end -->"),
+        );
+        wanted = replace_between(
+            &wanted,
+            &begin,
+            &end,
+            &format!("```{language}\n{code}```\n"),
+        )?;
+    }
     Ok((path, text, wanted))
 }
 
@@ -240,7 +268,8 @@ fn has_heading(text: &str, anchor: &str) -> bool {
 
 /// The links of a document: text and target.
 fn links(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    text.match_indices("](").map(|(at, _)| {
+    let is_prose = |(at, _): &(usize, &str)| text[..*at].matches("```").count().is_multiple_of(2);
+    text.match_indices("](").filter(is_prose).map(|(at, _)| {
         let name = text[..at].rsplit('[').next().unwrap_or_default();
         let target = text[at + 2..].split(')').next().unwrap_or_default();
         (name, target)

@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: format, clippy and rustdoc with warnings denied, the fuzz targets, dependencies.
+//! `cargo xtask lint`: format, clippy and rustdoc with warnings denied, the fuzz targets, documents, Python, workflows, dependencies.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use dlog_test_clients::steps::{Steps, cargo};
 
-use crate::{deny, docs, layers, web};
+use crate::{checkers, deny, docs, layers, web};
 
 /// Runs all checks that need no test run.
 pub fn run(steps: &mut Steps) {
@@ -34,6 +34,8 @@ pub fn run(steps: &mut Steps) {
     steps.step("built page", web::is_built);
     steps.step("layers of the broker", layers::check);
     steps.step("test files", no_test_is_forgotten);
+    steps.step("python", checkers::python);
+    steps.step("workflows", checkers::workflows);
     deny::run(steps);
 }
 

@@ -5,6 +5,7 @@
 
 mod archive;
 mod bench;
+mod checkers;
 mod deny;
 mod docs;
 mod instructions;
@@ -20,8 +21,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use dlog_test_clients::steps::{self, Steps};
 use dlog_test_clients::{
-    backup, chaos, compat, containers, dataset, eos, failover, grpc, kafka, permissions, security,
-    share, upgrade, watch,
+    backup, chaos, compat, containers, dataset, eos, examples, failover, grpc, kafka, permissions,
+    security, share, upgrade, watch,
 };
 
 /// Automation of this repository.
@@ -34,7 +35,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Installs what the tests need into the target folder, then runs all of them.
+    /// Runs the Rust tests and one real client; with options, all other tests.
     Test(test::TestOptions),
     /// Checks format, lints, documentation and dependencies.
     Lint,
@@ -62,6 +63,8 @@ enum Command {
     Upgrade(upgrade::UpgradeOptions),
     /// Measures how long writes wait when a node is killed or falls silent.
     Failover(failover::FailoverOptions),
+    /// Runs the programs of docs/CLIENTS.md against an open and a secured node.
+    Examples(examples::ExamplesOptions),
     /// Runs the examples of gRPC clients against three nodes, and kills one.
     Grpc(grpc::GrpcOptions),
     /// Tries every request with and without the rights that it needs.
@@ -114,6 +117,7 @@ fn main() -> ExitCode {
         Command::Backup(options) => backup::run(&mut steps, &options),
         Command::Upgrade(options) => upgrade::run(&mut steps, &options),
         Command::Failover(options) => failover::run(&mut steps, &options),
+        Command::Examples(options) => examples::run(&mut steps, &options),
         Command::Grpc(options) => grpc::run(&mut steps, &options),
         Command::Permissions(options) => permissions::run(&mut steps, &options, docs::served),
         Command::Security(options) => security::run(&mut steps, &options),
@@ -125,7 +129,13 @@ fn main() -> ExitCode {
         Command::Kafka(options) => steps.step("kafka", |root| kafka::run(root, &options)),
         Command::Deny => deny::run(&mut steps),
         Command::Ci => {
-            test::run(&mut steps, &test::TestOptions { all: true });
+            test::run(
+                &mut steps,
+                &test::TestOptions {
+                    all: true,
+                    ..Default::default()
+                },
+            );
             lint::run(&mut steps);
         }
     }

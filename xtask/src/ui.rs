@@ -51,7 +51,7 @@ pub struct UiOptions {
 }
 
 impl UiOptions {
-    /// The options of `cargo xtask test`.
+    /// The options of `cargo xtask test --rest`.
     pub fn quick(dlog: PathBuf, all: bool) -> Self {
         Self {
             quick: true,

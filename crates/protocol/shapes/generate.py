@@ -11,6 +11,7 @@ import json
 import re
 import sys
 import zipfile
+from typing import Any
 
 TYPES = {
     "bool": "f1", "int8": "f1", "int16": "f2", "uint16": "f2", "int32": "f4", "uint32": "f4",
@@ -18,7 +19,7 @@ TYPES = {
 }
 
 
-def versions(text):
+def versions(text: str | None) -> str | None:
     if text is None or text == "none":
         return None
     if text.endswith("+"):
@@ -26,13 +27,13 @@ def versions(text):
     return text if "-" in text else f"{text}-{text}"
 
 
-def field(f, common):
+def field(f: dict[str, Any], common: dict[str, Any]) -> str:
     kind, array = f["type"], ""
     while kind.startswith("[]"):
         kind, array = kind[2:], array + "[]"
     out = f"{f['name']}:{array}{TYPES.get(kind, 'struct')}@{versions(f['versions'])}"
-    if versions(f.get("nullableVersions")):
-        out += "?" + versions(f["nullableVersions"])
+    if nullable := versions(f.get("nullableVersions")):
+        out += "?" + nullable
     if "tag" in f:
         out += f"#{f['tag']}@{versions(f['taggedVersions'])}"
     if kind not in TYPES:
@@ -40,11 +41,11 @@ def field(f, common):
     return out
 
 
-def fields(list_, common):
+def fields(list_: list[dict[str, Any]], common: dict[str, Any]) -> str:
     return " ".join(field(f, common) for f in list_ if versions(f["versions"]))
 
 
-def main():
+def main() -> None:
     lines = []
     with zipfile.ZipFile(sys.argv[1]) as jar:
         for name in jar.namelist():

@@ -90,25 +90,8 @@ pub fn run(steps: &mut Steps, options: &GrpcOptions) {
 
 /// Installs the dependencies of the example in Python into the target folder. Returns the interpreter.
 pub(crate) fn python(root: &Path) -> Result<PathBuf> {
-    let examples = root.join("examples");
-    let target = root.join("target/compat/grpc");
-    let wanted = std::fs::read_to_string(examples.join("python/requirements.txt"))?;
-    let (python, installed) = (target.join("bin/python"), target.join("requirements.txt"));
-    if std::fs::read_to_string(&installed).ok().as_ref() != Some(&wanted) {
-        must(Command::new("python3").args(["-m", "venv"]).arg(&target))?;
-        let mut install = Command::new(&python);
-        install.args([
-            "-m",
-            "pip",
-            "install",
-            "--quiet",
-            "--disable-pip-version-check",
-            "-r",
-        ]);
-        must(install.arg(examples.join("python/requirements.txt")))?;
-        std::fs::write(&installed, wanted)?;
-    }
-    Ok(python)
+    let requirements = [root.join("examples/python/requirements.txt")];
+    crate::python::environment(&root.join("target/compat/grpc"), &requirements)
 }
 
 /// Installs the dependencies of the programs into the target folder.

@@ -14,6 +14,7 @@
 //! * [`backup`]: copies, backups and recoveries, with real clients and test stores.
 //! * [`upgrade`]: three nodes of a release go to the current version one by one, and back, under load.
 //! * [`failover`]: how long writes wait after a node has failed.
+//! * [`examples`]: the programs of the manual in four languages; [`python`]: virtual environments.
 //! * [`grpc`]: the examples of gRPC clients, in Python and Go, while a node is killed.
 //! * [`permissions`]: which rights each request needs, tried against this server and Apache Kafka.
 //! * [`security`]: real clients against logins, ACLs and quotas.
@@ -33,6 +34,7 @@ pub mod compat;
 pub mod containers;
 pub mod dataset;
 pub mod eos;
+pub mod examples;
 pub mod failover;
 pub mod grpc;
 pub mod kafka;
@@ -41,6 +43,7 @@ pub mod network;
 pub mod operator;
 pub mod permissions;
 pub mod process;
+pub mod python;
 pub mod replicas;
 pub mod secured;
 pub mod securing;

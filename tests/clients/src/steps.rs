@@ -30,6 +30,8 @@ struct Finished {
 pub struct Steps {
     root: PathBuf,
     finished: Vec<Finished>,
+    /// The text below the summary.
+    hint: Option<&'static str>,
 }
 
 /// The folder of the workspace.
@@ -48,6 +50,7 @@ impl Steps {
         Self {
             root,
             finished: Vec::new(),
+            hint: None,
         }
     }
 
@@ -79,6 +82,11 @@ impl Steps {
         });
     }
 
+    /// Sets a text that follows the summary.
+    pub fn set_hint(&mut self, hint: &'static str) {
+        self.hint = Some(hint);
+    }
+
     /// Whether a step has failed so far.
     pub fn has_failed(&self) -> bool {
         self.finished
@@ -97,6 +105,9 @@ impl Steps {
                 Outcome::Failed(reason) => ("FAILED", reason.as_str()),
             };
             println!("  {word:<8}{:<28}{seconds:>8.1} s  {reason}", step.name);
+        }
+        if let Some(hint) = self.hint {
+            println!("{hint}");
         }
         if self.has_failed() {
             println!("Some steps failed.");

@@ -4,11 +4,10 @@ import asyncio
 import logging
 import threading
 
+import connection
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition, errors
 from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic, RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
-
-import connection
 from dataset import Record
 from scenario import NODES, Adapter, main
 

@@ -2,6 +2,7 @@
 
 import time
 
+import connection
 from confluent_kafka import (
     Consumer,
     ConsumerGroupTopicPartitions,
@@ -19,8 +20,6 @@ from confluent_kafka.admin import (
     NewTopic,
     ResourceType,
 )
-
-import connection
 from dataset import Record
 from report import Failed, until
 from scenario import NODES, UNSENT, Adapter, main

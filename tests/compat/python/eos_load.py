@@ -10,7 +10,6 @@ import threading
 import time
 
 from confluent_kafka import Producer
-
 from eos_worker import Worker
 
 IN_PARTITIONS = 4

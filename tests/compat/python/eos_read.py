@@ -12,17 +12,16 @@ import signal
 import sys
 import time
 
+import connection
 from confluent_kafka import (
+    OFFSET_BEGINNING,
     Consumer,
     ConsumerGroupTopicPartitions,
     KafkaError,
     KafkaException,
-    OFFSET_BEGINNING,
     TopicPartition,
 )
 from confluent_kafka.admin import AdminClient
-
-import connection
 from eos_history import History, log_of, now
 from eos_worker import patient
 

@@ -18,6 +18,8 @@ import threading
 import time
 import traceback
 
+import connection
+from confluent_client import seek
 from confluent_kafka import (
     OFFSET_BEGINNING,
     Consumer,
@@ -26,9 +28,6 @@ from confluent_kafka import (
     Producer,
     TopicPartition,
 )
-
-import connection
-from confluent_client import seek
 from eos_history import History, log_of, now
 
 FENCED, BROKEN = 3, 4

@@ -2,12 +2,11 @@
 
 import logging
 
+import connection
+from dataset import Record
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition, errors
 from kafka.admin import ConfigResource, ConfigResourceType
 from kafka.structs import OffsetAndMetadata
-
-import connection
-from dataset import Record
 from scenario import NODES, Adapter, main
 
 WAIT_S = 15

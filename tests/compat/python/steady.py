@@ -13,10 +13,9 @@ from dataclasses import dataclass
 from typing import Any
 
 import confluent_kafka
+import connection
 import kafka
 from confluent_kafka import KafkaError
-
-import connection
 
 MAX_UNACKNOWLEDGED = 32
 STOPPED = threading.Event()

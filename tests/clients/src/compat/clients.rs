@@ -185,29 +185,9 @@ fn tools(root: &Path, line: ReleaseLine) -> Result<Prepared> {
 }
 
 /// A virtual environment with the packages of requirements.txt.
-fn environment(root: &Path) -> Result<PathBuf> {
-    let wanted = fs::read_to_string(root.join("tests/compat/python/requirements.txt"))?;
-    let folder = root.join("target/compat/venv");
-    let installed = folder.join("requirements.txt");
-    let python = folder.join("bin/python");
-    if fs::read_to_string(&installed).is_ok_and(|text| text == wanted) {
-        return Ok(python);
-    }
-    must(Command::new("python3").args(["-m", "venv"]).arg(&folder))?;
-    must(
-        Command::new(&python)
-            .args([
-                "-m",
-                "pip",
-                "install",
-                "--quiet",
-                "--disable-pip-version-check",
-                "-r",
-            ])
-            .arg(root.join("tests/compat/python/requirements.txt")),
-    )?;
-    fs::write(&installed, wanted)?;
-    Ok(python)
+pub(crate) fn environment(root: &Path) -> Result<PathBuf> {
+    let requirements = [root.join("tests/compat/python/requirements.txt")];
+    crate::python::environment(&root.join("target/compat/venv"), &requirements)
 }
 
 fn python(root: &Path, program: &str, package: &str) -> Result<Prepared> {

@@ -28,35 +28,18 @@ const VARIABLES: [(&str, &str); 4] = [
 /// Generates the dashboards again, and compares them with the files.
 pub(super) fn check(root: &Path, all: bool) -> Result<Outcome> {
     let (folder, environment) = (root.join(GRAFANA), root.join("target/compat/grafana"));
-    let wanted = std::fs::read_to_string(folder.join("requirements.txt"))?;
-    let installed = environment.join("requirements.txt");
-    let python = environment.join("bin/python");
-    if !std::fs::read_to_string(&installed).is_ok_and(|text| text == wanted) {
-        let prepared = must(
-            Command::new("python3")
-                .args(["-m", "venv"])
-                .arg(&environment),
-        )
-        .and_then(|_| {
-            let mut pip = Command::new(&python);
-            pip.args([
-                "-m",
-                "pip",
-                "install",
-                "--quiet",
-                "--disable-pip-version-check",
-            ]);
-            must(pip.arg("-r").arg(folder.join("requirements.txt")))
-        });
-        if let Err(error) = prepared {
+    let python = match crate::python::environment(&environment, &[folder.join("requirements.txt")])
+    {
+        Ok(python) => python,
+        Err(error) => {
             let reason = format!("grafana-foundation-sdk cannot be installed: {error:#}");
-            return Ok(match all {
-                true => Outcome::Failed(reason),
-                false => Outcome::Skipped(reason),
+            return Ok(if all {
+                Outcome::Failed(reason)
+            } else {
+                Outcome::Skipped(reason)
             });
         }
-        std::fs::write(&installed, wanted)?;
-    }
+    };
     must(
         Command::new(&python)
             .arg(folder.join("make.py"))

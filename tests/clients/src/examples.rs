@@ -1,0 +1,182 @@
+//! `cargo xtask examples`: runs the programs of `docs/CLIENTS.md` against an open node and a secured one.
+//!
+//! Each program writes three records. Then each one reads those of all, in a group of its own.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::thread;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use rustix::process::Signal;
+
+use crate::cluster::Cluster;
+use crate::compat::clients::{self, Client};
+use crate::kafka::{Distribution, ReleaseLine};
+use crate::process::{Guarded, ended, must, signal};
+use crate::steps::{Outcome, Steps};
+use crate::users::PASSWORD;
+use crate::{CONDITION_TIMEOUT, server};
+
+const LIBRARIES: [Client; 4] = [
+    Client::Java4,
+    Client::Confluent,
+    Client::Franz,
+    Client::Kafkajs,
+];
+const SETTINGS: [(&str, &str); 2] = [
+    ("offsets.topic.num.partitions", "2"),
+    ("group.initial.rebalance.delay.ms", "0"),
+];
+
+/// Options of `cargo xtask examples`.
+#[derive(Clone, Debug, Args)]
+pub struct ExamplesOptions {
+    /// Fail when a toolchain is missing.
+    #[arg(long)]
+    pub all: bool,
+    /// The server's program instead of the one that cargo builds.
+    #[arg(long, env = "DLOG_BIN")]
+    pub dlog: Option<PathBuf>,
+}
+
+/// Runs it as one step.
+pub fn run(steps: &mut Steps, options: &ExamplesOptions) {
+    steps.record("examples", |root| {
+        match LIBRARIES.into_iter().find_map(clients::missing_tool) {
+            Some(missing) if options.all => return Ok(Outcome::Failed(missing)),
+            Some(missing) => return Ok(Outcome::Skipped(missing)),
+            None => {}
+        }
+        let dlog = options
+            .dlog
+            .clone()
+            .map_or_else(|| server::build(root), Ok)?;
+        let programs = prepare(root)?;
+        for start in [Cluster::start_here, Cluster::start_secured] {
+            let folder = tempfile::tempdir()?;
+            let mut cluster = start(&dlog, folder.path(), 1, &SETTINGS)?;
+            exchange(&cluster, &programs)?;
+            cluster.stop()?;
+        }
+        Ok(Outcome::Passed)
+    });
+}
+
+/// Compiles the programs, and installs their libraries. Returns their commands.
+fn prepare(root: &Path) -> Result<[Vec<OsString>; 4]> {
+    let (source, target) = (
+        root.join("examples/clients"),
+        root.join("target/compat/examples"),
+    );
+    let kafka = Distribution::fetch(root, ReleaseLine::Newest)?;
+    let java = kafka.compile(&[source.join("Orders.java")], &target, &[], "Orders")?;
+    let python = vec![
+        clients::environment(root)?.into(),
+        source.join("orders.py").into(),
+    ];
+    // The module of the other Go clients has the same library.
+    let go = || {
+        let mut go = Command::new("go");
+        go.current_dir(root.join("tests/compat/go"));
+        go
+    };
+    must(go().arg("vet").arg(source.join("orders.go")))?;
+    must(
+        go().args(["build", "-o"])
+            .arg(target.join("orders"))
+            .arg(source.join("orders.go")),
+    )?;
+    clients::prepare(root, Client::Kafkajs)?;
+    // Node.js looks for libraries beside the program.
+    let script = root.join("target/compat/kafkajs/orders.cjs");
+    std::fs::copy(source.join("orders.cjs"), &script)?;
+    Ok([
+        java,
+        python,
+        vec![target.join("orders").into()],
+        vec!["node".into(), script.into()],
+    ])
+}
+
+fn exchange(cluster: &Cluster, programs: &[Vec<OsString>]) -> Result<()> {
+    let operator = cluster.operator();
+    operator.run("topic create orders --partitions 6")?;
+    let mut environment = vec![("KAFKA_BOOTSTRAP", OsString::from(cluster.bootstrap()))];
+    if let Some(secured) = cluster.secured() {
+        operator.add_user("shop")?;
+        operator.allow("shop", "--producer --consumer --topic orders --group *")?;
+        environment.extend([
+            ("KAFKA_USER", "shop".into()),
+            ("KAFKA_PASSWORD", PASSWORD.into()),
+            ("KAFKA_CA", secured.authority().into()),
+        ]);
+    }
+    let command = |program: &[OsString], verb: &str| {
+        let mut command = Command::new(&program[0]);
+        command
+            .args(&program[1..])
+            .args([verb, "orders"])
+            .envs(environment.iter().cloned());
+        command
+    };
+    for program in programs {
+        must(&mut command(program, "produce"))?;
+    }
+    let places = operator.run("consume orders --from beginning --template %k=%p\\n")?;
+    ensure!(
+        counted(places.lines()).len() == 3,
+        "the programs put a key into different partitions: {places}"
+    );
+    let expected: Vec<_> = (1..=3)
+        .map(|at| format!("customer-{at} order {at}"))
+        .collect();
+    let expected: BTreeMap<_, _> = expected
+        .iter()
+        .map(|line| (line.as_str(), programs.len()))
+        .collect();
+    for program in programs {
+        let lines = first_records(&mut command(program, "consume"), 3 * programs.len());
+        let lines = lines.with_context(|| format!("{program:?}"))?;
+        ensure!(
+            counted(lines.iter().map(String::as_str)) == expected,
+            "{program:?} has read {lines:?}"
+        );
+    }
+    for group in ["billing", "shipping", "stock", "mail"] {
+        // A group can be deleted only when its member has left.
+        operator.run(&format!("group delete {group}"))?;
+    }
+    Ok(())
+}
+
+fn counted<'a>(lines: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
+    let mut counts = BTreeMap::new();
+    lines.for_each(|line| *counts.entry(line).or_default() += 1);
+    counts
+}
+
+/// Runs a consumer until it has printed so many records, and then interrupts it. Libraries also print their log.
+fn first_records(consumer: &mut Command, count: usize) -> Result<Vec<String>> {
+    let mut consumer = Guarded(consumer.stdout(Stdio::piped()).spawn()?);
+    let output = BufReader::new(consumer.stdout.take().context("the output is piped")?);
+    let (sender, lines) = mpsc::channel();
+    thread::spawn(move || {
+        let all = output.lines().map_while(Result::ok);
+        all.filter(|line| line.starts_with("customer-"))
+            .try_for_each(|line| sender.send(line))
+    });
+    let next = |_| {
+        lines
+            .recv_timeout(CONDITION_TIMEOUT)
+            .context("a record is missing")
+    };
+    let records = (0..count).map(next).collect::<Result<_>>()?;
+    signal(&consumer, Signal::INT)?;
+    ended(&mut consumer)?;
+    Ok(records)
+}
