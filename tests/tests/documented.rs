@@ -27,8 +27,9 @@ const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 
 /// Documents whose commands run in one session, in this order. The first command of the manual starts the cluster that the
 /// others use.
-const SESSIONS: [&[&str]; 2] = [
+const SESSIONS: [&[&str]; 3] = [
     &["README.md"],
+    &["docs/TUTORIAL.md"],
     &[
         "docs/CLUSTERS.md",
         "docs/OPERATIONS.md",
@@ -171,9 +172,23 @@ impl Session<'_> {
         let shell = &mut self.shells[0];
         match line {
             // The program that was built, as Cargo would start it.
-            _ if line.starts_with("cargo run --release") => {
-                shell.begin("dlog", "ready ");
-                shell.interrupt();
+            _ if line.starts_with("cargo run --release") => shell.begin("dlog", "ready "),
+            _ if line.starts_with("dlog serve") && line.ends_with(".log &") => {
+                println!("$ {line}");
+                shell.say(&format!("{line}\n"));
+                shell.until("ready ");
+            }
+            // The comment has the output.
+            _ if let Some((command, count)) = line.split_once("| wc -l   # ") => {
+                assert_eq!(
+                    shell
+                        .ends(&format!("{command} | wc -l"))
+                        .1
+                        .trim()
+                        .lines()
+                        .last(),
+                    Some(count)
+                );
             }
             // This command started the test itself.
             _ if line.starts_with("cargo xtask test") => {}
@@ -182,7 +197,8 @@ impl Session<'_> {
             // It has its own test.
             _ if line.starts_with("dlog demo") => {}
             _ if line.starts_with("for n in 1 2 3; do dlog serve") => {
-                shell.run(line);
+                println!("$ {line}");
+                shell.say(&format!("{line}\n"));
                 (0..3).for_each(|_| drop(shell.until("ready ")));
             }
             _ if line.contains("--join h1:9093") => {
