@@ -211,6 +211,13 @@ impl LastAnswers {
         })
     }
 
+    /// Whether a node has just answered. Only such a node gets a vote: the log of a dead node stays up to date while the
+    /// metadata rarely change. A voter that is being removed would get its vote back between the two steps of its removal.
+    fn is_answering(&self, voter: VoterId) -> bool {
+        let since = self.answered.get(&voter);
+        since.is_some_and(|since| *since < ANSWER_TIME)
+    }
+
     /// The time since a node last answered. A new leader has no answers yet, but knows the previous leader: if that one
     /// fell silent, it did so before the election, and its partitions need not wait as long again.
     fn silent_for(&self, voter: VoterId) -> Duration {
@@ -328,7 +335,7 @@ async fn change_quorum(cluster: &Cluster, last_answers: &LastAnswers) {
     let up_to_date: BTreeSet<_> = controller
         .up_to_date()
         .into_iter()
-        .filter(|voter| *voter == controller.voter() || last_answers.answered.contains_key(voter))
+        .filter(|voter| *voter == controller.voter() || last_answers.is_answering(*voter))
         .collect();
     let Some(next) = members::next_voters(&voters, &lost, &up_to_date) else {
         return;
@@ -467,5 +474,20 @@ mod tests {
         last_answers.leads_for = ms(600);
         last_answers.answered.insert(voter(1), ms(20));
         assert_eq!(last_answers.silent_for(voter(1)), ms(20));
+    }
+
+    #[test]
+    fn a_node_that_has_fallen_silent_gets_no_vote() {
+        let voter = |node| VoterId {
+            node,
+            directory: Uuid::from_u128(9),
+        };
+        let last_answers = LastAnswers {
+            answered: [(voter(2), ANSWER_TIME / 2), (voter(3), ANSWER_TIME * 2)].into(),
+            leads_for: Duration::from_secs(60),
+            silent_leader: None,
+        };
+        let answering = [2, 3, 4].map(|node| last_answers.is_answering(voter(node)));
+        assert_eq!(answering, [true, false, false]);
     }
 }
