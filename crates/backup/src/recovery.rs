@@ -229,9 +229,14 @@ impl Recovery {
         self.backup_with_more = evidence.backup_with_more(&self.losses);
         self.partitions = newest.partitions;
 
-        let leaders: BTreeSet<_> = image
-            .topics()
-            .flat_map(|topic| topic.partitions.iter().filter_map(|one| one.leader))
+        // The records of a partition without a leader may be on any of its replicas.
+        let partitions = image.topics().flat_map(|topic| topic.partitions.iter());
+        let leaders: BTreeSet<_> = partitions
+            .flat_map(|one| match &one.leader {
+                Some(leader) => std::slice::from_ref(leader),
+                None => &one.replicas[..],
+            })
+            .copied()
             .collect();
         self.complete_until_ms = self.activity.complete_until_ms(&leaders);
         let log = image.topic(TRANSACTION_TOPIC).map(|topic| topic.id);

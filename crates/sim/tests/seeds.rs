@@ -86,6 +86,11 @@ fn a_partition_whose_first_flush_has_failed_opens_again() {
 }
 
 #[test]
+fn a_partition_without_a_leader_counts_for_the_time_until_which_copies_are_complete() {
+    survives_lost_disks("27121523", "1", "3");
+}
+
+#[test]
 fn a_few_seeds_find_nothing() {
     find_nothing("1", Some("1"), "3");
 }
