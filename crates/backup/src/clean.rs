@@ -177,8 +177,8 @@ async fn delete_topic(archive: &Archive, id: Uuid, until_ms: i64) -> Result<()> 
 /// When the store fails.
 pub async fn tails(archive: &Archive, owner: &impl Owner) -> Result<()> {
     let mut listed = archive.store.list(&archive.names.tails()).await?;
-    listed.retain(|tail| owner.now_ms() - tail.written_ms >= owner.periods().tail_age_ms());
     listed.sort_by_key(|tail| tail.written_ms);
+    retain_old_tails(&mut listed, owner.now_ms(), &owner.periods());
     for tails in listed.chunks(TAILS_AT_A_TIME) {
         let (unneeded, pieces) = sort_tails(archive, owner, tails).await?;
         let (image, _) = owner.newest_metadata().await?;
@@ -202,6 +202,19 @@ pub async fn tails(archive: &Archive, owner: &impl Owner) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Keeps the tails that are old enough for a deletion. `tails` are sorted by age, the oldest first.
+///
+/// The last tail of a running node is its sign of life, so it stays even if tails expire before the next one is due.
+fn retain_old_tails(tails: &mut Vec<Listed>, now_ms: i64, periods: &Periods) {
+    let run_of = |tail: &Listed| Some(tail.name.rsplit_once('/')?.0.to_owned());
+    let last_ms: BTreeMap<_, _> = tails.iter().map(|it| (run_of(it), it.written_ms)).collect();
+    tails.retain(|tail| {
+        let age_ms = now_ms - tail.written_ms;
+        let is_last = last_ms.get(&run_of(tail)) == Some(&tail.written_ms);
+        age_ms >= periods.tail_age_ms() && (!is_last || age_ms >= 2 * periods.sign_of_life_ms())
+    });
 }
 
 /// Returns the tails that are not needed, and the pieces that the others add.

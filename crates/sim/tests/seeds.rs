@@ -91,6 +91,11 @@ fn a_partition_without_a_leader_counts_for_the_time_until_which_copies_are_compl
 }
 
 #[test]
+fn a_follower_that_begins_to_lead_still_has_its_last_tail() {
+    survives_lost_disks("27120893", "3", "3");
+}
+
+#[test]
 fn a_few_seeds_find_nothing() {
     find_nothing("1", Some("1"), "3");
 }
