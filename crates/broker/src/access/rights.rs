@@ -101,7 +101,8 @@ impl Rights<'_> {
         }
     }
 
-    /// The error for a caller who may not do an operation. It does not name the resource, because a request may know only its id.
+    /// Returns the authorization error for a denied operation. The message omits the resource name, because a request may have
+    /// only the topic id.
     pub(super) fn refusal(&self, operation: Operation, on: Resource<'_>) -> TopicError {
         let (code, what) = match on.resource_type {
             ResourceType::Topic => (ResponseError::TopicAuthorizationFailed, "topic"),
@@ -167,7 +168,8 @@ impl Rights<'_> {
         self.mode() == AccessMode::Off || self.decide(operation, on).is_allowed()
     }
 
-    /// Whether an answer shows a resource to the caller. A denial is not recorded, because nobody asked for this resource.
+    /// Whether a response may list a resource for this principal. This check records no denial, because the request did not name
+    /// the resource.
     pub fn sees(&self, operation: Operation, on: Resource<'_>) -> bool {
         self.mode() != AccessMode::On || self.decide(operation, on).is_allowed()
     }
