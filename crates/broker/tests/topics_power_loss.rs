@@ -6,19 +6,25 @@ use crate::common;
 use std::path::Path;
 use std::sync::Arc;
 
-use common::{config, until};
+use common::{TEST_TIMEOUT, config, until};
 use dlog_broker::Broker;
 use dlog_broker::topics::NewTopic;
 use dlog_env::Env;
 use dlog_storage::disk::{Disk, SimDisk, SimFault};
 use uuid::Uuid;
 
+/// A failed disk must end each call, with an error.
+async fn in_time<T>(what: &str, call: impl Future<Output = T>) -> T {
+    let ended = tokio::time::timeout(TEST_TIMEOUT, call).await;
+    ended.unwrap_or_else(|_| panic!("{what} does not end"))
+}
+
 async fn start(disk: &SimDisk) -> dlog_broker::error::Result<Broker> {
     let env = Env {
         disk: Arc::new(disk.clone()),
         ..Env::real()
     };
-    Broker::start_in(env, config(Path::new("/"))).await
+    in_time("a start", Broker::start_in(env, config(Path::new("/")))).await
 }
 
 /// What was acknowledged, by topic: its id, and the value of the record in its partition 0.
@@ -35,7 +41,8 @@ async fn live(broker: &Broker, acknowledged: &mut Acknowledged, life: usize) -> 
     for (step, name) in ["a", "b", "a"].into_iter().enumerate() {
         if let Some(at) = acknowledged.topics.iter().position(|one| one.0 == name) {
             acknowledged.deleting = Some(name.to_owned());
-            if state.delete_topic(acknowledged.topics[at].1).await.is_err() {
+            let deleting = state.delete_topic(acknowledged.topics[at].1);
+            if in_time("a deletion", deleting).await.is_err() {
                 return false;
             }
             acknowledged.deleting = None;
@@ -48,7 +55,7 @@ async fn live(broker: &Broker, acknowledged: &mut Acknowledged, life: usize) -> 
             configs: vec![("file.delete.delay.ms".to_owned(), "0".to_owned())],
             ..NewTopic::default()
         };
-        let Ok(topic) = state.create_topic(&new, false).await else {
+        let Ok(topic) = in_time("a creation", state.create_topic(&new, false)).await else {
             return false;
         };
         acknowledged.topics.push((name.to_owned(), topic.id, None));

@@ -36,7 +36,7 @@ use crate::proposals::{PendingProposal, ProposalCounts, ProposalResult, follow_p
 use crate::state_machine::{MetadataState, Published};
 use crate::types::{Change, RaftTypes, VoterId};
 use crate::wire::{Answer, Call};
-use crate::{Start, StateMachine, Touched};
+use crate::{Start, StateMachine, Touched, stop};
 
 /// Raft with the types of this crate.
 pub(crate) type Node = Raft<RaftTypes, StateMachine>;
@@ -228,7 +228,8 @@ impl Controller {
         while !self.leads() && self.stopped().is_none() {
             tokio::select! {
                 biased;
-                _ = metrics.changed() => {}
+                // Only a panic ends Raft without a reason.
+                changed = metrics.changed() => if changed.is_err() { return },
                 _ = states.changed() => {}
             }
         }
@@ -381,22 +382,12 @@ impl Controller {
 
     /// The reason why this controller has stopped; `None` while it runs.
     pub fn stopped(&self) -> Option<String> {
-        let metrics = self.node.metrics();
-        let state = metrics.borrow_watched().running_state.clone();
-        state.err().map(|reason| reason.to_string())
+        stop::reason(&self.node)
     }
 
     /// Waits until this controller has stopped, and returns the reason.
     pub async fn until_stopped(&self) -> String {
-        let mut metrics = self.node.metrics();
-        loop {
-            if let Some(reason) = self.stopped() {
-                return reason;
-            }
-            if metrics.changed().await.is_err() {
-                return "it has shut down".to_owned();
-            }
-        }
+        stop::until_stopped(&self.node).await
     }
 
     /// Whether this controller leads and has applied all committed entries of earlier leaders.
@@ -437,10 +428,11 @@ impl Controller {
     /// # Errors
     /// The current leader, if another controller leads and is known.
     pub async fn read_index(&self) -> Result<u64, Option<VoterId>> {
-        let confirmed = self.node.ensure_linearizable(ReadPolicy::ReadIndex).await;
-        match confirmed {
-            Ok(read) => Ok(read.log_id().index),
-            Err(error) => Err(error.forward_to_leader().and_then(|to| to.leader_id)),
+        let confirmed = self.node.ensure_linearizable(ReadPolicy::ReadIndex);
+        match stop::unless_stopped(&self.node, confirmed).await {
+            Ok(Ok(read)) => Ok(read.log_id().index),
+            Ok(Err(error)) => Err(error.forward_to_leader().and_then(|to| to.leader_id)),
+            Err(_) => Err(None),
         }
     }
 

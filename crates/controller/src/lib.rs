@@ -43,6 +43,7 @@ mod past;
 mod proposals;
 mod reader;
 pub mod state_machine;
+mod stop;
 pub mod stored;
 mod touched;
 pub mod types;

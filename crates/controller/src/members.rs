@@ -9,6 +9,7 @@ use openraft::{BasicNode, ChangeMembers, Instant};
 
 use crate::controller::Controller;
 use crate::log::offset;
+use crate::stop;
 use crate::types::VoterId;
 
 impl Controller {
@@ -69,7 +70,7 @@ impl Controller {
     /// The reason, as a text for people.
     pub async fn add_member(&self, id: VoterId, address: &str) -> Result<(), String> {
         let added = self.raft().add_learner(id, BasicNode::new(address), false);
-        added.await.map(|_| ()).map_err(|error| error.to_string())
+        stop::done(self.raft(), added).await
     }
 
     /// Records the current peer addresses of members, where `current` knows them. Returns the members whose address changed.
@@ -101,8 +102,7 @@ impl Controller {
         };
         let change = ChangeMembers::SetNodes(moved);
         let changed = self.raft().change_membership_if(change, true, [unchanged]);
-        let changed = changed.await.map(|_| members);
-        changed.map_err(|error| error.to_string())
+        stop::done(self.raft(), changed).await.map(|()| members)
     }
 
     /// Removes a member, voter or learner.
@@ -120,8 +120,8 @@ impl Controller {
             if matches!(change, ChangeMembers::RemoveVoters(_)) && !is_voter {
                 continue;
             }
-            let changed = self.raft().change_membership(change, true).await;
-            changed.map_err(|error| error.to_string())?;
+            let changed = self.raft().change_membership(change, true);
+            stop::done(self.raft(), changed).await?;
         }
         Ok(())
     }
@@ -131,7 +131,7 @@ impl Controller {
     /// # Errors
     /// The reason, as a text for people.
     pub async fn change_voters(&self, voters: BTreeSet<VoterId>) -> Result<(), String> {
-        let changed = self.raft().change_membership(voters, true).await;
-        changed.map(|_| ()).map_err(|error| error.to_string())
+        let changed = self.raft().change_membership(voters, true);
+        stop::done(self.raft(), changed).await
     }
 }

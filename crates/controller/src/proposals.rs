@@ -8,6 +8,7 @@ use openraft::raft::ClientWriteResult;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::controller::Node;
+use crate::stop::unless_stopped;
 use crate::types::{Outcome, RaftTypes, VoterId};
 
 /// A proposed change, and the caller that waits for its result.
@@ -63,10 +64,11 @@ pub(crate) async fn follow_proposals(
     mut proposals: mpsc::UnboundedReceiver<PendingProposal>,
     counts: watch::Sender<ProposalCounts>,
 ) {
-    let (counts, (sender, mut handled)) = (&counts, mpsc::unbounded_channel());
+    let (node, counts) = (&node, &counts);
+    let (sender, mut handled) = mpsc::unbounded_channel();
     let check = async move {
         while let Some(mut proposed) = proposals.recv().await {
-            // Raft handles requests in their order. If it has stopped, the proposal fails by itself.
+            // Raft handles requests in their order. This task shares its thread with Raft, so this request is never lost.
             let _ = node.with_raft_state(|_| ()).await;
             let early = proposed.result.try_recv().map(ProposalResult::of);
             let early = match early {
@@ -85,9 +87,10 @@ pub(crate) async fn follow_proposals(
         while let Some((PendingProposal { result, caller }, early)) = handled.recv().await {
             let ended = match early {
                 Some(ended) => ended,
-                None => result
-                    .await
-                    .map_or(ProposalResult::Unknown, ProposalResult::of),
+                None => match unless_stopped(node, result).await {
+                    Ok(Ok(written)) => ProposalResult::of(written),
+                    Ok(Err(_)) | Err(_) => ProposalResult::Unknown,
+                },
             };
             counts.send_modify(|counts| {
                 counts.finished += 1;

@@ -16,8 +16,10 @@ use futures_util::future::BoxFuture;
 use openraft::BasicNode;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{DIR, env};
+use crate::proposals::{PendingProposal, ProposalCounts, ProposalResult, follow_proposals};
 use crate::{
     ChangeError, Controller, Settings, Start, Transport, VoterId, found_quorum, replay, voter_of,
 };
@@ -121,6 +123,23 @@ fn try_to_found_on(disk: &SimDisk, voter: VoterId) -> crate::Result<()> {
 
 fn found_on(disk: &SimDisk, voter: VoterId) {
     try_to_found_on(disk, voter).unwrap();
+}
+
+#[tokio::test]
+async fn a_proposal_that_a_stopped_raft_has_lost_ends() {
+    let (disk, id) = (SimDisk::new(), VoterId::from(1));
+    found_on(&disk, id);
+    let controller = Net::default().start(&disk, id).await;
+    let (pending, proposals) = mpsc::unbounded_channel();
+    let (counts, _) = watch::channel(ProposalCounts::default());
+    let node = controller.raft().clone();
+    tokio::spawn(follow_proposals(node, proposals, counts));
+    controller.close().await.unwrap();
+    let (_lost_in_the_channel, result) = oneshot::channel();
+    let (caller, ended) = oneshot::channel();
+    assert!(pending.send(PendingProposal { result, caller }).is_ok());
+    let ended = tokio::time::timeout(TEST_TIMEOUT, ended).await;
+    assert!(matches!(ended, Ok(Ok(ProposalResult::Unknown))));
 }
 
 /// After each power loss the cluster is either founded and complete, or can be founded again.
