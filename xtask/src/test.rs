@@ -37,6 +37,10 @@ const SLOW_CLIENT: Client = Client::Tools3;
 /// The client of a run without options.
 const FIRST_CLIENT: Client = Client::Confluent;
 
+/// Ends a test program that hangs, so that the others run and the summary names the failure. The longest one takes a quarter of this.
+const TIME_LIMIT: &str =
+    r#"target.'cfg(target_os = "linux")'.runner = "timeout --foreground --verbose 20m""#;
+
 const HINT: &str = "\
 These tests did not run:
   cargo xtask test --rest   the other clients, short runs with kills, and the console in a browser
@@ -97,7 +101,14 @@ fn rust_tests(steps: &mut Steps) {
     steps.step("tests", |root| {
         cargo(
             root,
-            &["test", "--workspace", "--locked", "--no-fail-fast"],
+            &[
+                "test",
+                "--workspace",
+                "--locked",
+                "--no-fail-fast",
+                "--config",
+                TIME_LIMIT,
+            ],
             &[("RUST_TEST_THREADS", &threads)],
         )
     });
