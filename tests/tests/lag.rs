@@ -80,6 +80,32 @@ fn the_gap_of_a_recovery_is_no_lag() {
 }
 
 #[test]
+fn a_lag_that_leaves_out_a_partition_with_records_is_a_lower_bound() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start(folder.path()).unwrap();
+    let cli = Cli::new(server.kafka);
+    cli.run(&["topic", "create", "t", "--partitions", "2"])
+        .unwrap();
+    let produce = |partition| cli.run_with(&["produce", "t", "--partition", partition], b"1\n2\n");
+    produce("0").unwrap();
+    commit(&cli, "g", "0");
+    let commands: [&[&str]; 3] = [
+        &["group", "describe", "g"],
+        &["group", "ls", "--lag"],
+        &["group", "why", "g"],
+    ];
+    for command in commands {
+        let text = cli.run(command).unwrap();
+        assert!(!text.contains("at least"), "{text}");
+    }
+    produce("1").unwrap();
+    for command in commands {
+        let text = cli.run(command).unwrap();
+        assert!(text.contains("at least 2"), "{text}");
+    }
+}
+
+#[test]
 fn a_transaction_marker_at_the_end_is_no_lag() {
     let folder = tempfile::tempdir().unwrap();
     let (server, cli) = with_log(folder.path(), |log, epoch| {

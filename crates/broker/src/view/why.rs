@@ -139,6 +139,15 @@ fn facts_of(state: &BrokerState, group: &CoordinatedGroup, offsets: &[ReportedOf
             found.entry(key).or_default().1 = Some(at);
         }
     }
+    if group.members.is_empty() {
+        // No assignment names the partitions in which the group has committed nothing.
+        let topics = BTreeSet::from_iter(offsets.iter().map(|it| it.topic));
+        for topic in topics.into_iter().filter_map(|id| image.topic_by_id(id)) {
+            for (index, _) in (0..).zip(topic.partitions.iter()) {
+                found.entry((topic.id, index)).or_default();
+            }
+        }
+    }
     let is_cut = found.len() > MAX_PARTITIONS;
     let partitions = found.into_iter().take(MAX_PARTITIONS).filter_map(
         |((topic_id, index), (offset, owner))| {

@@ -1,5 +1,6 @@
 //! `dlog group`: list, describe and delete groups of any Kafka cluster, and move their offsets.
 
+mod lag;
 mod why;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use dlog_client::{
 };
 use serde_json::json;
 
+use self::lag::{Lag, Logs, lag_at};
 use super::connection::{self, EXIT_CODES, RemoteArgs, now_ms, topic_partitions};
 use crate::text::write_line;
 use crate::times;
@@ -163,10 +165,14 @@ async fn list(
     groups: &[ListedGroup],
     with_lag: bool,
 ) -> Result<()> {
-    let mut ends = Ends::default();
+    let mut logs = Logs::default();
     for group in groups {
         let lag = match with_lag {
-            true => Some(lag_of(client, group, &mut ends).await?),
+            true => {
+                let committed = offsets_of(client, &group.group, &group.kind).await?;
+                let topics = committed.keys().map(|(topic, _)| topic.as_str());
+                Some(logs.lag(client, topics.collect(), &committed).await)
+            }
             false => None,
         };
         if remote.json {
@@ -200,72 +206,12 @@ async fn list(
     Ok(())
 }
 
-/// Records that a group has still to read.
-#[derive(Clone, Copy, Debug)]
-struct Lag {
-    /// Sum over the partitions whose end is known.
-    records: i64,
-    /// Whether all ends are known.
-    is_known: bool,
-}
-
-impl std::fmt::Display for Lag {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let least = if self.is_known { "" } else { "at least " };
-        write!(f, "{least}{}", self.records)
-    }
-}
-
-/// The lag over all partitions for which the group has committed offsets.
-async fn lag_of(client: &Client, group: &ListedGroup, ends: &mut Ends) -> Result<Lag> {
-    let mut lag = Lag {
-        records: 0,
-        is_known: true,
-    };
-    for ((topic, partition), committed) in offsets_of(client, &group.group, &group.kind).await? {
-        match ends.of(client, &topic, partition).await {
-            Some(Some(end)) => lag.records += lag_at(&committed, end),
-            Some(None) => lag.is_known = false,
-            None => {}
-        }
-    }
-    Ok(lag)
-}
-
-/// The lag that the coordinator has measured. Kafka and older releases measure none, so it is the distance to the end there.
-fn lag_at(committed: &CommittedOffset, end: i64) -> i64 {
-    committed.lag.unwrap_or((end - committed.offset).max(0))
-}
-
 /// The committed offsets of a group, or the start offsets of a share group.
 async fn offsets_of(client: &Client, group: &str, kind: &str) -> Result<CommittedOffsets> {
     Ok(match kind {
         "share" => client.share_offsets(group).await?,
         _ => client.committed_with_lag(group).await?,
     })
-}
-
-/// The end offsets of topics. Each topic is requested once, however many groups read it. `None` for a deleted topic, whose
-/// committed offsets may still exist.
-#[derive(Default)]
-struct Ends(BTreeMap<String, Option<BTreeMap<i32, i64>>>);
-
-impl Ends {
-    /// `None` if the topic was deleted, `Some(None)` if the end of the partition is not known.
-    async fn of(&mut self, client: &Client, topic: &str, partition: i32) -> Option<Option<i64>> {
-        if !self.0.contains_key(topic) {
-            let ends = match connection::partitions_of(client, topic, &[]).await {
-                Ok(partitions) => {
-                    let ends = client.known_offsets(topic, &partitions, Position::End, false);
-                    Some(ends.await.0)
-                }
-                Err(_) => None,
-            };
-            self.0.insert(topic.to_owned(), ends);
-        }
-        let ends = self.0[topic].as_ref()?;
-        Some(ends.get(&partition).copied())
-    }
 }
 
 /// One line of a group's offsets.
@@ -288,12 +234,12 @@ impl Progress {
     }
 }
 
-/// The offsets of a group, and the partitions that members read but have no committed offset for.
+/// The offsets of a group, the partitions that members read but have no committed offset for, and the lag of all.
 async fn progress(
     client: &Client,
     info: &GroupInfo,
     committed: &CommittedOffsets,
-) -> Result<Vec<Progress>> {
+) -> (Vec<Progress>, Lag) {
     let mut readers: BTreeMap<(String, i32), String> = BTreeMap::new();
     for member in &info.members {
         for (topic, partitions) in &member.assigned {
@@ -303,39 +249,23 @@ async fn progress(
         }
     }
     let all: BTreeSet<&(String, i32)> = committed.keys().chain(readers.keys()).collect();
-    let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in &all {
-        by_topic.entry(topic).or_default().push(*partition);
-    }
-    let mut ends: BTreeMap<(&str, i32), i64> = BTreeMap::new();
-    for (topic, partitions) in by_topic {
-        // A topic may be deleted while its committed offsets still exist, and a partition may be
-        // offline.
-        let (found, _) = client
-            .known_offsets(topic, &partitions, Position::End, false)
-            .await;
-        for (partition, end) in found {
-            ends.insert((topic, partition), end);
-        }
-    }
+    let mut logs = Logs::default();
+    let topics = all.iter().map(|(topic, _)| topic.as_str());
+    let lag = logs.lag(client, topics.collect(), committed).await;
     let lines = all.into_iter().map(|key| Progress {
         topic: key.0.clone(),
         partition: key.1,
         committed: committed.get(key).cloned(),
-        end: ends.get(&(key.0.as_str(), key.1)).copied(),
+        end: logs.end(&key.0, key.1),
         member: readers.get(key).cloned(),
     });
-    Ok(lines.collect())
+    (lines.collect(), lag)
 }
 
 async fn describe(remote: &RemoteArgs, client: &Client, group: &str) -> Result<()> {
     let info = client.group(group).await?;
     let committed = offsets_of(client, group, info.kind).await?;
-    let progress = progress(client, &info, &committed).await?;
-    let lag = Lag {
-        records: progress.iter().filter_map(Progress::lag).sum(),
-        is_known: progress.iter().all(|line| line.end.is_some()),
-    };
+    let (progress, lag) = progress(client, &info, &committed).await;
     if remote.json {
         return connection::print_json(&as_json(&info, &progress, lag));
     }

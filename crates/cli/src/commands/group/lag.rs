@@ -1,0 +1,91 @@
+//! The lag of a group, from its committed offsets and the logs of its topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use dlog_client::{Client, CommittedOffset, CommittedOffsets, Position};
+
+use crate::commands::connection;
+
+/// Records that a group has still to read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lag {
+    /// Sum over the partitions with a committed offset and a known end.
+    pub(super) records: i64,
+    /// Whether the sum leaves out no partition that may have records.
+    pub(super) is_known: bool,
+}
+
+impl fmt::Display for Lag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let least = if self.is_known { "" } else { "at least " };
+        write!(f, "{least}{}", self.records)
+    }
+}
+
+/// The lag that the coordinator has measured. Kafka and older releases measure none, so it is the distance to the end there.
+pub(super) fn lag_at(committed: &CommittedOffset, end: i64) -> i64 {
+    committed.lag.unwrap_or((end - committed.offset).max(0))
+}
+
+/// The offsets of one topic's logs. A partition whose leader does not answer has none.
+#[derive(Default)]
+struct TopicLogs {
+    partitions: Vec<i32>,
+    starts: BTreeMap<i32, i64>,
+    ends: BTreeMap<i32, i64>,
+}
+
+impl TopicLogs {
+    /// A deleted topic has no partitions. Its committed offsets may still exist.
+    async fn read(client: &Client, topic: &str) -> Self {
+        let Ok(partitions) = connection::partitions_of(client, topic, &[]).await else {
+            return Self::default();
+        };
+        let offsets = async |of: &[i32], at| client.known_offsets(topic, of, at, false).await.0;
+        let ends = offsets(&partitions, Position::End).await;
+        let answered = Vec::from_iter(ends.keys().copied());
+        Self {
+            starts: offsets(&answered, Position::Beginning).await,
+            partitions,
+            ends,
+        }
+    }
+}
+
+/// The logs of topics. Each topic is requested once, however many groups read it.
+#[derive(Default)]
+pub(super) struct Logs(BTreeMap<String, TopicLogs>);
+
+impl Logs {
+    /// The lag of a group in these topics.
+    pub(super) async fn lag(
+        &mut self,
+        client: &Client,
+        topics: BTreeSet<&str>,
+        committed: &CommittedOffsets,
+    ) -> Lag {
+        let (mut records, mut is_known) = (0, true);
+        for topic in topics {
+            if !self.0.contains_key(topic) {
+                let logs = TopicLogs::read(client, topic).await;
+                self.0.insert(topic.to_owned(), logs);
+            }
+            let logs = &self.0[topic];
+            for partition in &logs.partitions {
+                let offset = committed.get(&(topic.to_owned(), *partition));
+                match (offset, logs.ends.get(partition)) {
+                    (Some(offset), Some(end)) => records += lag_at(offset, *end),
+                    (None, Some(end)) => is_known &= logs.starts.get(partition) == Some(end),
+                    (_, None) => is_known = false,
+                }
+            }
+        }
+        Lag { records, is_known }
+    }
+
+    /// The end offset of a partition, after [`Logs::lag`] has requested its topic.
+    pub(super) fn end(&self, topic: &str, partition: i32) -> Option<i64> {
+        self.0.get(topic)?.ends.get(&partition).copied()
+    }
+}
