@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::time::{Instant, timeout};
 
+use super::connecting::{Attempt, CONNECT_TIMEOUT, Connecting};
 use super::frames::{self, GREETING};
 use super::message::{Envelope, PeerRequest, REQUEST};
 use crate::request_id;
@@ -50,11 +51,15 @@ pub enum Purpose {
     Samples,
 }
 
-/// Time limit for opening a connection. A lost packet is sent again after a second.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
 type Halves = (BufReader<ReadHalf>, WriteHalf);
-type Link = Arc<tokio::sync::Mutex<Option<Halves>>>;
+type SharedLink = Arc<tokio::sync::Mutex<Link>>;
+
+/// The connection for one purpose to one address.
+#[derive(Default)]
+struct Link {
+    open: Option<Halves>,
+    connecting: Connecting<(ReadHalf, WriteHalf)>,
+}
 
 /// The certainty that a process has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +77,7 @@ const RECENT_END: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub struct Links {
     net: Net,
-    open: Mutex<BTreeMap<(String, Purpose), Link>>,
+    open: Mutex<BTreeMap<(String, Purpose), SharedLink>>,
     /// Addresses whose process has ended, or may have, and since when.
     ended: Mutex<BTreeMap<String, (End, Instant)>>,
     /// Whether `ended` has entries. Producers check this all the time.
@@ -184,16 +189,16 @@ impl Links {
                 .clone()
         };
         let exchange = async {
-            let mut halves = link.lock().await;
+            let mut link = link.lock().await;
             // The connection is taken out, so that it is closed if this future is dropped half way.
-            let (mut reading, mut writing) = match halves.take() {
+            let (mut reading, mut writing) = match link.open.take() {
                 Some(open) => open,
-                None => self.connect(address).await?,
+                None => self.connect(address, &mut link.connecting).await?,
             };
             frames::write(&mut writing, request).await?;
             let answer = frames::read(&mut reading).await?;
             let answer = answer.ok_or(io::ErrorKind::ConnectionAborted)?;
-            *halves = Some((reading, writing));
+            link.open = Some((reading, writing));
             Ok(answer)
         };
         match timeout(time_limit, exchange).await {
@@ -220,7 +225,7 @@ impl Links {
     /// # Errors
     /// The error of the operating system.
     pub async fn until_gone(&self, address: &str) -> io::Result<()> {
-        let connected = self.connect(address).await;
+        let connected = self.connect(address, &mut Connecting::default()).await;
         match connected {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
             Err(error) => Err(error),
@@ -243,10 +248,21 @@ impl Links {
         }
     }
 
-    async fn connect(&self, address: &str) -> io::Result<Halves> {
-        // A machine that is gone does not even refuse.
-        let connected = timeout(CONNECT_TIMEOUT, self.net.connect(address)).await;
-        let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    fn attempt(&self, address: &str) -> Attempt<(ReadHalf, WriteHalf)> {
+        let (net, address) = (self.net.clone(), address.to_owned());
+        Box::pin(async move {
+            // A machine that is gone does not even refuse.
+            let connected = timeout(CONNECT_TIMEOUT, net.connect(&address)).await;
+            connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        })
+    }
+
+    async fn connect(
+        &self,
+        address: &str,
+        connecting: &mut Connecting<(ReadHalf, WriteHalf)>,
+    ) -> io::Result<Halves> {
+        let connected = connecting.finish(self.attempt(address)).await;
         let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
         self.note_refused(address, connected.as_ref().is_err_and(is_refused));
         let (reading, mut writing) = connected?;

@@ -23,6 +23,7 @@
 pub(crate) mod audit;
 pub(crate) mod bootstrap;
 pub(crate) mod command;
+mod connecting;
 mod ends;
 mod fencings;
 pub(crate) mod frames;
