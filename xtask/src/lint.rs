@@ -49,7 +49,12 @@ fn check_fuzz_targets(root: &Path) -> Result<()> {
         "--locked",
     ];
     let target = std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned());
-    cargo(root, &arguments, &[("CARGO_TARGET_DIR", &target)])
+    // With the profile of the main workspace, most dependencies are checked only once.
+    let environment = [
+        ("CARGO_TARGET_DIR", target.as_str()),
+        ("CARGO_PROFILE_DEV_DEBUG", "false"),
+    ];
+    cargo(root, &arguments, &environment)
 }
 
 /// Checks that `tests/all.rs` names each test file, in crates whose tests are one program. A file that it does not name would
