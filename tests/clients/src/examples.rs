@@ -117,9 +117,11 @@ fn exchange(cluster: &Cluster, programs: &[Vec<OsString>]) -> Result<()> {
         ]);
     }
     let command = |program: &[OsString], verb: &str| {
-        let mut command = Command::new(&program[0]);
+        // The background jobs of a shell ignore SIGINT, and Java and Python keep it so.
+        let mut command = Command::new("env");
         command
-            .args(&program[1..])
+            .arg("--default-signal=INT")
+            .args(program)
             .args([verb, "orders"])
             .envs(environment.iter().cloned());
         command
