@@ -13,6 +13,18 @@ use tokio::time::Instant;
 /// Time limit for opening a connection. A lost packet is sent again after a second.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The longest round trip between two nodes. A heartbeat of Raft has a little more time.
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(100);
+
+/// A connection that has just been opened.
+pub(super) struct Opened<T> {
+    pub(super) connection: T,
+    /// A round trip takes at most this time.
+    pub(super) round_trip: Duration,
+    /// Whether an earlier call began it. The process at its other end may have ended since.
+    pub(super) is_earlier: bool,
+}
+
 /// An attempt to open a connection.
 pub(super) type Attempt<T> = BoxFuture<'static, io::Result<T>>;
 
@@ -28,19 +40,24 @@ impl<T> Default for Connecting<T> {
 impl<T> Connecting<T> {
     /// Returns the connection of `new`, or that of an earlier attempt if it is ready first. Both run, because the earlier one may
     /// wait for a lost packet. Only `new` can fail: an earlier refusal says nothing about the process that runs now.
-    pub(super) async fn finish(&mut self, new: Attempt<T>) -> io::Result<T> {
+    pub(super) async fn finish(&mut self, new: Attempt<T>) -> io::Result<Opened<T>> {
+        let now = Instant::now();
         self.0
             .take_if(|(began, _)| began.elapsed() >= CONNECT_TIMEOUT);
-        let opened = match &mut self.0 {
-            Some((_, earlier)) => tokio::select! {
+        let (connection, earlier) = match &mut self.0 {
+            Some((began, earlier)) => tokio::select! {
                 biased;
-                Ok(opened) = earlier => Ok(opened),
-                opened = new => opened,
+                Ok(connection) = earlier => (Ok(connection), Some(*began)),
+                connection = new => (connection, None),
             },
-            None => (&mut self.0.insert((Instant::now(), new.fuse())).1).await,
+            None => ((&mut self.0.insert((now, new.fuse())).1).await, None),
         };
         self.0 = None;
-        opened
+        Ok(Opened {
+            connection: connection?,
+            round_trip: earlier.unwrap_or(now).elapsed().min(MAX_ROUND_TRIP),
+            is_earlier: earlier.is_some(),
+        })
     }
 }
 
@@ -62,7 +79,7 @@ mod tests {
     /// The connection that a call gets within its time.
     async fn call<T>(connecting: &mut Connecting<T>, new: Attempt<T>) -> Option<T> {
         let opened = timeout(CALL_TIME, connecting.finish(new)).await;
-        opened.ok().map(Result::unwrap)
+        Some(opened.ok()?.unwrap().connection)
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::time::{Instant, timeout};
 
-use super::connecting::{Attempt, CONNECT_TIMEOUT, Connecting};
+use super::connecting::{Attempt, CONNECT_TIMEOUT, Connecting, Opened};
 use super::frames::{self, GREETING};
 use super::message::{Envelope, PeerRequest, REQUEST};
 use crate::request_id;
@@ -188,12 +188,21 @@ impl Links {
                 .or_default()
                 .clone()
         };
+        let began = Instant::now();
         let exchange = async {
             let mut link = link.lock().await;
             // The connection is taken out, so that it is closed if this future is dropped half way.
             let (mut reading, mut writing) = match link.open.take() {
                 Some(open) => open,
-                None => self.connect(address, &mut link.connecting).await?,
+                None => {
+                    let opened = self.connect(address, &mut link.connecting).await?;
+                    if began.elapsed() + opened.round_trip > time_limit {
+                        // A late answer would cost the connection, so it is kept for the next call.
+                        link.open = Some(opened.connection);
+                        return Err(too_late(address, time_limit));
+                    }
+                    opened.connection
+                }
             };
             frames::write(&mut writing, request).await?;
             let answer = frames::read(&mut reading).await?;
@@ -209,13 +218,7 @@ impl Links {
                 }
                 answer
             }
-            Err(_) => Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                format!(
-                    "{address} did not answer within {} ms",
-                    time_limit.as_millis()
-                ),
-            )),
+            Err(_) => Err(too_late(address, time_limit)),
         }
     }
 
@@ -226,7 +229,7 @@ impl Links {
     /// The error of the operating system.
     pub async fn until_gone(&self, address: &str) -> io::Result<()> {
         let connected = self.connect(address, &mut Connecting::default()).await;
-        match connected {
+        match connected.map(|opened| opened.connection) {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
             Err(error) => Err(error),
             Ok((mut reading, mut writing)) => {
@@ -261,13 +264,77 @@ impl Links {
         &self,
         address: &str,
         connecting: &mut Connecting<(ReadHalf, WriteHalf)>,
-    ) -> io::Result<Halves> {
+    ) -> io::Result<Opened<Halves>> {
         let connected = connecting.finish(self.attempt(address)).await;
-        let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-        self.note_refused(address, connected.as_ref().is_err_and(is_refused));
-        let (reading, mut writing) = connected?;
+        if !connected.as_ref().is_ok_and(|opened| opened.is_earlier) {
+            let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+            self.note_refused(address, connected.as_ref().is_err_and(is_refused));
+        }
+        let opened = connected?;
+        let (reading, mut writing) = opened.connection;
         writing.write_all(&[GREETING]).await?;
         writing.flush().await?;
-        Ok((BufReader::new(reading), writing))
+        Ok(Opened {
+            connection: (BufReader::new(reading), writing),
+            round_trip: opened.round_trip,
+            is_earlier: opened.is_earlier,
+        })
+    }
+}
+
+fn too_late(address: &str, time_limit: Duration) -> io::Error {
+    let ms = time_limit.as_millis();
+    let text = format!("{address} did not answer within {ms} ms");
+    io::Error::new(io::ErrorKind::TimedOut, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_env::{Listener, SimNet};
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    const ADDRESS: &str = "10.0.0.2:9093";
+
+    /// The time limit that Raft gives a heartbeat.
+    const HEARTBEAT_TIME: Duration = Duration::from_millis(112);
+
+    async fn echo(listener: Listener) {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let (reading, mut writing) = stream.into_split();
+                let mut reading = BufReader::new(reading);
+                reading.read_u8().await?;
+                while let Some(frame) = frames::read(&mut reading).await? {
+                    frames::write(&mut writing, &frame).await?;
+                }
+                io::Result::Ok(())
+            });
+        }
+    }
+
+    async fn keep_time(net: SimNet) {
+        let began = Instant::now();
+        loop {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            net.advance(began.elapsed().as_millis() as u64);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn heartbeats_reach_a_distant_node() {
+        for one_way_ms in [1, 20, 30, 35, 48] {
+            let net = SimNet::new(1);
+            net.set_latency(one_way_ms, one_way_ms);
+            let host = |last| Net::Sim(net.host([10, 0, 0, last].into()));
+            tokio::spawn(echo(host(2).listen(ADDRESS.parse().unwrap()).unwrap()));
+            tokio::spawn(keep_time(net.clone()));
+            let links = Links::new(host(1));
+            let heartbeat = || links.call(ADDRESS, Purpose::Raft, b"beat", HEARTBEAT_TIME);
+            let first = heartbeat().await;
+            assert_eq!(first.is_ok(), one_way_ms <= 20, "{one_way_ms} ms");
+            assert_eq!(heartbeat().await.unwrap(), "beat", "{one_way_ms} ms");
+        }
     }
 }
