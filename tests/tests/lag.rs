@@ -102,6 +102,7 @@ fn a_lag_that_leaves_out_a_partition_with_records_is_a_lower_bound() {
     for command in commands {
         let text = cli.run(command).unwrap();
         assert!(text.contains("at least 2"), "{text}");
+        assert!(!text.contains("not behind"), "{text}");
     }
 }
 

@@ -170,8 +170,9 @@ async fn list(
         let lag = match with_lag {
             true => {
                 let committed = offsets_of(client, &group.group, &group.kind).await?;
-                let topics = committed.keys().map(|(topic, _)| topic.as_str());
-                Some(logs.lag(client, topics.collect(), &committed).await)
+                // The group may have been deleted since it was listed.
+                let info = client.group(&group.group).await.ok();
+                Some(logs.lag(client, info.as_ref(), &committed).await)
             }
             false => None,
         };
@@ -250,8 +251,7 @@ async fn progress(
     }
     let all: BTreeSet<&(String, i32)> = committed.keys().chain(readers.keys()).collect();
     let mut logs = Logs::default();
-    let topics = all.iter().map(|(topic, _)| topic.as_str());
-    let lag = logs.lag(client, topics.collect(), committed).await;
+    let lag = logs.lag(client, Some(info), committed).await;
     let lines = all.into_iter().map(|key| Progress {
         topic: key.0.clone(),
         partition: key.1,

@@ -37,7 +37,8 @@ pub(super) fn no_members(facts: &Facts) -> Option<Cause> {
         .iter()
         .filter(|it| it.unread() > 0)
         .collect();
-    let still_ms = facts.partitions.iter().map(|it| it.still_ms).min()?;
+    let committed = facts.partitions.iter().filter(|it| it.committed.is_some());
+    let still_ms = committed.map(|it| it.still_ms).min()?;
     let is_stopped = match facts.rebalances.last() {
         // The members of a share group are its only readers.
         _ if facts.is_share => true,
@@ -52,11 +53,7 @@ pub(super) fn no_members(facts: &Facts) -> Option<Cause> {
         .iter()
         .map(|it| it.unread())
         .fold(0, i64::saturating_add);
-    let bound = if facts.partitions.iter().all(|it| it.log.is_some()) {
-        ""
-    } else {
-        "at least "
-    };
+    let bound = facts.lag_bound();
     let mut detail = format!("It has {bound}{}.", count(records, "unread record"));
     if !facts.is_share {
         detail += &format!(" Its offsets have not moved for {}.", duration(still_ms));

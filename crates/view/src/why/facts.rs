@@ -261,6 +261,15 @@ impl Facts {
         partition.unread() > 0 && !partition.has_caught_up() && is_old
     }
 
+    /// The words before the number of unread records: `at least ` if it leaves out a partition that may have some.
+    pub(super) fn lag_bound(&self) -> &'static str {
+        let is_left_out = |it: &Partition| it.log.is_none() || it.records_without_commit() > 0;
+        match self.partitions.iter().any(is_left_out) {
+            true => "at least ",
+            false => "",
+        }
+    }
+
     pub(super) fn readers(&self) -> Vec<Reader<'_>> {
         let mut owned: BTreeMap<Option<usize>, Vec<&Partition>> = BTreeMap::new();
         for partition in &self.partitions {

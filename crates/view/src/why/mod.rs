@@ -152,7 +152,9 @@ pub fn why(facts: &Facts) -> Explanation {
     }
     // While rebalances go on, no cause with rates comes before them.
     causes.extend(blocked::rebalances(facts));
-    let has_known_lag = |it: &Partition| it.log.is_some() && !it.is_beyond_end();
+    // The fetches of a member show whether it reads a partition without a commit.
+    let is_unread = |it: &Partition| it.owner.is_none() && it.records_without_commit() > 0;
+    let has_known_lag = |it: &Partition| it.log.is_some() && !it.is_beyond_end() && !is_unread(it);
     let is_known = !facts.is_cut && !is_undecided && facts.partitions.iter().all(has_known_lag);
     let verdict = match causes.is_empty() {
         false => Verdict::Explained,
@@ -173,13 +175,10 @@ fn sentences(facts: &Facts) -> Vec<String> {
         .iter()
         .map(Partition::unread)
         .fold(0, i64::saturating_add);
-    let is_part = all
-        .iter()
-        .any(|it| it.log.is_none() || it.records_without_commit() > 0);
     let mut sentences = vec![format!(
         "The group has {} and {}{} in {}.",
         count(facts.members.len(), "member"),
-        if is_part { "at least " } else { "" },
+        facts.lag_bound(),
         count(unread, "unread record"),
         count(all.len(), "partition"),
     )];

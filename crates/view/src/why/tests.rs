@@ -130,6 +130,14 @@ fn a_group_without_members_is_stopped_unless_it_commits() {
 }
 
 #[test]
+fn a_partition_without_a_commit_does_not_hide_that_a_group_has_stopped() {
+    let mut facts = lagging(healthy(0, 2), None, 0);
+    (facts.partitions[1].committed, facts.partitions[1].still_ms) = (None, 0);
+    assert_eq!(kinds(&facts), ["no_members"]);
+    assert!(why(&facts).causes[0].detail.starts_with("It has at least "));
+}
+
+#[test]
 fn several_causes_are_named_together() {
     let mut facts = with_fetcher(lagging(healthy(4, 4), Some(3), 0), 3, 40_000, 0);
     (facts.partitions[0].leaderless, facts.partitions[0].log) = (Some(vec![2, 3]), None);

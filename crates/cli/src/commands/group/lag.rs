@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use dlog_client::{Client, CommittedOffset, CommittedOffsets, Position};
-
-use crate::commands::connection;
+use dlog_client::{Client, CommittedOffset, CommittedOffsets, GroupInfo, Position};
+use kafka_protocol::ResponseError;
 
 /// Records that a group has still to read.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +30,8 @@ pub(super) fn lag_at(committed: &CommittedOffset, end: i64) -> i64 {
 /// The offsets of one topic's logs. A partition whose leader does not answer has none.
 #[derive(Default)]
 struct TopicLogs {
+    /// Whether the partitions are unknown, because the request for them has failed.
+    has_failed: bool,
     partitions: Vec<i32>,
     starts: BTreeMap<i32, i64>,
     ends: BTreeMap<i32, i64>,
@@ -39,13 +40,22 @@ struct TopicLogs {
 impl TopicLogs {
     /// A deleted topic has no partitions. Its committed offsets may still exist.
     async fn read(client: &Client, topic: &str) -> Self {
-        let Ok(partitions) = connection::partitions_of(client, topic, &[]).await else {
-            return Self::default();
+        let found = client.refresh(topic, false).await;
+        let partitions = match found.and_then(|found| found.choose(&[])) {
+            Ok(partitions) => partitions,
+            Err(error) => {
+                let deleted = Some(ResponseError::UnknownTopicOrPartition);
+                return Self {
+                    has_failed: error.response_error() != deleted,
+                    ..Self::default()
+                };
+            }
         };
         let offsets = async |of: &[i32], at| client.known_offsets(topic, of, at, false).await.0;
         let ends = offsets(&partitions, Position::End).await;
         let answered = Vec::from_iter(ends.keys().copied());
         Self {
+            has_failed: false,
             starts: offsets(&answered, Position::Beginning).await,
             partitions,
             ends,
@@ -58,13 +68,19 @@ impl TopicLogs {
 pub(super) struct Logs(BTreeMap<String, TopicLogs>);
 
 impl Logs {
-    /// The lag of a group in these topics.
+    /// The lag of a group in the topics for which it has offsets, and in those that its members read.
     pub(super) async fn lag(
         &mut self,
         client: &Client,
-        topics: BTreeSet<&str>,
+        group: Option<&GroupInfo>,
         committed: &CommittedOffsets,
     ) -> Lag {
+        let members = group.iter().flat_map(|group| &group.members);
+        let read = members.flat_map(|member| &member.assigned);
+        let read = read
+            .filter(|(_, of)| !of.is_empty())
+            .map(|(topic, _)| topic);
+        let topics: BTreeSet<_> = read.chain(committed.keys().map(|key| &key.0)).collect();
         let (mut records, mut is_known) = (0, true);
         for topic in topics {
             if !self.0.contains_key(topic) {
@@ -72,6 +88,7 @@ impl Logs {
                 self.0.insert(topic.to_owned(), logs);
             }
             let logs = &self.0[topic];
+            is_known &= !logs.has_failed;
             for partition in &logs.partitions {
                 let offset = committed.get(&(topic.to_owned(), *partition));
                 match (offset, logs.ends.get(partition)) {
