@@ -19,6 +19,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail};
+use dlog_broker::cluster::PEER_LISTENER;
 use dlog_broker::net::from_here;
 use dlog_broker::{Broker, BrokerError, identity};
 use dlog_console::{Console, ConsoleState, Health, Reach};
@@ -169,6 +170,9 @@ async fn serve(
 /// broker does not know the names of flags.
 fn how_to_fix(error: &BrokerError, data_dir: &Path) -> &'static str {
     match error {
+        BrokerError::Listen {
+            listener, source, ..
+        } if listener == PEER_LISTENER => another_address(source, "peer"),
         BrokerError::Listen { source, .. } => another_address(source, "kafka"),
         BrokerError::Io { path, .. } if path == data_dir => {
             "; make that folder usable for this user, or choose another one with --data-dir"
@@ -184,6 +188,7 @@ fn another_address(error: &std::io::Error, setting: &str) -> &'static str {
             "; stop what runs there, or choose another address with --http (or off)"
         }
         (AddrInUse, "grpc") => "; stop what runs there, or choose another address with --grpc",
+        (AddrInUse, "peer") => "; stop what runs there, or choose another address with --peer",
         (AddrInUse, _) => "; stop what runs there, or choose another address with --kafka",
         (AddrNotAvailable, _) => {
             "; this machine does not have that address: 0.0.0.0 stands for all that it has"
