@@ -180,7 +180,7 @@ fn force_quorum(data_dir: &Path, newer_is_lost: bool) -> Result<ExitCode> {
     let env = dlog_env::Env::real();
     let recovered = dlog_broker::force_quorum::force_quorum(&env, data_dir, newer_is_lost)?;
     println!(
-        "node {} is the only controller now: start it as before, and then the others",
+        "node {} is the only controller now: start it as before, and then the others, or empty nodes in their place; see docs/RUNBOOKS.md#no-controller",
         recovered.node_id
     );
     println!(
@@ -343,7 +343,7 @@ fn print(status: &Status) -> Result<()> {
     if !status.has_majority {
         writeln!(
             out,
-            "NO MAJORITY of the voters answers: until they are back, no leader can be elected and nothing can be changed. Last state known to the node that answered:"
+            "NO MAJORITY of the voters answers: until they are back, no leader can be elected and nothing can be changed (docs/RUNBOOKS.md#no-controller). Last state known to the node that answered:"
         )?;
     }
     writeln!(

@@ -279,8 +279,9 @@ pub(crate) fn check_readers(
     }
     let old: Vec<_> = old.iter().map(i32::to_string).collect();
     let message = format!(
-        "{what} need this release on all nodes, and node {} has an older one: install this release there, or remove the node with `dlog cluster remove`",
-        old.join(", ")
+        "{what} need a newer release on node {}: install version {} there, or remove the node with `dlog cluster remove`",
+        old.join(", "),
+        env!("CARGO_PKG_VERSION")
     );
     Err(TopicError::new(ResponseError::UnsupportedVersion, message))
 }
@@ -511,7 +512,7 @@ mod tests {
         let watch = SecurityChange::SetMode(AccessMode::Watch);
         let error = carry_out(&mut image, &watch).unwrap_err();
         assert_eq!(error.code, ResponseError::UnsupportedVersion);
-        assert!(error.message.contains("node 2 has an older one"), "{error}");
+        assert!(error.message.contains("newer release on node 2"), "{error}");
         assert_eq!(check_reader(&image, SECURITY_VERSION - 1), Ok(()));
         apply(&mut image, [registered(2, None)]);
         assert_eq!(carry_out(&mut image, &watch), Ok(1));
