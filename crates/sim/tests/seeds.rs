@@ -96,6 +96,13 @@ fn a_follower_that_begins_to_lead_still_has_its_last_tail() {
 }
 
 #[test]
+fn a_topic_that_is_created_during_a_quick_restart_gets_all_replicas() {
+    let mut command = simulation();
+    command.args(["--seed", "27131100", "--nodes", "3", "--work", "3"]);
+    assert!(command.status().unwrap().success());
+}
+
+#[test]
 fn a_few_seeds_find_nothing() {
     find_nothing("1", Some("1"), "3");
 }

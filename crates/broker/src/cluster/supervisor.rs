@@ -51,8 +51,9 @@ const MAJORITY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 struct ControllerState {
     /// Since when this node leads.
     leads_since: Option<Instant>,
-    /// The registered brokers when all partitions had enough replicas, and whether each served.
-    grown_for: Option<BTreeMap<i32, bool>>,
+    /// The registered brokers when all partitions had enough replicas: the epoch of each, and whether it could get partitions. The
+    /// epoch shows a restart between two checks, during which a topic may have been created with too few replicas.
+    grown_for: Option<BTreeMap<i32, (i64, bool)>>,
     /// The metadata when preferred leaders were last looked for, and when that was.
     balanced: Option<(Arc<MetadataImage>, Instant)>,
     /// The nodes that restore partitions, and when they fell silent.
@@ -93,12 +94,11 @@ async fn run_tasks(cluster: &Cluster) {
         let since = *memory.leads_since.get_or_insert_with(Instant::now);
         check_brokers(cluster, since.elapsed()).await;
         let image = cluster.image();
-        let registered = image.brokers().map(|broker| broker.node_id);
-        let brokers = Some(
-            registered
-                .map(|node| (node, image.is_active(node)))
-                .collect(),
-        );
+        let brokers = image.brokers().map(|broker| {
+            let is_placeable = image.is_active(broker.node_id) && !broker.is_leaving;
+            (broker.node_id, (broker.epoch, is_placeable))
+        });
+        let brokers = Some(brokers.collect());
         if memory.grown_for != brokers
             && let PeerAnswer::Done {
                 answer: Answer::Done,
