@@ -1,9 +1,12 @@
 //! The schema registry: `api` has its routes, `cluster` its failures, `adoption` other registries, `command` has `dlog schema`.
+//! `records` decodes and encodes records, and `checks` has `dlog.schema.check`.
 
 mod adoption;
 mod api;
+mod checks;
 mod cluster;
 mod command;
+mod records;
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

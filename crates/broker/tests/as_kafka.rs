@@ -593,6 +593,12 @@ async fn a_setting_that_kafka_lacks_is_not_copied_to_it() {
     let own = answer.results[0].configs.iter().filter(|it| it.read_only);
     assert_eq!(
         own.map(|it| &*it.name).collect::<Vec<_>>(),
-        ["dlog.append.condition", "dlog.flush", "dlog.remote.copy"]
+        [
+            "dlog.append.condition",
+            "dlog.flush",
+            "dlog.remote.copy",
+            "dlog.schema.check",
+            "dlog.schema.check.key"
+        ]
     );
 }

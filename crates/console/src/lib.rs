@@ -33,5 +33,5 @@ pub use access::{Access, Reach};
 pub use health::{
     CatchUp, CheckLogin, ConsoleState, HasLostMajority, Health, ReasonsToKeep, StartProgress,
 };
-pub use node::{Admitted, Answer, Node, NodeChange, NodeInfo, Rights};
+pub use node::{Admitted, Answer, Node, NodeChange, NodeInfo};
 pub use server::{Console, ConsoleError, ConsolePort, Limits};

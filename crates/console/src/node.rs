@@ -8,10 +8,9 @@ use std::time::Duration;
 use dlog_client::{Client, ClientConfig, ClientError};
 use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{MetadataImage, PartitionImage, TopicImage};
-use dlog_security::Secret;
-use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, LoginForm, Refusal};
 use dlog_security::session::Session;
+use dlog_security::{Rights, Secret};
 use dlog_view::Snapshot;
 use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
 use dlog_view::events::Event;
@@ -153,17 +152,5 @@ pub struct Admitted {
     /// How it reaches the cluster.
     pub config: ClientConfig,
     /// Its rights when the request began.
-    pub rights: Box<dyn Rights>,
-}
-
-/// The rights of a caller.
-pub trait Rights: Send + Sync {
-    /// Whether the caller may do an operation on a resource.
-    fn may(&self, operation: Operation, on: Resource<'_>) -> bool;
-
-    /// As [`Rights::may`], for an operation that the caller has asked for. A denial is recorded.
-    fn check(&self, operation: Operation, on: Resource<'_>) -> bool;
-
-    /// Whether the caller may do an operation on any topic, existing or not.
-    fn may_on_any_topic(&self, operation: Operation) -> bool;
+    pub rights: Arc<dyn Rights>,
 }

@@ -20,7 +20,7 @@ use crate::image::MetadataError;
 use crate::restore::Restore;
 
 /// Newest version of the encoding that this release can read.
-pub const ENCODING_VERSION: u32 = 6;
+pub const ENCODING_VERSION: u32 = 7;
 
 /// The newest version to which [`LevelRaised`](MetadataRecord::LevelRaised) raises a cluster. Records of [`SECURITY_VERSION`] do
 /// without, so that a cluster that has none of them can go back to an older release.
@@ -36,6 +36,9 @@ pub const RESTORE_VERSION: u32 = 5;
 /// The first version whose readers obey `dlog.append.condition`. It has no records of its own: older releases would read the
 /// setting and ignore it. The rule of [`SECURITY_VERSION`] applies to that setting.
 pub const CONDITION_VERSION: u32 = 6;
+
+/// The first version whose readers obey `dlog.schema.check` and `dlog.schema.check.key`. It has no records of its own either.
+pub const SCHEMA_CHECK_VERSION: u32 = 7;
 
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

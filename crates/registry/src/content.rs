@@ -115,11 +115,11 @@ fn is_avro(format: &Format) -> bool {
     *format == Format::Avro
 }
 
-fn write_format<S: Serializer>(format: &Format, to: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn write_format<S: Serializer>(format: &Format, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(format.name())
 }
 
-fn read_format<'de, D: Deserializer<'de>>(from: D) -> Result<Format, D::Error> {
+pub(crate) fn read_format<'de, D: Deserializer<'de>>(from: D) -> Result<Format, D::Error> {
     let name: String = or_default(from)?;
     if name.is_empty() {
         return Ok(Format::Avro);

@@ -5,9 +5,10 @@
 //! * `rights`: the ACLs that an operation on a subject needs.
 //! * `store`: reads and appends to the topic, as a Kafka client.
 //! * `api`: the routes. The HTTP ports and the commands pass their requests to [`Registry::answer`].
+//! * `records`: the schemas of records, for readers and for the checks of the broker.
 //!
 //! Invariants: a change is one batch, and is appended only at the offset up to which its decision has read. So each node accepts
-//! changes. An id never gets a second text. The registry has no task, and makes no request before its first call.
+//! changes. An id never gets a second text. The registry has no lasting task, and makes no request before its first call.
 
 mod api;
 mod content;
@@ -16,6 +17,7 @@ mod metrics;
 mod node;
 mod parse;
 mod record;
+mod records;
 mod rights;
 mod rules;
 mod settings;
@@ -25,5 +27,6 @@ mod subject;
 
 pub use api::{Answer, Call, MAX_BODY_BYTES, Registry};
 pub use error::{Code, Error};
-pub use node::{Caller, Node, Rights};
+pub use node::{Caller, Node};
+pub use records::{Bundle, Decoded, Finder, Found};
 pub use rules::transfer::in_import_order;

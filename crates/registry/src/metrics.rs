@@ -11,6 +11,7 @@ pub(crate) struct Metrics {
     pub ids: Gauge,
     pub versions: Gauge,
     pub skipped_records: Counter,
+    pub refused_batches: Counter,
 }
 
 impl Metrics {
@@ -37,6 +38,11 @@ impl Metrics {
             "skipped_records",
             "Damaged records of _schemas that this node has skipped",
             metrics.skipped_records.clone(),
+        );
+        registry.register(
+            "refused_batches",
+            "Produced batches that dlog.schema.check has refused",
+            metrics.refused_batches.clone(),
         );
         metrics
     }

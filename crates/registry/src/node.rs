@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dlog_client::ClientConfig;
 use dlog_metadata::MetadataImage;
-use dlog_security::acl::{Operation, Resource};
+use dlog_security::Rights;
 
 /// The node that a registry runs in.
 pub trait Node: Send + Sync + 'static {
@@ -23,15 +23,6 @@ pub trait Node: Send + Sync + 'static {
     fn delete_retention_ms(&self) -> i64;
 }
 
-/// The rights of a caller.
-pub trait Rights: Send + Sync + 'static {
-    /// Whether the caller may do an operation on a resource.
-    fn may(&self, operation: Operation, on: Resource<'_>) -> bool;
-
-    /// As [`Rights::may`], for an operation that the caller has asked for. A denial is recorded.
-    fn check(&self, operation: Operation, on: Resource<'_>) -> bool;
-}
-
 /// A caller whose login was checked.
 pub struct Caller {
     /// Its principal, such as `User:billing`.
@@ -39,7 +30,7 @@ pub struct Caller {
     /// Its address.
     pub host: IpAddr,
     /// Its rights.
-    pub rights: Box<dyn Rights>,
+    pub rights: Arc<dyn Rights>,
     /// The setting that forbids all changes on the caller's port, if there is one.
     pub read_only_by: Option<&'static str>,
 }

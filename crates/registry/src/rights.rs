@@ -7,7 +7,7 @@ use crate::error::{Code, Result};
 use crate::node::Caller;
 use crate::record::Id;
 use crate::state::{Deleted, State};
-use crate::subject::{self, Name};
+use crate::subject::{self, Name, named_topic};
 
 /// An operation on a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +39,13 @@ impl Access<'_> {
     pub fn sees(&self, subject: &Name) -> bool {
         let needed = self.needed(Action::Read, subject);
         needed.is_none_or(|(operation, on)| self.caller.rights.may(operation, on))
+    }
+
+    /// Whether the caller may know a topic.
+    pub fn sees_topic(&self, topic: &str) -> bool {
+        self.caller
+            .rights
+            .may(Operation::Describe, Resource::topic(topic))
     }
 
     /// Returns a subject with this id that the caller may read.
@@ -74,20 +81,12 @@ impl Access<'_> {
     }
 
     /// A topic that is created later does not take over an existing subject.
-    fn topic_of<'n>(&'n self, subject: &'n Name) -> Option<&'n str> {
+    pub fn topic_of<'n>(&'n self, subject: &'n Name) -> Option<&'n str> {
         named_topic(subject).or_else(|| match self.state.has_subject(subject, Deleted::Shown) {
             true => self.state.topic(subject).map(|topic| &**topic),
             false => self.topic_to_store(subject),
         })
     }
-}
-
-/// Returns the `T` of a subject `T-key` or `T-value`, if a topic can have that name.
-fn named_topic(subject: &str) -> Option<&str> {
-    let name = subject::split(subject).1;
-    let topic = name.strip_suffix("-value").or(name.strip_suffix("-key"))?;
-    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-    (!topic.is_empty() && topic.chars().all(is_legal)).then_some(topic)
 }
 
 /// Returns an error if the ACLs deny the operation. The node records the denial.

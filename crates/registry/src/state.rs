@@ -317,6 +317,19 @@ impl State {
             .map(|(_, name)| name)
     }
 
+    /// Returns the subjects that have an id and begin with a prefix.
+    pub fn users_below<'a>(
+        &'a self,
+        id: &'a Id,
+        prefix: &'a Name,
+    ) -> impl Iterator<Item = &'a Name> {
+        let pairs = self.users.range((id.clone(), (prefix.clone(), i32::MIN))..);
+        let subjects = pairs.map(|(id, (subject, _))| (id, subject));
+        subjects
+            .take_while(move |(other, subject)| *other == id && subject.starts_with(&**prefix))
+            .map(|(_, subject)| subject)
+    }
+
     /// Returns the ids that have a GUID.
     pub fn ids_of(&self, guid: Uuid) -> impl Iterator<Item = &Id> {
         let pairs = self.guids.range((guid, lowest())..);

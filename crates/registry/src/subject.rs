@@ -36,6 +36,14 @@ pub(crate) fn qualify(context: &str, name: &str) -> Name {
     }
 }
 
+/// Returns the `T` of a subject `T-key` or `T-value`, if a topic can have that name.
+pub(crate) fn named_topic(subject: &str) -> Option<&str> {
+    let name = split(subject).1;
+    let topic = name.strip_suffix("-value").or(name.strip_suffix("-key"))?;
+    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    (!topic.is_empty() && topic.chars().all(is_legal)).then_some(topic)
+}
+
 /// Whether a scope is a context or the whole registry.
 pub(crate) fn is_wide(scope: &str) -> bool {
     split(scope).1.is_empty()

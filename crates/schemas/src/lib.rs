@@ -4,14 +4,21 @@
 //! [`limits`] bounds time and memory.
 
 mod avro;
+mod budget;
 mod error;
+mod frame;
 mod json;
 mod json_schema;
 pub mod limits;
+mod output;
+mod pasted;
 mod protobuf;
 
+pub use budget::Budget;
 pub use error::{DecodeError, Incompatibility, TextError};
+pub use frame::{Frame, Part, SchemaName};
 use limits::{MAX_IMPORT_BYTES, MAX_IMPORTS, MAX_SCHEMA_BYTES};
+pub use pasted::Pasted;
 
 /// The language of a schema.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -150,10 +157,19 @@ impl Schema {
     /// Decodes the bytes that follow the id in a record, and returns compact JSON. For Protobuf they begin with the indexes
     /// of the message.
     pub fn decode(&self, payload: &[u8]) -> Result<String, DecodeError> {
+        self.decode_within(payload, &mut Budget::unlimited())
+    }
+
+    /// As [`Schema::decode`], for one of many records that share a budget.
+    pub fn decode_within(
+        &self,
+        payload: &[u8],
+        budget: &mut Budget,
+    ) -> Result<String, DecodeError> {
         match &self.0 {
-            Parsed::Avro(schema) => schema.decode(payload),
-            Parsed::Json(schema) => schema.decode(payload),
-            Parsed::Protobuf(schema) => schema.decode(payload),
+            Parsed::Avro(schema) => schema.decode(payload, budget),
+            Parsed::Json(schema) => schema.decode(payload, budget),
+            Parsed::Protobuf(schema) => schema.decode(payload, budget),
         }
     }
 

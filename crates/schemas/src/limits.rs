@@ -13,7 +13,7 @@ pub const MAX_IMPORTS: usize = 1_000;
 pub const MAX_DEPTH: usize = 100;
 
 /// The most values in a decoded record.
-pub const MAX_ITEMS: usize = 10_000_000;
+pub const MAX_ITEMS: usize = 2_000_000;
 
 /// The most bytes of a decoded record.
 pub const MAX_OUTPUT_BYTES: usize = 64 << 20;

@@ -30,6 +30,7 @@ pub mod oauth;
 pub mod plain;
 mod principal;
 pub mod quota;
+mod rights;
 pub mod sasl;
 pub mod scram;
 mod secret;
@@ -41,6 +42,7 @@ pub use decide::{AllowRule, Decision, DenyRule, authorized_operations, decide, d
 pub use principal::{
     Caller, MAX_USER_NAME_BYTES, Principal, PrincipalError, UserName, UserNameError,
 };
+pub use rights::Rights;
 pub use secret::Secret;
 pub use settings::{AccessMode, AccessSettings, SuperUsers, SuperUsersError, UnknownMode};
 pub use users::{Login, Proof, UserCredential, Users};

@@ -8,6 +8,7 @@
 //! * [`transactions`]: the open transactions, from the reports of coordinators and leaders.
 //! * [`history`]: traffic and lag of the last 24 hours. [`events`]: the changes of the metadata, and failovers.
 //! * [`why`]: the causes of a group's lag.
+//! * [`internal`]: the records of the coordinators' topics as JSON.
 //!
 //! *An unknown value is `None`, never 0.*
 
@@ -16,6 +17,7 @@ pub mod events;
 pub mod figures;
 mod groups;
 pub mod history;
+pub mod internal;
 pub mod questions;
 mod reading;
 mod snapshot;

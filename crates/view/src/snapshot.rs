@@ -15,7 +15,7 @@ use crate::topics::TopicSummary;
 const MAX_CHECKED_NODES: usize = 100;
 
 /// The topic whose leaders coordinate the groups.
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Returns the in-sync replicas and the eligible leaders of a partition, which is named by its topic and index.
 pub type ReportIsr<'a> = &'a dyn Fn(&TopicImage, i32, &PartitionImage) -> ReportedIsr;

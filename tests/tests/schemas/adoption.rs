@@ -94,3 +94,33 @@ fn the_first_change_repairs_a_topic_that_would_expire() {
             .contains("compact")
     );
 }
+
+#[test]
+fn schemas_that_only_another_registry_accepts_are_imported_and_can_change() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path()).unwrap();
+    let (cli, registry) = (Cli::new(server.kafka), Registry::of(&server));
+    let avro = |more: &str| {
+        format!(
+            r#"{{"type":"record","name":"A","fields":[{{"name":"x","type":["null","int"],"default":"no"}}{more}]}}"#
+        )
+    };
+    let renamed = json!([{"name": "other-name", "subject": "base", "version": 1}]);
+    let list = json!([
+        {"subject": "a", "version": 1, "id": 1, "schema": avro("")},
+        {"subject": "odd", "version": 1, "id": 2, "schema": "{no schema"},
+        {"subject": "base", "version": 1, "id": 3, "schemaType": "PROTOBUF", "schema": "syntax = 'proto3'; message Base { int32 n = 1; }"},
+        {"subject": "t-value", "version": 1, "id": 4, "schemaType": "PROTOBUF", "references": renamed,
+            "schema": "syntax = 'proto3'; import 'base.proto'; message T { Base base = 1; }"},
+    ]);
+    let imported = cli.run_with(&["schema", "import", "-"], list.to_string().as_bytes());
+    assert!(imported.unwrap().starts_with("imported 4 "));
+    assert_eq!(registry.get("/schemas/ids/2")["schema"], "{no schema");
+    cli.run_with(&["produce", "t", "--schema"], br#"{"base": {"n": 1}}"#)
+        .unwrap();
+
+    let next = json!({"schema": avro(r#",{"name":"y","type":"int","default":0}"#)});
+    registry.refused("POST /subjects/a/versions", &next, 42201);
+    registry.done("PUT /config/a", &json!({"validateNewSchemas": false}));
+    assert_eq!(registry.register("a", &next), 1_000_005);
+}

@@ -14,7 +14,7 @@ use crate::lost_copies::until_restored;
 
 const NODES: usize = 3;
 
-fn start(folder: &std::path::Path) -> (Cluster, Vec<Registry>) {
+pub(super) fn start(folder: &std::path::Path) -> (Cluster, Vec<Registry>) {
     let settings = [("console.access", "open")];
     let cluster = Cluster::start_here(&binary().unwrap(), folder, NODES, &settings).unwrap();
     let of = |node| Registry((cluster.address(node).ip(), 9644).into(), "/registry");

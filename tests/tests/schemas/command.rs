@@ -109,12 +109,13 @@ fn an_export_is_imported_with_its_ids_and_survives_a_kill() {
     let versions: Value = (1..=500).map(version).collect();
     from.run_with(&["schema", "import", "-"], versions.to_string().as_bytes())
         .unwrap();
+    // The list of another registry lacks the ids of removed versions.
     registry.register("z", &record("Base", &[]));
     let user = json!({"schema": r#"["null","Base"]"#, "references": [{"name": "Base", "subject": "z", "version": 1}]});
     registry.register("a", &user);
     registry.done("PUT /config/a", &json!({"compatibility": "FULL"}));
     registry.done("DELETE /subjects/s1", NONE);
-    assert_eq!(registry.register("gone", &record("Gone", &[])), 503);
+    assert_eq!(registry.register("gone", &record("Gone", &[])), 1_000_503);
     registry.done("DELETE /subjects/gone", NONE);
     registry.done("DELETE /subjects/gone?permanent=true", NONE);
 
@@ -122,13 +123,13 @@ fn an_export_is_imported_with_its_ids_and_survives_a_kill() {
     let import = |server: &Server| {
         Cli::new(server.kafka).run_with(&["schema", "import", "-"], export.as_bytes())
     };
-    assert!(import(&new).unwrap().starts_with("imported 504 "));
+    assert!(import(&new).unwrap().starts_with("imported 503 "));
     new.kill().unwrap();
     let new = Server::start(&dir.path().join("new")).unwrap();
     assert!(import(&new).unwrap().starts_with("imported 0 "));
     assert!(Cli::new(new.kafka).run(&["schema", "export"]).unwrap() == export);
     assert_eq!(
         Registry::of(&new).register("next", &record("Next", &[])),
-        504
+        1_000_504
     );
 }

@@ -13,7 +13,7 @@ use dlog_security::act_for::ActFor;
 use dlog_security::http::{Credentials, HttpLogin, LoginForm, Refusal};
 use dlog_security::sasl::Step;
 use dlog_security::session::Session;
-use dlog_security::{AccessMode, Caller, Login, Principal, Proof, Secret};
+use dlog_security::{AccessMode, Caller, Login, Principal, Proof, Rights, Secret};
 
 use crate::config::Protocol;
 use crate::net::log_limit::LogLimit;
@@ -54,16 +54,21 @@ impl PortRights {
         }
     }
 
-    /// Whether the client may do an operation on a resource. The answer decides what a page shows, so no denial is recorded.
-    pub fn may(&self, operation: Operation, on: Resource<'_>) -> bool {
+    fn allows(&self, decide: impl FnOnce(&Caller) -> bool) -> bool {
+        self.image.security().mode != AccessMode::On || self.caller.as_ref().is_some_and(decide)
+    }
+}
+
+impl Rights for PortRights {
+    fn may(&self, operation: Operation, on: Resource<'_>) -> bool {
         let (acls, access) = (&self.image.security().acls, &self.settings.access);
         self.allows(|caller| {
             dlog_security::decide(acls, access, caller, operation, on).is_allowed()
         })
     }
 
-    /// As [`PortRights::may`], for an operation that the client has asked for. A denial is recorded, also in the mode `watch`.
-    pub fn check(&self, operation: Operation, on: Resource<'_>) -> bool {
+    /// A denial is recorded also in the mode `watch`.
+    fn check(&self, operation: Operation, on: Resource<'_>) -> bool {
         let (security, access) = (self.image.security(), &self.settings.access);
         let is_enforced = security.mode == AccessMode::On;
         let Some(caller) = &self.caller else {
@@ -79,15 +84,10 @@ impl PortRights {
         !is_enforced
     }
 
-    /// Whether the client may do an operation on any topic, existing or not.
-    pub fn may_on_any_topic(&self, operation: Operation) -> bool {
+    fn may_on_any_topic(&self, operation: Operation) -> bool {
         let (acls, access) = (&self.image.security().acls, &self.settings.access);
         let decide = dlog_security::decide_any_topic;
         self.allows(|caller| decide(acls, access, caller, operation).is_allowed())
-    }
-
-    fn allows(&self, decide: impl FnOnce(&Caller) -> bool) -> bool {
-        self.image.security().mode != AccessMode::On || self.caller.as_ref().is_some_and(decide)
     }
 }
 

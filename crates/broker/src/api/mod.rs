@@ -100,8 +100,8 @@ async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, ProtocolErro
     match raw.api {
         ApiKey::Produce => {
             let request = raw.decode()?;
-            if produce::is_transactional(&request) {
-                Box::pin(produce::handle_transactional(ctx, raw, request)).await
+            if produce::may_wait(ctx, &request) {
+                Box::pin(produce::handle_waiting(ctx, raw, request)).await
             } else {
                 produce::handle(ctx, raw, request)
             }

@@ -1,10 +1,13 @@
-//! Passes the requests of `dlog schema` to the schema registry, so that the command needs only the address and login of a client.
+//! The interface to the schema registry. It checks produced records, and answers the commands on Kafka's port.
 //!
 //! The program that has a registry implements [`SchemaRegistry`] and sets [`crate::state::BrokerState::registry`].
 
+use dlog_metadata::schemas_topic::SchemaChecks;
 use dlog_security::Caller;
+use dlog_storage::record::RecordSection;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 /// A request of the registry's REST API.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -30,4 +33,14 @@ pub struct RegistryResponse {
 pub trait SchemaRegistry: Send + Sync {
     /// Answers a request. *The registry checks the rights of the caller.*
     fn answer(&self, request: RegistryRequest, caller: Caller) -> BoxFuture<'_, RegistryResponse>;
+
+    /// Returns the refused records of a batch, each with its index and the reason. An error says why the registry has not decided
+    /// before the deadline.
+    fn check<'a>(
+        &'a self,
+        topic: &'a str,
+        checks: SchemaChecks,
+        records: RecordSection,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<(i32, String)>, String>>;
 }

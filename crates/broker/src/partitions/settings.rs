@@ -7,6 +7,7 @@ use dlog_metadata::configs::broker::BrokerValues;
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::configs::{ConfigSource, StaticConfigs, resolve_topic};
 use dlog_metadata::record::PartitionState;
+use dlog_metadata::schemas_topic::{SchemaCheck, SchemaChecks};
 use dlog_storage::record::{Compression, TimestampType};
 use dlog_storage::{CleanupPolicy, LogConfig};
 
@@ -46,6 +47,8 @@ pub struct TopicSettings {
     pub is_copied: bool,
     /// Whether batches name the offset that they must get.
     pub condition: AppendCondition,
+    /// The checks of keys and values against the schema registry.
+    pub schema_checks: SchemaChecks,
     /// Settings of the logs.
     pub log: LogConfig,
 }
@@ -122,6 +125,10 @@ impl TopicSettings {
                 "optional" => AppendCondition::Optional,
                 "required" => AppendCondition::Required,
                 _ => AppendCondition::Off,
+            },
+            schema_checks: SchemaChecks {
+                key: SchemaCheck::named(&topic.dlog_schema_check_key),
+                value: SchemaCheck::named(&topic.dlog_schema_check),
             },
             log: log_config(&topic, server),
         }

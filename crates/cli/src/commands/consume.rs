@@ -5,6 +5,7 @@
 //! Invariants: without `--follow` it ends at the ends that the partitions had when it began; when a
 //! broker goes away and comes back, no record is lost or printed twice.
 
+mod decoding;
 mod member;
 pub(super) mod print;
 mod reading;
@@ -15,12 +16,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use dlog_client::{ClientError, Fetched, Position, TopicPartition};
+use dlog_client::{Client, ClientError, Fetched, Position, TopicPartition};
+use dlog_storage::record::Record;
 use regex::Regex;
 
 use super::connection::{self, EXIT_CODES, INTERRUPTED, RemoteArgs};
 use super::log::render;
+use super::schema::api::Api;
 use crate::times;
+use decoding::{Decoder, Parts};
 use print::{Format, Printer, Template};
 
 /// Time between two attempts to reach a broker.
@@ -30,6 +34,7 @@ const EXAMPLES: &str = "Examples:
   dlog consume greetings --from beginning
   dlog consume orders --from -10 --template '%p/%o %k: %v\\n'
   dlog consume orders --partitions 3 --from 1500 --count 1 --json
+  dlog consume orders --from -10 --decode          # Avro, Protobuf and JSON Schema as JSON
   dlog consume orders payments --from -1h --until -30m
   dlog consume --regex 'orders-.*' --group billing   # continues at the group's offsets, and commits what it has printed";
 
@@ -94,6 +99,10 @@ pub struct ConsumeArgs {
     /// Show only records of committed transactions.
     #[arg(long)]
     committed: bool,
+    /// Print keys and values that name a schema of the registry as JSON, and those of __consumer_offsets and
+    /// __transaction_state. --json adds them as key_decoded and value_decoded.
+    #[arg(long)]
+    decode: bool,
 }
 
 impl ConsumeArgs {
@@ -155,6 +164,9 @@ pub fn run(arguments: ConsumeArgs) -> Result<ExitCode> {
                 "{name:?} is not a topic; with --regex, 'orders-.*' matches all that begin with orders-"
             );
         }
+        if arguments.decode && arguments.format == Format::Hex {
+            bail!("--format hex prints bytes, so it cannot be used with --decode");
+        }
         let mut output = Output::new(&arguments);
         let is_done = match &arguments.group {
             // A member commits and leaves the group before it ends, so it handles signals itself.
@@ -165,6 +177,7 @@ pub fn run(arguments: ConsumeArgs) -> Result<ExitCode> {
             },
         };
         if is_done {
+            output.decoder.as_ref().map_or(Ok(()), Decoder::finish)?;
             return Ok(ExitCode::SUCCESS);
         }
         connection::note(&format!(
@@ -192,6 +205,8 @@ struct Output<'a> {
     printed: u64,
     is_terminal: bool,
     out: BufWriter<io::Stdout>,
+    /// Set with `--decode`.
+    decoder: Option<Decoder>,
 }
 
 impl<'a> Output<'a> {
@@ -201,7 +216,14 @@ impl<'a> Output<'a> {
             printed: 0,
             is_terminal: io::stdout().is_terminal(),
             out: BufWriter::with_capacity(1 << 18, io::stdout()),
+            decoder: None,
         }
+    }
+
+    /// Lets `--decode` read its schemas through this client.
+    fn connect(&mut self, client: &Client) {
+        let decoder = || Decoder::new(Api::of(client.clone()));
+        self.decoder = self.arguments.decode.then(decoder);
     }
 
     /// Whether --count records are printed.
@@ -217,7 +239,7 @@ impl<'a> Output<'a> {
     }
 
     /// Prints the records before `end`. Returns the offset after the last record that was examined.
-    fn print(
+    async fn print(
         &mut self,
         (topic, partition): &TopicPartition,
         fetched: &Fetched,
@@ -235,19 +257,35 @@ impl<'a> Output<'a> {
             template: &arguments.template,
             null_marker: &arguments.null_marker,
         };
-        let wanted = arguments.key.as_ref().map(String::as_bytes);
         for record in fetched.records(topic) {
             let record = record?;
             if self.is_full() || end.is_some_and(|end| record.offset >= end) {
                 return Ok(record.offset);
             }
-            if wanted.is_none() || record.key.as_deref() == wanted {
-                printer.print(*partition, &record, &mut self.out)?;
+            let decoded = match &mut self.decoder {
+                Some(decoder) => decoder.decode(topic, *partition, &record).await?,
+                None => Parts::default(),
+            };
+            if arguments
+                .key
+                .as_ref()
+                .is_none_or(|key| has_key(&record, &decoded, key))
+            {
+                printer.print_decoded(*partition, &record, &decoded, &mut self.out)?;
                 self.printed += 1;
             }
         }
         Ok(fetched.next_offset())
     }
+}
+
+/// A decoded key is compared as JSON, and a string also without its quotes.
+fn has_key(record: &Record, [key, _]: &Parts, wanted: &str) -> bool {
+    let is_wanted = |json: &str| {
+        json == wanted || serde_json::from_str::<String>(json).is_ok_and(|text| text == wanted)
+    };
+    record.key.as_deref() == Some(wanted.as_bytes())
+        || key.as_ref().is_some_and(|key| is_wanted(&key.json))
 }
 
 #[cfg(test)]

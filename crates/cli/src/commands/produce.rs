@@ -6,6 +6,7 @@
 //! `--acks all`).
 
 mod conditional;
+mod encoding;
 mod input;
 mod source;
 mod splitter;
@@ -20,7 +21,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::TypedValueParser as _;
-use dlog_client::{Outgoing, Producer, ProducerConfig};
+use dlog_client::{Client, Outgoing, Producer, ProducerConfig};
 use dlog_storage::record::{Compression, Header};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
@@ -34,6 +35,7 @@ use super::log::render;
 use crate::text::unescape;
 use crate::times;
 use crate::units::bytes_in;
+use encoding::SchemaArgs;
 use input::{Input, Parsed, Parser};
 use source::{Place, Source};
 
@@ -48,6 +50,7 @@ const EXAMPLES: &str = "Examples:
   dlog produce orders --key-separator : orders.txt
   dlog consume orders --from beginning --json | dlog produce copy --input json
   dlog produce users --key-separator : --null-marker NULL   # the line k:NULL deletes k
+  dlog produce orders orders.jsonl --schema                 # encodes JSON with the subject orders-value
   echo paid | dlog produce payments --expect-offset 7       # only if the log ends at 7";
 
 /// Options of `dlog produce`.
@@ -105,6 +108,8 @@ pub struct ProduceArgs {
     /// dlog.append.condition.
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..), conflicts_with_all = ["skip", "rate", "batch_bytes"])]
     expect_offset: Option<i64>,
+    #[command(flatten)]
+    schemas: SchemaArgs,
 }
 
 impl ProduceArgs {
@@ -133,12 +138,17 @@ impl ProduceArgs {
         headers.collect()
     }
 
-    fn parser(&self) -> Parser {
-        Parser {
+    async fn parser(&self, client: &Client) -> Result<Parser> {
+        ensure!(
+            self.input != Input::Hex || !self.schemas.has_schema(),
+            "a schema encodes JSON, so it cannot be used with --input hex"
+        );
+        Ok(Parser {
+            encoders: self.schemas.load(client, &self.topic).await?,
             input: self.input,
             key_separator: self.key_separator.clone(),
             null_marker: self.null_marker.clone(),
-        }
+        })
     }
 
     /// A record of the input, with the options for what it lacks.
@@ -181,13 +191,13 @@ async fn produce(arguments: &ProduceArgs) -> Result<ExitCode> {
     // Otherwise a broker that does not answer would delay the end beyond the delivery timeout.
     remote.timeout = remote.timeout.min(arguments.delivery_timeout);
     let client = remote.connect().await?;
+    let parser = arguments.parser(&client).await?;
     if let Some(expected) = arguments.expect_offset {
-        return conditional::produce(client, arguments, config, expected).await;
+        return conditional::produce(client, arguments, &parser, config, expected).await;
     }
     let mut producer = Producer::new(client, &arguments.topic, config).await?;
     let progress = progress(arguments);
     report_delays(&mut producer, progress.clone());
-    let parser = arguments.parser();
     let mut sending = Sending {
         arguments,
         producer,

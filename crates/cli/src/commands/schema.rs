@@ -2,7 +2,7 @@
 //!
 //! `api` sends the requests. `file` reads schemas, and `show` prints them. `transfer` has export, import and adoption.
 
-mod api;
+pub(super) mod api;
 mod file;
 mod show;
 mod transfer;

@@ -26,7 +26,7 @@ const RIGHTS: [Right; 10] = [
 ];
 
 /// Each route, with the right that it needs. `{s}` is a subject of the topic `t`.
-const ROUTES: [(&str, Option<Right>); 41] = [
+const ROUTES: [(&str, Option<Right>); 44] = [
     ("GET /schemas/ids/1", Some((Describe, Topic, "t"))),
     ("GET /schemas/ids/1/schema", Some((Describe, Topic, "t"))),
     ("GET /schemas/ids/1/subjects", Some((Describe, Topic, "t"))),
@@ -55,6 +55,18 @@ const ROUTES: [(&str, Option<Right>); 41] = [
     ),
     (
         "POST /compatibility/subjects/{s}/versions/1",
+        Some((Describe, Topic, "t")),
+    ),
+    (
+        "GET /dlog/subjects/{s}/topics",
+        Some((Describe, Topic, "t")),
+    ),
+    (
+        "GET /dlog/subjects/{s}/versions/1",
+        Some((Describe, Topic, "t")),
+    ),
+    (
+        "GET /dlog/topics/other/value/1",
         Some((Describe, Topic, "t")),
     ),
     ("GET /schemas/ids/2", None),
@@ -164,6 +176,8 @@ async fn each_route_needs_exactly_its_right() {
             .len(),
         1
     );
+    let (_, overview) = call(&node, "u0", "GET /dlog/subjects", &Value::Null).await;
+    assert_eq!(overview["total"], 1);
     let stealing = json!({"schema": "\"long\"", "references": [{"name": "x", "subject": "t-value", "version": 1}]});
     assert_eq!(
         call(&node, "u6", "POST /subjects/copy/versions", &stealing)
@@ -205,6 +219,41 @@ async fn each_route_needs_exactly_its_right() {
     }
     node.until_logged(&["schemas_changed", "User:u4", "version 1 of t-value"])
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_console_uses_only_schemas_that_the_caller_may_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, admin) = start(dir.path()).await;
+    admin.create_topic("other", 1, 1, &[]).await.unwrap();
+    for (user, operation) in [("u0", Read), ("u0", Write), ("u1", Read), ("u1", Write)] {
+        allow(&admin, user, operation, (Topic, "other")).await;
+    }
+    call(
+        &node,
+        ADMIN.0,
+        "POST /subjects/t-value/versions",
+        &json!({"schema": "\"int\""}),
+    )
+    .await;
+    let post = async |user, path: &str, body| {
+        let request = format!("POST /topics/other/{path}");
+        node.call(&request, &password((user, "pencil")), body).await
+    };
+    let (new, all) = (
+        json!({"records": [{"value": "7", "value_schema": {"subject": "t-value"}}]}),
+        json!({}),
+    );
+    assert_eq!(post("u0", "records", &new).await.status, 403);
+    assert_eq!(post("u1", "records", &new).await.status, 200);
+    let value =
+        async |user| post(user, "records/query", &all).await.json["records"][0]["value"].clone();
+    assert_eq!(value("u1").await["decoded"]["text"], "7");
+    let hidden = value("u0").await;
+    assert!(
+        hidden["decoded"].is_null() && hidden["problem"].as_str().unwrap().contains("DESCRIBE")
+    );
+    assert_eq!(post("u0", "records/0/0/decoded", &all).await.status, 400);
 }
 
 async fn write_directly(client: Client, offset: Option<i64>) -> Result<(), ClientError> {

@@ -16,7 +16,7 @@ pub(super) const ANONYMOUS: &str = "User:ANONYMOUS";
 
 /// A request, as the audit log names it.
 pub(super) struct Audited {
-    host: IpAddr,
+    pub(super) host: IpAddr,
     method: Method,
     /// Requests of the console have only the part after `/api/v1`.
     uri: Uri,

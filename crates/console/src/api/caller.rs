@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use dlog_client::{Client, ClientError, Lease};
 use dlog_metadata::{BrokerImage, TopicImage};
+use dlog_registry::Registry;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, Refusal};
 use dlog_view::answers::{Ahead, Position};
@@ -19,7 +20,7 @@ use tokio::time::timeout;
 
 use super::audit::Audited;
 use super::error::{ApiError, Result};
-use super::{Api, session};
+use super::{Api, registry, session};
 use crate::node::{Admitted, Node};
 use crate::server::Peer;
 
@@ -63,6 +64,8 @@ pub(super) struct Caller {
     audited: Audited,
     /// Whether others cannot read the request on its way.
     is_private: bool,
+    /// `None` until the registry has started.
+    registry: Option<Arc<Registry>>,
 }
 
 impl<S: Sync> FromRequestParts<S> for Caller {
@@ -88,6 +91,7 @@ impl<S: Sync> FromRequestParts<S> for Caller {
             admitted,
             audited,
             is_private,
+            registry: parts.extensions.get().cloned(),
         })
     }
 }
@@ -104,6 +108,14 @@ impl Caller {
             .act_for
             .as_ref()
             .map(|it| it.principal())
+    }
+
+    /// The schema registry, and the caller as it knows it.
+    pub(super) fn registry(&self) -> Option<(&Arc<Registry>, dlog_registry::Caller)> {
+        Some((
+            self.registry.as_ref()?,
+            registry::caller(&self.admitted, self.audited.host),
+        ))
     }
 
     pub(super) fn may(&self, operation: Operation, on: Resource<'_>) -> bool {

@@ -40,7 +40,7 @@ use super::{
         trim::plan,
         trim::execute,
         topic_changes::create, topic_changes::alter, topic_changes::delete,
-        records::query::query, records::download::download, records::produce::produce,
+        records::query::query, records::download::download, records::download::decoded, records::produce::produce,
         groups::list,         group::read,
         group::delete,
         history::lag,

@@ -139,6 +139,10 @@ fn of_topics() -> Router<Arc<ConsoleState>> {
             "/topics/{topic}/records/{partition}/{offset}",
             get(records::download::download),
         )
+        .route(
+            "/topics/{topic}/records/{partition}/{offset}/decoded",
+            post(records::download::decoded),
+        )
 }
 
 fn of_groups() -> Router<Arc<ConsoleState>> {
@@ -181,6 +185,9 @@ async fn answer(
     let mut response = match serving_api(&state, &peer, &request) {
         Ok(api) => {
             request.extensions_mut().insert(api);
+            if let Some(schemas) = state.schema_api() {
+                request.extensions_mut().insert(schemas.registry.clone());
+            }
             next.run(request).await
         }
         Err(error) => error.into_response(),

@@ -1,5 +1,6 @@
 //! Passes HTTP requests to the schema registry, after the checks of their origin, login and body.
 
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,25 +8,27 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
 use axum::{Extension, Router};
 use dlog_registry::{Answer, Call, Caller, Code, Error, MAX_BODY_BYTES, Registry};
-use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::Refusal;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::audit::{ANONYMOUS, Audited};
 use super::{Api, session};
 use crate::health::{ConsoleState, Health};
-use crate::node::Rights;
+use crate::node::Admitted;
 use crate::server::Peer;
 
 /// The path of the registry on the HTTP port.
 const ROOT: &str = "/registry";
 
-/// The types of a body. The first one is that of answers.
+/// Its path for the page of the console. Browsers send the cookie of a session only below `/api/v1`.
+const PAGE_ROOT: &str = "/api/v1/registry";
+
+/// The types of a body. The first one is the default of answers.
 const MEDIA_TYPES: [&str; 4] = [
     "application/vnd.schemaregistry.v1+json",
     "application/vnd.schemaregistry+json",
@@ -41,7 +44,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The registry, and the memory that both ports share for bodies.
 pub(crate) struct SchemaApi {
-    registry: Arc<Registry>,
+    pub(super) registry: Arc<Registry>,
     buffer_bytes: Semaphore,
 }
 
@@ -59,6 +62,8 @@ impl SchemaApi {
 enum Port {
     /// The settings and the sessions of the console apply.
     Console,
+    /// As `Console`, without a challenge. A browser would show its own login dialog for one.
+    Page,
     /// It serves no browser pages.
     Registry,
 }
@@ -71,6 +76,10 @@ pub(crate) fn below_console() -> Router<Arc<ConsoleState>> {
         .route(ROOT, handler.clone())
         .route(&format!("{ROOT}/"), handler.clone())
         .route(&format!("{ROOT}/{{*path}}"), handler)
+        .route(
+            &format!("{PAGE_ROOT}/{{*path}}"),
+            any(async |state, peer, request| respond(Port::Page, state, peer, request).await),
+        )
 }
 
 /// The routes of the registry's own port.
@@ -85,23 +94,35 @@ async fn respond(
     Extension(peer): Extension<Peer>,
     request: Request,
 ) -> Response {
+    let media_type = accepted_type(request.headers());
     let Answer { status, body } = answer(port, &state, &peer, request)
         .await
         .unwrap_or_else(Answer::from);
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let headers = [
-        (header::CONTENT_TYPE, MEDIA_TYPES[0]),
+        (header::CONTENT_TYPE, media_type),
         (header::CACHE_CONTROL, "no-store"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
     let mut response = (status, headers, body).into_response();
-    if status == StatusCode::UNAUTHORIZED {
+    if status == StatusCode::UNAUTHORIZED && port != Port::Page {
         let challenge = HeaderValue::from_static("Basic realm=\"dlog\"");
         response
             .headers_mut()
             .insert(header::WWW_AUTHENTICATE, challenge);
     }
     response
+}
+
+/// Returns the first JSON type that the client names.
+fn accepted_type(headers: &HeaderMap) -> &'static str {
+    let accepted = headers.get(header::ACCEPT).and_then(|it| it.to_str().ok());
+    let names = accepted
+        .unwrap_or_default()
+        .split([',', ';'])
+        .map(str::trim);
+    let mut known = names.filter_map(|name| MEDIA_TYPES[..3].iter().find(|it| **it == name));
+    known.next().unwrap_or(&MEDIA_TYPES[0])
 }
 
 async fn answer(
@@ -136,7 +157,11 @@ async fn answer(
         check_media_type(&parts)?;
     }
     let target = parts.uri.path_and_query().map_or("", |it| it.as_str());
-    let root = if port == Port::Console { ROOT } else { "" };
+    let root = match port {
+        Port::Console => ROOT,
+        Port::Page => PAGE_ROOT,
+        Port::Registry => "",
+    };
     let accepts = parts.headers.get("confluent-accept-unknown-properties");
     let call = Call {
         method: parts.method.to_string(),
@@ -150,15 +175,17 @@ async fn answer(
 
 fn check_origin(port: Port, state: &ConsoleState, peer: &Peer, parts: &Parts) -> Result<(), Error> {
     match port {
-        Port::Console => state
-            .access()
-            .check(peer.host, &parts.headers)
-            .map_err(|denied| {
-                let help = denied.help();
-                Code::Forbidden.error(format!(
-                    "{denied}. {help} Applications can use the port of --registry instead."
-                ))
-            }),
+        Port::Console | Port::Page => {
+            state
+                .access()
+                .check(peer.host, &parts.headers)
+                .map_err(|denied| {
+                    let help = denied.help();
+                    Code::Forbidden.error(format!(
+                        "{denied}. {help} Applications can use the port of --registry instead."
+                    ))
+                })
+        }
         Port::Registry if parts.headers.contains_key(header::ORIGIN) => Err(Code::Forbidden
             .error("This port serves no web pages, and the request has the header Origin.")),
         Port::Registry => Ok(()),
@@ -166,7 +193,7 @@ fn check_origin(port: Port, state: &ConsoleState, peer: &Peer, parts: &Parts) ->
 }
 
 async fn admit(port: Port, api: &Api, peer: &Peer, parts: &Parts) -> Result<Caller, Error> {
-    let is_console = port == Port::Console;
+    let is_console = port != Port::Registry;
     let cookie = is_console
         .then(|| session::cookie(&parts.headers, api.node.info()))
         .flatten();
@@ -178,13 +205,21 @@ async fn admit(port: Port, api: &Api, peer: &Peer, parts: &Parts) -> Result<Call
         Refusal::NoTls | Refusal::Forbidden => Code::Forbidden.error(refusal.to_string()),
         _ => Code::NoLogin.error(refusal.to_string()),
     })?;
-    let principal = admitted.config.act_for.as_ref().map(|it| it.principal());
     Ok(Caller {
-        principal: principal.unwrap_or(ANONYMOUS).to_owned(),
-        host: peer.host,
-        rights: Box::new(CallerRights(admitted.rights)),
         read_only_by: (is_console && api.is_read_only).then_some("console.read.only"),
+        ..caller(&admitted, peer.host)
     })
+}
+
+/// Returns a login as the registry knows it.
+pub(super) fn caller(admitted: &Admitted, host: IpAddr) -> Caller {
+    let principal = admitted.config.act_for.as_ref().map(|it| it.principal());
+    Caller {
+        principal: principal.unwrap_or(ANONYMOUS).to_owned(),
+        host,
+        rights: admitted.rights.clone(),
+        read_only_by: None,
+    }
 }
 
 /// Receives a body. It takes its share of `room` as it arrives, so that a client which only announces bytes takes none.
@@ -238,17 +273,5 @@ fn check_media_type(parts: &Parts) -> Result<(), Error> {
         true => Ok(()),
         false => Err(Code::WrongMediaType
             .error("HTTP 415 Unsupported Media Type. Send Content-Type: application/json.")),
-    }
-}
-
-struct CallerRights(Box<dyn Rights>);
-
-impl dlog_registry::Rights for CallerRights {
-    fn may(&self, operation: Operation, on: Resource<'_>) -> bool {
-        self.0.may(operation, on)
-    }
-
-    fn check(&self, operation: Operation, on: Resource<'_>) -> bool {
-        self.0.check(operation, on)
     }
 }

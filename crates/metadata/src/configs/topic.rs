@@ -9,6 +9,8 @@ use super::{
     Check, ConfigDef, ConfigKind, Section, Served, StaticConfigs, Update, resolve_topic, split_list,
 };
 use crate::image::{Configs, MetadataImage};
+use crate::record::{CONDITION_VERSION, SCHEMA_CHECK_VERSION};
+use crate::schemas_topic::SchemaCheck;
 
 /// A row of the table. `synonym` is the broker setting that gives the default.
 const fn setting(
@@ -63,6 +65,18 @@ pub fn asks_for_conditions(name: &str, value: &str) -> bool {
     name == TopicValues::dlog_append_condition.name && value.trim() != "off"
 }
 
+/// Returns the version that all leaders must read, if older ones would ignore this setting of a topic.
+pub fn needed_version(name: &str, value: &str) -> Option<u32> {
+    let checks = [
+        TopicValues::dlog_schema_check.name,
+        TopicValues::dlog_schema_check_key.name,
+    ];
+    if checks.contains(&name) && SchemaCheck::named(value) != SchemaCheck::Off {
+        return Some(SCHEMA_CHECK_VERSION);
+    }
+    asks_for_conditions(name, value).then_some(CONDITION_VERSION)
+}
+
 impl TopicValues {
     /// The effective settings of a topic. `own` has the settings that were set on the topic.
     pub fn resolve(
@@ -109,6 +123,13 @@ settings! {
     /// Whether records are copied to the store of `dlog.remote.url`. Without copies, backups and recoveries have the topic
     /// without records. Existing copies are deleted after `dlog.remote.delete.delay.ms`.
     dlog_remote_copy: bool = ("dlog.remote.copy", Some("true"), Any, Some("dlog.remote.copy.default"));
+
+    /// Check of each value that is not null. With id, it must name a schema of the topic's subject. With payload, it must also
+    /// decode with that schema.
+    dlog_schema_check: String = ("dlog.schema.check", Some("off"), OneOf(&["off", "id", "payload"]), None);
+
+    /// As dlog.schema.check, for keys.
+    dlog_schema_check_key: String = ("dlog.schema.check.key", Some("off"), OneOf(&["off", "id", "payload"]), None);
 
     /// Time that the folders of a deleted topic stay on the disk, in ms, unless the disk is nearly full. Files of old
     /// segments are deleted as soon as no reader uses them.

@@ -1,7 +1,8 @@
 //! The REST API without its transport: a [`Call`] goes in, and an [`Answer`] comes out.
 //!
-//! `route` reads the path. `reads` and `writes` compute answers from one state. This module gets that state, and appends changes.
+//! `route` reads the path. `reads`, `own` and `writes` compute answers from one state. This module gets that state, and appends changes.
 
+mod own;
 mod reads;
 mod request;
 mod route;
@@ -21,10 +22,12 @@ use crate::error::{Code, Error, Result};
 use crate::metrics::Metrics;
 use crate::node::{Caller, Node};
 use crate::record::to_json;
+use crate::records::{Decoding, Found};
 use crate::rights::{self, Access};
 use crate::rules::{self, Plan};
-use crate::state::{Encoded, State};
+use crate::state::{Encoded, State, Which};
 use crate::store::{self, Reader, View, Writer};
+use own::Owner;
 use request::Request;
 use route::{IdPart, Read, Route, Write};
 
@@ -73,12 +76,13 @@ impl From<Error> for Answer {
 
 /// The registry of one node.
 pub struct Registry {
-    node: Arc<dyn Node>,
-    reader: Reader,
+    pub(crate) node: Arc<dyn Node>,
+    pub(crate) reader: Arc<Reader>,
     /// Held for a whole change, so that the changes of one node do not refuse each other.
     writer: Mutex<Writer>,
     computations: Arc<Semaphore>,
-    metrics: Metrics,
+    pub(crate) decoding: Decoding,
+    pub(crate) metrics: Metrics,
 }
 
 impl Registry {
@@ -86,9 +90,10 @@ impl Registry {
     pub fn new(node: impl Node, metrics: &mut prometheus_client::registry::Registry) -> Arc<Self> {
         let (node, metrics): (Arc<dyn Node>, _) = (Arc::new(node), Metrics::new(metrics));
         Arc::new(Self {
-            reader: Reader::new(node.clone(), metrics.clone()),
+            reader: Arc::new(Reader::new(node.clone(), metrics.clone())),
             writer: Mutex::new(Writer::new(node.clone())),
             computations: Arc::new(Semaphore::new(MAX_COMPUTATIONS)),
+            decoding: Decoding::default(),
             node,
             metrics,
         })
@@ -122,13 +127,41 @@ impl Registry {
         answer
     }
 
+    /// Returns a version that records can be encoded with. The default is the latest one.
+    ///
+    /// # Errors
+    /// As `GET /subjects/{subject}/versions/{version}`.
+    pub async fn version(
+        &self,
+        caller: Caller,
+        subject: &str,
+        version: Option<i32>,
+    ) -> Result<Found> {
+        let view = self.current_view(&caller).await?;
+        let request = Arc::new(Request::of(caller));
+        let (subject, which) = (
+            request.query.qualify(subject),
+            version.map_or(Which::Latest, Which::Number),
+        );
+        self.compute(request, view.state.clone(), move |access, _| {
+            own::with_imports(access, &subject, which)?.parse()
+        })
+        .await
+    }
+
     async fn read(&self, request: Arc<Request>, read: Read) -> Result<Vec<u8>> {
         if let Some(body) = self.known_id(&request, &read) {
             return Ok(body);
         }
         let view = self.current_view(&request.caller).await?;
-        let answer =
-            move |access: &Access<'_>, request: &Request| reads::answer(access, request, &read);
+        let owner = match view.end {
+            0 => Owner::None,
+            _ if self.is_owned() => Owner::This,
+            _ => Owner::Other,
+        };
+        let answer = move |access: &Access<'_>, request: &Request| {
+            reads::answer(access, request, &read, owner)
+        };
         self.compute(request, view.state.clone(), answer).await
     }
 
@@ -144,7 +177,7 @@ impl Registry {
         }
         with_access(&*self.node, &request.caller, &view.state, |access| {
             access.readable_subject(&reads::requested_id(request, *number))?;
-            reads::answer(access, request, read).ok()
+            reads::answer(access, request, read, Owner::This).ok()
         })
     }
 
@@ -157,7 +190,7 @@ impl Registry {
         Ok(view)
     }
 
-    fn is_owned(&self) -> bool {
+    pub(crate) fn is_owned(&self) -> bool {
         store::topic(&*self.node).is_some_and(|topic| topic.is_owned)
     }
 
@@ -319,7 +352,7 @@ impl Registry {
     }
 }
 
-fn with_access<T>(
+pub(crate) fn with_access<T>(
     node: &dyn Node,
     caller: &Caller,
     state: &State,

@@ -6,6 +6,7 @@ use dlog_schemas::{Checks, Format};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::own::{self, Owner};
 use super::request::Request;
 use super::route::{IdPart, Read, VersionPart};
 use crate::error::{Code, Error, Result};
@@ -17,8 +18,16 @@ use crate::settings::LEVEL;
 use crate::state::{Deleted, Which, id_in};
 use crate::subject::{self, Name};
 
+/// The most bytes of a list of schemas.
+const MAX_LIST_BYTES: usize = 256 << 20;
+
 /// Returns the body of the answer.
-pub(super) fn answer(access: &Access<'_>, request: &Request, read: &Read) -> Result<Vec<u8>> {
+pub(super) fn answer(
+    access: &Access<'_>,
+    request: &Request,
+    read: &Read,
+    owner: Owner,
+) -> Result<Vec<u8>> {
     let query = &request.query;
     let json = match read {
         Read::Id(number, part) => return by_id(access, request, *number, *part),
@@ -29,7 +38,7 @@ pub(super) fn answer(access: &Access<'_>, request: &Request, read: &Read) -> Res
         Read::Types => json!(Format::ALL.map(Format::name)),
         Read::Contexts => json!(query.page(access.state.contexts())?),
         Read::Subjects => subjects(access, request)?,
-        Read::Schemas => schemas(access, request)?,
+        Read::Schemas => return schemas(access, request),
         Read::Guid(guid) => by_guid(access, request, *guid)?,
         Read::Versions(subject) => versions(access, request, subject)?,
         Read::WithMetadata(subject) => with_metadata(access, request, subject)?,
@@ -37,6 +46,10 @@ pub(super) fn answer(access: &Access<'_>, request: &Request, read: &Read) -> Res
         Read::Compatibility(subject, which) => check(access, request, subject, *which)?,
         Read::Config(scope) => config(access, scope, query.flag("defaultToGlobal"))?,
         Read::Mode(scope) => mode(access, scope, query.flag("defaultToGlobal"))?,
+        Read::Overview => own::overview(access, query, owner)?,
+        Read::Topics(subject) => own::topics(access, subject)?,
+        Read::ForRecord(topic, part, name) => json!(own::for_record(access, topic, *part, *name)?),
+        Read::WithImports(subject, which) => json!(own::with_imports(access, subject, *which)?),
         Read::Export => {
             let after = query
                 .text("subject")
@@ -73,7 +86,7 @@ fn subjects(access: &Access<'_>, request: &Request) -> Result<Value> {
     Ok(json!(request.query.page(names.into_iter())?))
 }
 
-fn schemas(access: &Access<'_>, request: &Request) -> Result<Value> {
+fn schemas(access: &Access<'_>, request: &Request) -> Result<Vec<u8>> {
     let (state, query) = (access.state, &request.query);
     let (only_latest, deleted) = (query.flag("latestOnly"), query.deleted());
     let is_latest = |name: &VersionName| {
@@ -82,9 +95,18 @@ fn schemas(access: &Access<'_>, request: &Request) -> Result<Value> {
             .is_ok_and(|(it, _)| it == *name)
     };
     let versions = listed(access, request).filter(|(name, _)| !only_latest || is_latest(name));
-    let page = query.page(versions)?.into_iter();
-    page.map(|(name, version)| request.version_json(state, name, version))
-        .collect()
+    let mut list = vec![b'['];
+    for (name, version) in query.page(versions)? {
+        list.extend((list.len() > 1).then_some(b','));
+        list.extend(to_json(&request.version_json(state, name, version)?));
+        if list.len() > MAX_LIST_BYTES {
+            return Err(Code::BadRequest.error(format!(
+                "The list has more than {MAX_LIST_BYTES} bytes. Use the parameters offset and limit."
+            )));
+        }
+    }
+    list.push(b']');
+    Ok(list)
 }
 
 /// Returns the id of a request. The parameter `subject` names its context.
@@ -273,6 +295,9 @@ fn incompatibilities(
         None => compatibility::against_subject(state, subject, &new.content, &new.schema),
         // Build pipelines check the first schema of a subject too.
         Some(Which::Latest) if !state.has_subject(subject, Deleted::Hidden) => Ok(Vec::new()),
+        Some(Which::Number(number)) if !state.has_subject(subject, Deleted::Hidden) => {
+            Err(Error::no_version(number))
+        }
         Some(which) => {
             let (name, old) = state.find(subject, which, Deleted::Hidden)?;
             let level = compatibility::level(state, subject)?;

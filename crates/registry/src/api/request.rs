@@ -22,6 +22,16 @@ pub(super) struct Request {
 }
 
 impl Request {
+    /// Returns a request without parameters and body.
+    pub fn of(caller: Caller) -> Self {
+        Self {
+            caller,
+            query: Query::default(),
+            body: Vec::new(),
+            accepts_unknown_fields: true,
+        }
+    }
+
     /// Reads the body. `code` is the error for JSON of another form.
     pub fn body<T: DeserializeOwned>(&self, code: Code) -> Result<T> {
         let body = self

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use dlog_schemas::{Part, SchemaName};
 use percent_encoding::percent_decode_str;
 use uuid::Uuid;
 
@@ -34,6 +35,11 @@ pub(super) enum Read {
     Config(Name),
     Mode(Name),
     Export,
+    Overview,
+    Topics(Name),
+    /// The schema that a part of a topic's record names.
+    ForRecord(Name, Part, SchemaName),
+    WithImports(Name, Which),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +72,7 @@ pub(super) enum Write {
 }
 
 /// The parameters of a request. Unknown ones are ignored.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Query {
     /// The context of a path that begins with `/contexts/NAME`.
     pub context: Option<Name>,
@@ -140,9 +146,27 @@ fn get(parts: &[&str], query: &Query) -> Result<Option<Read>> {
         ["config", scope] => Read::Config(name(scope)),
         ["mode"] => Read::Mode(name("")),
         ["mode", scope] => Read::Mode(name(scope)),
-        ["dlog", "export"] => Read::Export,
+        ["dlog", rest @ ..] => return get_own(rest, query),
         _ => return Ok(None),
     }))
+}
+
+/// Reads the routes that Confluent's API lacks.
+fn get_own(parts: &[&str], query: &Query) -> Result<Option<Read>> {
+    Ok(match parts {
+        ["export"] => Some(Read::Export),
+        ["subjects"] => Some(Read::Overview),
+        ["subjects", subject, "topics"] => Some(Read::Topics(query.qualify(subject))),
+        ["subjects", subject, "versions", number] => {
+            Some(Read::WithImports(query.qualify(subject), which(number)?))
+        }
+        ["topics", topic, part, schema] => {
+            let part = Part::BOTH.into_iter().find(|it| it.name() == *part);
+            let named = part.zip(schema.parse().ok());
+            named.map(|(part, schema)| Read::ForRecord((*topic).into(), part, schema))
+        }
+        _ => None,
+    })
 }
 
 fn other(method: &str, parts: &[&str], query: &Query) -> Result<Option<Route>> {

@@ -12,8 +12,9 @@ use crate::subject::{self, Name};
 
 /// The settings that are stored besides the level, with the test of their type.
 #[allow(clippy::type_complexity)]
-const OTHERS: [(&str, fn(&Value) -> bool); 6] = [
+const OTHERS: [(&str, fn(&Value) -> bool); 7] = [
     ("normalize", Value::is_boolean),
+    ("validateNewSchemas", Value::is_boolean),
     ("compatibilityGroup", Value::is_string),
     ("defaultMetadata", Value::is_object),
     ("overrideMetadata", Value::is_object),

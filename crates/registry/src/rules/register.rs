@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::{check_writable, compatibility};
 use crate::content::{Content, or_default};
 use crate::error::{Code, Result};
-use crate::parse::{invalid, parse};
+use crate::parse::{imports, invalid, parse};
 use crate::record::{Change, Version, VersionName, to_json};
 use crate::rights::{self, Access, Action};
 use crate::settings::Mode;
@@ -62,9 +62,13 @@ impl Candidate {
     ) -> Result<Self> {
         let state = access.state;
         let mut content = with_checked_references(access, subject, given)?;
+        let config = state.effective_config(subject);
+        let checks = match config.get("validateNewSchemas") == Some(&false.into()) {
+            true => Checks::Lenient,
+            false => checks,
+        };
         let schema = parse(state, subject, &content, checks)?;
-        let is_normalized =
-            normalize || state.effective_config(subject).get("normalize") == Some(&true.into());
+        let is_normalized = normalize || config.get("normalize") == Some(&true.into());
         content.schema = if is_normalized {
             content
                 .references
@@ -185,6 +189,7 @@ pub(crate) fn register(
     if given.id > 0 {
         rights::require(access.caller, Operation::Alter, Resource::CLUSTER)?;
         check_mode(state, subject, Mode::Import)?;
+        parse(state, subject, &given.content, Checks::Lenient)?;
         return import(access, subject, given, false);
     }
     access.require(Action::Register, subject)?;
@@ -225,10 +230,11 @@ pub(super) fn import(
     let (state, id) = (access.state, given.id);
     check_extras(&given.content)?;
     let mut content = given.content.clone();
-    let schema = parse(state, subject, &content, Checks::Lenient)?;
+    // A text that only the old registry can parse keeps its id, too.
+    imports(state, subject, &content)?;
     // Only some clients read a Protobuf descriptor in place of a text.
     if content.schema_type == Format::Protobuf && !content.schema.contains([' ', ';']) {
-        content.schema = schema.text();
+        content.schema = parse(state, subject, &content, Checks::Lenient)?.text();
     }
     let is_same = |old: &Version| old.id == id && *old.content == content;
     let number = match given.version {

@@ -11,13 +11,17 @@ use serde_json::json;
 use super::register::{Submission, register};
 use super::*;
 use crate::content::{Content, Reference};
-use crate::node::{Caller, Rights};
+use crate::node::Caller;
 use crate::rights::Access;
 use crate::state::{Encoded, Which};
 
 struct AllRights;
 
-impl Rights for AllRights {
+impl dlog_security::Rights for AllRights {
+    fn may_on_any_topic(&self, _: Operation) -> bool {
+        true
+    }
+
     fn may(&self, _: Operation, _: Resource<'_>) -> bool {
         true
     }
@@ -51,7 +55,7 @@ impl Topic {
         let caller = Caller {
             principal: "User:test".to_owned(),
             host: Ipv4Addr::LOCALHOST.into(),
-            rights: Box::new(AllRights),
+            rights: std::sync::Arc::new(AllRights),
             read_only_by: None,
         };
         let state = self.state.clone();

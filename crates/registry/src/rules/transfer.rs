@@ -14,7 +14,7 @@ use crate::error::{Code, Error, Result};
 use crate::record::{Change, StoredVersion, VersionName};
 use crate::rights::{self, Access};
 use crate::settings::{Config, Mode};
-use crate::state::{State, target};
+use crate::state::{ID_GAP, State, target};
 use crate::subject::{self, DEFAULT_CONTEXT, Name};
 
 /// A page of an export ends with the version that passes this size.
@@ -91,8 +91,11 @@ pub fn in_import_order(entries: Vec<Value>) -> Vec<Value> {
     ordered
 }
 
-/// Returns an entry with the highest id of each context.
+/// Returns an entry with the highest id of each context. The list of another registry lacks the ids of removed versions, which
+/// records may still use. So its ids are followed by a gap.
 fn reservations(entries: &[Value]) -> Vec<Value> {
+    let is_export = entries.iter().any(|entry| entry.get("lastId").is_some());
+    let with_gap = |id: i64| id.saturating_add(if is_export { 0 } else { ID_GAP });
     let mut highest = BTreeMap::<&str, i64>::new();
     for entry in entries {
         let of_subject = subject::split(entry["subject"].as_str().unwrap_or_default()).0;
@@ -105,14 +108,15 @@ fn reservations(entries: &[Value]) -> Vec<Value> {
     }
     highest
         .into_iter()
-        .map(|(context, id)| json!({"context": context, "lastId": id}))
+        .map(|(context, id)| json!({"context": context, "lastId": with_gap(id).min(i32::MAX.into())}))
         .collect()
 }
 
 /// Decides the import of entries, all or none. It needs no mode. An entry that the registry has already changes nothing.
 pub(crate) fn import(access: &Access<'_>, entries: &[Value]) -> Result<Plan> {
     rights::require(access.caller, Operation::Alter, Resource::CLUSTER)?;
-    let (mut state, mut changes, mut new_entries) = (access.state.clone(), Vec::new(), 0);
+    let (mut state, mut changes) = (access.state.clone(), Vec::new());
+    let (mut new_entries, mut known) = (0, 0);
     for entry in entries {
         let new = import_entry(
             &Access {
@@ -130,14 +134,20 @@ pub(crate) fn import(access: &Access<'_>, entries: &[Value]) -> Result<Plan> {
                 .code
                 .error(format!("Cannot import {version}{scope}: {error}"))
         })?;
-        new_entries += usize::from(!new.is_empty());
+        if entry.get("lastId").is_none() {
+            *(if new.is_empty() {
+                &mut known
+            } else {
+                &mut new_entries
+            }) += 1;
+        }
         new.iter().for_each(|change| state.apply(change.clone()));
         changes.extend(new);
     }
     Ok(Plan {
         changes,
         summary: format!("imported {new_entries} versions and settings"),
-        answer: json!({"imported": new_entries, "known": entries.len() - new_entries}),
+        answer: json!({"imported": new_entries, "known": known}),
     })
 }
 

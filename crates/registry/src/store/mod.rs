@@ -8,6 +8,7 @@ use std::sync::Arc;
 use dlog_client::{Client, ClientError};
 use dlog_metadata::schemas_topic::{self, NAME};
 use kafka_protocol::ResponseError;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 pub(crate) use reader::Reader;
@@ -25,6 +26,8 @@ pub(crate) struct View {
     /// Whether the topic was owned when it was read.
     pub is_owned: bool,
     pub end: i64,
+    /// The state has each change that was acknowledged before this time.
+    pub read_at: Option<Instant>,
     pub state: State,
 }
 

@@ -1,13 +1,14 @@
 //! Reads `_schemas` up to its high watermark, whenever a request needs that.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dlog_client::{Client, ClientError, ConsumerConfig, FetchAt, Fetched, Position};
 use dlog_metadata::schemas_topic::NAME;
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{LazyClient, View, await_metadata, failed, topic};
 use crate::error::{Code, Error, Result};
@@ -34,13 +35,12 @@ pub(crate) struct Reader {
     /// The result of the last complete catch-up.
     published: RwLock<Arc<View>>,
     progress: Mutex<Progress>,
+    is_refreshing: AtomicBool,
 }
 
 struct Progress {
     client: LazyClient,
     view: View,
-    /// The start of the last complete catch-up.
-    caught_up_at: Option<Instant>,
     /// `view` misses no tombstone that was written before this time.
     complete_at: Instant,
 }
@@ -72,12 +72,12 @@ impl Reader {
             progress: Mutex::new(Progress {
                 client: LazyClient::new(node.clone()),
                 view: View::default(),
-                caught_up_at: None,
                 complete_at: Instant::now(),
             }),
             node,
             metrics,
             published: RwLock::default(),
+            is_refreshing: AtomicBool::new(false),
         }
     }
 
@@ -86,15 +86,49 @@ impl Reader {
         self.published.read().clone()
     }
 
+    /// As [`Reader::last`], but empty if the topic was replaced since.
+    pub fn last_valid(&self) -> Arc<View> {
+        let last = self.last();
+        match last.topic == topic(&*self.node).map(|topic| topic.id) {
+            true => last,
+            false => Arc::default(),
+        }
+    }
+
+    /// As [`Reader::catch_up`], but fails at the deadline. The reading continues in a task.
+    pub async fn catch_up_until(self: &Arc<Self>, deadline: Instant) -> Result<Arc<View>> {
+        if Instant::now() >= deadline {
+            return Err(still_reading());
+        }
+        let reader = self.clone();
+        let reading = tokio::spawn(async move { reader.catch_up().await });
+        let read = timeout_at(deadline, reading)
+            .await
+            .ok()
+            .and_then(Result::ok);
+        read.unwrap_or_else(|| Err(still_reading()))
+    }
+
+    /// Catches up in a task, unless such a task runs.
+    pub fn refresh(self: &Arc<Self>) {
+        if !self.is_refreshing.swap(true, Ordering::Relaxed) {
+            let reader = self.clone();
+            tokio::spawn(async move {
+                if reader.catch_up().await.is_err() {
+                    sleep(REQUEST_TIMEOUT).await;
+                }
+                reader.is_refreshing.store(false, Ordering::Relaxed);
+            });
+        }
+    }
+
     /// Returns a state with each change that was acknowledged before this call. Concurrent calls share their requests.
     pub async fn catch_up(&self) -> Result<Arc<View>> {
         let arrival = Instant::now();
-        let mut last_error = Code::Timeout.error(format!(
-            "This node is still reading the topic {NAME}. Try again."
-        ));
+        let mut last_error = still_reading();
         let attempts = async {
             let mut progress = self.progress.lock().await;
-            while progress.caught_up_at.is_none_or(|start| start <= arrival) {
+            while progress.view.read_at.is_none_or(|start| start <= arrival) {
                 match self.attempt(&mut progress).await {
                     Ok(()) => break,
                     Err(Setback::Final(error)) => return Err(error),
@@ -135,7 +169,7 @@ impl Reader {
                 Code::Store.error(format!("The topic {NAME} was replaced. Try again.")),
             ));
         }
-        (progress.caught_up_at, progress.complete_at) = (Some(start), start);
+        (progress.view.read_at, progress.complete_at) = (Some(start), start);
         progress.view.is_owned = found.is_some_and(|topic| topic.is_owned);
         let state = &progress.view.state;
         self.metrics.ids.set(state.id_count() as i64);
@@ -181,6 +215,12 @@ impl Progress {
         };
         self.complete_at = Instant::now();
     }
+}
+
+fn still_reading() -> Error {
+    Code::Timeout.error(format!(
+        "This node is still reading the topic {NAME}. Try again."
+    ))
 }
 
 async fn offset(client: &Client, position: Position) -> Result<i64, Setback> {

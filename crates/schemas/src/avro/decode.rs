@@ -19,23 +19,34 @@ use super::jackson;
 use super::logical::Logical;
 use super::path::{self, Step};
 use super::types::{Kind, Record, Type, TypeId, Types};
-use crate::DecodeError;
 use crate::json::Quoted;
-use crate::limits::{MAX_DEPTH, MAX_ITEMS, MAX_OUTPUT_BYTES};
+use crate::limits::{MAX_DEPTH, MAX_ITEMS};
+use crate::output::Output;
+use crate::{Budget, DecodeError};
 
-pub(super) fn record(types: &Types, root: TypeId, payload: &[u8]) -> Result<String, DecodeError> {
+pub(super) fn record(
+    types: &Types,
+    root: TypeId,
+    payload: &[u8],
+    budget: &mut Budget,
+) -> Result<String, DecodeError> {
+    Output::within(budget, |out| write(types, root, payload, out))
+}
+
+fn write(types: &Types, root: TypeId, payload: &[u8], out: &mut Output) -> Result<(), DecodeError> {
     let mut decoder = Decoder {
         types,
         rest: payload,
         items: 0,
-        out: Output(String::new()),
+        out,
     };
     if let Err(fault) = decoder.value(root, 0) {
         let path = path::join(types[root].simple_name(), &fault.steps);
-        return Err(DecodeError(format!("{path}: {}", fault.cause)));
+        let cause = fault.cause.unwrap_or_else(|| decoder.out.too_long());
+        return Err(DecodeError(format!("{path}: {cause}")));
     }
     match payload.len() - decoder.rest.len() {
-        end if end == payload.len() => Ok(decoder.out.0),
+        end if end == payload.len() => Ok(()),
         end => Err(DecodeError(format!(
             "the value ends after {end} of {} bytes",
             payload.len()
@@ -44,7 +55,8 @@ pub(super) fn record(types: &Types, root: TypeId, payload: &[u8]) -> Result<Stri
 }
 
 struct Fault<'a> {
-    cause: String,
+    /// `None` if the output is full.
+    cause: Option<String>,
     /// The path to the fault, with the innermost step first.
     steps: Vec<Step<'a>>,
 }
@@ -52,7 +64,7 @@ struct Fault<'a> {
 impl<'a> Fault<'a> {
     fn new(cause: impl Into<String>) -> Self {
         Self {
-            cause: cause.into(),
+            cause: Some(cause.into()),
             steps: Vec::new(),
         }
     }
@@ -66,19 +78,10 @@ impl<'a> Fault<'a> {
 /// Only [`Output`] causes this error.
 impl From<fmt::Error> for Fault<'_> {
     fn from(_: fmt::Error) -> Self {
-        Self::new(format!("the JSON has more than {MAX_OUTPUT_BYTES} bytes"))
-    }
-}
-
-/// A text that refuses to grow beyond [`MAX_OUTPUT_BYTES`].
-struct Output(String);
-
-impl Write for Output {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        if self.0.len() + text.len() > MAX_OUTPUT_BYTES {
-            return Err(fmt::Error);
+        Self {
+            cause: None,
+            steps: Vec::new(),
         }
-        self.0.write_str(text)
     }
 }
 
@@ -87,7 +90,7 @@ struct Decoder<'a> {
     rest: &'a [u8],
     /// The values that records, arrays and maps have announced.
     items: usize,
-    out: Output,
+    out: &'a mut Output,
 }
 
 impl<'a> Decoder<'a> {

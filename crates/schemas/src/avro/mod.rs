@@ -20,7 +20,7 @@ mod time;
 mod types;
 
 use crate::json::{Comments, Json};
-use crate::{Checks, DecodeError, Import, Incompatibility, TextError};
+use crate::{Budget, Checks, DecodeError, Import, Incompatibility, TextError};
 use print::Style;
 use types::{TypeId, Types};
 
@@ -54,8 +54,8 @@ impl Schema {
         compatibility::check(self, writer)
     }
 
-    pub fn decode(&self, payload: &[u8]) -> Result<String, DecodeError> {
-        decode::record(&self.types, self.root, payload)
+    pub fn decode(&self, payload: &[u8], budget: &mut Budget) -> Result<String, DecodeError> {
+        decode::record(&self.types, self.root, payload, budget)
     }
 
     pub fn encode(&self, json: &str) -> Result<Vec<u8>, TextError> {

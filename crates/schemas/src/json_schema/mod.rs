@@ -3,7 +3,6 @@
 //! [`compile`] turns a schema and its imports into one [`Graph`] that no longer depends on the draft. [`validate`] checks a
 //! value against a graph, and [`compatibility`] compares two graphs. Both count their steps in a [`Budget`].
 
-mod budget;
 mod compatibility;
 mod compile;
 mod graph;
@@ -12,9 +11,9 @@ mod pattern;
 mod validate;
 mod value;
 
-use budget::Budget;
 use graph::Graph;
 
+use crate::budget::Budget;
 use crate::json::Json;
 use crate::{Checks, DecodeError, Import, Incompatibility, TextError};
 
@@ -55,25 +54,27 @@ impl Schema {
         compatibility::incompatibilities(&self.graph, &writer.graph)
     }
 
-    pub fn decode(&self, payload: &[u8]) -> Result<String, DecodeError> {
+    pub fn decode(&self, payload: &[u8], budget: &mut Budget) -> Result<String, DecodeError> {
         let text = str::from_utf8(payload).map_err(|error| {
             let position = error.valid_up_to();
             DecodeError(format!("the record is not UTF-8 at byte {position}"))
         })?;
-        let record = self.read(crate::without_mark(text));
+        let record = self.read(crate::without_mark(text), budget);
         Ok(record.map_err(|e| DecodeError(e.to_string()))?.to_string())
     }
 
     pub fn encode(&self, json: &str) -> Result<Vec<u8>, TextError> {
-        Ok(self.read(json)?.to_string().into_bytes())
+        let record = self.read(json, &mut Budget::unlimited())?;
+        Ok(record.to_string().into_bytes())
     }
 
     /// Parses and validates a record.
-    fn read(&self, text: &str) -> Result<Json, TextError> {
+    fn read(&self, text: &str, budget: &mut Budget) -> Result<Json, TextError> {
         let record = value::parse_record(text)?;
         let units = text.len() + self.graph.len();
-        let mut budget = Budget::new(BASE_STEPS + STEPS_PER_UNIT * units);
-        validate::validate(&self.graph, &record, &mut budget)?;
+        budget.lend(BASE_STEPS + STEPS_PER_UNIT * units, |budget| {
+            validate::validate(&self.graph, &record, budget)
+        })?;
         Ok(record)
     }
 }

@@ -1,41 +1,50 @@
 //! Decodes a record to the JSON of proto3, with the field names of the schema.
 
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 
-use super::indexes;
 use super::pool::{Field, Kind, Label, Map, Message, MessageId, Pool};
 use super::scalar::{Scalar, Value, shortest_digits};
 use super::values::{Fields, Scanner, items, take};
 use super::well_known::{self, WellKnown};
-use super::wire::{Raw, Reader, too_deep};
+use super::wire::{Raw, too_deep};
 use crate::DecodeError;
 use crate::json::Quoted;
-use crate::limits::{MAX_DEPTH, MAX_OUTPUT_BYTES};
+use crate::limits::MAX_DEPTH;
+use crate::output::Output;
 
-pub(super) fn decode(pool: &Pool, payload: &[u8]) -> Result<String, DecodeError> {
-    let mut reader = Reader(payload);
-    let id = indexes::read(pool, &mut reader)
-        .map_err(|cause| DecodeError(format!("the message indexes are invalid: {cause}")))?;
+/// Whether the JSON has the fields that the schema lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unknown {
+    Skipped,
+    /// They have names such as `#5`. A record with no other field is refused.
+    Shown,
+}
+
+pub(super) fn decode(
+    pool: &Pool,
+    (id, bytes): (MessageId, &[u8]),
+    unknown: Unknown,
+    out: &mut Output,
+) -> Result<(), DecodeError> {
     let mut decoder = Decoder {
         pool,
-        scanner: Scanner::new(pool),
-        out: String::new(),
+        scanner: Scanner::new(pool, unknown == Unknown::Shown),
+        out,
         path: vec![&pool.messages[id].name],
         depth: 0,
     };
-    match decoder.message(id, &[Raw::Bytes(reader.0)]) {
-        Ok(()) => Ok(decoder.out),
-        Err(cause) => Err(DecodeError(format!("{}: {cause}", decoder.path.join(".")))),
-    }
+    let decoded = decoder.message(id, &[Raw::Bytes(bytes)]);
+    decoded.map_err(|cause| DecodeError(format!("{}: {cause}", decoder.path.join("."))))
 }
 
 struct Decoder<'a> {
     pool: &'a Pool,
     scanner: Scanner<'a>,
-    out: String,
+    out: &'a mut Output,
     /// The message and the fields that are being decoded. An error leaves them here.
     path: Vec<&'a str>,
     depth: usize,
@@ -43,14 +52,14 @@ struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     fn write(&mut self, text: impl Display) -> Result<(), String> {
-        write!(Bounded(&mut self.out), "{text}")
-            .map_err(|_| format!("the JSON has more than {MAX_OUTPUT_BYTES} bytes"))
+        write!(self.out, "{text}").map_err(|_| self.out.too_long())
     }
 
     /// Writes a comma, except before the first item of an object or array.
-    fn separate(&mut self) {
-        if !self.out.ends_with(['{', '[']) {
-            self.out.push(',');
+    fn separate(&mut self) -> Result<(), String> {
+        match self.out.text.ends_with(['{', '[']) {
+            true => Ok(()),
+            false => self.write(','),
         }
     }
 
@@ -81,16 +90,35 @@ impl<'a> Decoder<'a> {
             if decoder.well_known(message, &mut fields)? {
                 return Ok(());
             }
+            let unknown = decoder.scanner.take_unknown();
+            if decoder.depth == 1 && fields.is_empty() && !unknown.is_empty() {
+                return Err("the record has no field of this message".to_owned());
+            }
             decoder.write('{')?;
             decoder.members(fields)?;
+            decoder.unknown_members(unknown)?;
             decoder.write('}')
         })
+    }
+
+    fn unknown_members(&mut self, fields: BTreeMap<i32, Raw<'a>>) -> Result<(), String> {
+        for (number, value) in fields {
+            self.separate()?;
+            self.write(format_args!("\"#{number}\":"))?;
+            match value {
+                Raw::Bytes(_) | Raw::Group(_) => {
+                    self.scalar(Scalar::Bytes, Raw::Bytes(value.bytes()))?;
+                }
+                _ => self.write(value.bits())?,
+            }
+        }
+        Ok(())
     }
 
     fn members(&mut self, fields: Fields<'a>) -> Result<(), String> {
         for present in fields.into_values() {
             let field = present.field;
-            self.separate();
+            self.separate()?;
             if field.extendee.is_some() {
                 let name = self.pool.full_name(field.place, &field.name);
                 self.write(format_args!("\"[{name}]\":"))?;
@@ -117,7 +145,7 @@ impl<'a> Decoder<'a> {
             if index >= values.len() {
                 self.scanner.count_item()?;
             }
-            self.separate();
+            self.separate()?;
             self.value(field.kind, &[item?])?;
         }
         self.write(']')
@@ -126,7 +154,7 @@ impl<'a> Decoder<'a> {
     fn map(&mut self, map: Map<'_>, values: &[Raw<'a>]) -> Result<(), String> {
         self.write('{')?;
         for entry in self.scanner.entries(map, values)? {
-            self.separate();
+            self.separate()?;
             match map.key.kind.scalar().map(|scalar| scalar.read(entry.key)) {
                 Some(Value::Integer(integer)) => self.write(format_args!("\"{integer}\":"))?,
                 Some(Value::Bool(flag)) => self.write(format_args!("\"{flag}\":"))?,
@@ -228,17 +256,4 @@ impl<'a> Decoder<'a> {
 
 fn utf8(raw: Raw<'_>) -> Result<&str, String> {
     str::from_utf8(raw.bytes()).map_err(|_| "a string is not UTF-8".into())
-}
-
-/// A string that refuses to grow beyond [`MAX_OUTPUT_BYTES`].
-struct Bounded<'a>(&'a mut String);
-
-impl Write for Bounded<'_> {
-    fn write_str(&mut self, text: &str) -> std::fmt::Result {
-        if self.0.len() + text.len() > MAX_OUTPUT_BYTES {
-            return Err(std::fmt::Error);
-        }
-        self.0.push_str(text);
-        Ok(())
-    }
 }

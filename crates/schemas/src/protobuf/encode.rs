@@ -27,7 +27,7 @@ pub(super) fn encode(pool: &Pool, json: &str, name: Option<&str>) -> Result<Vec<
 }
 
 /// Finds a message of the main file by its name, with or without the package.
-fn find_message(pool: &Pool, name: Option<&str>) -> Result<MessageId, TextError> {
+pub(super) fn find_message(pool: &Pool, name: Option<&str>) -> Result<MessageId, TextError> {
     let main = &pool.files[MAIN_FILE];
     let Some(name) = name else {
         let first = main.nested.messages.first().copied();

@@ -9,10 +9,7 @@ use crate::limits::MAX_DEPTH;
 
 /// Reads the indexes, and returns their message.
 pub(super) fn read(pool: &Pool, reader: &mut Reader<'_>) -> Result<MessageId, String> {
-    let count = unzigzag(reader.varint()?);
-    if !(0..=MAX_DEPTH as i64).contains(&count) {
-        return Err(format!("their count {count} is not from 0 to {MAX_DEPTH}"));
-    }
+    let count = count(reader)?;
     let mut next_index = || match count {
         0 => Ok(0),
         _ => reader.varint().map(unzigzag),
@@ -22,6 +19,19 @@ pub(super) fn read(pool: &Pool, reader: &mut Reader<'_>) -> Result<MessageId, St
         id = message_at(pool, &pool.messages[id].nested.messages, next_index()?)?;
     }
     Ok(id)
+}
+
+/// Reads the indexes without a schema.
+pub(super) fn skip(reader: &mut Reader<'_>) -> Result<(), String> {
+    (0..count(reader)?).try_for_each(|_| reader.varint().map(drop))
+}
+
+fn count(reader: &mut Reader<'_>) -> Result<i64, String> {
+    let count = unzigzag(reader.varint()?);
+    match (0..=MAX_DEPTH as i64).contains(&count) {
+        true => Ok(count),
+        false => Err(format!("their count {count} is not from 0 to {MAX_DEPTH}")),
+    }
 }
 
 /// Returns the message at an index. Descriptors count the entries of maps, but Confluent's Java client sometimes does not. No record

@@ -31,7 +31,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::limits::MAX_IMPORT_BYTES;
-use crate::{Checks, DecodeError, Import, Incompatibility, TextError};
+use crate::output::Output;
+use crate::{Budget, Checks, DecodeError, Import, Incompatibility, TextError};
+use decode::Unknown;
+pub(crate) use pool::MessageId;
 use pool::{Enum, Field, File, MAIN_FILE, MAX_DEFINITIONS, Message, Options, Pool};
 use printer::Order;
 
@@ -71,13 +74,53 @@ impl Schema {
         compatibility::compare(&self.0, &writer.0)
     }
 
-    pub fn decode(&self, payload: &[u8]) -> Result<String, DecodeError> {
-        decode::decode(&self.0, payload)
+    pub fn decode(&self, payload: &[u8], budget: &mut Budget) -> Result<String, DecodeError> {
+        let message = self.split_indexes(payload)?;
+        Output::within(budget, |out| {
+            decode::decode(&self.0, message, Unknown::Skipped, out)
+        })
+    }
+
+    /// Decodes a message that another version of the schema may have written.
+    pub fn decode_message(
+        &self,
+        message: (MessageId, &[u8]),
+        budget: &mut Budget,
+    ) -> Result<String, DecodeError> {
+        Output::within(budget, |out| {
+            decode::decode(&self.0, message, Unknown::Shown, out)
+        })
+    }
+
+    /// Returns the message that the indexes before a record name, and the bytes after them.
+    pub fn split_indexes<'a>(
+        &self,
+        payload: &'a [u8],
+    ) -> Result<(MessageId, &'a [u8]), DecodeError> {
+        let mut reader = wire::Reader(payload);
+        let id = indexes::read(&self.0, &mut reader).map_err(invalid_indexes)?;
+        Ok((id, reader.0))
+    }
+
+    /// Returns the message with this name, or the first one.
+    pub fn find_message(&self, name: Option<&str>) -> Result<MessageId, TextError> {
+        encode::find_message(&self.0, name)
     }
 
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, TextError> {
         encode::encode(&self.0, json, message)
     }
+}
+
+/// Returns the bytes after the indexes of a record, whatever message they name.
+pub(crate) fn skip_indexes(payload: &[u8]) -> Result<&[u8], DecodeError> {
+    let mut reader = wire::Reader(payload);
+    indexes::skip(&mut reader).map_err(invalid_indexes)?;
+    Ok(reader.0)
+}
+
+fn invalid_indexes(cause: impl std::fmt::Display) -> DecodeError {
+    DecodeError(format!("the message indexes are invalid: {cause}"))
 }
 
 /// Reads a schema and each file that its imports reach, and links them. A reference takes the place of a built-in file.
@@ -88,18 +131,24 @@ fn load(text: &str, imports: &[Import<'_>], checks: Checks) -> Result<Pool, Text
     let mut pool = Pool::default();
     let mut seen = HashSet::new();
     let mut definitions = read_file(&mut pool, String::new(), text)?;
-    let mut next = 0;
+    let (mut next, mut unused) = (0, imports.iter().rev());
     while let Some(file) = pool.files.get(next) {
         let statements = file.imports.iter();
-        let wanted: Vec<_> = statements.map(|it| (it.name.clone(), it.place)).collect();
-        for (name, place) in wanted {
+        let mut wanted: Vec<_> = statements
+            .rev()
+            .map(|it| (it.name.clone(), it.place))
+            .collect();
+        while let Some((name, place)) = wanted.pop() {
             if !seen.insert(name.clone()) {
                 continue;
             }
             let text = references.get(name.as_str()).copied();
             match text.or_else(|| built_in::text(&name)) {
                 Some(text) => definitions += read_file(&mut pool, name, text)?,
-                None if checks == Checks::Lenient => {}
+                // Karapace accepts a reference whose name differs from that of its import.
+                None if checks == Checks::Lenient => {
+                    wanted.extend(unused.by_ref().map(|it| (it.name.to_owned(), place)));
+                }
                 None => {
                     let cause = format!("the import {name:?} is not among the references");
                     return Err(pool.error(place, cause));

@@ -134,7 +134,7 @@ impl<'a> Encoder<'a> {
         let mut decoder = Decoder {
             pool: self.pool,
             scope: self.scope,
-            scanner: Scanner::new(self.pool),
+            scanner: Scanner::new(self.pool, false),
             printed_bytes,
         };
         let mut settings = (decoder.decode_settings(message, &bytes))

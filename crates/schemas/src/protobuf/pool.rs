@@ -25,7 +25,7 @@ pub(super) const MAIN_FILE: FileId = 0;
 
 pub(super) type FileId = usize;
 pub(super) type PackageId = usize;
-pub(super) type MessageId = usize;
+pub(crate) type MessageId = usize;
 pub(super) type EnumId = usize;
 pub(super) type FieldId = usize;
 

@@ -31,11 +31,25 @@ pub(super) struct Entry<'a> {
 pub(super) struct Scanner<'a> {
     pool: &'a Pool,
     items: usize,
+    /// The last value of each unknown field of the last message, if the scanner keeps them.
+    unknown: Option<BTreeMap<i32, Raw<'a>>>,
 }
 
 impl<'a> Scanner<'a> {
-    pub fn new(pool: &'a Pool) -> Self {
-        Self { pool, items: 0 }
+    pub fn new(pool: &'a Pool, keeps_unknown: bool) -> Self {
+        Self {
+            pool,
+            items: 0,
+            unknown: keeps_unknown.then(BTreeMap::new),
+        }
+    }
+
+    /// Returns the unknown fields of the message that was read last.
+    pub fn take_unknown(&mut self) -> BTreeMap<i32, Raw<'a>> {
+        self.unknown
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
     }
 
     pub fn count_item(&mut self) -> Result<(), String> {
@@ -50,11 +64,15 @@ impl<'a> Scanner<'a> {
     pub fn fields(&mut self, message: &Message, parts: &[Raw<'a>]) -> Result<Fields<'a>, String> {
         let mut fields = Fields::new();
         let mut chosen_in_oneof = BTreeMap::new();
+        self.take_unknown();
         for part in parts {
             let mut reader = Reader(part.bytes());
             while let Some((number, value)) = reader.field()? {
                 self.count_item()?;
                 let Some(field) = self.pool.field_by_number(message, number) else {
+                    if let Some(unknown) = &mut self.unknown {
+                        unknown.insert(number, value);
+                    }
                     continue;
                 };
                 check_wire_type(field, value)?;

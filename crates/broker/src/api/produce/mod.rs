@@ -2,18 +2,21 @@
 //! acknowledged: with `acks=1` by this log, with `acks=all` by all in-sync replicas.
 //!
 //! Only the reply waits for the flush, not the next request. So all requests that a client has in flight are
-//! appended one after the other, in order, and share a flush. One exception: before the first batch of a
-//! transaction in a partition is appended, the coordinator is asked (see `transaction`).
+//! appended one after the other, in order, and share a flush. Two exceptions: before the first batch of a
+//! transaction in a partition is appended, the coordinator is asked (see `transaction`). Topics with `dlog.schema.check` ask the
+//! registry (see `schemas`).
 
 mod check;
 mod doubts;
 mod refusals;
 mod replica_timeout;
+mod schemas;
 mod transaction;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::{RecordError, TimestampType};
 use dlog_storage::{
@@ -41,15 +44,14 @@ use crate::error::storage_error_code;
 use crate::guard::Refused;
 use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
-use crate::partitions::{HostedTopic, Partition, TopicRef};
+use crate::partitions::{HostedTopic, Partition, TopicRef, TopicSettings};
 use check::{BatchRefusal, Checked};
 use dlog_protocol::{ProtocolError, RawRequest, encode_response};
 use doubts::Doubt;
 use refusals::Refusals;
 use replica_timeout::ReplicaTimeout;
+use schemas::Verdicts;
 use transaction::{Admission, Admitted};
-
-pub use transaction::is_transactional;
 
 /// Versions from this one on name topics by id.
 const TOPIC_IDS: i16 = 13;
@@ -77,11 +79,16 @@ struct Wait {
     acknowledged: Either<Acknowledged, CommittedAppend>,
 }
 
-/// Answers Produce for a request with batches of a transaction.
+/// Whether a request has batches of a transaction, or of a topic with checks of schemas.
+pub fn may_wait(ctx: &Context, request: &ProduceRequest) -> bool {
+    transaction::is_transactional(request) || schemas::has_checks(ctx, request)
+}
+
+/// Answers Produce for a request that [may wait](may_wait) before its appends.
 ///
 /// # Errors
 /// As [`handle`].
-pub async fn handle_transactional(
+pub async fn handle_waiting(
     ctx: &Context,
     raw: &RawRequest,
     request: ProduceRequest,
@@ -89,14 +96,15 @@ pub async fn handle_transactional(
     let rights = ctx.rights();
     let whole = refuse_all(&request).or_else(|| transaction::refuse_all(&rights, &request));
     let refusals = Refusals::of(ctx, rights, &request, whole);
-    let admission = match refusals.is_whole() {
+    let verdicts = schemas::check(ctx, &refusals, &request).await;
+    let admission = match refusals.is_whole() || !transaction::is_transactional(&request) {
         false => transaction::admit(ctx, &refusals, &request).await,
         true => Admission::default(),
     };
-    append(ctx, raw, request, &refusals, &admission)
+    append(ctx, raw, request, &refusals, (&admission, &verdicts))
 }
 
-/// Answers Produce for a request without batches of a transaction.
+/// Answers Produce for all other requests.
 ///
 /// # Errors
 /// [`ProtocolError`] when the answer cannot be encoded.
@@ -107,7 +115,13 @@ pub fn handle(
 ) -> Result<Outcome, ProtocolError> {
     let whole = refuse_all(&request);
     let refusals = Refusals::of(ctx, ctx.rights(), &request, whole);
-    append(ctx, raw, request, &refusals, &Admission::default())
+    append(
+        ctx,
+        raw,
+        request,
+        &refusals,
+        (&Admission::default(), &Verdicts::default()),
+    )
 }
 
 fn append(
@@ -115,7 +129,7 @@ fn append(
     raw: &RawRequest,
     request: ProduceRequest,
     refusals: &Refusals<'_>,
-    admission: &Admission,
+    (admission, verdicts): (&Admission, &Verdicts),
 ) -> Result<Outcome, ProtocolError> {
     let acks = request.acks;
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
@@ -132,6 +146,7 @@ fn append(
             now_ms,
             topic: at,
             admission,
+            verdicts,
             waits: &mut waits,
             doubts: &mut doubts,
             replica_timeout: &mut replica_timeout,
@@ -186,6 +201,21 @@ fn without_holding_up_others<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
         _ => work(),
+    }
+}
+
+/// Checks a batch against the rules of its topic.
+fn check_batch(
+    records: Option<Bytes>,
+    version: i16,
+    settings: &TopicSettings,
+    now_ms: i64,
+) -> Result<Checked, BatchRefusal> {
+    let may_take_long = check::may_take_long(records.as_ref(), settings, now_ms);
+    let checking = || check::check(records, version, settings, now_ms);
+    match may_take_long {
+        true => without_holding_up_others(checking),
+        false => checking(),
     }
 }
 
@@ -349,6 +379,7 @@ struct Appending<'a> {
     now_ms: i64,
     topic: usize,
     admission: &'a Admission,
+    verdicts: &'a Verdicts,
     waits: &'a mut Vec<Wait>,
     doubts: &'a mut Vec<Doubt>,
     replica_timeout: &'a mut ReplicaTimeout,
@@ -408,12 +439,9 @@ impl Appending<'_> {
             return Err(refusal.clone());
         }
         let settings = topic.settings.load();
-        let may_take_long = check::may_take_long(data.records.as_ref(), &settings, self.now_ms);
-        let checking = || check::check(data.records, self.ctx.version, &settings, self.now_ms);
-        let batch = if may_take_long {
-            without_holding_up_others(checking)
-        } else {
-            checking()
+        let batch = match settings.schema_checks.is_on() {
+            true => self.verdicts.of((self.topic, at)),
+            false => check_batch(data.records, self.ctx.version, &settings, self.now_ms),
         }?;
         let (bytes, records) = (batch.bytes.len(), batch.records);
         let wait = self.ctx.state.guard.admit(&self.ctx.state, bytes);

@@ -74,7 +74,7 @@ fn sender(records: Option<&Bytes>) -> Option<Sender> {
 }
 
 /// Whether a request has a batch that may be part of a transaction.
-pub fn is_transactional(request: &ProduceRequest) -> bool {
+pub(super) fn is_transactional(request: &ProduceRequest) -> bool {
     let partitions = request.topic_data.iter().flat_map(|t| &t.partition_data);
     request.transactional_id.is_some()
         || partitions

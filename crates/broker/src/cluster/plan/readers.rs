@@ -1,7 +1,7 @@
 //! Keeps features of newer releases away from nodes that would misread or ignore them.
 
-use dlog_metadata::configs::topic::asks_for_conditions;
-use dlog_metadata::record::{CONDITION_VERSION, RESTORE_VERSION, SECURITY_VERSION};
+use dlog_metadata::configs::topic::needed_version;
+use dlog_metadata::record::{RESTORE_VERSION, SECURITY_VERSION};
 use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataImage, TopicImage};
 use kafka_protocol::ResponseError;
@@ -31,18 +31,16 @@ pub(crate) fn check_readers(
 /// Checks that a broker which registers can read the metadata.
 ///
 /// # Errors
-/// When its release does not know users, ACLs and quotas, and there are some; the same for restores and conditional appends.
+/// When its release does not know users, ACLs and quotas, and there are some; the same for restores and newer settings of topics.
 pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), TopicError> {
     if reads < RESTORE_VERSION && image.restores().next().is_some() {
         let message = "the cluster restores topics from object storage, which this release cannot do: start the release of the other nodes";
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
-    if reads < CONDITION_VERSION
-        && let Some(topic) = image.topics().find(|topic| has_conditions(topic))
-    {
+    let ignored = |topic: &TopicImage| Some((topic.name.clone(), ignored_setting(topic, reads)?));
+    if let Some((topic, setting)) = image.topics().find_map(|topic| ignored(topic)) {
         let message = format!(
-            "the topic {} has dlog.append.condition, which this release would ignore: start the release of the other nodes",
-            topic.name
+            "the topic {topic} has {setting}, which this release would ignore: start the release of the other nodes"
         );
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
@@ -59,36 +57,43 @@ pub(super) fn check_topic_setting(
     name: &str,
     value: &str,
 ) -> Result<(), TopicError> {
-    match asks_for_conditions(name, value) {
-        true => check_readers(image, CONDITION_VERSION, "conditional appends"),
-        false => Ok(()),
+    match needed_version(name, value) {
+        Some(version) => check_readers(image, version, &format!("topics with {name}")),
+        None => Ok(()),
     }
 }
 
-fn has_conditions(topic: &TopicImage) -> bool {
+/// Returns a setting of a topic that a broker which `reads` this version would ignore.
+fn ignored_setting(topic: &TopicImage, reads: u32) -> Option<String> {
     let mut settings = topic.configs.iter();
-    settings.any(|(name, value)| asks_for_conditions(name, value))
+    let found = settings.find(|(name, value)| needed_version(name, value) > Some(reads));
+    found.map(|(name, _)| name.clone())
 }
 
 #[cfg(test)]
 mod tests {
-    use dlog_metadata::record::PartitionState;
+    use dlog_metadata::record::{CONDITION_VERSION, PartitionState, SCHEMA_CHECK_VERSION};
     use dlog_metadata::{ConfigResource, MetadataRecord};
 
     use super::*;
     use crate::tests::{apply, registered, topic_records};
 
     #[test]
-    fn conditions_and_older_nodes_exclude_each_other() {
-        const NAME: &str = "dlog.append.condition";
+    fn newer_settings_and_older_nodes_exclude_each_other() {
+        exclude_each_other("dlog.append.condition", "required", CONDITION_VERSION);
+        exclude_each_other("dlog.schema.check", "id", SCHEMA_CHECK_VERSION);
+        exclude_each_other("dlog.schema.check.key", "payload", SCHEMA_CHECK_VERSION);
+    }
+
+    fn exclude_each_other(name: &str, on: &str, version: u32) {
         let mut image = MetadataImage::default();
         let mut old = registered(1, None);
         if let MetadataRecord::BrokerRegistered { reads, .. } = &mut old {
-            *reads = CONDITION_VERSION - 1;
+            *reads = version - 1;
         }
         apply(&mut image, [old]);
-        assert_eq!(check_topic_setting(&image, NAME, "off"), Ok(()));
-        let error = check_topic_setting(&image, NAME, "optional").unwrap_err();
+        assert_eq!(check_topic_setting(&image, name, "off"), Ok(()));
+        let error = check_topic_setting(&image, name, on).unwrap_err();
         assert!(error.message.contains("newer release on node 1"), "{error}");
 
         apply(&mut image, [registered(1, None)]);
@@ -96,18 +101,15 @@ mod tests {
             &mut image,
             topic_records("t", vec![PartitionState::new(vec![1])]),
         );
-        for (value, may_return) in [("required", false), ("off", true)] {
-            assert_eq!(check_topic_setting(&image, NAME, value), Ok(()));
+        for (value, may_return) in [(on, false), ("off", true)] {
+            assert_eq!(check_topic_setting(&image, name, value), Ok(()));
             let changed = MetadataRecord::ConfigChanged {
                 resource: ConfigResource::Topic("t".to_owned()),
-                name: NAME.to_owned(),
+                name: name.to_owned(),
                 value: Some(value.to_owned()),
             };
             apply(&mut image, [changed]);
-            assert_eq!(
-                check_reader(&image, CONDITION_VERSION - 1).is_ok(),
-                may_return
-            );
+            assert_eq!(check_reader(&image, version - 1).is_ok(), may_return);
         }
     }
 }

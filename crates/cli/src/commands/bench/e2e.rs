@@ -150,7 +150,7 @@ pub(super) async fn run(remote: &RemoteArgs, load: LoadArgs) -> Result<Report> {
     let total_ms = u64::try_from(load.length().as_millis()).unwrap_or(u64::MAX);
     let (latencies, last) = watched(total_ms, || pace.elapsed_ms(), &records, work).await?;
     let records = records.load(Ordering::Relaxed);
-    let bytes = records * u64::from(load.record_bytes);
+    let bytes = records * load.value_bytes();
     let report =
         Report::new("e2e", load.topic, (records, bytes), last - counts_from).latencies(&latencies);
     Ok(report.missed(&pace, load.batch_records))

@@ -1,6 +1,8 @@
 //! The load of the measurements: options, records, batches and connections.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use crate::units::bytes_in;
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The last version of Produce that identifies topics by name.
 pub(super) const PRODUCE_VERSION: i16 = 12;
+const MAX_VALUE_BYTES: u64 = 64 << 20;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct LoadArgs {
@@ -29,6 +32,9 @@ pub(super) struct LoadArgs {
     /// Bytes of a value.
     #[arg(long, default_value_t = 1024, value_parser = bytes_in::<u32>(0..=64 << 20))]
     pub record_bytes: u32,
+    /// Each value is the content of this file, such as a record with a schema from dlog consume --format raw.
+    #[arg(long, value_name = "FILE", value_parser = read_value, conflicts_with = "record_bytes")]
+    pub value_file: Option<Bytes>,
     /// Records in a batch.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub batch_records: u32,
@@ -61,7 +67,22 @@ pub(super) struct LoadArgs {
     pub warmup: u64,
 }
 
+fn read_value(path: &str) -> Result<Bytes, String> {
+    let mut value = Vec::new();
+    let read =
+        File::open(path).and_then(|file| file.take(MAX_VALUE_BYTES + 1).read_to_end(&mut value));
+    match read.map_err(|error| error.to_string())? as u64 {
+        ..=MAX_VALUE_BYTES => Ok(value.into()),
+        _ => Err(format!("it has more than {MAX_VALUE_BYTES} bytes")),
+    }
+}
+
 impl LoadArgs {
+    pub(super) fn value_bytes(&self) -> u64 {
+        let of_file = self.value_file.as_ref().map(|value| value.len() as u64);
+        of_file.unwrap_or(self.record_bytes.into())
+    }
+
     pub(super) fn length(&self) -> Duration {
         Duration::from_secs(self.warmup + self.seconds)
     }
@@ -100,6 +121,9 @@ impl LoadArgs {
 
     /// Values that compress to about half, as text does.
     pub(super) fn values(&self) -> Vec<Vec<u8>> {
+        if let Some(value) = &self.value_file {
+            return vec![value.to_vec(); self.batch_records as usize];
+        }
         // Xorshift: the same values in every run.
         let mut state = 0x9e37_79b9_7f4a_7c15_u64;
         let mut letter = || {

@@ -95,7 +95,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: ProduceArgs) -> Result<R
     watched(total_ms, || pace.elapsed_ms(), &records, gathering).await?;
 
     let records = records.load(Ordering::Relaxed);
-    let counted = (records, records * u64::from(load.record_bytes));
+    let counted = (records, records * load.value_bytes());
     let measured = total.ended - counts_from;
     let mut report = Report::new("produce", load.topic.clone(), counted, measured);
     let request_records = width * f64::from(load.batch_records);

@@ -357,7 +357,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: TransactionsArgs) -> Res
     let total_ms = u64::try_from(load.length().as_millis()).unwrap_or(u64::MAX);
     watched(total_ms, || pace.elapsed_ms(), &records, gathering).await?;
     let records = records.load(Ordering::Relaxed);
-    let bytes = records * u64::from(load.record_bytes);
+    let bytes = records * load.value_bytes();
     let report = Report::new(
         "transactions",
         load.topic,

@@ -30,7 +30,7 @@ pub(super) async fn consume(
     let stop = connection::stop_signal();
     tokio::pin!(stop);
     let mut member = tokio::select! {
-        joined = join(arguments, group) => joined?,
+        joined = join(arguments, group, output) => joined?,
         () = &mut stop => return Ok(false),
     };
     let mut printed = Printed::default();
@@ -45,7 +45,7 @@ pub(super) async fn consume(
         match event {
             Ok(GroupEvent::Records(fetched)) => {
                 for (partition, fetched) in &fetched {
-                    let next = match output.print(partition, fetched, None) {
+                    let next = match output.print(partition, fetched, None).await {
                         Ok(next) => next,
                         Err(error) => {
                             skip_damaged(&mut member, &damaged_record(error)?);
@@ -100,7 +100,11 @@ fn skip_damaged(member: &mut GroupConsumer, error: &ClientError) {
     }
 }
 
-async fn join(arguments: &ConsumeArgs, group: &str) -> Result<GroupConsumer> {
+async fn join(
+    arguments: &ConsumeArgs,
+    group: &str,
+    output: &mut Output<'_>,
+) -> Result<GroupConsumer> {
     let subscription = match arguments.regex {
         true => Subscription::Pattern(arguments.pattern()?.as_str().to_owned()),
         false => Subscription::Topics(arguments.names().cloned().collect()),
@@ -112,6 +116,7 @@ async fn join(arguments: &ConsumeArgs, group: &str) -> Result<GroupConsumer> {
         ..ConsumerConfig::default()
     };
     let client: Client = super::reading::connect(arguments).await?;
+    output.connect(&client);
     if let Subscription::Topics(names) = &config.subscription {
         for name in names {
             let found = client.refresh(name, false).await;

@@ -4,9 +4,11 @@ use std::io::{self, Write};
 
 use anyhow::Result;
 use clap::ValueEnum;
+use dlog_schemas::Part;
 use dlog_storage::record::Record;
 use serde_json::{Map, Value};
 
+use super::decoding::Parts;
 use crate::commands::log::render;
 use crate::text::{escaped, visible_json, write_escaped};
 
@@ -105,24 +107,42 @@ impl Printer<'_> {
         record: &Record,
         out: &mut impl Write,
     ) -> Result<()> {
+        self.print_decoded(partition, record, &Parts::default(), out)
+    }
+
+    /// Prints a record whose key or value may be decoded.
+    pub(super) fn print_decoded(
+        &self,
+        partition: i32,
+        record: &Record,
+        decoded: &Parts,
+        out: &mut impl Write,
+    ) -> Result<()> {
+        let [key, value] = decoded
+            .each_ref()
+            .map(|part| part.as_ref().map(|it| it.json.as_bytes()));
+        let shown = (
+            key.or(record.key.as_deref()),
+            value.or(record.value.as_deref()),
+        );
         match self.format {
-            Format::Raw => out.write_all(record.value.as_deref().unwrap_or_default())?,
+            Format::Raw => out.write_all(shown.1.unwrap_or_default())?,
             Format::Hex => {
                 let hex = |bytes: Option<&[u8]>| bytes.map_or_else(|| "-".to_owned(), render::hex);
                 let (key, value) = (record.key.as_deref(), record.value.as_deref());
                 writeln!(out, "{} {}", hex(key), hex(value))?;
             }
-            Format::Text => self.text(partition, record, out)?,
+            Format::Text => self.text(partition, record, shown, out)?,
             Format::Json if self.is_terminal => {
-                let json = self.json(partition, record).to_string();
+                let json = self.json(partition, record, decoded);
                 writeln!(out, "{}", visible_json(&json))?;
             }
-            Format::Json => writeln!(out, "{}", self.json(partition, record))?,
+            Format::Json => writeln!(out, "{}", self.json(partition, record, decoded))?,
         }
         Ok(())
     }
 
-    fn json(&self, partition: i32, record: &Record) -> Value {
+    fn json(&self, partition: i32, record: &Record, decoded: &Parts) -> String {
         let mut object = Map::new();
         object.insert("topic".to_owned(), self.topic.into());
         object.insert("partition".to_owned(), partition.into());
@@ -131,7 +151,14 @@ impl Printer<'_> {
         render::put_bytes(&mut object, "key", record.key.as_deref());
         render::put_bytes(&mut object, "value", record.value.as_deref());
         object.insert("headers".to_owned(), render::headers_json(&record.headers));
-        Value::Object(object)
+        let mut line = Value::Object(object).to_string();
+        // The decoded JSON is joined as text, so that its numbers and the order of its fields stay.
+        for (part, decoded) in Part::BOTH.into_iter().zip(decoded) {
+            if let Some(decoded) = decoded {
+                line.insert_str(line.len() - 1, &decoded.json_fields(part));
+            }
+        }
+        line
     }
 
     fn field(&self, bytes: Option<&[u8]>, out: &mut impl Write) -> io::Result<()> {
@@ -142,14 +169,20 @@ impl Printer<'_> {
         }
     }
 
-    fn text(&self, partition: i32, record: &Record, out: &mut impl Write) -> Result<()> {
+    fn text(
+        &self,
+        partition: i32,
+        record: &Record,
+        (key, value): (Option<&[u8]>, Option<&[u8]>),
+        out: &mut impl Write,
+    ) -> Result<()> {
         // -1 for null, as in kcat.
         let bytes = |of: &Option<bytes::Bytes>| of.as_ref().map_or(-1, |bytes| bytes.len() as i64);
         for part in &self.template.0 {
             match part {
                 Placeholder::Text(text) => out.write_all(text)?,
-                Placeholder::Key => self.field(record.key.as_deref(), out)?,
-                Placeholder::Value => self.field(record.value.as_deref(), out)?,
+                Placeholder::Key => self.field(key, out)?,
+                Placeholder::Value => self.field(value, out)?,
                 Placeholder::KeyBytes => write!(out, "{}", bytes(&record.key))?,
                 Placeholder::ValueBytes => write!(out, "{}", bytes(&record.value))?,
                 Placeholder::Topic => out.write_all(self.topic.as_bytes())?,

@@ -28,6 +28,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Prints the records of all requested partitions.
 pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) -> Result<()> {
     let client = connect(arguments).await?;
+    output.connect(&client);
     let config = ConsumerConfig {
         committed_only: arguments.committed,
         ..ConsumerConfig::default()
@@ -84,7 +85,7 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
         for (partition, fetched) in &polled.fetched {
             let end = reading.ends.as_ref();
             let end = end.and_then(|ends| ends.get(partition).copied());
-            if let Err(error) = output.print(partition, fetched, end) {
+            if let Err(error) = output.print(partition, fetched, end).await {
                 reading.skip_damaged(partition, &damaged_record(error)?);
             }
         }

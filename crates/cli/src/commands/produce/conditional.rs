@@ -8,7 +8,7 @@ use dlog_metadata::configs::topic::asks_for_conditions;
 use kafka_protocol::ResponseError;
 use serde_json::json;
 
-use super::input::Parsed;
+use super::input::{Parsed, Parser};
 use super::source::Source;
 use super::{ProduceArgs, open, progress, report_delays};
 use crate::commands::connection::{CONFLICT, note, print_json};
@@ -19,13 +19,14 @@ const MAX_INPUT_BYTES: u64 = 64 << 20;
 pub(super) async fn produce(
     client: Client,
     arguments: &ProduceArgs,
+    parser: &Parser,
     config: ProducerConfig,
     expected: i64,
 ) -> Result<ExitCode> {
     ensure!(arguments.acks == -1, "--expect-offset needs --acks all");
     let topic = &arguments.topic;
     check_topic(&client, topic).await?;
-    let input = read_all(arguments).await?;
+    let input = read_all(arguments, parser).await?;
     let records = input
         .iter()
         .map(|parsed| arguments.outgoing(parsed, &parsed.headers));
@@ -69,12 +70,12 @@ async fn check_topic(client: &Client, topic: &str) -> Result<()> {
     Ok(())
 }
 
-async fn read_all(arguments: &ProduceArgs) -> Result<Vec<Parsed>> {
-    let (parser, headers) = (arguments.parser(), arguments.headers());
+async fn read_all(arguments: &ProduceArgs, parser: &Parser) -> Result<Vec<Parsed>> {
+    let headers = arguments.headers();
     let (mut records, mut bytes) = (Vec::new(), 0);
     for path in arguments.inputs() {
         let (input, name) = open(path).await?;
-        let mut source = Source::open(input, &parser, &name).await?;
+        let mut source = Source::open(input, parser, &name).await?;
         while let Some(mut record) = source.next().await? {
             bytes += source.take_progress() + size_of::<Parsed>() as u64;
             ensure!(

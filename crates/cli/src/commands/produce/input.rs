@@ -5,10 +5,14 @@ use std::fmt;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use clap::ValueEnum;
+use dlog_schemas::Part;
 use dlog_storage::record::Header;
 use serde::de::{Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
+
+use super::encoding::{Encoder, Encoders};
 
 /// Format of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -16,7 +20,8 @@ pub(super) enum Input {
     /// The value; key and value with --key-separator.
     Text,
     /// An object as `dlog consume --json` prints it: value or value_hex, and optionally key or key_hex, headers, timestamp_ms and
-    /// partition. Its topic and offset are ignored. A list of objects is read too.
+    /// partition. Its topic and offset are ignored. A list of objects is read too. With --schema, value or value_decoded is
+    /// the JSON itself.
     Json,
     /// Bytes as hexadecimal digits: the value, or key and value with a space between; - is null.
     Hex,
@@ -32,11 +37,15 @@ pub(super) const JSON_FORM: &str = r#"{"key":"k","value":"v"}"#;
     deny_unknown_fields,
     expecting = "an object such as {\"key\":\"k\",\"value\":\"v\"}"
 )]
-struct JsonRecord {
-    key: Option<String>,
+struct JsonRecord<T = String> {
+    key: Option<T>,
     key_hex: Option<String>,
-    value: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    key_decoded: Option<Box<RawValue>>,
+    value: Option<T>,
     value_hex: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    value_decoded: Option<Box<RawValue>>,
     #[serde(default, deserialize_with = "headers")]
     headers: Vec<JsonHeader>,
     #[serde(default, alias = "timestamp", deserialize_with = "time")]
@@ -46,6 +55,15 @@ struct JsonRecord {
     _topic: Option<IgnoredAny>,
     #[serde(default, rename = "offset")]
     _offset: Option<IgnoredAny>,
+    #[serde(default, rename = "key_schema_id")]
+    _key_schema_id: Option<IgnoredAny>,
+    #[serde(default, rename = "value_schema_id")]
+    _value_schema_id: Option<IgnoredAny>,
+}
+
+/// A decoded `null` is a value of its schema, not a tombstone.
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::deserialize(from).map(Some)
 }
 
 #[derive(Default, Deserialize)]
@@ -140,7 +158,7 @@ impl<'de> Deserialize<'de> for WrongField {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<WrongField, A::Error> {
                 let mut wrong = None;
                 while let Some((name, value)) = map.next_entry::<String, Value>()? {
-                    let alone = JsonRecord::deserialize(json!({ &*name: value }));
+                    let alone = <JsonRecord>::deserialize(json!({ &*name: value }));
                     if let (None, Err(error)) = (&wrong, alone) {
                         let unknown = format!("unknown field `{name}`");
                         let is_unknown = error.to_string().starts_with(&unknown);
@@ -176,22 +194,93 @@ pub(super) struct Parser {
     pub input: Input,
     pub key_separator: Option<String>,
     pub null_marker: Option<String>,
+    pub encoders: Encoders,
 }
 
 impl Parser {
     /// Parses a line without its line end. `None` for an empty line that does not count as a
     /// record.
     pub(super) fn parse(&self, line: &[u8]) -> Result<Option<Parsed>> {
+        let Encoders { key, value } = &self.encoders;
+        let has_schema = key.is_some() || value.is_some();
         match self.input {
-            Input::Text => self.text(line),
-            Input::Json if line.trim_ascii().is_empty() => Ok(None),
+            Input::Text | Input::Json
+                if (has_schema || self.input == Input::Json) && line.trim_ascii().is_empty() =>
+            {
+                Ok(None)
+            }
+            Input::Text if self.has_json_values() => {
+                // Such an error lets the reader look for a value with several lines.
+                serde_json::from_slice::<IgnoredAny>(line)?;
+                self.text(line)?.map(|it| self.encode(it)).transpose()
+            }
+            Input::Text => self.text(line)?.map(|it| self.encode(it)).transpose(),
+            Input::Json if has_schema => self.json_with_schemas(line).map(Some),
             Input::Json => from_json(line).map(Some),
             Input::Hex => hex(line).map(Some),
-            Input::Whole => Ok(Some(Parsed {
-                value: Some(line.to_vec()),
-                ..Parsed::default()
-            })),
+            Input::Whole => self
+                .encode(Parsed {
+                    value: Some(line.to_vec()),
+                    ..Parsed::default()
+                })
+                .map(Some),
         }
+    }
+
+    /// Whether the input is a sequence or a list of JSON values. If a value can be a list itself, each line is one.
+    pub(super) fn has_json_values(&self) -> bool {
+        let is_plain =
+            self.input == Input::Text && self.key_separator.is_none() && self.null_marker.is_none();
+        is_plain
+            && self
+                .encoders
+                .value
+                .as_ref()
+                .is_some_and(|it| !it.takes_lists)
+    }
+
+    fn encode(&self, record: Parsed) -> Result<Parsed> {
+        let encode = |encoder: &Option<Encoder>, text: Option<Vec<u8>>| match (encoder, text) {
+            (Some(encoder), Some(json)) => encoder.encode(&json).map(Some),
+            (_, text) => Ok(text),
+        };
+        Ok(Parsed {
+            key: encode(&self.encoders.key, record.key)?,
+            value: encode(&self.encoders.value, record.value)?,
+            ..record
+        })
+    }
+
+    fn json_with_schemas(&self, line: &[u8]) -> Result<Parsed> {
+        let record: JsonRecord<Box<RawValue>> = serde_json::from_slice(line)?;
+        let Encoders { key, value } = &self.encoders;
+        let mut headers = from_headers(record.headers)?;
+        // Such a header would win over the new prefix.
+        let replaced = [(Part::Key, key), (Part::Value, value)];
+        headers.retain(|it| {
+            !replaced
+                .iter()
+                .any(|(part, encoder)| encoder.is_some() && it.key == part.header())
+        });
+        Ok(Parsed {
+            key: encoded(
+                "key",
+                key.as_ref(),
+                record.key,
+                record.key_hex,
+                record.key_decoded,
+            )?,
+            value: encoded(
+                "value",
+                value.as_ref(),
+                record.value,
+                record.value_hex,
+                record.value_decoded,
+            )?,
+            headers,
+            timestamp_ms: record.timestamp_ms,
+            partition: record.partition,
+        })
     }
 
     fn text(&self, line: &[u8]) -> Result<Option<Parsed>> {
@@ -229,7 +318,27 @@ fn from_json(line: &[u8]) -> Result<Parsed> {
         },
         record => record?,
     };
-    let headers = record.headers.into_iter().map(|header| {
+    Ok(Parsed {
+        key: plain(
+            "key",
+            record.key,
+            record.key_hex,
+            record.key_decoded.is_some(),
+        )?,
+        value: plain(
+            "value",
+            record.value,
+            record.value_hex,
+            record.value_decoded.is_some(),
+        )?,
+        headers: from_headers(record.headers)?,
+        timestamp_ms: record.timestamp_ms,
+        partition: record.partition,
+    })
+}
+
+fn from_headers(headers: Vec<JsonHeader>) -> Result<Vec<Header>> {
+    let headers = headers.into_iter().map(|header| {
         let key = either("key", header.key, header.key_hex)?.context("a header has no key")?;
         let value = either("value", header.value, header.value_hex)?;
         Ok(Header {
@@ -237,13 +346,58 @@ fn from_json(line: &[u8]) -> Result<Parsed> {
             value: value.map(Bytes::from),
         })
     });
-    Ok(Parsed {
-        key: either("key", record.key, record.key_hex)?,
-        value: either("value", record.value, record.value_hex)?,
-        headers: headers.collect::<Result<_>>()?,
-        timestamp_ms: record.timestamp_ms,
-        partition: record.partition,
-    })
+    headers.collect()
+}
+
+/// A key or a value without a schema.
+fn plain(
+    name: &str,
+    text: Option<String>,
+    hex: Option<String>,
+    has_decoded: bool,
+) -> Result<Option<Vec<u8>>> {
+    let bytes = either(name, text, hex)?;
+    if bytes.is_none() && has_decoded {
+        let flag = if name == "key" {
+            "--key-schema"
+        } else {
+            "--schema"
+        };
+        bail!("it has only {name}_decoded, which needs {flag}");
+    }
+    Ok(bytes)
+}
+
+/// A key or a value that may have a schema. Its JSON may also be the content of a string.
+fn encoded(
+    name: &str,
+    encoder: Option<&Encoder>,
+    json: Option<Box<RawValue>>,
+    hex: Option<String>,
+    decoded: Option<Box<RawValue>>,
+) -> Result<Option<Vec<u8>>> {
+    let text = json
+        .as_ref()
+        .map(|json| serde_json::from_str::<String>(json.get()).ok());
+    match (encoder, decoded, json) {
+        (None, _, _) if text == Some(None) => bail!("{name} is not a string, and has no schema"),
+        (None, decoded, _) => plain(name, text.flatten(), hex, decoded.is_some()),
+        (Some(encoder), Some(decoded), _) => encoder.encode(decoded.get().as_bytes()).map(Some),
+        (Some(_), None, _) if hex.is_some() => {
+            bail!("a schema needs JSON in {name} or {name}_decoded, not {name}_hex")
+        }
+        (Some(_), None, None) => Ok(None),
+        (Some(encoder), None, Some(json)) => {
+            let content = text
+                .flatten()
+                .filter(|it| it.trim_start().starts_with(['{', '[']));
+            let of_content = content.map(|it| encoder.encode(it.as_bytes()));
+            match (of_content, encoder.encode(json.get().as_bytes())) {
+                (Some(Ok(bytes)), _) | (_, Ok(bytes)) => Ok(Some(bytes)),
+                (Some(Err(error)), _) | (None, Err(error)) => Err(error),
+            }
+        }
+    }
 }
 
 /// Text, or hexadecimal digits.
@@ -296,6 +450,7 @@ mod tests {
 
     fn parse(input: Input, separator: Option<&str>, line: &str) -> Result<Parsed> {
         let parser = Parser {
+            encoders: Encoders::default(),
             input,
             key_separator: separator.map(str::to_owned),
             null_marker: Some("NULL".to_owned()),

@@ -112,6 +112,7 @@ impl<'a> Source<'a> {
     pub(super) async fn next(&mut self) -> Result<Option<Parsed>> {
         match self.parser.input {
             Input::Whole => self.whole().await,
+            Input::Text if self.parser.has_json_values() => self.json().await,
             Input::Text | Input::Hex => self.line().await,
             Input::Json => self.json().await,
         }
@@ -358,10 +359,12 @@ fn is_about_syntax(error: &anyhow::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::produce::encoding::Encoders;
 
     /// Key and value of each record, and the error at the end, if any; `-` is null.
     async fn read(input: Input, separator: Option<&str>, bytes: &[u8]) -> (Vec<String>, String) {
         let parser = Parser {
+            encoders: Encoders::default(),
             input,
             key_separator: separator.map(str::to_owned),
             null_marker: None,
@@ -539,6 +542,7 @@ mod tests {
             b"",
         ] {
             let parser = Parser {
+                encoders: Encoders::default(),
                 input: Input::Whole,
                 key_separator: None,
                 null_marker: None,

@@ -7,7 +7,9 @@ use anyhow::{Result, anyhow, bail};
 use dlog_broker::observe::admin::{Question, Reply};
 use dlog_broker::observe::registry::RegistryRequest;
 use dlog_client::Client;
+use dlog_registry::{Bundle, Code, Found};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use crate::commands::cluster::ask;
@@ -34,6 +36,26 @@ impl Api {
         })
     }
 
+    /// Uses the connections of a client that exists.
+    pub fn of(client: Client) -> Self {
+        Self {
+            client,
+            prints_json: false,
+        }
+    }
+
+    /// Reads a schema with its imports. The inner error is final: the registry lacks the schema, or refuses the caller.
+    pub async fn schema(&self, target: &str) -> Result<Result<Found, dlog_registry::Error>> {
+        let (status, body) = self.exchange("GET", target, String::new()).await?;
+        let message = body["message"].as_str().unwrap_or_default();
+        match status {
+            200 => Ok(Bundle::deserialize(&body)?.parse()),
+            404 => Ok(Err(Code::NoSchema.error(message))),
+            ..500 => Ok(Err(Code::NotPermitted.error(message))),
+            _ => bail!("cannot read a schema: {message}"),
+        }
+    }
+
     pub async fn get(&self, target: &str) -> Result<Value> {
         self.call("GET", target, String::new()).await
     }
@@ -42,8 +64,7 @@ impl Api {
         self.call(method, target, body.to_string()).await
     }
 
-    /// Returns the body of a successful answer.
-    pub async fn call(&self, method: &str, target: &str, body: String) -> Result<Value> {
+    async fn exchange(&self, method: &str, target: &str, body: String) -> Result<(u16, Value)> {
         let (method, target) = (method.to_owned(), target.to_owned());
         let question = Question::Registry(RegistryRequest {
             method,
@@ -53,14 +74,19 @@ impl Api {
         let Reply::Registry(answer) = ask(&self.client, &question).await? else {
             bail!("the broker has answered another request");
         };
-        let body: Value = serde_json::from_str(&answer.body)?;
+        Ok((answer.status, serde_json::from_str(&answer.body)?))
+    }
+
+    /// Returns the body of a successful answer.
+    pub async fn call(&self, method: &str, target: &str, body: String) -> Result<Value> {
+        let (status, body) = self.exchange(method, target, body).await?;
         let message = || {
             body["message"]
                 .as_str()
                 .unwrap_or_default()
                 .replace("permanent=true", "--permanent")
         };
-        match answer.status {
+        match status {
             200 => Ok(body),
             404 => Err(NotFound(message()).into()),
             409 => Err(Incompatible(message()).into()),

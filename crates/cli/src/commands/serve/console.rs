@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker::access::{PortClients, PortLogins, PortRights, denied_requests};
+use dlog_broker::access::{PortClients, PortLogins, denied_requests};
 use dlog_broker::net::clients::connected;
 use dlog_broker::observe::admin::{KEY, Question, Reply};
 use dlog_broker::observe::lag::ask_leaders;
 use dlog_broker::{Broker, BrokerState, view};
 use dlog_client::{Client, ClientError};
-use dlog_console::{Admitted, Answer, ConsoleState, Node, NodeChange, NodeInfo, Rights};
+use dlog_console::{Admitted, Answer, ConsoleState, Node, NodeChange, NodeInfo};
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{MetadataImage, PartitionImage, TopicImage};
 use dlog_security::Secret;
-use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, LoginForm, Refusal};
 use dlog_security::session::Session;
 use dlog_view::Snapshot;
@@ -86,7 +85,7 @@ impl Node for ThisNode {
         Box::pin(async move {
             let caller = self.logins.admit_session(login, cookie).await?;
             Ok(Admitted {
-                rights: Box::new(CallerRights(self.logins.rights(caller.as_ref()))),
+                rights: Arc::new(self.logins.rights(caller.as_ref())),
                 config: self.clients.config(caller),
             })
         })
@@ -231,21 +230,5 @@ async fn ask(client: &Client, what: &str, question: &Question) -> Result<Reply, 
             message: Some(message),
         }),
         reply => Ok(reply),
-    }
-}
-
-struct CallerRights(PortRights);
-
-impl Rights for CallerRights {
-    fn may(&self, operation: Operation, on: Resource<'_>) -> bool {
-        self.0.may(operation, on)
-    }
-
-    fn check(&self, operation: Operation, on: Resource<'_>) -> bool {
-        self.0.check(operation, on)
-    }
-
-    fn may_on_any_topic(&self, operation: Operation) -> bool {
-        self.0.may_on_any_topic(operation)
     }
 }

@@ -8,10 +8,12 @@ use dlog_broker::observe::registry::{RegistryRequest, RegistryResponse, SchemaRe
 use dlog_broker::{Broker, BrokerState};
 use dlog_client::ClientConfig;
 use dlog_console::{Answer, Console, ConsolePort, ConsoleState, Limits};
+use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::topic::TopicValues;
-use dlog_metadata::{MetadataImage, schemas_topic};
-use dlog_registry::{Call, Caller, Node, Registry, Rights};
-use dlog_security::acl::{Operation, Resource};
+use dlog_metadata::schemas_topic::{self, SchemaChecks};
+use dlog_registry::{Call, Caller, Node, Registry};
+use dlog_storage::record::RecordSection;
+use tokio::time::Instant;
 
 use super::{another_address, http};
 use crate::config::PortAddress;
@@ -54,7 +56,7 @@ pub fn connect(console: &ConsoleState, broker: &Broker) {
         broker
             .clone()
             .registry
-            .set(Box::new(Commands { broker, registry })),
+            .set(Box::new(ForBroker { broker, registry })),
     );
 }
 
@@ -103,13 +105,13 @@ impl Node for ThisNode {
     }
 }
 
-/// Answers `dlog schema`, whose requests arrive on Kafka's port.
-struct Commands {
+/// Checks produced records, and answers the commands, whose requests arrive on Kafka's port.
+struct ForBroker {
     broker: Arc<BrokerState>,
     registry: Arc<Registry>,
 }
 
-impl SchemaRegistry for Commands {
+impl SchemaRegistry for ForBroker {
     fn answer(
         &self,
         request: RegistryRequest,
@@ -124,7 +126,7 @@ impl SchemaRegistry for Commands {
         let caller = Caller {
             principal: caller.principal().to_string(),
             host: caller.host(),
-            rights: Box::new(CallerRights(PortRights::new(&self.broker, Some(caller)))),
+            rights: Arc::new(PortRights::new(&self.broker, Some(caller))),
             read_only_by: None,
         };
         Box::pin(async move {
@@ -135,16 +137,17 @@ impl SchemaRegistry for Commands {
             }
         })
     }
-}
 
-struct CallerRights(PortRights);
-
-impl Rights for CallerRights {
-    fn may(&self, operation: Operation, on: Resource<'_>) -> bool {
-        self.0.may(operation, on)
-    }
-
-    fn check(&self, operation: Operation, on: Resource<'_>) -> bool {
-        self.0.check(operation, on)
+    fn check<'a>(
+        &'a self,
+        topic: &'a str,
+        checks: SchemaChecks,
+        records: RecordSection,
+        deadline: Instant,
+    ) -> Answer<'a, Result<Vec<(i32, String)>, String>> {
+        Box::pin(async move {
+            let checking = self.registry.check(topic, checks, records, deadline);
+            checking.await.map_err(|error| error.message)
+        })
     }
 }

@@ -6,17 +6,19 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use dlog_client::{ConsumerConfig, FetchAt, FetchResult};
+use dlog_schemas::Budget;
 use dlog_storage::record::{Batch, RecordError, RecordRef};
 use kafka_protocol::ResponseError;
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use super::decoding::{Decoder, Decoding, Lazy, PastedSchemas, bytes_of};
 use super::reading::is;
 use super::shown::json_line;
 use super::{MAX_BATCH_BYTES, Place, learn_leaders, unpacking};
 use crate::api::caller::Caller;
 use crate::api::error::{ApiError, Result};
-use crate::api::wire::{InPath, Params};
+use crate::api::wire::{Body, InPath, Params};
 
 /// Time limit of the leader.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,6 +42,13 @@ pub(in crate::api) enum Part {
     Record,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(in crate::api) struct DecodedDownload {
+    schemas: Option<PastedSchemas>,
+}
+
 /// The content of a download. It keeps its place until the last byte has left.
 struct File {
     content: Vec<u8>,
@@ -58,31 +67,54 @@ impl AsRef<[u8]> for File {
     responses((status = 200, content_type = "application/octet-stream"))))]
 pub(in crate::api) async fn download(
     caller: Caller,
-    InPath((name, partition, offset)): InPath<(String, i32, i64)>,
+    InPath(at): InPath<(String, i32, i64)>,
     Params(query): Params<DownloadQuery>,
+) -> Result<Response> {
+    send(&caller, at, query.part.unwrap_or_default(), None).await
+}
+
+/// Downloads a key or a value as JSON, or a record as a line of `dlog consume --json --decode`.
+#[cfg_attr(test, utoipa::path(post, path = "/topics/{topic}/records/{partition}/{offset}/decoded",
+    params(("topic" = String, Path), ("partition" = i32, Path), ("offset" = i64, Path), DownloadQuery),
+    request_body = DecodedDownload, responses((status = 200, content_type = "application/octet-stream"))))]
+pub(in crate::api) async fn decoded(
+    caller: Caller,
+    InPath(at): InPath<(String, i32, i64)>,
+    Params(query): Params<DownloadQuery>,
+    Body(body): Body<DecodedDownload>,
+) -> Result<Response> {
+    let schemas = body.schemas.unwrap_or_default();
+    send(&caller, at, query.part.unwrap_or_default(), Some(schemas)).await
+}
+
+/// Without `schemas`, nothing is decoded.
+async fn send(
+    caller: &Caller,
+    (name, partition, offset): (String, i32, i64),
+    part: Part,
+    schemas: Option<PastedSchemas>,
 ) -> Result<Response> {
     let limits = &caller.api.reading;
     let place = limits.enter(&limits.downloads).await?;
     let began = Instant::now();
-    let batch = fetch_batch(&caller, &name, partition, offset).await?;
+    let batch = fetch_batch(caller, &name, partition, offset).await?;
     limits.count(batch.bytes().len(), began);
-    let part = query.part.unwrap_or_default();
+    let ending = match (part, schemas.is_some()) {
+        (Part::Key, false) => "key",
+        (Part::Key, true) => "key.json",
+        (Part::Value, false) => "value",
+        (Part::Value, true) => "value.json",
+        (Part::Record, _) => "json",
+    };
     // The name of a topic that exists has only letters, digits, and `._-`.
-    let file_name = match part {
-        Part::Key => format!("{name}-{partition}-{offset}.key"),
-        Part::Value => format!("{name}-{partition}-{offset}.value"),
-        Part::Record => format!("{name}-{partition}-{offset}.json"),
+    let file_name = format!("{name}-{partition}-{offset}.{ending}");
+    let decoder = match schemas {
+        Some(schemas) => Some(Decoder::new(caller, &name, schemas, &place).await?),
+        None => None,
     };
-    let read = move |record: &RecordRef<'_>| match part {
-        Part::Key => Ok(record.key.map(<[u8]>::to_vec)),
-        Part::Value => Ok(record.value.map(<[u8]>::to_vec)),
-        Part::Record => json_line(&name, partition, record).map(Some),
-    };
+    let read = move |record: &RecordRef<'_>| content((&name, partition), record, part, decoder);
     let content = unpacking(&place, move || with_record(&batch, offset, read)).await?;
     let content = content.map_err(ApiError::invalid)?.ok_or_else(missing)??;
-    let content = content.ok_or_else(|| {
-        ApiError::not_found("this part of the record is null", "Use part=record.")
-    })?;
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (
@@ -98,6 +130,43 @@ pub(in crate::api) async fn download(
         }),
     )
         .into_response())
+}
+
+fn content(
+    (topic, partition): (&str, i32),
+    record: &RecordRef<'_>,
+    part: Part,
+    decoder: Option<Decoder>,
+) -> Result<Vec<u8>> {
+    let (decodes, mut decoder) = (decoder.is_some(), decoder.unwrap_or_default());
+    let mut budget = Budget::unlimited();
+    let part = match part {
+        Part::Key => dlog_schemas::Part::Key,
+        Part::Value => dlog_schemas::Part::Value,
+        Part::Record => {
+            let line = json_line(
+                topic,
+                partition,
+                &mut Lazy::new(record, &mut decoder, &mut budget),
+            );
+            return decoder.check_available().and(line);
+        }
+    };
+    let null = || ApiError::not_found("this part of the record is null", "Use part=record.");
+    let bytes = bytes_of(part, record).ok_or_else(null)?;
+    let reason = match decoder.decode(part, record, &mut budget) {
+        _ if !decodes => return Ok(bytes.to_vec()),
+        Decoding::Registered(decoded) | Decoding::Pasted(decoded) => {
+            return Ok(decoded.json.into());
+        }
+        Decoding::Failed(reason) => reason,
+        Decoding::Plain => "it names no schema".to_owned(),
+    };
+    decoder.check_available()?;
+    Err(ApiError::invalid(format!(
+        "the {} cannot be decoded: {reason}",
+        part.name()
+    )))
 }
 
 fn missing() -> ApiError {

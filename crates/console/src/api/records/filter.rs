@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use dlog_storage::record::RecordRef;
+use dlog_schemas::Part;
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer as _};
 use serde_json::value::RawValue;
 
+use super::decoding::{Lazy, bytes_of};
 use super::text;
 use crate::api::error::{ApiError, Result};
 use crate::api::wire::{check_count, check_name};
@@ -18,7 +19,7 @@ const MAX_FILTERS: usize = 16;
 /// Limit of the names in the paths of all JSON fields. Each name takes one pass over a value.
 const MAX_PATH_NAMES: usize = 16;
 
-/// A condition on a record.
+/// A condition on a record. A key or a value matches by its bytes, or by its decoded JSON.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -124,13 +125,19 @@ impl Matcher {
         found.map(|it| &it.bytes[..])
     }
 
-    pub(super) fn matches(&self, record: &RecordRef<'_>) -> bool {
+    /// Whether the result depends on decoded keys or values.
+    pub(super) fn decodes(&self) -> bool {
+        self.conditions.iter().any(Condition::decodes)
+    }
+
+    pub(super) fn matches(&self, lazy: &mut Lazy<'_>) -> bool {
+        let record = lazy.record;
         self.from_ms
             .is_none_or(|from_ms| record.timestamp_ms >= from_ms)
             && self
                 .until_ms
                 .is_none_or(|until_ms| record.timestamp_ms < until_ms)
-            && self.conditions.iter().all(|it| it.matches(record))
+            && self.conditions.iter().all(|it| it.matches(lazy))
     }
 }
 
@@ -147,19 +154,40 @@ impl Condition {
         Ok(Self { filter, bytes })
     }
 
-    fn matches(&self, record: &RecordRef<'_>) -> bool {
-        let name = self.filter.name.as_deref().unwrap_or_default();
+    fn decodes(&self) -> bool {
         match self.filter.field {
-            Field::Key => self.passes(record.key),
-            Field::Value => self.passes(record.value),
+            Field::Key | Field::Value => !self.filter.is_hex && self.filter.test != Test::Null,
+            Field::Header => false,
+            Field::Json => true,
+        }
+    }
+
+    fn matches(&self, lazy: &mut Lazy<'_>) -> bool {
+        let (name, record) = (self.filter.name.as_deref().unwrap_or_default(), lazy.record);
+        match self.filter.field {
+            Field::Key => self.passes_part(Part::Key, lazy),
+            Field::Value => self.passes_part(Part::Value, lazy),
             Field::Header => record
                 .headers()
                 .any(|(key, value)| key == name.as_bytes() && self.passes(value)),
             Field::Json => {
-                let field = record.value.and_then(|value| json_field(value, name));
-                field.is_some_and(|field| self.passes_json(field))
+                let decoded = lazy.part(Part::Value).decoded();
+                let value = decoded.map(|it| it.json.as_bytes()).or(record.value);
+                let field = value.and_then(|value| json_field(value, name));
+                field.is_some_and(|field| self.passes_json(field.get()))
             }
         }
+    }
+
+    fn passes_part(&self, part: Part, lazy: &mut Lazy<'_>) -> bool {
+        if self.passes(bytes_of(part, lazy.record)) {
+            return true;
+        }
+        let decoded = self.decodes().then(|| lazy.part(part).decoded()).flatten();
+        decoded.is_some_and(|it| {
+            self.passes(Some(it.json.as_bytes()))
+                || it.json.starts_with('"') && self.passes_json(&it.json)
+        })
     }
 
     fn passes(&self, bytes: Option<&[u8]>) -> bool {
@@ -176,8 +204,7 @@ impl Condition {
     }
 
     /// A string is compared without its quotes and escapes. All other values are compared as they are written.
-    fn passes_json(&self, field: &RawValue) -> bool {
-        let written = field.get();
+    fn passes_json(&self, written: &str) -> bool {
         if self.filter.test == Test::Null {
             return written == "null";
         }
@@ -250,7 +277,7 @@ mod tests {
                 ignores_case: false,
             };
             let filter = Condition::new(filter).unwrap();
-            json_field(value, name).is_some_and(|field| filter.passes_json(field))
+            json_field(value, name).is_some_and(|field| filter.passes_json(field.get()))
         };
         assert!(passes(value, "id", Test::Is, "9007199254740993"));
         assert!(!passes(value, "id", Test::Is, "9007199254740992"));

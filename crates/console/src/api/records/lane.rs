@@ -3,17 +3,22 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use dlog_client::{FetchAt, Fetched};
+use dlog_schemas::Budget;
 use dlog_storage::record::{Batch, Fault, RecordError, RecordRef};
 use serde::{Deserialize, Serialize};
 
 use super::MAX_BATCH_BYTES;
 use super::cursor::Range;
+use super::decoding::{Decoder, Lazy};
 use super::filter::Matcher;
 use super::shown::{Record, Uncommitted};
 use crate::api::wire::Long;
 
 /// Size limit of the fetch of a partition. A single batch may be larger.
 pub(super) const MAX_FETCH_BYTES: usize = 4 << 20;
+
+/// Writing a byte of JSON takes about as long as searching this many bytes.
+const DECODING_COST: usize = 2;
 
 /// The window of a fetch backwards grows at most by this factor at a time.
 const MAX_GROWTH: i64 = 8;
@@ -49,7 +54,7 @@ pub(super) struct Gap {
 pub(super) enum GapReason {
     /// The records were deleted during the query.
     Deleted,
-    /// A batch has more than 32 MiB after unpacking.
+    /// A batch has more than 32 MiB after unpacking, or its decoded records exceed their limit.
     TooLarge,
     /// A batch cannot be decoded.
     Unreadable,
@@ -123,6 +128,7 @@ impl Piece {
 /// The state that the lanes of one round share while they take their pieces.
 pub(super) struct Round<'a> {
     pub(super) matcher: &'a Matcher,
+    pub(super) decoder: &'a mut Decoder,
     /// Limit of the matches of a lane.
     pub(super) max_matches: usize,
     /// Bytes that may still be unpacked. The batch that exceeds them is the last.
@@ -330,10 +336,28 @@ impl Lane {
             return true;
         }
         let scanned = batch.section(MAX_BATCH_BYTES).and_then(|section| {
-            let work = section.bytes().len() * round.matcher.passes();
-            round.room_bytes = round.room_bytes.saturating_sub(work);
+            let bytes = section.bytes().len();
+            let mut budgets = [(); 2].map(|()| Budget::for_batch(bytes));
             let uncommitted = piece.uncommitted.get(&header.base_offset).copied();
-            self.keep(section.refs(), uncommitted, round)
+            let kept = self.keep(section.refs(), uncommitted, round, &mut budgets);
+            let work = (bytes + budgets[0].spent() * DECODING_COST) * round.matcher.passes()
+                + budgets[1].spent();
+            round.room_bytes = round.room_bytes.saturating_sub(work);
+            if budgets[0].has_run_out() {
+                round.gaps.push(Gap {
+                    message: Some(
+                        "its decoded records are too large, so only their bytes were searched"
+                            .to_owned(),
+                    ),
+                    ..Gap::of(
+                        self.range.partition,
+                        GapReason::TooLarge,
+                        header.base_offset,
+                        header.next_offset(),
+                    )
+                });
+            }
+            kept
         });
         scanned.unwrap_or_else(|error| {
             let reason = match error.fault() {
@@ -359,7 +383,8 @@ impl Lane {
         &mut self,
         records: impl Iterator<Item = Result<RecordRef<'a>, RecordError>>,
         uncommitted: Option<Uncommitted>,
-        round: &Round<'_>,
+        round: &mut Round<'_>,
+        [for_matching, for_showing]: &mut [Budget; 2],
     ) -> Result<bool, RecordError> {
         let (room, is_backward) = (
             round.max_matches - self.matches.len(),
@@ -374,7 +399,10 @@ impl Lane {
             if reached_ms.is_none() || !is_backward {
                 reached_ms = Some(record.timestamp_ms);
             }
-            if !round.matcher.matches(&record) {
+            if !round
+                .matcher
+                .matches(&mut Lazy::new(&record, round.decoder, for_matching))
+            {
                 continue;
             }
             if kept.len() == room {
@@ -398,10 +426,10 @@ impl Lane {
             }
         }
         let partition = self.range.partition;
-        self.matches.extend(
-            kept.iter()
-                .map(|record| Record::new(partition, record, uncommitted)),
-        );
+        self.matches.extend(kept.iter().map(|record| {
+            let mut lazy = Lazy::new(record, round.decoder, for_showing);
+            Record::new(partition, &mut lazy, uncommitted)
+        }));
         Ok(is_all)
     }
 }

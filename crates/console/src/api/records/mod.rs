@@ -4,12 +4,15 @@
 //!   `cursor` carries the state to the next request. `filter` and `shown` match and preview records. `likely` has the
 //!   partitions that a search for a key reads first. `text` finds text in bytes.
 //! * `download`: one whole record. `produce`: new records.
+//! * `decoding` and `encoding`: keys and values with schemas.
 //!
 //! Invariants: the server keeps no state between requests. A cursor covers only delivered records and records that did not match, so
 //! each record is delivered once. Records are unpacked on blocking threads.
 
 mod cursor;
+mod decoding;
 pub(super) mod download;
+mod encoding;
 mod filter;
 mod lane;
 mod likely;

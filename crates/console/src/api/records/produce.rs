@@ -5,11 +5,13 @@ use std::time::Duration;
 use axum::Json;
 use bytes::Bytes;
 use dlog_client::{Client, ClientError, Outgoing, Producer, ProducerConfig};
+use dlog_schemas::Part;
 use dlog_storage::record::Header;
 use serde::{Deserialize, Serialize};
 
+use super::encoding::{ChosenSchema, Encoder};
 use super::text::from_hex;
-use crate::api::caller::Changer;
+use crate::api::caller::{Caller, Changer};
 use crate::api::error::{ApiError, Result};
 use crate::api::now_ms;
 use crate::api::wire::{Body, InPath, Long, check_count, check_name};
@@ -38,8 +40,10 @@ pub(in crate::api) struct NewRecords {
 struct NewRecord {
     key: Option<String>,
     key_hex: Option<String>,
+    key_schema: Option<ChosenSchema>,
     value: Option<String>,
     value_hex: Option<String>,
+    value_schema: Option<ChosenSchema>,
     #[serde(default)]
     headers: Vec<NewHeader>,
     /// Without it the key decides, as with Java's client.
@@ -71,7 +75,7 @@ struct ProducedBatch {
     records: usize,
 }
 
-struct Decoded {
+struct Ready {
     key: Option<Bytes>,
     value: Option<Bytes>,
     headers: Vec<Header>,
@@ -88,14 +92,10 @@ pub(in crate::api) async fn produce(
 ) -> Result<Json<Produced>> {
     check_name("the name", &name)?;
     check_count("records", new.records.len(), MAX_RECORDS)?;
-    let records = new
-        .records
-        .into_iter()
-        .map(decode)
-        .collect::<Result<Vec<_>>>()?;
+    let records = to_bytes(&caller, new.records).await?;
     check_count(
         "bytes of records",
-        records.iter().map(Decoded::bytes).sum(),
+        records.iter().map(Ready::bytes).sum(),
         MAX_BYTES,
     )?;
     if records.is_empty() {
@@ -115,7 +115,7 @@ pub(in crate::api) async fn produce(
 async fn send(
     client: Client,
     topic: &str,
-    records: &[Decoded],
+    records: &[Ready],
 ) -> dlog_client::Result<Vec<dlog_client::Delivered>> {
     let config = ProducerConfig {
         delivery_timeout: DELIVERY_TIMEOUT,
@@ -152,7 +152,7 @@ async fn send(
     }
 }
 
-impl Decoded {
+impl Ready {
     fn bytes(&self) -> usize {
         let headers = self
             .headers
@@ -163,17 +163,54 @@ impl Decoded {
     }
 }
 
-fn decode(record: NewRecord) -> Result<Decoded> {
+async fn to_bytes(caller: &Caller, records: Vec<NewRecord>) -> Result<Vec<Ready>> {
+    let mut encoder = Encoder::default();
+    for record in &records {
+        for chosen in [&record.key_schema, &record.value_schema]
+            .into_iter()
+            .flatten()
+        {
+            encoder.load(caller, chosen).await?;
+        }
+    }
+    let encoding = move || {
+        records
+            .into_iter()
+            .map(|record| ready(record, &encoder))
+            .collect()
+    };
+    let encoded = tokio::task::spawn_blocking(encoding).await;
+    encoded
+        .map_err(|error| ApiError::unavailable(format!("the records were not encoded: {error}")))?
+}
+
+fn ready(record: NewRecord, encoder: &Encoder) -> Result<Ready> {
+    let part = |part: Part,
+                text: Option<String>,
+                hex: Option<String>,
+                chosen: Option<ChosenSchema>| match (chosen, text) {
+        (Some(_), _) if hex.is_some() => Err(ApiError::invalid(format!(
+            "{0}_schema needs JSON in {0}, not {0}_hex",
+            part.name()
+        ))),
+        (Some(chosen), Some(json)) => Ok(Some(encoder.encode(part, &json, &chosen)?.into())),
+        (_, text) => bytes_of(part.name(), text, hex),
+    };
     let headers = record.headers.into_iter().map(|header| {
         Ok(Header {
             key: header.key.into(),
             value: bytes_of("value", header.value, header.value_hex)?,
         })
     });
-    Ok(Decoded {
+    Ok(Ready {
         headers: headers.collect::<Result<_>>()?,
-        key: bytes_of("key", record.key, record.key_hex)?,
-        value: bytes_of("value", record.value, record.value_hex)?,
+        key: part(Part::Key, record.key, record.key_hex, record.key_schema)?,
+        value: part(
+            Part::Value,
+            record.value,
+            record.value_hex,
+            record.value_schema,
+        )?,
         partition: record.partition,
     })
 }

@@ -10,6 +10,7 @@ use dlog_security::acl::{Operation, Resource};
 use serde::{Deserialize, Serialize};
 
 use super::cursor::{Cursor, MAX_PARTITIONS, Range, offsets_in};
+use super::decoding::{Decoder, PastedSchemas};
 use super::filter::{Filter, Matcher};
 use super::lane::{Gap, GapReason, Order};
 use super::learn_leaders;
@@ -48,6 +49,7 @@ pub(in crate::api) struct RecordQuery {
     /// A record must match all of them.
     #[serde(default)]
     filters: Vec<Filter>,
+    schemas: Option<PastedSchemas>,
     /// Leaves out the records of aborted and open transactions.
     #[serde(default)]
     pub(super) committed_only: bool,
@@ -93,7 +95,7 @@ struct ReadRange {
 pub(in crate::api) async fn query(
     caller: Caller,
     InPath(name): InPath<String>,
-    Body(query): Body<RecordQuery>,
+    Body(mut query): Body<RecordQuery>,
 ) -> Result<Json<RecordAnswer>> {
     let topic = caller.topic(&name)?;
     caller.require(Operation::Read, Resource::topic(&name))?;
@@ -118,6 +120,8 @@ pub(in crate::api) async fn query(
         .reading
         .enter(&caller.api.reading.queries)
         .await?;
+    let schemas = query.schemas.take().unwrap_or_default();
+    let decoder = Decoder::new(&caller, &name, schemas, &place).await?;
     let client = caller.client().await?;
     learn_leaders(&client, &topic).await?;
     let reading = Reading {
@@ -137,7 +141,7 @@ pub(in crate::api) async fn query(
     let later = cursor.postpone_all_but(&first);
     let limit = query.limit.unwrap_or(MAX_RECORDS).clamp(1, MAX_RECORDS);
     let scan = reading
-        .run(Scan::new(query.order, matcher, limit, &cursor.ranges))
+        .run(Scan::new(query.order, matcher, limit, &cursor.ranges).with_decoder(decoder))
         .await?;
     // After a failure, an answer may still be in flight.
     if cursor.unknown.is_empty()

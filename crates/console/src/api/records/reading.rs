@@ -115,6 +115,7 @@ impl Reading<'_> {
                 scan
             };
             scan = unpacking(&self.place, taking).await?;
+            scan.check_decoded()?;
             if Instant::now() >= deadline || !limits.wait_for_rate(deadline).await {
                 return Ok(scan);
             }

@@ -1,13 +1,16 @@
-//! One request of a query, as a state machine without I/O: it names fetches, takes their answers, and merges the partitions.
+//! One request of a query, as a state machine: it names fetches, takes their answers, and merges the partitions. Only its
+//! decoder may wait, for the registry.
 //!
 //! A match is delivered once all other partitions were read up to its time. A live tail waits for no other partition.
 
 use dlog_client::FetchAt;
 
 use super::cursor::Range;
+use super::decoding::Decoder;
 use super::filter::Matcher;
 use super::lane::{Gap, Lane, Order, Piece, Round};
 use super::shown::Record;
+use crate::api::error::Result;
 
 /// Limit of the bytes that a request reads, and of those that it unpacks.
 const MAX_READ_BYTES: usize = 32 << 20;
@@ -51,6 +54,7 @@ impl Outcome {
 pub(super) struct Scan {
     order: Order,
     matcher: Matcher,
+    decoder: Decoder,
     max_records: usize,
     lanes: Vec<Lane>,
     /// The lanes of the last fetches, with these.
@@ -73,6 +77,7 @@ impl Scan {
         Self {
             order,
             matcher,
+            decoder: Decoder::default(),
             max_records,
             lanes: ranges
                 .iter()
@@ -84,6 +89,19 @@ impl Scan {
             answer_bytes: 0,
             read_bytes: 0,
             unpacked_bytes: 0,
+        }
+    }
+
+    /// Lets the scan decode keys and values.
+    pub(super) fn with_decoder(self, decoder: Decoder) -> Self {
+        Self { decoder, ..self }
+    }
+
+    /// Fails if the last round may have missed matches, because the registry was not available.
+    pub(super) fn check_decoded(&self) -> Result<()> {
+        match self.matcher.decodes() {
+            true => self.decoder.check_available(),
+            false => Ok(()),
         }
     }
 
@@ -118,8 +136,10 @@ impl Scan {
     pub(super) fn take(&mut self, outcomes: Vec<Outcome>) {
         let asked = std::mem::take(&mut self.asked);
         let room_bytes = MAX_READ_BYTES - self.unpacked_bytes;
+        self.decoder.reset();
         let mut round = Round {
             matcher: &self.matcher,
+            decoder: &mut self.decoder,
             max_matches: (2 * self.max_records / asked.len().max(1))
                 .max(MIN_MATCHES)
                 .min(self.max_records),

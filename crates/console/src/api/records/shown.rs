@@ -1,9 +1,10 @@
 //! Records as the API shows them: as previews, and in the JSON of `dlog consume --json`.
 
-use dlog_storage::record::RecordRef;
+use dlog_schemas::{Format, Part};
 use serde::Serialize;
 use serde_json::Value;
 
+use super::decoding::{Decoding, Lazy, bytes_of};
 use crate::api::error::{ApiError, Result};
 use crate::api::wire::Long;
 
@@ -70,18 +71,91 @@ struct Preview {
     hex: Option<String>,
     /// Whether the whole is longer.
     is_cut: bool,
+    /// Set for a key or a value that was decoded with a schema.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<DecodedPreview>,
+    /// The reason why a key or a value with a schema was not decoded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
+}
+
+/// The beginning of a key or a value as JSON.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct DecodedPreview {
+    format: DecodedFormat,
+    /// The id that the record names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema_id: Option<i32>,
+    /// Whether the schema is one of the request.
+    is_pasted: bool,
+    text: String,
+    /// The size of the whole JSON.
+    bytes: usize,
+    /// Whether the whole JSON is longer.
+    is_cut: bool,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+enum DecodedFormat {
+    Avro,
+    Protobuf,
+    JsonSchema,
+    /// A record of `__consumer_offsets` or `__transaction_state`.
+    Internal,
+}
+
+impl DecodedPreview {
+    fn new(decoding: &Decoding) -> Option<Self> {
+        let decoded = decoding.decoded()?;
+        let json = &decoded.json;
+        Some(Self {
+            format: match decoded.format {
+                Some(Format::Avro) => DecodedFormat::Avro,
+                Some(Format::Protobuf) => DecodedFormat::Protobuf,
+                Some(Format::Json) => DecodedFormat::JsonSchema,
+                None => DecodedFormat::Internal,
+            },
+            schema_id: decoded.schema_id,
+            is_pasted: matches!(decoding, Decoding::Pasted(_)),
+            text: cut(json, PREVIEW_BYTES),
+            bytes: json.len(),
+            is_cut: json.len() > PREVIEW_BYTES,
+        })
+    }
+}
+
+fn cut(text: &str, limit: usize) -> String {
+    text[..text.floor_char_boundary(limit)].to_owned()
 }
 
 impl Preview {
+    fn of_part(part: Part, lazy: &mut Lazy<'_>) -> Option<Self> {
+        let plain = Self::new(bytes_of(part, lazy.record)?, PREVIEW_BYTES);
+        let decoding = lazy.part(part);
+        Some(Self {
+            decoded: DecodedPreview::new(decoding),
+            problem: match decoding {
+                Decoding::Failed(reason) => Some(cut(reason, PREVIEW_BYTES)),
+                _ => None,
+            },
+            ..plain
+        })
+    }
+
     fn new(bytes: &[u8], limit: usize) -> Self {
         let text = str::from_utf8(bytes).ok();
         let shown = &bytes[..bytes.len().min(limit)];
         let is_binary = text.is_none() || shown.iter().copied().any(is_control);
         Self {
             bytes: bytes.len(),
-            text: text.map(|text| text[..text.floor_char_boundary(limit)].to_owned()),
+            text: text.map(|text| cut(text, limit)),
             hex: is_binary.then(|| hex(shown)),
             is_cut: bytes.len() > limit,
+            decoded: None,
+            problem: None,
         }
     }
 
@@ -92,17 +166,23 @@ impl Preview {
             b'"' | b'\\' => 2,
             _ => 1,
         };
-        let both = [&self.text, &self.hex].into_iter().flatten();
-        both.flat_map(|text| text.bytes()).map(escaped).sum()
+        let decoded = self.decoded.as_ref().map(|it| &it.text);
+        let texts = [&self.text, &self.hex, &self.problem].into_iter().flatten();
+        texts
+            .chain(decoded)
+            .flat_map(|text| text.bytes())
+            .map(escaped)
+            .sum()
     }
 }
 
 impl Record {
     pub(super) fn new(
         partition: i32,
-        record: &RecordRef<'_>,
+        lazy: &mut Lazy<'_>,
         uncommitted: Option<Uncommitted>,
     ) -> Self {
+        let record = lazy.record;
         let headers = record
             .headers()
             .take(MAX_HEADERS)
@@ -114,8 +194,8 @@ impl Record {
             partition,
             offset: Long(record.offset),
             timestamp_ms: Long(record.timestamp_ms),
-            key: record.key.map(|key| Preview::new(key, PREVIEW_BYTES)),
-            value: record.value.map(|value| Preview::new(value, PREVIEW_BYTES)),
+            key: Preview::of_part(Part::Key, lazy),
+            value: Preview::of_part(Part::Value, lazy),
             headers: headers.collect(),
             header_count: record.header_count(),
             uncommitted,
@@ -135,8 +215,10 @@ impl Record {
     }
 }
 
-/// A whole record in the form that `dlog consume --json` prints and `dlog produce --input json` reads.
-pub(super) fn json_line(topic: &str, partition: i32, record: &RecordRef<'_>) -> Result<Vec<u8>> {
+/// A whole record in the form that `dlog consume --json` prints and `dlog produce --input json` reads. It has the parts that
+/// the decoder can decode, as with `--decode`.
+pub(super) fn json_line(topic: &str, partition: i32, lazy: &mut Lazy<'_>) -> Result<Vec<u8>> {
+    let record = lazy.record;
     let (topic, offset, timestamp_ms) = (Value::from(topic), record.offset, record.timestamp_ms);
     let mut line = format!(r#"{{"topic":{topic},"partition":{partition},"offset":{offset},"timestamp_ms":{timestamp_ms},"#).into_bytes();
     push_pair(&mut line, record.key, record.value)?;
@@ -146,7 +228,12 @@ pub(super) fn json_line(topic: &str, partition: i32, record: &RecordRef<'_>) -> 
         push_pair(&mut line, Some(key), value)?;
         line.push(b'}');
     }
-    line.extend(b"]}\n");
+    line.push(b']');
+    for part in Part::BOTH {
+        let fields = lazy.part(part).decoded().map(|it| it.json_fields(part));
+        line.extend(fields.unwrap_or_default().bytes());
+    }
+    line.extend(b"}\n");
     Ok(line)
 }
 
@@ -192,9 +279,9 @@ mod tests {
 
     #[test]
     fn a_preview_cuts_no_character_and_shows_other_bytes_as_hex() {
-        let cut = Preview::new("aä".as_bytes(), 2);
+        let short = Preview::new("aä".as_bytes(), 2);
         assert_eq!(
-            (cut.text.as_deref(), cut.bytes, cut.is_cut),
+            (short.text.as_deref(), short.bytes, short.is_cut),
             (Some("a"), 3, true)
         );
         let binary = Preview::new(b"ab\xff", 2);

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use super::{Encoder, Fault, Form};
+use crate::Budget;
 use crate::avro::decode;
 use crate::avro::types::{Kind, Type, TypeId};
 use crate::json::{Json, Value};
@@ -104,8 +105,12 @@ impl<'a> Encoder<'a> {
             let value_start = self.out.len();
             match self.value(choice.id, choice.json, depth) {
                 Ok(())
-                    if decode::record(self.types, choice.id, &self.out[value_start..])
-                        == Ok(choice.json.to_string()) =>
+                    if decode::record(
+                        self.types,
+                        choice.id,
+                        &self.out[value_start..],
+                        &mut Budget::unlimited(),
+                    ) == Ok(choice.json.to_string()) =>
                 {
                     return Ok(true);
                 }

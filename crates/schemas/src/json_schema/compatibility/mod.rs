@@ -25,10 +25,10 @@ use sameness::Sameness;
 use search::{Answers, Question};
 use value_set::{Place, ValueSet};
 
-use super::budget::{Budget, Exhausted};
 use super::graph::{Counts, Graph, Logic};
 use super::value::Kinds;
 use crate::Incompatibility;
+use crate::budget::{Budget, Exhausted};
 use crate::limits::MAX_INCOMPATIBILITIES;
 
 /// The steps that any comparison may take.

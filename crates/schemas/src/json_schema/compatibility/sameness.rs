@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::value_set::Place;
-use crate::json_schema::budget::{Budget, Exhausted};
+use crate::budget::{Budget, Exhausted};
 use crate::json_schema::graph::Logic;
 
 /// The steps of remembering one pair.

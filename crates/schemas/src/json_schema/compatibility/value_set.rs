@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::hash::{Hash, Hasher};
 use std::ptr;
 
-use crate::json_schema::budget::{Budget, Exhausted};
+use crate::budget::{Budget, Exhausted};
 use crate::json_schema::graph::{
     ArrayRules, Bound, Constants, Counts, Graph, Link, Logic, Node, ObjectRules, StringRules,
 };

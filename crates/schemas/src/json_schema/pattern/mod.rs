@@ -12,8 +12,8 @@ use regex_automata::nfa::thompson::{self, NFA, State, WhichCaptures};
 use regex_automata::util::primitives::StateID;
 use regex_syntax::ast::ErrorKind;
 
-use super::budget::{Budget, Exhausted};
 use super::graph::Verdict;
+use crate::budget::{Budget, Exhausted};
 
 /// The most bytes of the text of a checked pattern.
 const MAX_SOURCE_BYTES: usize = 10_000;

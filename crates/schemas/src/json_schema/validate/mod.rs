@@ -8,11 +8,11 @@ mod logic;
 
 use fault::{Cause, Fault};
 
-use super::budget::{Budget, Exhausted};
 use super::graph::{Graph, Link, Node, NumberRules, StringRules, Verdict};
 use super::number::Decimal;
 use super::value::{Kinds, canonical};
 use crate::TextError;
+use crate::budget::{Budget, Exhausted};
 use crate::json::{Json, Value};
 use crate::limits::MAX_DEPTH;
 

@@ -1,0 +1,198 @@
+//! `dlog.schema.check`: whether the records of a batch name schemas of their topic, and decode with them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_metadata::schemas_topic::{SchemaCheck, SchemaChecks};
+use dlog_schemas::{Budget, Frame, Part, Schema, SchemaName};
+use dlog_storage::record::{RecordRef, RecordSection};
+use tokio::time::Instant;
+
+use super::cache::Cache;
+use super::locate;
+use crate::api::Registry;
+use crate::error::{Code, Result};
+use crate::state::State;
+use crate::store::View;
+
+/// A check of an older state lets the registry catch up in the background, so that it learns of removed versions.
+const MAX_AGE: Duration = Duration::from_secs(5);
+
+/// The most records of a batch that get a reason.
+const MAX_REASONS: usize = 1_000;
+
+/// The most characters of a reason.
+const MAX_REASON_CHARS: usize = 500;
+
+/// The ids of this many records take less time than the move to a blocking thread.
+const MAX_QUICK_RECORDS: usize = 10_000;
+
+impl Registry {
+    /// Returns the refused records of a batch, each with its index and the reason.
+    ///
+    /// # Errors
+    /// When a record names an unknown schema, and the registry cannot catch up before the deadline.
+    pub async fn check(
+        self: &Arc<Self>,
+        topic: &str,
+        checks: SchemaChecks,
+        records: RecordSection,
+        deadline: Instant,
+    ) -> Result<Vec<(i32, String)>> {
+        let (view, batch) = (
+            self.reader.last_valid(),
+            Arc::new(Batch {
+                topic: topic.into(),
+                checks,
+                records,
+            }),
+        );
+        if view.read_at.is_some_and(|at| at.elapsed() > MAX_AGE) {
+            self.reader.refresh();
+        }
+        let mut findings = self.check_in(view, &batch).await?;
+        if findings.has_unknown_name {
+            let view = self.reader.catch_up_until(deadline).await?;
+            findings = self.check_in(view, &batch).await?;
+        }
+        if !findings.reasons.is_empty() {
+            self.metrics.refused_batches.inc();
+        }
+        Ok(findings.reasons)
+    }
+
+    async fn check_in(self: &Arc<Self>, view: Arc<View>, batch: &Arc<Batch>) -> Result<Findings> {
+        if batch.is_quick() {
+            return Ok(batch.check(&view.state, &self.decoding.cache));
+        }
+        let permit = self.decoding.checks.clone().acquire_owned().await;
+        let (registry, batch) = (self.clone(), batch.clone());
+        let checking = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            batch.check(&view.state, &registry.decoding.cache)
+        });
+        checking
+            .await
+            .map_err(|error| Code::Store.error(error.to_string()))
+    }
+}
+
+/// The records of a batch, with the checks of their topic.
+struct Batch {
+    topic: String,
+    checks: SchemaChecks,
+    records: RecordSection,
+}
+
+#[derive(Default)]
+struct Findings {
+    reasons: Vec<(i32, String)>,
+    /// Whether a newer state could accept a record.
+    has_unknown_name: bool,
+}
+
+impl Batch {
+    fn is_quick(&self) -> bool {
+        ![self.checks.key, self.checks.value].contains(&SchemaCheck::Payload)
+            && self.records.header().record_count as usize <= MAX_QUICK_RECORDS
+    }
+
+    fn check(&self, state: &State, cache: &Cache) -> Findings {
+        let mut checker = Checker {
+            state,
+            cache,
+            topic: &self.topic,
+            budget: Budget::for_batch(self.records.bytes().len()),
+            last: [None, None],
+            parsed_bytes: 0,
+            has_unknown_name: false,
+        };
+        let records = (0..).zip(self.records.refs());
+        let reasons = records.filter_map(|(index, record)| {
+            let checked = record
+                .map_err(|error| error.to_string())
+                .and_then(|record| {
+                    checker.check(Part::Key, self.checks.key, &record)?;
+                    checker.check(Part::Value, self.checks.value, &record)
+                });
+            Some((
+                index,
+                checked.err()?.chars().take(MAX_REASON_CHARS).collect(),
+            ))
+        });
+        Findings {
+            reasons: reasons.take(MAX_REASONS).collect(),
+            has_unknown_name: checker.has_unknown_name,
+        }
+    }
+}
+
+/// The name that the last record had, with its schema if the check decodes.
+type Accepted = (SchemaName, Option<Arc<Schema>>);
+
+struct Checker<'a> {
+    state: &'a State,
+    cache: &'a Cache,
+    topic: &'a str,
+    budget: Budget,
+    /// For keys, and for values.
+    last: [Option<Accepted>; 2],
+    parsed_bytes: usize,
+    has_unknown_name: bool,
+}
+
+impl Checker<'_> {
+    /// An error has the reason for the producer.
+    fn check(
+        &mut self,
+        part: Part,
+        check: SchemaCheck,
+        record: &RecordRef<'_>,
+    ) -> Result<(), String> {
+        let (bytes, setting) = match part {
+            Part::Key => (record.key, "dlog.schema.check.key"),
+            Part::Value => (record.value, "dlog.schema.check"),
+        };
+        let Some(bytes) = bytes.filter(|_| check != SchemaCheck::Off) else {
+            return Ok(());
+        };
+        let refuse = |cause: &str| format!("{setting} refuses the {}: {cause}", part.name());
+        let frame = Frame::read(part, bytes, record.headers());
+        let frame = frame.ok_or_else(|| {
+            refuse("it names no schema; write it with a serializer of the schema registry")
+        })?;
+        if self.last[part as usize]
+            .as_ref()
+            .is_none_or(|(last, _)| *last != frame.name)
+        {
+            let accepted = self.accept(part, check, frame.name);
+            self.last[part as usize] = Some(accepted.map_err(|cause| refuse(&cause))?);
+        }
+        let Some((name, Some(schema))) = &self.last[part as usize] else {
+            return Ok(());
+        };
+        let decoded = schema.decode_within(&frame.payload(schema.format()), &mut self.budget);
+        decoded
+            .map(drop)
+            .map_err(|cause| refuse(&format!("it does not fit the schema {name}: {cause}")))
+    }
+
+    fn accept(
+        &mut self,
+        part: Part,
+        check: SchemaCheck,
+        name: SchemaName,
+    ) -> Result<Accepted, String> {
+        let Some(id) = locate::own(self.state, self.topic, part, name) else {
+            self.has_unknown_name = true;
+            return Err(format!(
+                "the subject {}-{} has no schema {name}",
+                self.topic,
+                part.name()
+            ));
+        };
+        let parse = || self.cache.get(self.state, &id, &mut self.parsed_bytes);
+        let schema = (check == SchemaCheck::Payload).then(parse).transpose();
+        Ok((name, schema.map_err(|error| error.message)?))
+    }
+}

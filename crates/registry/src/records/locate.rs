@@ -1,0 +1,66 @@
+//! Finds the id that a record means. Its number does not say its context, and several contexts may have its GUID.
+
+use dlog_schemas::{Part, SchemaName};
+
+use crate::error::{Code, Result};
+use crate::record::Id;
+use crate::rights::Access;
+use crate::state::State;
+use crate::subject::{self, DEFAULT_CONTEXT, Name, named_topic};
+
+/// The id of a record's schema.
+pub(crate) struct Located {
+    pub id: Id,
+    /// Whether a subject of the record's topic has it.
+    pub is_own: bool,
+}
+
+/// Returns the id if a subject of the topic has it: `T-key` or `T-value`, or `T-RECORD`. Soft-deleted versions count.
+pub(crate) fn own(state: &State, topic: &str, part: Part, name: SchemaName) -> Option<Id> {
+    let describes = |subject: &Name| match named_topic(subject) {
+        Some(named) => named == topic && subject.ends_with(part.name()),
+        None => state.topic(subject).is_none_or(|stored| **stored == *topic),
+    };
+    let is_own = |id: &Id| {
+        let prefix = subject::qualify(&id.0, &format!("{topic}-"));
+        state.users_below(id, &prefix).any(describes)
+    };
+    match name {
+        SchemaName::Id(number) => state
+            .contexts()
+            .map(|context| (context.into(), number))
+            .find(is_own),
+        SchemaName::Guid(guid) => state.ids_of(guid).find(|id| is_own(id)).cloned(),
+    }
+}
+
+/// Returns an id that the caller may read. The subjects of the topic come first, and then the default context.
+pub(crate) fn readable(
+    access: &Access<'_>,
+    topic: &str,
+    part: Part,
+    name: SchemaName,
+) -> Result<Located> {
+    let state = access.state;
+    let ids: Vec<_> = match (own(state, topic, part, name), name) {
+        (Some(id), _) => vec![(id, true)],
+        (None, SchemaName::Id(number)) => vec![((DEFAULT_CONTEXT.into(), number), false)],
+        (None, SchemaName::Guid(guid)) => {
+            state.ids_of(guid).map(|id| (id.clone(), false)).collect()
+        }
+    };
+    if !ids.iter().any(|(id, _)| state.content(id).is_some()) {
+        return Err(Code::NoSchema.error(format!("the registry has no schema {name}")));
+    }
+    let found = ids
+        .into_iter()
+        .find(|(id, _)| access.readable_subject(id).is_some());
+    let principal = &access.caller.principal;
+    found
+        .map(|(id, is_own)| Located { id, is_own })
+        .ok_or_else(|| {
+            Code::Forbidden.error(format!(
+                "{principal} lacks the right DESCRIBE on the topics of the schema {name}"
+            ))
+        })
+}

@@ -1,0 +1,38 @@
+//! The schemas of records: the node decodes records for people, and checks them for the broker.
+//!
+//! * `locate`: the id that a record means. `cache`: parsed schemas. `bundle`: a schema with its imports, for other processes.
+//! * `decoded`: a key or a value as JSON. `finder`: the schemas for a reader of the console. `check`: `dlog.schema.check`.
+
+mod bundle;
+mod cache;
+mod check;
+mod decoded;
+mod finder;
+pub(crate) mod locate;
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+pub use bundle::Bundle;
+use cache::Cache;
+pub use decoded::{Decoded, Found};
+pub use finder::Finder;
+
+/// The most batches that a node checks on blocking threads at one time. This bounds their memory.
+const MAX_CHECKS: usize = 16;
+
+/// The state that all readers and checks of a node share.
+pub(crate) struct Decoding {
+    cache: Cache,
+    checks: Arc<Semaphore>,
+}
+
+impl Default for Decoding {
+    fn default() -> Self {
+        Self {
+            cache: Cache::default(),
+            checks: Arc::new(Semaphore::new(MAX_CHECKS)),
+        }
+    }
+}
