@@ -30,6 +30,7 @@ mod permissions;
 mod produce_fetch;
 mod produce_timeout;
 mod recompression;
+mod refused_first_batch;
 mod replication;
 mod restores;
 mod retention;

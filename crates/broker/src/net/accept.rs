@@ -187,6 +187,7 @@ impl Entry {
             false => OnceLock::new(),
         };
         ConnectionInfo {
+            refused_batches: super::refused_batches::RefusedBatches::default(),
             id,
             peer,
             caller,

@@ -16,6 +16,7 @@ pub mod frame;
 pub mod listener;
 pub(crate) mod log_limit;
 pub(crate) mod login;
+pub mod refused_batches;
 pub(crate) mod registry;
 pub mod reply;
 mod usage;
@@ -84,6 +85,8 @@ pub struct ConnectionInfo {
     pub meter: Meter,
     /// Its last fetches.
     pub fetches: FetchNotes,
+    /// Its batches that wait for their retry.
+    pub refused_batches: refused_batches::RefusedBatches,
     /// Called before the client's next request: see [`ConnectionInfo::before_next`].
     pub next: NextHook,
 }

@@ -593,6 +593,11 @@ impl LogCore {
         self.writer.lock().producers.summaries()
     }
 
+    /// Whether the log has the idempotence state of a producer.
+    pub fn has_producer(&self, producer_id: i64) -> bool {
+        self.writer.lock().producers.has(producer_id)
+    }
+
     /// Number of producers with idempotence state.
     pub fn producer_count(&self) -> usize {
         self.writer.lock().producers.len()

@@ -123,6 +123,10 @@ impl ProducerStates {
         self.by_id.len()
     }
 
+    pub(crate) fn has(&self, producer_id: i64) -> bool {
+        self.by_id.contains_key(&producer_id)
+    }
+
     /// Checks a batch of records before it is appended.
     pub(crate) fn check(&self, header: &BatchHeader) -> Result<Verdict> {
         if !header.has_producer_id() || header.is_control() {

@@ -43,6 +43,7 @@ use crate::context::Context;
 use crate::error::storage_error_code;
 use crate::guard::Refused;
 use crate::metrics::Waits;
+use crate::net::refused_batches::{RefusedBatches, SentBatch};
 use crate::net::reply::{Outcome, Reply};
 use crate::partitions::{HostedTopic, Partition, TopicRef, TopicSettings};
 use check::{BatchRefusal, Checked};
@@ -202,6 +203,17 @@ fn without_holding_up_others<T>(work: impl FnOnce() -> T) -> T {
         RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
         _ => work(),
     }
+}
+
+/// Whether a batch would be appended before one that its connection must send again.
+fn would_overtake(
+    refused: &RefusedBatches,
+    sent: Option<SentBatch>,
+    partition: &Partition,
+) -> bool {
+    let is_known = |id| partition.log().is_ok_and(|log| log.has_producer(id));
+    partition.leads()
+        && sent.is_some_and(|sent| refused.would_overtake(sent, || is_known(sent.producer_id)))
 }
 
 /// Checks a batch against the rules of its topic.
@@ -402,12 +414,31 @@ impl Appending<'_> {
             let here = hosted
                 .as_ref()
                 .and_then(|topic| Some((topic, topic.partition(index)?)));
+            let (records, refused) = (
+                partition.records.clone(),
+                &self.ctx.connection.refused_batches,
+            );
+            let sent = || {
+                SentBatch::new(
+                    (data.topic_id, data.name.as_str(), index),
+                    records.as_deref()?,
+                )
+            };
             let appended = match (here, &refusal) {
                 (_, Some(refusal)) => Err(refusal.clone()),
                 (None, None) => Err(state.why_absent(named, index).into()),
+                (Some((_, found)), None)
+                    if !refused.is_empty() && would_overtake(refused, sent(), found) =>
+                {
+                    let message = "an earlier batch of the producer was refused, and must be sent again first";
+                    Err(BatchRefusal::new(ResponseError::NotEnoughReplicas, message))
+                }
                 (Some((topic, found)), None) => self.partition(topic, found, at, partition),
             };
             slots.push(appended.unwrap_or_else(|refusal| {
+                if let Some(sent) = sent().filter(|_| refusal.code.is_retriable()) {
+                    refused.note(sent);
+                }
                 if refusal.code == ResponseError::CorruptMessage {
                     state.metrics.damaged_by_producers.inc();
                 }

@@ -1,0 +1,46 @@
+//! The order of a new idempotent producer's batches after a retriable refusal.
+
+use dlog_storage::record::BatchBuilder;
+use kafka_protocol::ResponseError::{NotEnoughReplicas, UnknownTopicOrPartition};
+
+use crate::common::{Client, now_ms, start};
+
+/// Sends one record of a producer. Returns its offset, or the error code.
+async fn send(client: &mut Client, producer: i64, sequence: i32) -> Result<i64, i16> {
+    let mut batch = BatchBuilder::new().producer(producer, 0, sequence);
+    batch.push(now_ms(), None, Some(b"v"), &[]).unwrap();
+    let produced = client.produce("t", 0, batch.build().unwrap()).await;
+    if produced.error == 0 {
+        Ok(produced.offset)
+    } else {
+        Err(produced.error)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_batches_wait_for_the_retry_of_the_first() {
+    let server = start().await;
+    let (client, other) = (&mut server.client().await, &mut server.client().await);
+    for producer in [1, 2, 3] {
+        assert_eq!(
+            send(client, producer, 0).await,
+            Err(UnknownTopicOrPartition.code())
+        );
+    }
+    other.topic("t").await;
+    assert_eq!(send(client, 1, 1).await, Err(NotEnoughReplicas.code()));
+    assert_eq!(send(client, 1, 2).await, Err(NotEnoughReplicas.code()));
+    for sequence in 0..3 {
+        assert_eq!(send(client, 1, sequence).await, Ok(sequence.into()));
+    }
+
+    // The retry may use another connection.
+    assert_eq!(send(other, 2, 0).await, Ok(3));
+    assert_eq!(send(client, 2, 1).await, Ok(4));
+
+    // A producer that never repeats its batch is not held up for ever.
+    for _ in 0..16 {
+        assert_eq!(send(client, 3, 1).await, Err(NotEnoughReplicas.code()));
+    }
+    assert_eq!(send(client, 3, 1).await, Ok(5));
+}
