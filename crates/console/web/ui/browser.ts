@@ -1,7 +1,7 @@
 // Chromium, with the checks that each page must pass: no error, no request to another host, and no finding of axe-core.
 
 import { once } from "node:events";
-import { existsSync, mkdirSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import type { AddressInfo } from "node:net";
 import { delimiter, join } from "node:path";
@@ -77,6 +77,12 @@ export function button(within: Page | Locator, name: string): Locator {
 
 export function rows(page: Page, table: string): Locator {
   return page.locator(`table[aria-label="${table}"] tbody tr`);
+}
+
+/** The file that a click saves. */
+export async function saved(page: Page, click: () => Promise<void>): Promise<Buffer> {
+  const [file] = await Promise.all([page.waitForEvent("download"), click()]);
+  return readFileSync(await file.path());
 }
 
 /** Checks the page as it is now: light, and in the long version also dark. With `UI_PICTURES`, saves a picture of each in that folder. */

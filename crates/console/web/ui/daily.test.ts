@@ -5,7 +5,7 @@ import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { GroupDetails, RecordAnswer } from "../src/api/types";
 import { groupHref } from "../src/lib/address";
-import { button, check, go, loseAnswer, open, PHONE, proxy, rows, shows } from "./browser";
+import { button, check, go, loseAnswer, open, PHONE, proxy, rows, saved, shows } from "./browser";
 import { api, Cluster, end, request } from "./cluster";
 import { ORDERS, openShop, order } from "./shop";
 
@@ -22,11 +22,6 @@ async function addFilter(page: Page, kind: string, text: string): Promise<void> 
   await page.getByLabel("Kind of filter").selectOption({ label: kind });
   await page.getByLabel(kind, { exact: true }).fill(text);
   await button(page, "Add filter").click();
-}
-
-async function saved(page: Page, click: () => Promise<void>): Promise<Buffer> {
-  const [file] = await Promise.all([page.waitForEvent("download"), click()]);
-  return readFileSync(await file.path());
 }
 
 async function offsets(id: string): Promise<string[]> {

@@ -56,14 +56,16 @@ test("a pasted Protobuf schema decodes values, and one that does not fit says wh
   await page
     .getByLabel("Avro schema or .proto files")
     .fill('syntax = "proto3"; message Tree { string name = 1; repeated Tree children = 2; int64 id = 3; }');
-  await shows(page.locator("dialog"), "It fits 1 of 1 value on the page.");
+  await shows(page.locator("dialog"), "It fits 1 of 1 value in the newest records.");
   await check(page, "schema");
   await button(page, "Save").click();
   await page.reload();
-  await shows(rows(page, "Records"), '{"name":"a","children":[{"name":"b"}],"id":9007199254740993}');
+  await shows(rows(page, "Records"), '{"name":"a","children":[{"name":"b"}],"id":"9007199254740993"}');
+  await go(page, "#/topics/trees/records?json.name=a&record=0/0");
+  await shows(page, /1 record\. All.*Decoded as Protobuf with the pasted schema/s);
   await paste(page, '"long"');
   await button(page, "Save").click();
-  await shows(page.locator(".details"), /does not fit the schema: 16 bytes remain.*0a 01 61/s);
+  await shows(page.locator(".details"), /The value is not decoded\..*16 bytes.*0a 01 61/s);
 });
 
 test.runIf(IS_FULL)("an Avro record of a Java client is read", async () => {
@@ -93,9 +95,9 @@ test.runIf(IS_FULL)("an Avro record of a Java client is read", async () => {
   await paste(page, JSON.stringify(schema, null, 2));
   await button(page, "Save").click();
   const json =
-    '{"id":9007199254740993,"state":"PAID","amount":1.10,"at":"2023-11-14T22:13:20.001Z","note":"grüß <b>","weights":{"box":0.1},"line":{"item":"desk","parts":[{"item":"leg","parts":[]}]}}';
+    '{"id":9007199254740993,"state":"PAID","amount":"1.10","at":"2023-11-14T22:13:20.001Z","note":"grüß <b>","weights":{"box":0.1},"line":{"item":"desk","parts":[{"item":"leg","parts":[]}]}}';
   for (const at of [0, 1]) await shows(rows(page, "Records").nth(at), json);
-  await shows(page.locator(".details"), "Decoded as Avro, schema id 42.");
+  await shows(page.locator(".details"), "Decoded as Avro with the pasted schema, schema id 42.");
   await check(page, "avro");
 });
 

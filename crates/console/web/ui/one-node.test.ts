@@ -73,6 +73,7 @@ test("the page shows the progress of a start", async () => {
 test("a read-only console has no buttons for changes, and its API refuses them", async () => {
   const node = cluster.node(1);
   await cluster.addGroup("readers", "greetings");
+  await cluster.run(["schema", "register", "greetings-key", "-"], '"string"');
   await node.kill();
   await node.start(["--console-read-only", "true"]);
   const page = await open(node.url);
@@ -82,6 +83,8 @@ test("a read-only console has no buttons for changes, and its API refuses them",
     ["#/topics/greetings/partitions", "partition 0"],
     ["#/topics/greetings/settings", "retention.ms"],
     ["#/group?id=readers", "greetings · 0"],
+    ["#/schemas", "greetings-key"],
+    ["#/subject?name=greetings-key", "BACKWARD"],
     ["#/access/quotas", "No quota is listed"],
     ["#/settings", "log.retention.ms"],
   ] as const) {
@@ -90,7 +93,7 @@ test("a read-only console has no buttons for changes, and its API refuses them",
     expect(await page.getByRole("button", { name: /…$/ }).count(), fragment).toBe(0);
   }
   for (const [path, methods] of Object.entries(description.paths)) {
-    const changes = Object.keys(methods).filter((method) => method !== "get" && !/(query|plan|session)$/.test(path));
+    const changes = Object.keys(methods).filter((method) => method !== "get" && !/(query|decoded|plan|session)$/.test(path));
     for (const method of changes) {
       const answer = await request(
         node,

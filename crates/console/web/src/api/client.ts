@@ -9,6 +9,11 @@ const READ_TIMEOUT_MS = 5000;
 /** The time limit of a change or a download. The node gives up earlier. */
 const LONG_TIMEOUT_MS = 40_000;
 
+/** Paths with this prefix belong to the schema registry, which has Confluent's API. */
+export const REGISTRY = "registry/";
+/** The codes of `Failure` for the registry's errors, by `error_code` or else by the HTTP status. */
+const REGISTRY_ERRORS: Record<number, string> = { 403: "forbidden", 404: "not_found", 503: "unavailable", 50002: "uncertain" };
+
 /** Whether the last request got no answer from the node. */
 export const isLost = signal(false);
 /** Whether a node with another version of the page has answered. */
@@ -54,7 +59,7 @@ export interface Options {
 
 /** The address of a resource, relative to the page. */
 export function apiAddress(path: string, query?: Query): string {
-  return `api/v1/${path}${queryText(query)}`;
+  return `${path.startsWith(REGISTRY) ? "" : "api/v1/"}${path}${queryText(query)}`;
 }
 
 export function topicPath(name: string, rest = ""): string {
@@ -65,15 +70,39 @@ function parsed<T>(body: ArrayBuffer): T {
   return JSON.parse(new TextDecoder().decode(body) || "null");
 }
 
+/** Any other answer comes from a proxy whose node is down, or from a release without a console. */
+function isFromNode({ headers }: Response): boolean {
+  return headers.has("dlog-time") || Boolean(headers.get("content-type")?.includes("schemaregistry"));
+}
+
+function noteClockAndRelease({ headers }: Response): void {
+  const time = headers.get("dlog-time");
+  if (!time) return;
+  clockOffsetMs = Number(time) - Date.now();
+  const version = headers.get("dlog-page") ?? "";
+  pageVersion ??= version;
+  if (version !== pageVersion) isOutdated.value = true;
+}
+
+function failureOf(status: number, body: ArrayBuffer): Failure {
+  const details = parsed<ApiError | { error_code: number; message: string }>(body);
+  if ("error" in details) return new Failure(details);
+  const error = REGISTRY_ERRORS[details.error_code] ?? REGISTRY_ERRORS[status] ?? "invalid";
+  return new Failure({ error, message: details.message, help: "" });
+}
+
 async function send(method: string, path: string, options: Options): Promise<ArrayBuffer> {
   const timeout = AbortSignal.timeout(options.timeoutMs ?? READ_TIMEOUT_MS);
   const hasBody = options.body !== undefined;
+  const headers = new Headers(hasBody ? { "content-type": "application/json" } : {});
+  // The registry asks other callers for a password. The browser would answer that with a login form of its own.
+  if (path.startsWith(REGISTRY)) headers.set("dlog-page", pageVersion ?? "unknown");
   let answer: Response | undefined;
   let body: ArrayBuffer | undefined;
   try {
     answer = await fetch(apiAddress(path, options.query), {
       method,
-      headers: hasBody ? { "content-type": "application/json" } : {},
+      headers,
       body: hasBody ? JSON.stringify(options.body) : null,
       signal: options.signal ? AbortSignal.any([options.signal, timeout]) : timeout,
     });
@@ -81,18 +110,15 @@ async function send(method: string, path: string, options: Options): Promise<Arr
   } catch {
     options.signal?.throwIfAborted();
   }
-  // An answer without the time comes from a proxy whose node is down, or from a release without a console.
-  const time = answer?.headers.get("dlog-time");
-  isLost.value = !body || !time;
-  if (!answer || !body || !time) throw new Failure({ error: "lost", message: "the node did not answer", help: "" });
-  clockOffsetMs = Number(time) - Date.now();
-  const version = answer.headers.get("dlog-page") ?? "";
-  pageVersion ??= version;
-  if (version !== pageVersion) isOutdated.value = true;
+  if (!answer || !body || !isFromNode(answer)) {
+    isLost.value = true;
+    throw new Failure({ error: "lost", message: "the node did not answer", help: "" });
+  }
+  isLost.value = false;
+  noteClockAndRelease(answer);
   if (answer.ok) return body;
-  const failure = new Failure(parsed(body));
   if (answer.status === 401) needsLogin.value = true;
-  throw failure;
+  throw failureOf(answer.status, body);
 }
 
 /** Sends a request that changes nothing. It is a POST if it has a body. */
@@ -101,17 +127,18 @@ export async function read<T>(path: string, options: Options = {}): Promise<T> {
 }
 
 /** As `read`, but `undefined` for a resource that does not exist. */
-export async function readIfExists<T>(path: string, query?: Query): Promise<T | undefined> {
+export async function readIfExists<T>(path: string, query?: Query, body?: unknown): Promise<T | undefined> {
   try {
-    return await read<T>(path, { query });
+    return await read<T>(path, { query, body });
   } catch (error) {
     if (Failure.of(error).code === "not_found") return undefined;
     throw error;
   }
 }
 
-export function readFile(path: string, query: Query): Promise<ArrayBuffer> {
-  return send("GET", path, { query, timeoutMs: LONG_TIMEOUT_MS });
+/** As `read`, for an answer that stays as it is. */
+export function readFile(path: string, query: Query, body?: unknown): Promise<ArrayBuffer> {
+  return send(body === undefined ? "GET" : "POST", path, { query, body, timeoutMs: LONG_TIMEOUT_MS });
 }
 
 export async function change<T = null>(method: string, path: string, options: Options = {}): Promise<T> {

@@ -68,3 +68,25 @@ export function usePoll<T>(path: string | undefined, query?: Query, intervalMs =
   }, [source, intervalMs, reloads.value]);
   return state;
 }
+
+/** The result of a request that is sent once for its inputs. It is repeated only after a temporary failure. */
+export function useOnce<T>(request: () => Promise<T>, inputs: unknown[]): { data?: T; failure?: Failure } {
+  const key = JSON.stringify(inputs);
+  const [state, setState] = useState<{ key?: string; data?: T; failure?: Failure }>({});
+  useEffect(() => {
+    const stop = new AbortController();
+    void (async () => {
+      while (!stop.signal.aborted) {
+        const result: { data?: T; failure?: Failure } = await request().then(
+          (data) => ({ data }),
+          (error) => ({ failure: Failure.of(error) }),
+        );
+        if (!stop.signal.aborted) setState({ key, ...result });
+        if (!result.failure?.isTemporary) return;
+        await pause(INTERVAL_MS, stop.signal);
+      }
+    })();
+    return () => stop.abort();
+  }, [key]);
+  return state.key === key ? state : {};
+}

@@ -397,6 +397,8 @@ export interface NewPassword {
   user: string;
 }
 export interface NewRecord {
+  key_schema?: SchemaChoice|null;
+  value_schema?: SchemaChoice|null;
   headers?: NewHeader[];
   key?: string | null;
   key_hex?: string | null;
@@ -523,7 +525,13 @@ export interface PartitionRow {
   replicas: number[];
   start?: Long | null;
 }
+export interface Decoded { format: "avro"|"protobuf"|"json_schema"|"internal"; schema_id?: number|null; is_pasted: boolean; text: string; bytes: number; is_cut: boolean }
+export interface PastedSchema { text: string; message?: string|null }
+export interface PastedSchemas { key?: PastedSchema|null; value?: PastedSchema|null }
+export interface SchemaChoice { subject: string; version?: number|null; message?: string|null }
 export interface Preview {
+  decoded?: Decoded | null;
+  problem?: string | null;
   bytes: number;
   hex?: string | null;
   is_cut: boolean;
@@ -586,6 +594,7 @@ export interface RecordAnswer {
   total: Long;
 }
 export interface RecordQuery {
+  schemas?: PastedSchemas|null;
   any_partition?: boolean;
   committed_only?: boolean;
   cursor?: string | null;

@@ -14,6 +14,8 @@ import { GroupPage } from "../pages/group";
 import { GroupsPage } from "../pages/groups";
 import { NodesPage } from "../pages/nodes/page";
 import { OverviewPage } from "../pages/overview";
+import { SchemasPage } from "../pages/schemas/list";
+import { SubjectPage } from "../pages/schemas/subject";
 import { SettingsPage } from "../pages/settings";
 import { TopicPage } from "../pages/topic";
 import { TopicsPage } from "../pages/topics";
@@ -124,6 +126,8 @@ function Page(): JSX.Element {
   if (page === "groups") return <GroupsPage />;
   if (page === "group" && query.id !== undefined) return <GroupPage key={query.id} id={query.id} />;
   if (page === "nodes") return <NodesPage tab={name ?? "nodes"} />;
+  if (page === "schemas") return <SchemasPage />;
+  if (page === "subject" && query.name) return <SubjectPage key={query.name} name={query.name} />;
   if (page === "clients") return <ClientsPage />;
   if (page === "transactions") return <TransactionsPage />;
   if (page === "events") return <EventsPage />;

@@ -14,6 +14,7 @@ const PAGES: Record<string, string> = {
   t: "topics",
   g: "groups",
   n: "nodes",
+  m: "schemas",
   c: "clients",
   x: "transactions",
   e: "events",
@@ -22,7 +23,7 @@ const PAGES: Record<string, string> = {
 };
 const KEYS = [
   ["/", "Search"],
-  ["g, then o t g n", "Go to the overview, topics, groups or nodes"],
+  ["g, then o t g n m", "Go to the overview, topics, groups, nodes or schemas"],
   ["g, then c x e a s", "Go to clients, transactions, events, access or settings"],
   ["j k", "Next and previous row"],
   ["Enter", "Open the row"],

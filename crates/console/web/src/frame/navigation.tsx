@@ -16,6 +16,7 @@ const ZONES = [
 
 /** A phone has these pages in the dialog "More". */
 export const MINOR_PAGES = [
+  ["schemas", "Schemas"],
   ["clients", "Clients"],
   ["transactions", "Transactions"],
   ["events", "Events"],
@@ -97,7 +98,7 @@ interface LinkProps {
 }
 
 function Link({ icon, title, page, children, ...rest }: LinkProps): JSX.Element {
-  const current = address.value.path[0]?.replace(/^group$/, "groups") ?? "";
+  const current = address.value.path[0]?.replace(/^group$/, "groups").replace(/^subject$/, "schemas") ?? "";
   return (
     <a href={`#/${page}`} class={rest.class} aria-current={current === page ? "page" : undefined}>
       <Icon name={icon} />

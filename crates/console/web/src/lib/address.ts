@@ -42,3 +42,8 @@ export function topicHref(name: string, tab = "records", query?: Query): string 
 export function groupHref(id: string): string {
   return href(["group"], { id });
 }
+
+/** The name of a subject is a parameter, like that of a group. */
+export function subjectHref(name: string, query?: Query): string {
+  return href(["subject"], { name, ...query });
+}

@@ -21,20 +21,44 @@ export function isJson(text: string, isCut: boolean): boolean {
   }
 }
 
-export function indented(text: string): Token[] {
+function opens(word?: string): boolean {
+  return word === "{" || word === "[";
+}
+
+function closes(word?: string): boolean {
+  return word === "}" || word === "]";
+}
+
+/** The index of the word that closes the bracket at `start`, if at most `maxChars` lie between them. Otherwise -1. */
+function shortEnd(words: string[], start: number, maxChars: number): number {
+  for (let [at, depth, chars] = [start + 1, 1, 0]; at < words.length && chars <= maxChars; at++) {
+    depth += Number(opens(words[at])) - Number(closes(words[at]));
+    if (depth === 0) return at;
+    chars += words[at]?.length ?? 0;
+  }
+  return -1;
+}
+
+/** An object or array stays on one line if its content has at most `maxInlineChars`. */
+export function indented(text: string, maxInlineChars = 0): Token[] {
   const words = text.match(TOKEN) ?? [];
-  let depth = 0;
-  const line = (): string => `\n${"  ".repeat(Math.max(0, Math.min(depth, MAX_INDENT)))}`;
-  const opens = (word?: string): boolean => word === "{" || word === "[";
-  const closes = (word?: string): boolean => word === "}" || word === "]";
+  let [depth, inlineEnd] = [0, -1];
   return words.map((word, at): Token => {
     const syntax = (text: string): Token => ({ kind: "syntax", text });
     depth += Number(opens(word)) - Number(closes(word));
-    if (opens(word)) return syntax(closes(words[at + 1]) ? word : word + line());
-    if (closes(word)) return syntax(opens(words[at - 1]) ? word : line() + word);
-    if (word === ",") return syntax(word + line());
+    if (opens(word) && at > inlineEnd) inlineEnd = shortEnd(words, at, maxInlineChars);
+    const line = at <= inlineEnd ? "" : `\n${"  ".repeat(Math.max(0, Math.min(depth, MAX_INDENT)))}`;
+    if (opens(word)) return syntax(word + line);
+    if (closes(word)) return syntax(line + word);
+    if (word === ",") return syntax(word + (line || " "));
     if (word === ":") return syntax(": ");
     if (!word.startsWith('"')) return { kind: "literal", text: word };
     return { kind: words[at + 1] === ":" ? "name" : "string", text: word };
   });
+}
+
+export function indentedText(text: string, maxInlineChars = 0): string {
+  return indented(text, maxInlineChars)
+    .map((token) => token.text)
+    .join("");
 }

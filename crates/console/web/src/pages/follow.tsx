@@ -15,7 +15,7 @@ import { type Column, Table } from "../parts/table";
 import { Name, Num } from "../parts/values";
 import { recordCommand } from "./records/query";
 import { NOTHING, type Results, readOn } from "./records/reader";
-import { decodedPreview } from "./records/schemas";
+import { pastedSchemas } from "./records/schemas";
 import { Line, recordId, Uncommitted } from "./records/table";
 import { Axis } from "./timeline/lanes";
 
@@ -183,10 +183,10 @@ function Records({ found }: { found: Found[] }): JSX.Element {
     {
       title: "Value",
       class: "wide",
-      cell: ({ topic, record }) => (
+      cell: ({ record }) => (
         <>
           <Uncommitted of={record} />
-          <Line of={decodedPreview(topic, "value", record.value)} />
+          <Line of={record.value} />
         </>
       ),
     },
@@ -223,8 +223,8 @@ export function FollowPage(): JSX.Element {
     from_ms: Number.isNaN(fromMs) ? undefined : String(fromMs),
   };
   const searched = key === undefined ? [] : topics;
-  const { results, isReading, stop } = useSearches(searched.map((topic) => [topic, query]));
-  const commands = searched.map((topic) => recordCommand(topic, query));
+  const { results, isReading, stop } = useSearches(searched.map((topic) => [topic, { ...query, schemas: pastedSchemas(topic) }]));
+  const commands = searched.map((topic, at) => recordCommand(topic, query, results[at]?.records));
   useView("Follow a key", commands.every(Boolean) ? commands.join("; ") : undefined);
   const found = useMemo(() => {
     const all = searched.flatMap((topic, at) =>

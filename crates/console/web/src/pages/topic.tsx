@@ -17,6 +17,7 @@ import { GroupTable } from "./groups";
 import { MoveDialog } from "./nodes/moves";
 import { ProduceDialog } from "./records/produce";
 import { RecordsTab } from "./records/tab";
+import { SubjectLinks } from "./schemas/links";
 import { TimelineTab } from "./timeline/tab";
 import { DeleteDialog, GrowDialog } from "./topic-changes";
 import { SettingsTab } from "./topic-settings";
@@ -32,7 +33,10 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
   const [isProducing, setIsProducing] = useState(false);
   return (
     <>
-      <Head title={<Name of={name} />} facts={data && <Facts topic={data} />}>
+      <Head
+        title={<Name of={name} />}
+        facts={data && [<Facts key="facts" topic={data} />, <SubjectLinks key="subjects" topic={name} />]}
+      >
         {data && (
           <Action isMain blocked={lacks(data.missing_rights, "WRITE", "topic")} onClick={() => setIsProducing(true)}>
             Produce…

@@ -2,130 +2,22 @@
 
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { apiAddress, Failure, now, read, readFile, topicPath } from "../../api/client";
+import { apiAddress, Failure, now, read, topicPath } from "../../api/client";
 import type { Preview, RecordAnswer, ShownRecord } from "../../api/types";
 import { setQuery, zone } from "../../frame/state";
 import { href, topicHref } from "../../lib/address";
-import { hexOf, integerOf, sizeText, whole } from "../../lib/format";
-import { indented, isJson } from "../../lib/json";
+import { integerOf, sizeText, whole } from "../../lib/format";
 import { timeText } from "../../lib/time";
 import { Icon } from "../../parts/icon";
-import { Action, Copy, Failed, Panel, Pick, Warning } from "../../parts/layout";
+import { Action, Copy, Failed, Panel } from "../../parts/layout";
 import { Num } from "../../parts/values";
+import { DecodedDownload, MAX_SHOWN_BYTES, Part } from "./part";
 import { headersOf, MAX_BYTES } from "./produce";
 import { bytesOf, recordPath, wholeRecord } from "./save";
-import { decoded, schemaOf } from "./schemas";
+import { pastedSchemas } from "./schemas";
 import { recordId, Uncommitted } from "./table";
 
-/** Larger keys and values can only be downloaded. */
-const MAX_SHOWN_BYTES = 256 << 10;
 const MAX_HEADERS = 200;
-const FORMATS = [
-  ["json", "JSON"],
-  ["text", "Text"],
-  ["hex", "Hex"],
-] as const;
-type Format = (typeof FORMATS)[number][0];
-
-function Content({ of, format }: { of: Preview; format: Format }): JSX.Element {
-  if (format === "text") return <>{of.text}</>;
-  if (format === "hex") return <>{(of.hex ?? hexOf(new TextEncoder().encode(of.text ?? ""))).replace(/../g, "$& ").trimEnd()}</>;
-  return (
-    <>
-      {indented(of.text ?? "").map(({ kind, text }, at) =>
-        kind === "syntax" ? (
-          text
-        ) : (
-          <bdi key={at} class={`json-${kind}`}>
-            {text}
-          </bdi>
-        ),
-      )}
-    </>
-  );
-}
-
-interface PartProps {
-  title: "Key" | "Value";
-  topic: string;
-  path: string;
-  preview?: Preview | null;
-}
-
-function Part({ title, topic, path, preview }: PartProps): JSX.Element {
-  const [shown, setShown] = useState(preview);
-  const [chosen, setChosen] = useState<Format>();
-  const [failure, setFailure] = useState<Failure>();
-  const part = title === "Key" ? "key" : "value";
-  if (!shown)
-    return (
-      <p class="item">
-        <b>{title}</b> <i class="faint">null{title === "Value" && ", a tombstone"}</i>
-      </p>
-    );
-  const result = decoded(topic, part, shown);
-  const [bySchema, misfit] = result instanceof Failure ? [undefined, result] : [result];
-  const fits = { json: Boolean(bySchema) || isJson(shown.text ?? "", shown.is_cut), text: shown.text != null, hex: true };
-  const number = shown.hex && integerOf(shown.hex);
-  const wanted =
-    chosen ??
-    (misfit || (shown.hex != null && !bySchema) ? "hex" : FORMATS.map(([format]) => format).find((format) => fits[format])) ??
-    "hex";
-  const showAll = async (): Promise<void> => {
-    const bytes = new Uint8Array(await readFile(path, { part }));
-    const content = {
-      hex: shown.hex && hexOf(bytes),
-      text: shown.text && new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes),
-    };
-    setShown({ bytes: bytes.length, is_cut: false, ...content });
-  };
-  return (
-    <div class="item">
-      <div class="row wrap">
-        <h3>{title}</h3>
-        <a class="grow whole" href={apiAddress(path, { part })} download>
-          Download {sizeText(shown.bytes)}
-        </a>
-        {!shown.is_cut && (
-          <Copy
-            text={(wanted === "hex" ? shown.hex : wanted === "json" && bySchema?.json) || (shown.text ?? shown.hex ?? "")}
-            label={`Copy ${part}`}
-          />
-        )}
-        <Pick label={`Format of the ${part}`} options={FORMATS} value={wanted} onPick={setChosen} />
-      </div>
-      {!fits[wanted] && <p class="dim">This is not {wanted === "json" ? "JSON" : "UTF-8 text"}, so it is shown as hex.</p>}
-      {misfit && (
-        <Warning>
-          The {part} does not fit the schema: {misfit.message}.
-        </Warning>
-      )}
-      {bySchema && wanted === "json" && <p class="dim">Decoded as {bySchema.format}.</p>}
-      <pre data-part={part}>
-        <Content
-          of={bySchema && wanted === "json" ? { ...shown, text: bySchema.json } : shown}
-          format={fits[wanted] ? wanted : "hex"}
-        />
-      </pre>
-      {number && !bySchema && (
-        <p class="dim">
-          As a big-endian integer: <code>{number}</code>
-        </p>
-      )}
-      {shown.is_cut && (
-        <p class="dim">
-          These are the first 2 KiB.{schemaOf(topic, part) && " The schema needs all bytes."}{" "}
-          {shown.bytes <= MAX_SHOWN_BYTES && (
-            <button type="button" class="link" onClick={() => showAll().catch((error) => setFailure(Failure.of(error)))}>
-              Show all
-            </button>
-          )}
-        </p>
-      )}
-      <Failed action={`Cannot read the ${part}`} failure={failure} />
-    </div>
-  );
-}
 
 /** The record that the address names. It is read on its own if the list does not have it. */
 function useRecord(topic: string, id: string, listed: ShownRecord[]): { record?: ShownRecord; failure?: Failure } {
@@ -141,6 +33,7 @@ function useRecord(topic: string, id: string, listed: ShownRecord[]): { record?:
         partitions: [Number(partition)],
         from_offset: offset,
         until_offset: String(BigInt(offset) + 1n),
+        schemas: pastedSchemas(topic),
       };
       const [record] = body ? (await read<RecordAnswer>(topicPath(topic, "/records/query"), { body })).records : [];
       if (!record) throw new Error("It was deleted or compacted, or its partition cannot be read now.");
@@ -217,7 +110,7 @@ function dayBefore({ timestamp_ms }: ShownRecord): string | null {
 }
 
 function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.Element {
-  const path = recordPath(topic, record);
+  const [failure, setFailure] = useState<Failure>();
   return (
     <>
       <p class="item row">
@@ -225,11 +118,18 @@ function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.E
           <Uncommitted of={record} />
           {timeText(Number(record.timestamp_ms), zone.value)} {zone.value}
         </span>
-        <a href={apiAddress(path, { part: "record" })} download>
-          Download as JSON
-        </a>
+        {record.key?.decoded || record.value?.decoded ? (
+          <DecodedDownload topic={topic} record={record} part="record" onFailure={setFailure}>
+            Download as JSON
+          </DecodedDownload>
+        ) : (
+          <a href={apiAddress(recordPath(topic, record), { part: "record" })} download>
+            Download as JSON
+          </a>
+        )}
       </p>
-      <Part title="Key" topic={topic} path={path} preview={record.key} />
+      <Failed action="Cannot download the record" failure={failure} />
+      <Part topic={topic} record={record} part="key" />
       {record.key && !record.key.is_cut && (
         <p class="item">
           <a
@@ -244,7 +144,7 @@ function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.E
           </a>
         </p>
       )}
-      <Part title="Value" topic={topic} path={path} preview={record.value} />
+      <Part topic={topic} record={record} part="value" />
       {record.header_count > 0 && <Headers topic={topic} preview={record} />}
     </>
   );

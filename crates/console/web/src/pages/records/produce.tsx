@@ -2,10 +2,24 @@ import { signal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { change, Failure, now, read, topicPath } from "../../api/client";
-import type { NewHeader, NewRecord, Preview, Produced, RecordAnswer, RecordQuery, ShownRecord } from "../../api/types";
-import { hexOf, parsePairs, parseWhole } from "../../lib/format";
-import { type Change, ChangeDialog, Field } from "../../parts/dialog";
-import { Pick, Warning } from "../../parts/layout";
+import { useOnce } from "../../api/poll";
+import { SUBJECT_LIST, type SubjectList } from "../../api/registry";
+import type {
+  NewHeader,
+  NewRecord,
+  Preview,
+  Produced,
+  RecordAnswer,
+  RecordQuery,
+  SchemaChoice,
+  ShownRecord,
+} from "../../api/types";
+import { dlog } from "../../frame/state";
+import { hexOf, parsePairs, parseWhole, sentence } from "../../lib/format";
+import { type Change, ChangeDialog, Dialog, Field } from "../../parts/dialog";
+import { Failed, Warning } from "../../parts/layout";
+import { encodingOf, recordFields, type Start, schemaHeader, startOf } from "./draft";
+import { DraftField } from "./draft-field";
 import { field as fieldOf } from "./save";
 
 /** The limit of the keys, values and headers in one request. */
@@ -23,45 +37,15 @@ export function headersOf({ headers }: ShownRecord): NewHeader[] {
   });
 }
 
-const FORMS = [
-  ["text", "Text"],
-  ["hex", "Hex"],
-  ["null", "Null"],
-] as const;
-type Form = (typeof FORMS)[number][0];
-
+const PARTS = ["key", "value"] as const;
+/** The subjects of a topic that the dialog offers. */
+const MAX_SUBJECTS = 200;
 /** The page's knowledge of the node's clock may be off by the time that an answer takes. */
 const CLOCK_MARGIN_MS = 1000;
 
-/** The first form and text of a field. Text fields would drop carriage returns, so such text begins as hex. */
-function initial(preview: Preview | null | undefined): [Form, string] {
-  if (!preview) return ["null", ""];
-  if (preview.hex == null && preview.text != null && !preview.text.includes("\r")) return ["text", preview.text];
-  return ["hex", preview.hex ?? hexOf(new TextEncoder().encode(preview.text ?? ""))];
-}
-
-function Bytes({ title, rows, start }: { title: string; rows: number; start: [Form, string] }): JSX.Element {
-  const [form, setForm] = useState(start[0]);
-  const name = title.toLowerCase();
-  return (
-    <div class="bytes">
-      <Field label={title}>
-        <textarea
-          name={name}
-          rows={rows}
-          defaultValue={start[1]}
-          placeholder={form === "null" ? "null" : ""}
-          onInput={() => form === "null" && setForm("text")}
-        />
-      </Field>
-      <input type="hidden" name={`${name}.form`} value={form} />
-      <Pick label={`Form of the ${name}`} options={FORMS} value={form} onPick={setForm} />
-    </div>
-  );
-}
-
 /** Whether a record with this key and value was written since a time. */
 async function isWritten(topic: string, record: NewRecord, sinceMs: number): Promise<boolean> {
+  if (record.key_schema || record.value_schema) throw new Error("Only the node knows the bytes of an encoded record.");
   const has = (preview: Preview | null | undefined, text?: string | null, hex?: string | null): boolean => {
     if (!preview) return text == null && hex == null;
     const asHex = (text?: string | null): string => hexOf(new TextEncoder().encode(text ?? ""));
@@ -80,48 +64,104 @@ async function isWritten(topic: string, record: NewRecord, sinceMs: number): Pro
   return false;
 }
 
+function writing(topic: string, record: NewRecord): Change {
+  const sentMs = now();
+  let produced: Produced | undefined;
+  return {
+    send: async () => {
+      produced = await change<Produced>("POST", topicPath(topic, "/records"), { body: { records: [record] } });
+    },
+    isMade: () => isWritten(topic, record, sentMs),
+    done: () => {
+      written.value++;
+      const [batch] = produced?.batches ?? [];
+      return batch
+        ? `The record is written to partition ${batch.partition}, offset ${batch.offset}.`
+        : "The answer was lost, but the topic has such a record now.";
+    },
+  };
+}
+
+/** The command that encodes lines in the same way. */
+function encodeCommand(topic: string, key?: SchemaChoice, value?: SchemaChoice): string | undefined {
+  // The end of a subject such as `a:1` would be read as a version.
+  const word = ({ subject, version }: SchemaChoice): string =>
+    version || /:(\d+|latest)$/.test(subject) ? `${subject}:${version ?? "latest"}` : subject;
+  if (!key && !value) return undefined;
+  return dlog("produce", [topic], {
+    "--schema": value && word(value),
+    "--message": value?.message ?? undefined,
+    "--key-schema": key && word(key),
+    "--key-separator": key && "\\t",
+  });
+}
+
 interface Props {
   topic: string;
-  /** A record to write again. */
+  /** A whole record to write again. */
   like?: ShownRecord;
   onClose: () => void;
 }
 
-export function ProduceDialog({ topic, like, onClose }: Props): JSX.Element {
+interface Prepared {
+  subjects: string[];
+  starts: Record<"key" | "value", Start>;
+  /** The reason why the subjects are unknown. Records can be written without the registry. */
+  failure?: Failure;
+}
+
+async function prepared(topic: string, like?: ShownRecord): Promise<Prepared> {
+  const list = await read<SubjectList>(SUBJECT_LIST, { query: { topic, limit: MAX_SUBJECTS } }).catch(Failure.of);
+  const subjects = list instanceof Failure ? [] : list.subjects.map((it) => it.subject);
+  const [key, value] = await Promise.all([startOf(topic, "key", subjects, like), startOf(topic, "value", subjects, like)]);
+  return { subjects, starts: { key, value }, failure: list instanceof Failure ? list : undefined };
+}
+
+export function ProduceDialog(props: Props): JSX.Element | null {
+  const { data, failure } = useOnce(() => prepared(props.topic, props.like), []);
+  if (data) return <ProduceForm {...props} {...data} />;
+  if (!failure) return null;
+  return (
+    <Dialog title={`Produce to ${props.topic}`} onClose={props.onClose}>
+      <div>
+        <Failed action="Cannot read the record's schema" failure={failure} />
+        {failure.isTemporary && "The page keeps trying."}
+      </div>
+    </Dialog>
+  );
+}
+
+function ProduceForm({ topic, like, subjects, starts, failure, onClose }: Props & Prepared): JSX.Element {
+  const [drafts, setDrafts] = useState({ key: starts.key.draft, value: starts.value.draft });
+  const [keyChoice, valueChoice] = PARTS.map((part) => encodingOf(part, drafts[part], starts[part]));
+  // An encoded part gets the id of its schema as a prefix. A header with the old schema would contradict it.
+  const outdated = [keyChoice && schemaHeader("key"), valueChoice && schemaHeader("value")];
   const headers = like ? headersOf(like) : [];
   const headerLines = headers.map(({ key, value }) => `${key}=${value?.replace(/[\r\n]/g, " ") ?? ""}`).join("\n");
   const prepare = (field: (name: string) => string): Change => {
-    const bytes = (name: string): object =>
-      ({ text: { [name]: field(name) }, hex: { [`${name}_hex`]: field(name) } })[field(`${name}.form`)] ?? {};
-    const record: NewRecord = {
-      ...bytes("key"),
-      ...bytes("value"),
-      headers:
-        field("headers") === headerLines
-          ? headers
-          : parsePairs(field("headers"), "header").map(([key, value]) => ({ key, value })),
+    const given =
+      field("headers") === headerLines ? headers : parsePairs(field("headers"), "header").map(([key, value]) => ({ key, value }));
+    return writing(topic, {
+      ...recordFields("key", drafts.key, starts.key),
+      ...recordFields("value", drafts.value, starts.value),
+      headers: given.filter(({ key }) => !outdated.includes(key)),
       partition: field("partition").trim() ? Number(parseWhole(field("partition"), "The partition")) : null,
-    };
-    const sentMs = now();
-    let produced: Produced | undefined;
-    return {
-      send: async () => {
-        produced = await change<Produced>("POST", topicPath(topic, "/records"), { body: { records: [record] } });
-      },
-      isMade: () => isWritten(topic, record, sentMs),
-      done: () => {
-        written.value++;
-        const [batch] = produced?.batches ?? [];
-        return batch
-          ? `The record is written to partition ${batch.partition}, offset ${batch.offset}.`
-          : "The answer was lost, but the topic has such a record now.";
-      },
-    };
+    });
   };
+  const command = (): string | undefined => encodeCommand(topic, keyChoice, valueChoice);
   return (
-    <ChangeDialog title={`Produce to ${topic}`} submit="Produce" prepare={prepare} onClose={onClose}>
-      <Bytes title="Key" rows={1} start={initial(like?.key)} />
-      <Bytes title="Value" rows={6} start={like ? initial(like.value) : ["text", ""]} />
+    <ChangeDialog title={`Produce to ${topic}`} submit="Produce" prepare={prepare} command={command} onClose={onClose}>
+      {failure && <Warning>The schemas of this topic are unknown, so nothing is encoded. {sentence(failure.message)}</Warning>}
+      {PARTS.map((part) => (
+        <DraftField
+          key={part}
+          part={part}
+          subjects={subjects}
+          start={starts[part]}
+          draft={drafts[part]}
+          onChange={(draft) => setDrafts((last) => ({ ...last, [part]: draft }))}
+        />
+      ))}
       <div class="halves">
         <Field label="Headers" hint="name=value, one on each line.">
           <textarea name="headers" rows={2} defaultValue={headerLines} />

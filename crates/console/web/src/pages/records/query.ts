@@ -1,7 +1,7 @@
 // The query of the records tab. Its address has one parameter for each filter.
 
 import { topicPath } from "../../api/client";
-import type { Filter, Order, RecordQuery } from "../../api/types";
+import type { Filter, Order, RecordQuery, ShownRecord } from "../../api/types";
 import { curl, dlog } from "../../frame/state";
 import { parsePartitions, parseWhole } from "../../lib/format";
 import { parseTime } from "../../lib/time";
@@ -41,8 +41,8 @@ export function recordQuery(params: Params, nowMs: number): RecordQuery {
   };
 }
 
-/** The command that reads the same records. `dlog consume` filters only by key. */
-export function recordCommand(topic: string, query: RecordQuery): string | undefined {
+/** The command that reads the same records. `dlog consume` filters only by key, and has no pasted schemas. */
+export function recordCommand(topic: string, query: RecordQuery, shown: ShownRecord[] = []): string | undefined {
   const { filters = [], from_ms, from_offset, until_ms, order } = query;
   const key = filters.find((filter) => filter.field === "key" && filter.test === "is" && !filter.is_hex);
   if (filters.length > Number(Boolean(key)) || (from_ms && from_offset)) return curl(topicPath(topic, "/records/query"), query);
@@ -56,5 +56,6 @@ export function recordCommand(topic: string, query: RecordQuery): string | undef
     "--follow": order === "live",
     "--committed": query.committed_only,
     "--json": true,
+    "--decode": shown.some(({ key, value }) => [key, value].some((part) => part?.decoded && !part.decoded.is_pasted)),
   });
 }

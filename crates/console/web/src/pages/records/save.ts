@@ -1,9 +1,10 @@
-// Saves records as the JSON lines that `dlog produce --input json` reads.
+// Saves records as the JSON lines that `dlog consume --json --decode` writes and `dlog produce --input json` reads.
 
 import { Failure, readFile, topicPath } from "../../api/client";
 import type { Preview, ShownRecord } from "../../api/types";
 import { CONTROLS, hexOf, sizeText } from "../../lib/format";
 import { saveFile } from "../../parts/layout";
+import { type PartName, pastedSchemas } from "./schemas";
 
 /** The size limit of the keys and values in a file, which the browser holds in memory. */
 const MAX_BYTES = 256 << 20;
@@ -12,7 +13,13 @@ export function recordPath(topic: string, record: ShownRecord): string {
   return topicPath(topic, `/records/${record.partition}/${record.offset}`);
 }
 
-/** Whether the preview has the whole record. */
+/** The whole JSON of a decoded key or value, or the line of the record with its decoded parts. */
+export async function readDecoded(topic: string, record: ShownRecord, part: PartName | "record"): Promise<string> {
+  const file = await readFile(`${recordPath(topic, record)}/decoded`, { part }, { schemas: pastedSchemas(topic) });
+  return new TextDecoder().decode(file);
+}
+
+/** Whether the preview has all bytes of the record. */
 export function isWhole({ key, value, headers, header_count }: ShownRecord): boolean {
   const parts = [key, value, ...headers.flatMap((header) => [header.key, header.value])];
   return headers.length === header_count && !parts.some((part) => part?.is_cut);
@@ -33,7 +40,13 @@ export async function wholeRecord(topic: string, record: ShownRecord): Promise<S
   const file = await readFile(recordPath(topic, record), { part: "record" });
   const line: Pair & { headers: Pair[] } = JSON.parse(new TextDecoder().decode(file));
   const pair = (it: Pair) => ({ key: previewOf(it.key, it.key_hex), value: previewOf(it.value, it.value_hex) });
-  return { ...record, ...pair(line), headers: line.headers.map(pair) as ShownRecord["headers"] };
+  const { key, value } = pair(line);
+  return {
+    ...record,
+    key: key && { ...key, decoded: record.key?.decoded },
+    value: value && { ...value, decoded: record.value?.decoded },
+    headers: line.headers.map(pair) as ShownRecord["headers"],
+  };
 }
 
 /** The bytes of the key, the value and the headers in a preview. */
@@ -47,25 +60,35 @@ export function field(name: string, preview: Preview | null | undefined): object
   return preview?.hex == null ? { [name]: preview?.text ?? null } : { [`${name}_hex`]: preview.hex };
 }
 
+function decodedFields(name: PartName, preview: Preview | null | undefined): string {
+  if (!preview?.decoded) return "";
+  const { text, schema_id } = preview.decoded;
+  return `,"${name}_decoded":${text}${schema_id == null ? "" : `,"${name}_schema_id":${schema_id}`}`;
+}
+
 function line(topic: string, record: ShownRecord): string {
   const pair = ({ key, value }: Pick<ShownRecord, "key" | "value">): object => ({
     ...field("key", key),
     ...field("value", value),
   });
   const rest = JSON.stringify({ topic, partition: record.partition, ...pair(record), headers: record.headers.map(pair) });
-  // These numbers are joined as text, so that they are not rounded.
-  return `{"offset":${record.offset},"timestamp_ms":${record.timestamp_ms},${rest.slice(1)}\n`;
+  // Numbers and decoded values are joined as text, so that they are not rounded.
+  const decoded = decodedFields("key", record.key) + decodedFields("value", record.value);
+  return `{"offset":${record.offset},"timestamp_ms":${record.timestamp_ms},${rest.slice(1, -1)}${decoded}}\n`;
 }
 
 /** Records whose preview is cut are read again. The file is complete, or there is none. */
 export async function saveRecords(topic: string, records: ShownRecord[]): Promise<void> {
-  const bytes = records.reduce((sum, { key, value }) => sum + (key?.bytes ?? 0) + (value?.bytes ?? 0), 0);
+  const parts = records.flatMap(({ key, value }) => [key, value, key?.decoded, value?.decoded]);
+  const bytes = parts.reduce((sum, part) => sum + (part?.bytes ?? 0), 0);
   if (bytes > MAX_BYTES) {
     const message = `the records have ${sizeText(bytes)}, and the limit is ${sizeText(MAX_BYTES)}`;
     throw new Failure({ error: "invalid", message, help: "Use the command at the bottom of the page." });
   }
   const lines: BlobPart[] = [];
-  for (const record of records)
-    lines.push(isWhole(record) ? line(topic, record) : await readFile(recordPath(topic, record), { part: "record" }));
+  for (const record of records) {
+    const isCut = !isWhole(record) || record.key?.decoded?.is_cut || record.value?.decoded?.is_cut;
+    lines.push(isCut ? await readDecoded(topic, record, "record") : line(topic, record));
+  }
   saveFile(`${topic}.jsonl`, lines);
 }

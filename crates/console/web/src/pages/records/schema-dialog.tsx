@@ -1,15 +1,15 @@
 // The dialog that takes the Avro or Protobuf schema of a topic's keys or values.
 
 import type { JSX } from "preact";
-import { useMemo, useState } from "preact/hooks";
-import { Failure } from "../../api/client";
-import type { ShownRecord } from "../../api/types";
+import { useState } from "preact/hooks";
+import { read, topicPath } from "../../api/client";
+import { usePlan } from "../../api/plan";
+import type { RecordAnswer, RecordQuery } from "../../api/types";
 import { notice } from "../../frame/state";
 import { counted, sentence } from "../../lib/format";
-import { compile, type Schema } from "../../lib/schema/decode";
 import { Dialog, Field } from "../../parts/dialog";
 import { Failed, Pick } from "../../parts/layout";
-import { type PartName, schemaOf, setSchema, tryDecode } from "./schemas";
+import { forQuery, type PartName, type Schema, schemaOf, setSchema } from "./schemas";
 
 const PARTS = [
   ["value", "Values"],
@@ -20,7 +20,6 @@ const TRIED = 20;
 
 interface Props {
   topic: string;
-  sample: ShownRecord[];
 }
 
 export function SchemaButton(props: Props): JSX.Element {
@@ -41,18 +40,16 @@ export function SchemaButton(props: Props): JSX.Element {
   );
 }
 
-/** Says how a schema fits some records. */
-function trial(schema: Schema, part: PartName, sample: ShownRecord[]): string | Failure {
-  try {
-    const decode = compile(schema);
-    const previews = sample.flatMap((record) => record[part] ?? []).filter((it) => !it.is_cut);
-    const tried = previews.slice(0, TRIED).map((it) => tryDecode(decode, it));
-    const failures = tried.filter((it) => it instanceof Failure);
-    const reason = failures[0] ? ` The first other one does not fit: ${failures[0].message}` : "";
-    return sentence(`It fits ${tried.length - failures.length} of ${counted(tried.length, part)} on the page.${reason}`);
-  } catch (error) {
-    return Failure.of(error);
-  }
+/** Says how a schema fits the newest records. The node refuses a wrong schema. */
+async function trial(topic: string, part: PartName, schema: Schema, signal: AbortSignal): Promise<string> {
+  if (!schema.text.trim()) return "Without a pasted schema, the registry decodes the records that name one of its schemas.";
+  const body: RecordQuery = { order: "newest", limit: TRIED, schemas: { [part]: forQuery(schema) } };
+  const { records } = await read<RecordAnswer>(topicPath(topic, "/records/query"), { body, signal });
+  const tried = records.flatMap((record) => record[part] ?? []);
+  const fitting = tried.filter((it) => it.decoded?.is_pasted);
+  const problem = tried.find((it) => it.problem)?.problem;
+  const reason = problem ? ` The first other one does not fit: ${problem}` : "";
+  return sentence(`It fits ${fitting.length} of ${counted(tried.length, part)} in the newest records.${reason}`);
 }
 
 interface FormProps extends Props {
@@ -61,13 +58,11 @@ interface FormProps extends Props {
   onClose: () => void;
 }
 
-function SchemaForm({ topic, sample, part, onPick, onClose }: FormProps): JSX.Element {
-  const [schema, setText] = useState<Schema>(schemaOf(topic, part)?.schema ?? { text: "", message: "" });
+function SchemaForm({ topic, part, onPick, onClose }: FormProps): JSX.Element {
+  const [schema, setText] = useState<Schema>(schemaOf(topic, part) ?? { text: "", message: "" });
   const isEmpty = !schema.text.trim();
-  const result = useMemo(
-    () => (isEmpty ? "Without a schema, the bytes are shown as JSON, text or hex." : trial(schema, part, sample)),
-    [schema],
-  );
+  const { plan, failure } = usePlan((stop) => trial(topic, part, schema, stop), [schema]);
+  const isWrong = failure?.code === "invalid";
   const save = (event: SubmitEvent): void => {
     event.preventDefault();
     if (!setSchema(topic, part, isEmpty ? undefined : schema)) notice.value = "This browser forgets the schema with this page.";
@@ -76,7 +71,10 @@ function SchemaForm({ topic, sample, part, onPick, onClose }: FormProps): JSX.El
   return (
     <form onSubmit={save}>
       <Pick label="Part of the records" options={PARTS} value={part} onPick={onPick} />
-      <Field label="Avro schema or .proto files" hint="It stays in this browser. Filters still compare the bytes.">
+      <Field
+        label="Avro schema or .proto files"
+        hint="This browser keeps it, and sends it with each search. It takes the place of the registry."
+      >
         <textarea
           rows={12}
           spellcheck={false}
@@ -93,12 +91,13 @@ function SchemaForm({ topic, sample, part, onPick, onClose }: FormProps): JSX.El
           />
         </Field>
       )}
-      {result instanceof Failure ? <Failed action="This is no schema" failure={result} /> : <p role="status">{result}</p>}
+      <Failed action={isWrong ? "This is no schema" : "Cannot try the schema"} failure={failure} />
+      {!failure && <p role="status">{plan ?? "Trying the schema…"}</p>}
       <footer>
         <button type="button" onClick={onClose}>
           Cancel
         </button>
-        <button type="submit" class="main" disabled={result instanceof Failure}>
+        <button type="submit" class="main" disabled={isWrong || !(isEmpty || plan || failure)}>
           Save
         </button>
       </footer>

@@ -16,6 +16,7 @@ import { orderOf, type Params, recordCommand, recordQuery } from "./query";
 import { type Reader, useReader } from "./reader";
 import { saveRecords } from "./save";
 import { SchemaButton } from "./schema-dialog";
+import { pastedSchemas, schemaChanges } from "./schemas";
 import { SendDialog } from "./send";
 import { Status } from "./status";
 import { RecordTable, recordId } from "./table";
@@ -42,7 +43,7 @@ export function RecordsTab({ topic }: { topic: TopicDetails }): JSX.Element {
       {query instanceof Failure ? (
         <Failed action="The address has a wrong filter" failure={query} />
       ) : (
-        <Records topic={topic} query={query} params={params} />
+        <Records topic={topic} query={{ ...query, schemas: pastedSchemas(topic.name) }} params={params} />
       )}
     </>
   );
@@ -86,8 +87,8 @@ function Records({
   query: RecordQuery;
   params: Params;
 }): JSX.Element {
-  useView(name, recordCommand(name, query));
   const reader = useReader(name, query, query.order === "live" ? 0 : written.value);
+  useView(name, recordCommand(name, query, reader.records));
   const [producing, setProducing] = useState<ShownRecord>();
   const [sending, setSending] = useState<ShownRecord[]>();
   const selection = useSelection(reader);
@@ -118,7 +119,7 @@ function Records({
           </>
         )}
         <span class="grow" />
-        <SchemaButton topic={name} sample={reader.records} />
+        <SchemaButton topic={name} />
         <button type="button" onClick={reader.restart}>
           Reload
         </button>
@@ -149,7 +150,7 @@ function Records({
           </Panel>
           {params.record && (
             <Details
-              key={params.record}
+              key={`${params.record} ${schemaChanges.value}`}
               topic={name}
               id={params.record}
               listed={reader.records}

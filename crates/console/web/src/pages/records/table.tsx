@@ -9,7 +9,6 @@ import { timeText } from "../../lib/time";
 import { type Column, Table } from "../../parts/table";
 import { Flag, Num } from "../../parts/values";
 import type { Params } from "./query";
-import { decodedPreview } from "./schemas";
 
 /** The characters of a preview that a row has room for. */
 const ROW_CHARS = 200;
@@ -23,14 +22,18 @@ export function recordId({ partition, offset }: ShownRecord): string {
   return `${partition}/${offset}`;
 }
 
+function lineText({ decoded, text, hex, bytes }: Preview): string {
+  if (decoded) return decoded.text;
+  if (text != null && (hex == null || bytes > MAX_ID_BYTES)) return text;
+  const number = hex && integerOf(hex);
+  return `${number ? `${number} · ` : ""}0x${hex}`;
+}
+
 /** One line of a key or a value. `marked` is the text that the search asks for. */
 export function Line({ of, marked }: { of: Preview | null | undefined; marked?: string }): JSX.Element {
   if (!of) return <i class="faint">null</i>;
-  if (of.bytes === 0) return <i class="faint">empty</i>;
-  const number = of.hex && integerOf(of.hex);
-  const isText = of.text != null && (of.hex == null || of.bytes > MAX_ID_BYTES);
-  const all = isText ? (of.text ?? "") : `${number ? `${number} · ` : ""}0x${of.hex}`;
-  const text = all.slice(0, ROW_CHARS).replace(CONTROLS, "·");
+  if (of.bytes === 0 && !of.decoded) return <i class="faint">empty</i>;
+  const text = lineText(of).slice(0, ROW_CHARS).replace(CONTROLS, "·");
   const at = marked ? text.indexOf(marked) : -1;
   if (!marked || at < 0) return <bdi>{text}</bdi>;
   return (
@@ -93,7 +96,7 @@ export function RecordTable({ topic, records, query, source, empty, selected, on
       {
         title: "Key",
         class: "key",
-        cell: (record) => <Line of={decodedPreview(topic, "key", record.key)} marked={query["key.has"]} />,
+        cell: (record) => <Line of={record.key} marked={query["key.has"]} />,
       },
       {
         title: "Value",
@@ -101,7 +104,7 @@ export function RecordTable({ topic, records, query, source, empty, selected, on
         cell: (record) => (
           <>
             <Uncommitted of={record} />
-            <Line of={decodedPreview(topic, "value", record.value)} marked={query["value.has"] ?? query["value.like"]} />
+            <Line of={record.value} marked={query["value.has"] ?? query["value.like"]} />
           </>
         ),
       },
