@@ -1,6 +1,5 @@
 // The pages of daily work, on three nodes.
 
-import { readFileSync } from "node:fs";
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { GroupDetails, RecordAnswer } from "../src/api/types";

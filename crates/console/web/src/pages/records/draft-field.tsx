@@ -1,7 +1,7 @@
 // The fields for the key or the value of a new record.
 
 import type { JSX } from "preact";
-import { useMemo } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 import { read } from "../../api/client";
 import { useOnce } from "../../api/poll";
 import { FORMAT_NAMES, type SchemaVersion, subjectPath, versionPath } from "../../api/registry";
@@ -10,6 +10,7 @@ import { messagesOf } from "../../lib/protobuf";
 import { Field } from "../../parts/dialog";
 import { Failed, Pick, Warning } from "../../parts/layout";
 import { Name } from "../../parts/values";
+import { SchemaText } from "../schemas/text";
 import { type Draft, type Form, hexOfPreview, keepsBytes, type Start } from "./draft";
 import { TITLES } from "./part";
 import type { PartName } from "./schemas";
@@ -55,6 +56,7 @@ function Choice({ part, subjects, choice, onChange }: ChoiceProps): JSX.Element 
   const versions = useOnce(() => read<number[]>(subjectPath("subjects", subject, "/versions")), [subject]).data ?? [];
   const { data, failure } = useOnce(() => read<SchemaVersion>(versionPath(subject, version ?? "latest")), [subject, version]);
   const messages = useMemo(() => (data?.schemaType === "PROTOBUF" ? messagesOf(data.schema).map((it) => it.name) : []), [data]);
+  const [isOpen, setIsOpen] = useState(false);
   const named = (names: (string | number)[]) => names.map((name) => [String(name), String(name)] as const);
   return (
     <>
@@ -83,6 +85,10 @@ function Choice({ part, subjects, choice, onChange }: ChoiceProps): JSX.Element 
           />
         )}
       </div>
+      <details onToggle={(event) => setIsOpen(event.currentTarget.open)}>
+        <summary class="dim">Show the schema</summary>
+        {isOpen && data && <SchemaText key={data.id} of={data} />}
+      </details>
       <Failed action="Cannot read the schema" failure={failure} />
     </>
   );

@@ -80,7 +80,7 @@ function VersionPanel({ subject, versions, version, shown }: VersionProps): JSX.
     <div class="row wrap grow">
       <VersionSelect name="version" label="Version" versions={versions} value={version} />
       {versions.length > 1 && <VersionSelect name="from" label="Changes since" versions={versions} value={from} />}
-      <span class="grow dim whole">{shown && `id ${shown.id}`}</span>
+      <span class="grow" />
       {shown && !from && <Copy text={readableText(shown)} label="Copy schema" />}
     </div>
   );
@@ -107,7 +107,10 @@ export function SubjectPage({ name }: { name: string }): JSX.Element {
   const blocked = useBlocked(name, uses, list);
   const [dialog, setDialog] = useState<"register" | "delete">();
   const close = (): void => setDialog(undefined);
-  const facts = versions && [counted(versions.length, "version"), shown && ` · ${FORMAT_NAMES[shown.schemaType ?? "AVRO"]}`];
+  const facts = versions && [
+    counted(versions.length, "version"),
+    shown && ` · ${FORMAT_NAMES[shown.schemaType ?? "AVRO"]} · version ${shown.version} has the id ${shown.id}`,
+  ];
   return (
     <>
       <Head title={<Name of={name} />} facts={facts ?? (failure && <a href={href(["schemas"])}>Show all subjects</a>)}>
