@@ -22,7 +22,7 @@ use clap::{Parser, Subcommand};
 use dlog_test_clients::steps::{self, Steps};
 use dlog_test_clients::{
     backup, chaos, compat, containers, dataset, eos, examples, failover, grpc, kafka, kubernetes,
-    permissions, security, share, upgrade, watch,
+    permissions, schemas, security, share, upgrade, watch,
 };
 
 /// Automation of this repository.
@@ -71,6 +71,8 @@ enum Command {
     Permissions(permissions::PermissionsOptions),
     /// Runs real clients against logins, ACLs and quotas, and secures a cluster under their load.
     Security(security::SecurityOptions),
+    /// Runs real clients of the schema registry against three secured nodes.
+    Schemas(schemas::SchemasOptions),
     /// Runs the Java share consumer, and kills it and the server meanwhile (KIP-932).
     Share(share::ShareOptions),
     /// Lets a real Prometheus scrape three nodes: every panel of the dashboards must show data, and alerts must fire and clear.
@@ -123,6 +125,7 @@ fn main() -> ExitCode {
         Command::Grpc(options) => grpc::run(&mut steps, &options),
         Command::Permissions(options) => permissions::run(&mut steps, &options, docs::served),
         Command::Security(options) => security::run(&mut steps, &options),
+        Command::Schemas(options) => schemas::run(&mut steps, &options),
         Command::Share(options) => share::run(&mut steps, &options),
         Command::Watch(options) => watch::run(&mut steps, &options),
         Command::Sim(options) => sim::run(&mut steps, &options),

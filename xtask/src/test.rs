@@ -11,6 +11,7 @@ use dlog_test_clients::eos::{self, EosOptions};
 use dlog_test_clients::examples::{self, ExamplesOptions};
 use dlog_test_clients::grpc::{self, GrpcOptions};
 use dlog_test_clients::permissions::{self, PermissionsOptions};
+use dlog_test_clients::schemas::{self, SchemasOptions};
 use dlog_test_clients::security::{self, SecurityOptions};
 use dlog_test_clients::share::{self, ShareOptions};
 use dlog_test_clients::steps::{Outcome, Steps, cargo};
@@ -173,6 +174,13 @@ fn rest(steps: &mut Steps) {
     );
     watch::run(steps, &WatchOptions::quick(program(), true));
     security::run(steps, &SecurityOptions::quick(program(), true));
+    schemas::run(
+        steps,
+        &SchemasOptions {
+            all: true,
+            dlog: dlog(),
+        },
+    );
     ui::run(steps, &UiOptions::quick(program(), true));
     chaos::run(steps, &ChaosOptions::quick(program(), true));
 }

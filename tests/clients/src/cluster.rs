@@ -114,7 +114,7 @@ impl Cluster {
     }
 
     /// As [`Self::start`], on loopback addresses that any process of this machine reaches, and with settings by Kafka's names
-    /// that are not the defaults.
+    /// that are not the defaults. `{ip}` in a value stands for the node's address.
     ///
     /// # Errors
     /// When they do not serve.
@@ -170,9 +170,9 @@ impl Cluster {
                     .set("kafka", kafka)
                     .set("grpc", format!("{ip}:9640")),
             };
-            let options = settings
-                .iter()
-                .fold(options, |options, (name, value)| options.set(name, value));
+            let options = settings.iter().fold(options, |options, (name, value)| {
+                options.set(name, value.replace("{ip}", &ip.to_string()))
+            });
             Node {
                 options: options.started_by(network.starter(place)),
                 process: None,
@@ -223,6 +223,20 @@ impl Cluster {
     /// The address of a node for clients.
     pub fn address(&self, node: usize) -> SocketAddr {
         (self.network.address(node), 9092).into()
+    }
+
+    /// A field of a node's ready line, such as the address of a listener with the port 0.
+    ///
+    /// # Errors
+    /// When the node is down, or its line lacks the field.
+    pub fn ready_field(&mut self, node: usize, name: &str) -> Result<String> {
+        let process = self.nodes[node].process.as_mut();
+        let line = process.context("the node is down")?.ready()?;
+        let mut words = line.split(' ');
+        let value = words.find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+        Ok(value
+            .with_context(|| format!("no {name}= in {line}"))?
+            .to_owned())
     }
 
     /// The process ids of the nodes that are up.

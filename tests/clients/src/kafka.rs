@@ -59,10 +59,7 @@ impl Distribution {
         let folder = root.join("target/compat/kafka");
         fs::create_dir_all(&folder)?;
         let kept = folder.join(format!("{}.classpath", line.profile()));
-        let class_path = match usable_class_path(&kept, &pom) {
-            Some(class_path) => class_path,
-            None => resolve(&pom, line, &kept)?,
-        };
+        let class_path = class_path(&pom, &["-P", line.profile()], &kept)?;
         let version = class_path
             .split(['/', ':'])
             .find_map(|part| part.strip_prefix("kafka-clients-")?.strip_suffix(".jar"))
@@ -120,6 +117,11 @@ impl Distribution {
     }
 }
 
+/// The jars of a POM. Maven downloads them with these options, unless the file `kept` lists those of an earlier run.
+pub(crate) fn class_path(pom: &Path, options: &[&str], kept: &Path) -> Result<String> {
+    usable_class_path(kept, pom).map_or_else(|| resolve(pom, options, kept), Ok)
+}
+
 /// The class path of an earlier run: newer than the POM, and all its files still there.
 fn usable_class_path(kept: &Path, pom: &Path) -> Option<String> {
     let made = fs::metadata(kept).ok()?.modified().ok()?;
@@ -129,21 +131,22 @@ fn usable_class_path(kept: &Path, pom: &Path) -> Option<String> {
     (made > changed && complete).then(|| text.trim().to_owned())
 }
 
-fn resolve(pom: &Path, line: ReleaseLine, kept: &Path) -> Result<String> {
+fn resolve(pom: &Path, options: &[&str], kept: &Path) -> Result<String> {
     if !is_installed("mvn", "--version") {
         bail!("Maven (mvn) is not installed");
     }
     let output = Command::new("mvn")
         .args(["-B", "-q", "-f"])
         .arg(pom)
-        .args(["-P", line.profile(), "dependency:build-classpath"])
+        .args(options)
+        .arg("dependency:build-classpath")
         .arg(format!("-Dmdep.outputFile={}", kept.display()))
         .output()
         .context("cannot start mvn")?;
     if !output.status.success() {
         bail!(
-            "mvn cannot resolve {}: {}",
-            line.profile(),
+            "mvn cannot resolve {} {options:?}: {}",
+            pom.display(),
             String::from_utf8_lossy(&output.stdout)
         );
     }

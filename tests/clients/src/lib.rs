@@ -18,6 +18,7 @@
 //! * [`grpc`]: the examples of gRPC clients, in Python and Go, while a node is killed.
 //! * [`permissions`]: which rights each request needs, tried against this server and Apache Kafka.
 //! * [`security`]: real clients against logins, ACLs and quotas.
+//! * [`schemas`]: real clients of the schema registry read each other's records.
 //! * [`wire`]: a connection that sends single requests; [`users`]: logins and ACLs for it; [`tls`]: its encryption.
 //! * [`share`]: the Java share consumer, with kills.
 //! * [`watch`]: metrics, dashboards and alerts, with a real Prometheus.
@@ -25,8 +26,8 @@
 //! * [`kubernetes`]: the Helm chart, on a real kubelet; [`conda`]: programs from conda-forge.
 //! * [`steps`]: the steps of a run, and the summary at its end.
 //!
-//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|failover|grpc|permissions|security|share|watch|containers|kubernetes` start them.
-//! The judges decide only from recorded histories, and have their own tests.
+//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|failover|grpc|permissions|security|schemas|share|watch|containers|kubernetes` start
+//! them. The judges decide only from recorded histories, and have their own tests.
 
 pub mod backup;
 pub mod chaos;
@@ -48,6 +49,7 @@ pub mod permissions;
 pub mod process;
 pub mod python;
 pub mod replicas;
+pub mod schemas;
 pub mod secured;
 pub mod securing;
 pub mod security;

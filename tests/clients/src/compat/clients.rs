@@ -246,15 +246,14 @@ fn go(root: &Path, library: &str, module: &str) -> Result<Prepared> {
     })
 }
 
-/// node_modules must lie above the program that loads them, so the program is copied to them.
-fn node(root: &Path) -> Result<Prepared> {
-    let source = root.join("tests/compat/kafkajs");
-    let folder = root.join("target/compat/kafkajs");
-    fs::create_dir_all(&folder)?;
+/// Installs the packages of a Node.js program into `folder`. node_modules must lie above the program that loads them, so the
+/// program is copied to them.
+pub(crate) fn install_node_program(source: &Path, folder: &Path) -> Result<()> {
+    fs::create_dir_all(folder)?;
     let lock = fs::read_to_string(source.join("package-lock.json"))?;
     let installed = folder.join("node_modules/installed.json");
     let current = fs::read_to_string(&installed).is_ok_and(|text| text == lock);
-    for entry in fs::read_dir(&source)? {
+    for entry in fs::read_dir(source)? {
         let path = entry?.path();
         if let (true, Some(name)) = (path.is_file(), path.file_name()) {
             fs::copy(&path, folder.join(name))?;
@@ -264,10 +263,17 @@ fn node(root: &Path) -> Result<Prepared> {
         must(
             Command::new("npm")
                 .args(["ci", "--no-audit", "--no-fund", "--ignore-scripts"])
-                .current_dir(&folder),
+                .current_dir(folder),
         )?;
         fs::write(&installed, &lock)?;
     }
+    Ok(())
+}
+
+fn node(root: &Path) -> Result<Prepared> {
+    let source = root.join("tests/compat/kafkajs");
+    let folder = root.join("target/compat/kafkajs");
+    install_node_program(&source, &folder)?;
     let package: serde_json::Value =
         serde_json::from_str(&fs::read_to_string(source.join("package.json"))?)?;
     let version = package["dependencies"]["kafkajs"]
