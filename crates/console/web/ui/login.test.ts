@@ -114,6 +114,25 @@ test("a user sees only its topics and groups, and the missing rights of its acti
   await shows(page.locator("h1"), "Log in");
 });
 
+test("a subject has the rights of its topic", async () => {
+  for (const subject of ["orders-key", "payments-key", "shared"])
+    await cluster.run(["schema", "register", subject, "-"], '"string"');
+  await acl("add", "ann", "describe", "--topic", "orders");
+  const page = await open(`${cluster.node(1).url}#/schemas`);
+  await logIn(page, "ann");
+  await shows(page, /2 subjects.*orders-key.*shared/s);
+  await go(page, "#/subject?name=orders-key");
+  await shows(page, /Needs WRITE on the topic.*Needs DELETE on the topic.*Needs ALTER_CONFIGS on the topic/s);
+  await check(page, "subject-rights");
+  await go(page, "#/subject?name=shared");
+  await shows(page, "Topics that use it");
+  expect(await page.locator("main").innerText()).not.toContain("payments");
+  await button(page, "Delete…").click();
+  await button(page, "Delete").click();
+  await shows(page.getByRole("alert"), "lacks the right DELETE");
+  await acl("remove", "ann", "describe", "--topic", "orders");
+});
+
 test("an administrator manages users, ACLs and quotas, and allows a denied request", async () => {
   const page = await open(`${cluster.node(2).url}#/access`);
   await logIn(page, "admin");
@@ -204,6 +223,7 @@ const MATRIX: [string, unknown, ...string[][]][] = [
   ["post /topics/t/records", { records: [{ value: "v", partition: 0 }] }, ["write", ...TOPIC]],
   ["post /topics/t/records/query", {}, ["read", ...TOPIC]],
   ["get /topics/t/records/0/0", undefined, ["read", ...TOPIC]],
+  ["post /topics/t/records/0/0/decoded?part=record", {}, ["read", ...TOPIC]],
   ["patch /topics/t", { partitions: { expected: 1, total: 2 } }, ["alter", ...TOPIC]],
   ["patch /topics/t", { settings: [{ name: "retention.ms", value: "1d" }] }, ["describe", ...TOPIC], ["alter_configs", ...TOPIC]],
   ["get /topics/t/density", undefined, ["describe", ...TOPIC]],

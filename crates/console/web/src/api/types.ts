@@ -23,6 +23,7 @@ export type Before =
   | {
       offset: Long;
     };
+export type DecodedFormat = "avro" | "protobuf" | "json_schema" | "internal";
 export type Field = "key" | "value" | "header" | "json";
 export type Test = "is" | "has" | "null";
 export type GapReason = "deleted" | "too_large" | "unreadable" | "open_transaction" | "unavailable";
@@ -162,6 +163,11 @@ export interface LagCause {
   remedy: string;
   title: string;
 }
+export interface ChosenSchema {
+  message?: string | null;
+  subject: string;
+  version?: number | null;
+}
 export interface ClientList {
   clients: ClientRow[];
   is_incomplete: boolean;
@@ -185,6 +191,25 @@ export interface Cut {
   from: Long;
   partition: number;
   to: Long;
+}
+export interface DecodedDownload {
+  schemas?: PastedSchemas | null;
+}
+export interface PastedSchemas {
+  key?: PastedSchema | null;
+  value?: PastedSchema | null;
+}
+export interface PastedSchema {
+  message?: string | null;
+  text: string;
+}
+export interface DecodedPreview {
+  bytes: number;
+  format: DecodedFormat;
+  is_cut: boolean;
+  is_pasted: boolean;
+  schema_id?: number | null;
+  text: string;
 }
 export interface Denial {
   count: Long;
@@ -397,14 +422,14 @@ export interface NewPassword {
   user: string;
 }
 export interface NewRecord {
-  key_schema?: SchemaChoice|null;
-  value_schema?: SchemaChoice|null;
   headers?: NewHeader[];
   key?: string | null;
   key_hex?: string | null;
+  key_schema?: ChosenSchema | null;
   partition?: number | null;
   value?: string | null;
   value_hex?: string | null;
+  value_schema?: ChosenSchema | null;
 }
 export interface NewRecords {
   records: NewRecord[];
@@ -525,16 +550,12 @@ export interface PartitionRow {
   replicas: number[];
   start?: Long | null;
 }
-export interface Decoded { format: "avro"|"protobuf"|"json_schema"|"internal"; schema_id?: number|null; is_pasted: boolean; text: string; bytes: number; is_cut: boolean }
-export interface PastedSchema { text: string; message?: string|null }
-export interface PastedSchemas { key?: PastedSchema|null; value?: PastedSchema|null }
-export interface SchemaChoice { subject: string; version?: number|null; message?: string|null }
 export interface Preview {
-  decoded?: Decoded | null;
-  problem?: string | null;
   bytes: number;
+  decoded?: DecodedPreview | null;
   hex?: string | null;
   is_cut: boolean;
+  problem?: string | null;
   text?: string | null;
 }
 export interface Produced {
@@ -594,7 +615,6 @@ export interface RecordAnswer {
   total: Long;
 }
 export interface RecordQuery {
-  schemas?: PastedSchemas|null;
   any_partition?: boolean;
   committed_only?: boolean;
   cursor?: string | null;
@@ -604,6 +624,7 @@ export interface RecordQuery {
   limit?: number | null;
   order?: Order;
   partitions?: number[] | null;
+  schemas?: PastedSchemas | null;
   until_ms?: Long | null;
   until_offset?: Long | null;
 }

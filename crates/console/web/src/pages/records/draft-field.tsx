@@ -5,7 +5,7 @@ import { useMemo, useState } from "preact/hooks";
 import { read } from "../../api/client";
 import { useOnce } from "../../api/poll";
 import { FORMAT_NAMES, type SchemaVersion, subjectPath, versionPath } from "../../api/registry";
-import type { SchemaChoice } from "../../api/types";
+import type { ChosenSchema } from "../../api/types";
 import { messagesOf } from "../../lib/protobuf";
 import { Field } from "../../parts/dialog";
 import { Failed, Pick, Warning } from "../../parts/layout";
@@ -47,8 +47,8 @@ function Select({ title, part, options, value, onPick }: SelectProps): JSX.Eleme
 interface ChoiceProps {
   part: PartName;
   subjects: string[];
-  choice: SchemaChoice;
-  onChange: (choice: SchemaChoice) => void;
+  choice: ChosenSchema;
+  onChange: (choice: ChosenSchema) => void;
 }
 
 function Choice({ part, subjects, choice, onChange }: ChoiceProps): JSX.Element {

@@ -2,7 +2,7 @@
 
 import { read } from "../../api/client";
 import { type SchemaVersion, type VersionName, versionPath, versionWithId } from "../../api/registry";
-import type { Preview, SchemaChoice, ShownRecord } from "../../api/types";
+import type { ChosenSchema, Preview, ShownRecord } from "../../api/types";
 import { hexOf } from "../../lib/format";
 import { indentedText } from "../../lib/json";
 import { messageAt, messagesOf } from "../../lib/protobuf";
@@ -16,7 +16,7 @@ export interface Draft {
   form: Form;
   text: string;
   /** The schema of the form `schema`. Without it, that form is not offered. */
-  choice?: SchemaChoice;
+  choice?: ChosenSchema;
 }
 
 export interface Start {
@@ -91,7 +91,7 @@ export function keepsBytes(draft: Draft, { draft: first, original }: Start): boo
 }
 
 /** The schema with which the node encodes the draft. An empty key is null. */
-export function encodingOf(part: PartName, draft: Draft, start: Start): SchemaChoice | undefined {
+export function encodingOf(part: PartName, draft: Draft, start: Start): ChosenSchema | undefined {
   const isNull = part === "key" && !draft.text.trim();
   return draft.form === "schema" && !isNull && !keepsBytes(draft, start) ? draft.choice : undefined;
 }

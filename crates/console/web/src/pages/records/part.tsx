@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { apiAddress, Failure, readFile } from "../../api/client";
 import { useOnce } from "../../api/poll";
 import { versionWithId } from "../../api/registry";
-import type { Decoded, Preview, ShownRecord } from "../../api/types";
+import type { DecodedPreview, Preview, ShownRecord } from "../../api/types";
 import { hexOf, integerOf, sentence, sizeText } from "../../lib/format";
 import { indented, isJson } from "../../lib/json";
 import { Tokens } from "../../parts/json";
@@ -52,7 +52,7 @@ export function DecodedDownload({ topic, record, part, onFailure, children }: Do
 }
 
 /** Names the schema that has decoded a part. */
-function Origin({ topic, part, decoded }: { topic: string; part: PartName; decoded: Decoded }): JSX.Element {
+function Origin({ topic, part, decoded }: { topic: string; part: PartName; decoded: DecodedPreview }): JSX.Element {
   const { format, schema_id, is_pasted } = decoded;
   // The id of a record with a pasted schema may belong to another registry.
   const find = async () => (schema_id == null || is_pasted ? undefined : versionWithId(schema_id, topic, part));
@@ -83,7 +83,7 @@ function Content({ text, hex, view }: { text: string; hex: string; view: View })
 }
 
 /** The preview with all of its decoded JSON, or with all of its bytes. */
-async function withAll({ topic, record, part }: Props, preview: Preview, decoded?: Decoded | null): Promise<Preview> {
+async function withAll({ topic, record, part }: Props, preview: Preview, decoded?: DecodedPreview | null): Promise<Preview> {
   if (decoded) return { ...preview, decoded: { ...decoded, text: await readDecoded(topic, record, part), is_cut: false } };
   const bytes = new Uint8Array(await readFile(recordPath(topic, record), { part }));
   const text = preview.text && new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes);

@@ -5,13 +5,13 @@ import { change, Failure, now, read, topicPath } from "../../api/client";
 import { useOnce } from "../../api/poll";
 import { SUBJECT_LIST, type SubjectList } from "../../api/registry";
 import type {
+  ChosenSchema,
   NewHeader,
   NewRecord,
   Preview,
   Produced,
   RecordAnswer,
   RecordQuery,
-  SchemaChoice,
   ShownRecord,
 } from "../../api/types";
 import { dlog } from "../../frame/state";
@@ -83,9 +83,9 @@ function writing(topic: string, record: NewRecord): Change {
 }
 
 /** The command that encodes lines in the same way. */
-function encodeCommand(topic: string, key?: SchemaChoice, value?: SchemaChoice): string | undefined {
+function encodeCommand(topic: string, key?: ChosenSchema, value?: ChosenSchema): string | undefined {
   // The end of a subject such as `a:1` would be read as a version.
-  const word = ({ subject, version }: SchemaChoice): string =>
+  const word = ({ subject, version }: ChosenSchema): string =>
     version || /:(\d+|latest)$/.test(subject) ? `${subject}:${version ?? "latest"}` : subject;
   if (!key && !value) return undefined;
   return dlog("produce", [topic], {
