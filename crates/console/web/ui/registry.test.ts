@@ -136,6 +136,19 @@ test("a record that is produced again keeps its bytes, or its schema and message
   expect((await bytes("parcels")).slice(2)).toEqual([unusual, `${unusual.slice(0, -2)}05`]);
 });
 
+test("an encoded key is followed into a topic with plain keys", async () => {
+  await register("accounts-key", '"string"');
+  await cluster.run(["topic", "create", "accounts"]);
+  await cluster.produce("mails", [{ key: "c-7", value: "mailed" }]);
+  const page = await open(url("#/topics/accounts"));
+  await button(page, "Produce…").click();
+  await field(page, "Key").fill('"c-7"');
+  await button(page, "Produce").click();
+  await rows(page, "Records").click();
+  await page.getByRole("link", { name: "Follow this key" }).click();
+  await shows(page.locator("h1"), "c-7 has 2 records in 2 topics.");
+});
+
 test("a subject shows the difference of two versions and its topics, and its level changes", async () => {
   const page = await open(url("#/topics/orders"));
   await page.locator(".head").getByRole("link", { name: "orders-value" }).click();

@@ -19,6 +19,10 @@ export function messagesOf(text: string): Message[] {
   for (const [at, word] of words.entries()) {
     const parent = open.at(-1);
     if (word === "package" && parent === file && words[at + 2] === ";") file.name = words[at + 1] ?? "";
+    // A map and a group are nested messages too, so they take a position.
+    const isImplicit = (word === "map" && words[at + 1] === "<") || (word === "group" && words[at + 2] === "=");
+    const enclosing = isImplicit && open.findLast(Boolean);
+    if (enclosing) enclosing.count++;
     if (word === "}") open.pop();
     if (word !== "{") continue;
     const message = parent &&

@@ -57,10 +57,10 @@ test("short objects of a schema stay on one line", () => {
 
 test("the indexes of a record name a Protobuf message", () => {
   const messages = messagesOf(`package shop.v1; // message No {
-    message A { string message = 1 [json_name = "message No {"]; enum E { X = 0; } message In { oneof o { int32 a = 1; } } }
+    message A { string message = 1 [json_name = "message No {"]; map<string, E> m = 2; enum E { X = 0; } message In { oneof o { int32 a = 1; } } }
     message /* the second */ B {}`);
   expect(messages.map((it) => it.name)).toEqual(["shop.v1.A", "shop.v1.A.In", "shop.v1.B"]);
-  const names = ["000a", "02000a", "0400000a", "02020a", "0204"].map((hex) => messageAt(messages, hex)?.name);
+  const names = ["000a", "02000a", "0400020a", "02020a", "0204"].map((hex) => messageAt(messages, hex)?.name);
   expect(names).toEqual(["shop.v1.A", "shop.v1.A", "shop.v1.A.In", "shop.v1.B", undefined]);
   expect(
     messageAt(

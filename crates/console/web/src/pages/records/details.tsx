@@ -5,7 +5,7 @@ import { useEffect, useState } from "preact/hooks";
 import { apiAddress, Failure, now, read, topicPath } from "../../api/client";
 import type { Preview, RecordAnswer, ShownRecord } from "../../api/types";
 import { setQuery, zone } from "../../frame/state";
-import { href, topicHref } from "../../lib/address";
+import { href, type Query, topicHref } from "../../lib/address";
 import { integerOf, sizeText, whole } from "../../lib/format";
 import { timeText } from "../../lib/time";
 import { Icon } from "../../parts/icon";
@@ -109,6 +109,12 @@ function dayBefore({ timestamp_ms }: ShownRecord): string | null {
   return ms > 0 ? new Date(ms).toISOString() : null;
 }
 
+/** A key of the registry is followed by its JSON, because its bytes have a schema id that other topics may lack. */
+function followed({ decoded, hex, text }: Preview): Query {
+  if (!decoded || decoded.is_pasted || decoded.is_cut) return { key: hex ?? text, hex: hex != null };
+  return { key: decoded.text.startsWith('"') ? JSON.parse(decoded.text) : decoded.text };
+}
+
 function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.Element {
   const [failure, setFailure] = useState<Failure>();
   return (
@@ -134,8 +140,7 @@ function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.E
         <p class="item">
           <a
             href={href(["follow"], {
-              key: record.key.hex ?? record.key.text,
-              hex: record.key.hex != null,
+              ...followed(record.key),
               origin: topic,
               from: dayBefore(record),
             })}

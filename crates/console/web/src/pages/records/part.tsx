@@ -23,7 +23,7 @@ const VIEWS = [
   ["hex", "Hex"],
 ] as const;
 type View = (typeof VIEWS)[number][0];
-const FORMATS = { avro: "Avro", protobuf: "Protobuf", json_schema: "JSON with a schema", internal: "an internal record" };
+const FORMATS = { avro: "Avro", protobuf: "Protobuf", json_schema: "JSON", internal: "an internal record" };
 
 interface Props {
   topic: string;

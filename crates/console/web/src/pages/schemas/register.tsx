@@ -22,6 +22,7 @@ import { Flag } from "../../parts/values";
 import { readableText, referenceText } from "./text";
 
 const FILES = { AVRO: "schema.avsc", PROTOBUF: "schema.proto", JSON: "schema.json" };
+const MAX_SCHEMA_BYTES = 1 << 20;
 const LISTED_REASONS = 10;
 /** The registry's number for the latest version. */
 const LATEST = -1;
@@ -37,6 +38,12 @@ interface Inputs {
 interface Check extends Verdict {
   /** The version that has this schema already. */
   existing?: number;
+}
+
+/** Indentation counts towards the registry's limit, so a large schema stays as it is stored. */
+function editableText(source: SchemaSource): string {
+  const text = readableText(source);
+  return new Blob([text]).size > MAX_SCHEMA_BYTES ? source.schema : text;
 }
 
 function formatOf({ format, schema }: Inputs): SchemaType {
@@ -151,7 +158,7 @@ interface Props {
 export function RegisterDialog({ subject: given, like, onClose }: Props): JSX.Element {
   const [inputs, setInputs] = useState<Inputs>(() => ({
     subject: "",
-    schema: like ? readableText(like) : "",
+    schema: like ? editableText(like) : "",
     format: like && (like.schemaType ?? "AVRO"),
     references: (like?.references ?? []).map(referenceText).join("\n"),
   }));

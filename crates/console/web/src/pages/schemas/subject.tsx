@@ -1,7 +1,7 @@
 // The page of a subject: one version or the difference of two, and the facts beside it.
 
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 import { read, topicPath } from "../../api/client";
 import { useOnce, usePoll } from "../../api/poll";
 import {
@@ -76,12 +76,13 @@ interface VersionProps {
 function VersionPanel({ subject, versions, version, shown }: VersionProps): JSX.Element {
   const { from } = address.value.query;
   const { data: older, failure } = useVersion(subject, from);
+  const text = useMemo(() => shown && readableText(shown), [shown]);
   const tools = (
     <div class="row wrap grow">
       <VersionSelect name="version" label="Version" versions={versions} value={version} />
       {versions.length > 1 && <VersionSelect name="from" label="Changes since" versions={versions} value={from} />}
       <span class="grow" />
-      {shown && !from && <Copy text={readableText(shown)} label="Copy schema" />}
+      {text && !from && <Copy text={text} label="Copy schema" />}
     </div>
   );
   return (
