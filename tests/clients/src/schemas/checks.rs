@@ -9,29 +9,14 @@ use super::shop::{Shop, WRITER};
 
 /// The formats have different ids, so a record of one topic is foreign in the next one.
 const KINDS: [Kind; 3] = [Kind::Avro, Kind::Json, Kind::Protobuf];
-const SETTING: &str = "dlog.schema.check";
+const PRODUCERS: [Library; 2] = [Library::Java, Library::Python];
 
-/// A producer, with the beginnings of its errors.
-struct Producer {
-    library: Library,
-    /// The error of a bad record. The broker's reason follows it.
-    bad: &'static str,
-    /// The error of a good record in the same batch.
-    neighbour: &'static str,
-}
-
-const PRODUCERS: [Producer; 2] = [
-    Producer {
-        library: Library::Java,
-        bad: "InvalidRecordException: ",
-        neighbour: "KafkaException: Failed to append record because it was part of a batch",
-    },
-    Producer {
-        library: Library::Python,
-        bad: "INVALID_RECORD: ",
-        neighbour: "_INVALID_DIFFERENT_RECORD: ",
-    },
-];
+const JAVA_BAD: &str = "InvalidRecordException: dlog.schema.check refuses the value: ";
+const JAVA_NEIGHBOUR: &str =
+    "KafkaException: Failed to append record because it was part of a batch";
+/// The Python client shows only the text of the error code, without the broker's reason.
+const LIBRDKAFKA_BAD: &str = "INVALID_RECORD: Broker: Broker failed to validate record";
+const LIBRDKAFKA_NEIGHBOUR: &str = "_INVALID_DIFFERENT_RECORD: ";
 
 /// The value of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +52,16 @@ impl Sample {
         }
     }
 
+    /// Words of the broker's reason, if the record is bad.
+    fn reason(self) -> &'static str {
+        match self {
+            Self::Good | Self::Null => "",
+            Self::WithoutPrefix => "names no schema",
+            Self::Foreign => "has no schema",
+            Self::Cut => "does not fit the schema",
+        }
+    }
+
     fn base64(self, good: &[u8], foreign: &[u8]) -> Option<String> {
         let bytes = match self {
             Self::Good => good,
@@ -80,9 +75,9 @@ impl Sample {
 }
 
 pub(super) fn run(shop: &Shop) -> Result<()> {
-    ["id", "payload"]
-        .into_iter()
-        .try_for_each(|check| run_with(shop, check).with_context(|| format!("{SETTING}={check}")))
+    ["id", "payload"].into_iter().try_for_each(|check| {
+        run_with(shop, check).with_context(|| format!("dlog.schema.check={check}"))
+    })
 }
 
 fn run_with(shop: &Shop, check: &str) -> Result<()> {
@@ -98,17 +93,12 @@ fn run_with(shop: &Shop, check: &str) -> Result<()> {
         let record = |sample: &Sample| sample.base64(&good[place], &good[(place + 1) % good.len()]);
         sends.extend(BATCHES.map(|batch| topic.with_records(batch.iter().map(record).collect())));
     }
-    for producer in &PRODUCERS {
-        let answers = shop.run(producer.library, WRITER, Mode::Send, &sends)?;
+    for producer in PRODUCERS {
+        let answers = shop.run(producer, WRITER, Mode::Send, &sends)?;
         for ((topic, batch), answer) in sends.iter().zip(BATCHES.iter().cycle()).zip(answers) {
-            let judged = producer.judge(check, batch, &answer.deliveries);
-            judged.with_context(|| {
-                format!(
-                    "{} sent {batch:?} to {}",
-                    producer.library.name(),
-                    topic.name
-                )
-            })?;
+            let judged = judge(producer, check, batch, &answer.deliveries);
+            judged
+                .with_context(|| format!("{} sent {batch:?} to {}", producer.name(), topic.name))?;
         }
     }
     topics
@@ -116,22 +106,49 @@ fn run_with(shop: &Shop, check: &str) -> Result<()> {
         .try_for_each(|topic| expect_only_accepted(shop, check, topic))
 }
 
-impl Producer {
-    fn judge(&self, check: &str, batch: &[Sample], deliveries: &[Option<String>]) -> Result<()> {
-        let is_refused = is_refused(batch, check);
-        let is_right = |(sample, delivery): (&Sample, &Option<String>)| match delivery {
-            None => !is_refused,
-            Some(error) if sample.is_bad(check) => {
-                error.starts_with(self.bad) && error.contains(SETTING)
+/// The beginning of the error that the application gets for a record. `None` means that the broker accepts the batch.
+fn expected_error(
+    producer: Library,
+    check: &str,
+    batch: &[Sample],
+    sample: Sample,
+) -> Option<&'static str> {
+    let bad_records = batch.iter().filter(|sample| sample.is_bad(check)).count();
+    match (producer, sample.is_bad(check), bad_records) {
+        (_, _, 0) => None,
+        (Library::Java, true, _) => Some(JAVA_BAD),
+        (Library::Java, false, _) => Some(JAVA_NEIGHBOUR),
+        // With one bad record, librdkafka gives its error to the whole batch (`rd_kafka_dr_msgq0`).
+        (_, true, _) | (_, false, 1) => Some(LIBRDKAFKA_BAD),
+        (_, false, _) => Some(LIBRDKAFKA_NEIGHBOUR),
+    }
+}
+
+fn judge(
+    producer: Library,
+    check: &str,
+    batch: &[Sample],
+    deliveries: &[Option<String>],
+) -> Result<()> {
+    ensure!(
+        deliveries.len() == batch.len(),
+        "the application got {deliveries:?}"
+    );
+    for (&sample, delivery) in batch.iter().zip(deliveries) {
+        let expected = expected_error(producer, check, batch, sample);
+        let is_right = match (delivery, expected) {
+            (Some(error), Some(JAVA_BAD)) => {
+                error.starts_with(JAVA_BAD) && error.contains(sample.reason())
             }
-            Some(error) => is_refused && error.starts_with(self.neighbour),
+            (Some(error), Some(beginning)) => error.starts_with(beginning),
+            _ => delivery.as_deref() == expected,
         };
         ensure!(
-            deliveries.len() == batch.len() && batch.iter().zip(deliveries).all(is_right),
-            "the application got {deliveries:#?}"
+            is_right,
+            "{sample:?} got {delivery:?}, expected {expected:?}"
         );
-        Ok(())
     }
+    Ok(())
 }
 
 fn is_refused(batch: &[Sample], check: &str) -> bool {
