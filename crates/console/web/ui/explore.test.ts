@@ -65,7 +65,7 @@ test("a pasted Protobuf schema decodes values, and one that does not fit says wh
   await shows(page, /1 record\. All.*Decoded as Protobuf with the pasted schema/s);
   await paste(page, '"long"');
   await button(page, "Save").click();
-  await shows(page.locator(".details"), /The value is not decoded\..*16 bytes.*0a 01 61/s);
+  await shows(page.locator(".details"), /The value is not decoded\..*1 of 17 bytes.*0a 01 61/s);
 });
 
 test.runIf(IS_FULL)("an Avro record of a Java client is read", async () => {

@@ -9,8 +9,6 @@ const READ_TIMEOUT_MS = 5000;
 /** The time limit of a change or a download. The node gives up earlier. */
 const LONG_TIMEOUT_MS = 40_000;
 
-/** Paths with this prefix belong to the schema registry, which has Confluent's API. */
-export const REGISTRY = "registry/";
 /** The codes of `Failure` for the registry's errors, by `error_code` or else by the HTTP status. */
 const REGISTRY_ERRORS: Record<number, string> = { 403: "forbidden", 404: "not_found", 503: "unavailable", 50002: "uncertain" };
 
@@ -59,7 +57,7 @@ export interface Options {
 
 /** The address of a resource, relative to the page. */
 export function apiAddress(path: string, query?: Query): string {
-  return `${path.startsWith(REGISTRY) ? "" : "api/v1/"}${path}${queryText(query)}`;
+  return `api/v1/${path}${queryText(query)}`;
 }
 
 export function topicPath(name: string, rest = ""): string {
@@ -94,15 +92,12 @@ function failureOf(status: number, body: ArrayBuffer): Failure {
 async function send(method: string, path: string, options: Options): Promise<ArrayBuffer> {
   const timeout = AbortSignal.timeout(options.timeoutMs ?? READ_TIMEOUT_MS);
   const hasBody = options.body !== undefined;
-  const headers = new Headers(hasBody ? { "content-type": "application/json" } : {});
-  // The registry asks other callers for a password. The browser would answer that with a login form of its own.
-  if (path.startsWith(REGISTRY)) headers.set("dlog-page", pageVersion ?? "unknown");
   let answer: Response | undefined;
   let body: ArrayBuffer | undefined;
   try {
     answer = await fetch(apiAddress(path, options.query), {
       method,
-      headers,
+      headers: hasBody ? { "content-type": "application/json" } : {},
       body: hasBody ? JSON.stringify(options.body) : null,
       signal: options.signal ? AbortSignal.any([options.signal, timeout]) : timeout,
     });

@@ -1,6 +1,9 @@
 // The paths and answers of the schema registry. `openapi.json` does not describe them.
 
-import { REGISTRY, readIfExists } from "./client";
+import { readIfExists } from "./client";
+
+/** The page reaches the registry below `api/v1`, because browsers send the session's cookie only there. */
+const REGISTRY = "registry/";
 
 export const FORMAT_NAMES = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 export type SchemaType = keyof typeof FORMAT_NAMES;
