@@ -12,7 +12,7 @@ use dlog_test_clients::steps::{Outcome, Steps};
 use crate::web;
 
 /// The pictures of `docs/CONSOLE.md`.
-const PICTURES: [&str; 13] = [
+const PICTURES: [&str; 14] = [
     "overview-light",
     "topics-light",
     "records-light",
@@ -26,6 +26,7 @@ const PICTURES: [&str; 13] = [
     "failover-light",
     "transactions-light",
     "events-dark",
+    "subject-light",
 ];
 
 /// Options of `cargo xtask ui`.

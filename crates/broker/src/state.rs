@@ -12,6 +12,7 @@ use crate::access::quotas::Quotas;
 use crate::access::tokens::Tokens;
 use crate::api::fetch::follower_sessions::FollowerSessions;
 use crate::api::fetch::session::FetchSessions;
+use crate::api::produce::schemas::UnpackedBatches;
 use crate::backup::Backups;
 use crate::coordinator::CoordinatorState;
 use crate::loggers::Loggers;
@@ -37,6 +38,8 @@ pub struct BrokerState {
     pub loggers: OnceLock<Arc<dyn Loggers>>,
     /// The schema registry of the process, if the program set it.
     pub registry: OnceLock<Box<dyn SchemaRegistry>>,
+    /// Bounds the memory of the checks of schemas.
+    pub(crate) unpacked_batches: UnpackedBatches,
     /// Number of open connections.
     pub connections: Arc<ConnectionCounts>,
     /// The open connections.

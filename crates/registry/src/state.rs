@@ -330,6 +330,17 @@ impl State {
             .map(|(_, subject)| subject)
     }
 
+    /// Returns the ids with this number that have a content. That of the default context comes first.
+    pub fn ids_numbered(&self, number: i32) -> impl Iterator<Item = Id> {
+        let contexts = self
+            .last_ids
+            .iter()
+            .filter(move |(_, last)| **last >= number);
+        contexts
+            .map(move |(context, _)| (context.clone(), number))
+            .filter(|id| self.ids.contains_key(id))
+    }
+
     /// Returns the ids that have a GUID.
     pub fn ids_of(&self, guid: Uuid) -> impl Iterator<Item = &Id> {
         let pairs = self.guids.range((guid, lowest())..);

@@ -4,7 +4,7 @@
 const BYTES_PER_STEP: usize = 16;
 
 /// The steps that the records of any batch may take.
-const BASE_STEPS: usize = 64 << 10;
+const BASE_STEPS: usize = 4 << 20;
 
 /// The further steps for each byte of a batch.
 const STEPS_PER_BATCH_BYTE: usize = 200;

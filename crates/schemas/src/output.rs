@@ -38,7 +38,7 @@ impl Output {
     pub fn too_long(&self) -> String {
         match self.limit {
             MAX_OUTPUT_BYTES => format!("the JSON has more than {MAX_OUTPUT_BYTES} bytes"),
-            _ => "the JSON of the batch exceeds 200 times its size, or 256 MiB".to_owned(),
+            _ => "the decoded records of its batch are too large".to_owned(),
         }
     }
 }

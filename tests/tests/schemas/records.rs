@@ -161,6 +161,19 @@ fn the_commands_name_what_does_not_fit() {
         .unwrap_err()
         .to_string();
     assert!(error.contains("line 2: Order.item"), "{error}");
+    // Readers of the topic would take the id 2 of this context for that of `orders-value`.
+    for name in ["A", "B"] {
+        node.registry
+            .register(&format!(":.team:{name}"), &record(name, &[]));
+    }
+    let error = node
+        .produce("orders", &["--schema", ":.team:B"], "{}")
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("take the id 2 for a schema of the context ."),
+        "{error}"
+    );
     let missing = node.cli.output(&["produce", "other", "--schema"]).unwrap();
     assert_eq!(missing.status.code(), Some(3));
 
@@ -194,7 +207,7 @@ fn the_commands_name_what_does_not_fit() {
     for text in [
         "offset 4 of orders/0 is not decoded: it does not fit the schema 2: Order.item",
         "has no schema 99",
-        "2 parts",
+        "cannot be decoded: 2",
     ] {
         assert!(notes.contains(text), "{notes}");
     }
@@ -329,14 +342,14 @@ fn tiny_records_with_huge_json_take_little_work() {
     let (_, found) = node.post("nulls/records/query", &search);
     assert_eq!(
         [&found["records"], &found["gaps"][0]["reason"]],
-        [&json!([]), &json!("too_large")]
+        [&json!([]), &json!("undecoded")]
     );
     let shown = node.query("nulls", json!({"limit": 100}));
     assert!(
         shown[99]["value"]["problem"]
             .as_str()
             .unwrap()
-            .contains("200 times its size")
+            .contains("of its batch are too large")
     );
     assert!(node.server.peak_resident_bytes().unwrap() < 500 << 20);
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use dlog_metadata::restore::OFFSET_GAP;
 use dlog_metadata::schemas_topic::NAME as SCHEMAS_TOPIC;
+use dlog_schemas::Part;
 use dlog_security::acl::{Operation, Resource};
 use serde_json::json;
 use tokio::sync::{Mutex, Semaphore};
@@ -127,7 +128,7 @@ impl Registry {
         answer
     }
 
-    /// Returns a version that records can be encoded with. The default is the latest one.
+    /// Returns a version that a part of a topic's records can be encoded with. The default is the latest one.
     ///
     /// # Errors
     /// As `GET /subjects/{subject}/versions/{version}`.
@@ -136,15 +137,16 @@ impl Registry {
         caller: Caller,
         subject: &str,
         version: Option<i32>,
+        (topic, part): (&str, Part),
     ) -> Result<Found> {
         let view = self.current_view(&caller).await?;
-        let request = Arc::new(Request::of(caller));
+        let (request, topic) = (Arc::new(Request::of(caller)), topic.to_owned());
         let (subject, which) = (
             request.query.qualify(subject),
             version.map_or(Which::Latest, Which::Number),
         );
         self.compute(request, view.state.clone(), move |access, _| {
-            own::with_imports(access, &subject, which)?.parse()
+            own::with_imports(access, &subject, which, Some((&topic, part)))?.parse()
         })
         .await
     }

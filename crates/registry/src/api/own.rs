@@ -104,8 +104,13 @@ pub(super) fn for_record(
     Bundle::new(access.state, &found.id, found.is_own)
 }
 
-/// Returns a version that records can be encoded with.
-pub(super) fn with_imports(access: &Access<'_>, subject: &Name, which: Which) -> Result<Bundle> {
+/// Returns a version that records can be encoded with. `place` is the topic and the part that they are written to.
+pub(super) fn with_imports(
+    access: &Access<'_>,
+    subject: &Name,
+    which: Which,
+    place: Option<(&str, Part)>,
+) -> Result<Bundle> {
     access.require(Action::Read, subject)?;
     let (_, version) = access.state.find(subject, which, Deleted::Hidden)?;
     let id = id_in(subject, version.id);
@@ -113,6 +118,14 @@ pub(super) fn with_imports(access: &Access<'_>, subject: &Name, which: Which) ->
         return Err(Code::NotPermitted.error(format!(
             "The id {} of this version belongs to another schema. Register the schema again.",
             version.id
+        )));
+    }
+    let read = place.and_then(|(topic, part)| {
+        locate::readable(access, topic, part, SchemaName::Id(version.id)).ok()
+    });
+    if let Some(other) = read.filter(|it| access.state.content(&it.id) != Some(&version.content)) {
+        return Err(Code::NotPermitted.error(format!(
+            "Readers of this topic take the id {} for a schema of the context {}. Register the schema there.", version.id, other.id.0
         )));
     }
     Bundle::new(access.state, &id, true)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dlog_schemas::{Checks, Format};
+use dlog_schemas::{Checks, Format, Part};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -49,7 +49,19 @@ pub(super) fn answer(
         Read::Overview => own::overview(access, query, owner)?,
         Read::Topics(subject) => own::topics(access, subject)?,
         Read::ForRecord(topic, part, name) => json!(own::for_record(access, topic, *part, *name)?),
-        Read::WithImports(subject, which) => json!(own::with_imports(access, subject, *which)?),
+        Read::WithImports(subject, which) => {
+            let part = if query.flag("key") {
+                Part::Key
+            } else {
+                Part::Value
+            };
+            json!(own::with_imports(
+                access,
+                subject,
+                *which,
+                query.text("topic").zip(Some(part))
+            )?)
+        }
         Read::Export => {
             let after = query
                 .text("subject")

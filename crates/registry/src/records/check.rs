@@ -1,5 +1,6 @@
 //! `dlog.schema.check`: whether the records of a batch name schemas of their topic, and decode with them.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,12 @@ const MAX_REASON_CHARS: usize = 500;
 
 /// The ids of this many records take less time than the move to a blocking thread.
 const MAX_QUICK_RECORDS: usize = 10_000;
+
+/// So do this many different names. Each one may be looked up in all contexts.
+const MAX_QUICK_NAMES: usize = 8;
+
+/// The least time between two lines about refused batches, in the log of a node.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Registry {
     /// Returns the refused records of a batch, each with its index and the reason.
@@ -55,21 +62,30 @@ impl Registry {
             let view = self.reader.catch_up_until(deadline).await?;
             findings = self.check_in(view, &batch).await?;
         }
-        if !findings.reasons.is_empty() {
+        if let Some((_, reason)) = findings.reasons.first() {
             self.metrics.refused_batches.inc();
+            // librdkafka does not show the reason to its application.
+            let mut logged_at = self.decoding.logged_at.lock();
+            if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                *logged_at = Some(Instant::now());
+                tracing::info!(event = "schema_check_refused", topic, reason = %reason.escape_debug(), "a produced batch was refused");
+            }
         }
         Ok(findings.reasons)
     }
 
     async fn check_in(self: &Arc<Self>, view: Arc<View>, batch: &Arc<Batch>) -> Result<Findings> {
         if batch.is_quick() {
-            return Ok(batch.check(&view.state, &self.decoding.cache));
+            let findings = batch.check(&view.state, &self.decoding.cache, MAX_QUICK_NAMES);
+            if findings.is_complete {
+                return Ok(findings);
+            }
         }
         let permit = self.decoding.checks.clone().acquire_owned().await;
         let (registry, batch) = (self.clone(), batch.clone());
         let checking = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            batch.check(&view.state, &registry.decoding.cache)
+            batch.check(&view.state, &registry.decoding.cache, usize::MAX)
         });
         checking
             .await
@@ -84,11 +100,12 @@ struct Batch {
     records: RecordSection,
 }
 
-#[derive(Default)]
 struct Findings {
     reasons: Vec<(i32, String)>,
     /// Whether a newer state could accept a record.
     has_unknown_name: bool,
+    /// Whether the check has stayed within its limit of names.
+    is_complete: bool,
 }
 
 impl Batch {
@@ -97,13 +114,15 @@ impl Batch {
             && self.records.header().record_count as usize <= MAX_QUICK_RECORDS
     }
 
-    fn check(&self, state: &State, cache: &Cache) -> Findings {
+    fn check(&self, state: &State, cache: &Cache, max_names: usize) -> Findings {
         let mut checker = Checker {
             state,
             cache,
             topic: &self.topic,
             budget: Budget::for_batch(self.records.bytes().len()),
             last: [None, None],
+            known: HashMap::new(),
+            max_names,
             parsed_bytes: 0,
             has_unknown_name: false,
         };
@@ -123,6 +142,7 @@ impl Batch {
         Findings {
             reasons: reasons.take(MAX_REASONS).collect(),
             has_unknown_name: checker.has_unknown_name,
+            is_complete: checker.known.len() < max_names,
         }
     }
 }
@@ -137,6 +157,8 @@ struct Checker<'a> {
     budget: Budget,
     /// For keys, and for values.
     last: [Option<Accepted>; 2],
+    known: HashMap<(Part, SchemaName), Result<Accepted, String>>,
+    max_names: usize,
     parsed_bytes: usize,
     has_unknown_name: bool,
 }
@@ -165,16 +187,39 @@ impl Checker<'_> {
             .as_ref()
             .is_none_or(|(last, _)| *last != frame.name)
         {
-            let accepted = self.accept(part, check, frame.name);
+            let accepted = self.accept_once(part, check, frame.name);
             self.last[part as usize] = Some(accepted.map_err(|cause| refuse(&cause))?);
         }
         let Some((name, Some(schema))) = &self.last[part as usize] else {
             return Ok(());
         };
         let decoded = schema.decode_within(&frame.payload(schema.format()), &mut self.budget);
-        decoded
-            .map(drop)
-            .map_err(|cause| refuse(&format!("it does not fit the schema {name}: {cause}")))
+        match decoded {
+            Ok(_) => Ok(()),
+            Err(_) if self.budget.has_run_out() => Err(refuse(
+                "its batch needs too much work: send smaller batches",
+            )),
+            Err(cause) => Err(refuse(&format!(
+                "it does not fit the schema {name}: {cause}"
+            ))),
+        }
+    }
+
+    fn accept_once(
+        &mut self,
+        part: Part,
+        check: SchemaCheck,
+        name: SchemaName,
+    ) -> Result<Accepted, String> {
+        if let Some(known) = self.known.get(&(part, name)) {
+            return known.clone();
+        }
+        if self.known.len() >= self.max_names {
+            return Err("its batch names too many schemas".to_owned());
+        }
+        let accepted = self.accept(part, check, name);
+        self.known.insert((part, name), accepted.clone());
+        accepted
     }
 
     fn accept(

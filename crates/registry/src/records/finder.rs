@@ -1,5 +1,6 @@
 //! Finds the schemas of the records that one caller reads from one topic.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,9 @@ use crate::store::{self, View};
 /// The longest wait for the registry to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// The most results that a reader keeps. Binary keys can look like many different ids.
+const MAX_KNOWN: usize = 10_000;
+
 /// The schemas for one reader. *It blocks its thread while the registry catches up.*
 pub struct Finder {
     registry: Arc<Registry>,
@@ -25,8 +29,8 @@ pub struct Finder {
     topic: String,
     /// The result of catching up since the last fetch.
     current: Option<Result<Arc<View>>>,
-    /// The last result for keys, and for values.
-    last: [Option<(SchemaName, Result<Found>)>; 2],
+    /// The results since the last fetch.
+    known: HashMap<(Part, SchemaName), Result<Found>>,
     parsed_bytes: usize,
 }
 
@@ -38,7 +42,7 @@ impl Registry {
             caller,
             topic: topic.to_owned(),
             current: None,
-            last: [None, None],
+            known: HashMap::new(),
             parsed_bytes: 0,
         }
     }
@@ -47,7 +51,8 @@ impl Registry {
 impl Finder {
     /// Forgets its results. Call it after each fetch, because new records may have new schemas.
     pub fn reset(&mut self) {
-        (self.current, self.last, self.parsed_bytes) = (None, [None, None], 0);
+        (self.current, self.parsed_bytes) = (None, 0);
+        self.known.clear();
     }
 
     /// Returns the reason why the registry could not catch up since the last fetch.
@@ -60,11 +65,14 @@ impl Finder {
     /// # Errors
     /// When the registry lacks the schema, the caller may not read it, or the registry cannot catch up.
     pub fn find(&mut self, part: Part, name: SchemaName) -> Result<&Found, &Error> {
-        let last = self.last[part as usize]
-            .take()
-            .filter(|(last, _)| *last == name);
-        let last = last.unwrap_or_else(|| (name, self.look_up(part, name)));
-        self.last[part as usize].insert(last).1.as_ref()
+        if !self.known.contains_key(&(part, name)) {
+            if self.known.len() >= MAX_KNOWN {
+                self.known.clear();
+            }
+            let found = self.look_up(part, name);
+            self.known.insert((part, name), found);
+        }
+        self.known[&(part, name)].as_ref()
     }
 
     fn look_up(&mut self, part: Part, name: SchemaName) -> Result<Found> {

@@ -26,10 +26,7 @@ pub(crate) fn own(state: &State, topic: &str, part: Part, name: SchemaName) -> O
         state.users_below(id, &prefix).any(describes)
     };
     match name {
-        SchemaName::Id(number) => state
-            .contexts()
-            .map(|context| (context.into(), number))
-            .find(is_own),
+        SchemaName::Id(number) => state.ids_numbered(number).find(is_own),
         SchemaName::Guid(guid) => state.ids_of(guid).find(|id| is_own(id)).cloned(),
     }
 }
@@ -42,7 +39,13 @@ pub(crate) fn readable(
     name: SchemaName,
 ) -> Result<Located> {
     let state = access.state;
-    let ids: Vec<_> = match (own(state, topic, part, name), name) {
+    let ids: Vec<_> = match (
+        access
+            .sees_topic(topic)
+            .then(|| own(state, topic, part, name))
+            .flatten(),
+        name,
+    ) {
         (Some(id), _) => vec![(id, true)],
         (None, SchemaName::Id(number)) => vec![((DEFAULT_CONTEXT.into(), number), false)],
         (None, SchemaName::Guid(guid)) => {

@@ -12,7 +12,9 @@ pub(crate) mod locate;
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 pub use bundle::Bundle;
 use cache::Cache;
@@ -20,18 +22,21 @@ pub use decoded::{Decoded, Found};
 pub use finder::Finder;
 
 /// The most batches that a node checks on blocking threads at one time. This bounds their memory.
-const MAX_CHECKS: usize = 16;
+const MAX_CHECKS: usize = 4;
 
 /// The state that all readers and checks of a node share.
 pub(crate) struct Decoding {
     cache: Cache,
     checks: Arc<Semaphore>,
+    /// The time of the last line about a refused batch.
+    logged_at: Mutex<Option<Instant>>,
 }
 
 impl Default for Decoding {
     fn default() -> Self {
         Self {
             cache: Cache::default(),
+            logged_at: Mutex::new(None),
             checks: Arc::new(Semaphore::new(MAX_CHECKS)),
         }
     }

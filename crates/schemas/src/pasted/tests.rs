@@ -108,6 +108,6 @@ fn other_texts_and_bytes_get_their_cause() {
 fn the_records_of_a_batch_share_their_budget() {
     let schema = Pasted::parse(r#"{"type": "array", "items": "null"}"#, None).unwrap();
     let (thousand_nulls, mut budget) = ([0xd0, 0x0f, 0], Budget::for_batch(0));
-    let results = (0..100).map(|_| schema.decode(&thousand_nulls, &mut budget));
-    assert_eq!(results.filter(Result::is_ok).count(), (64 << 10) / 5001);
+    let results = (0..1000).map(|_| schema.decode(&thousand_nulls, &mut budget));
+    assert_eq!(results.filter(Result::is_ok).count(), (4 << 20) / 5001);
 }

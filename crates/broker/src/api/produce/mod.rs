@@ -10,7 +10,7 @@ mod check;
 mod doubts;
 mod refusals;
 mod replica_timeout;
-mod schemas;
+pub(crate) mod schemas;
 mod transaction;
 
 use std::sync::Arc;

@@ -11,6 +11,7 @@ use dlog_storage::record::{Batch, Compression};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::TopicProduceData;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::check::{BatchRefusal, Checked};
@@ -21,6 +22,18 @@ use crate::partitions::HostedTopic;
 
 /// The longest wait of a request for the registry.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The most compressed batches that a node keeps unpacked for their checks.
+const MAX_UNPACKED: usize = 8;
+
+/// Bounds the memory of the checks of all connections.
+pub(crate) struct UnpackedBatches(Semaphore);
+
+impl Default for UnpackedBatches {
+    fn default() -> Self {
+        Self(Semaphore::new(MAX_UNPACKED))
+    }
+}
 
 /// The results of all checks, by the places of topic and partition in the request.
 #[derive(Default)]
@@ -80,10 +93,13 @@ async fn verdict(
     let checked = check_batch(records, ctx.version, &settings, ctx.state.now_ms())?;
     let batch = Batch::from_bytes(checked.bytes.clone())?;
     let unpacking = || batch.section(settings.max_decompressed_bytes);
-    let records = match batch.header().compression()? {
-        Compression::None => unpacking(),
-        _ => without_holding_up_others(unpacking),
-    }?;
+    let (records, _permit) = match batch.header().compression()? {
+        Compression::None => (unpacking()?, None),
+        _ => {
+            let permit = ctx.state.unpacked_batches.0.acquire().await.ok();
+            (without_holding_up_others(unpacking)?, permit)
+        }
+    };
     let registry = ctx.state.registry.get();
     let registry =
         registry.ok_or_else(|| undecided("the registry of this node has not started"))?;

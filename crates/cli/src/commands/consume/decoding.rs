@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use dlog_registry::{Decoded, Error, Found};
@@ -10,11 +11,15 @@ use dlog_storage::record::Record;
 use dlog_view::internal::InternalTopic;
 
 use crate::commands::connection::note;
-use crate::commands::log::render;
-use crate::commands::schema::api::{Api, encoded};
+use crate::commands::schema::api::{Api, Unavailable, encoded};
 
 /// The most lookups that the command remembers. Binary keys can look like many different ids.
 const MAX_KNOWN: usize = 10_000;
+
+/// The longest time for which a lookup is repeated.
+const MAX_OUTAGE: Duration = Duration::from_secs(120);
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The most failures that get a note.
 const MAX_NOTES: u64 = 10;
@@ -82,7 +87,7 @@ impl Decoder {
                 part.name(),
                 frame.name
             );
-            let found = self.api.schema(&target).await?;
+            let found = self.look_up(&target).await?;
             if self.known.len() >= MAX_KNOWN {
                 self.known.clear();
             }
@@ -96,6 +101,20 @@ impl Decoder {
         ))
     }
 
+    /// A node or the leader of `_schemas` may be away for a while.
+    async fn look_up(&self, target: &str) -> Result<Result<Found, Error>> {
+        let began = Instant::now();
+        loop {
+            match self.api.schema(target).await {
+                Err(error) if began.elapsed() < MAX_OUTAGE && error.is::<Unavailable>() => {
+                    note(&format!("{error:#}; trying again"));
+                }
+                found => return found,
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
     fn count_failure(&mut self, text: impl FnOnce() -> String) {
         self.failures += 1;
         if self.failures <= MAX_NOTES {
@@ -105,10 +124,10 @@ impl Decoder {
 
     /// Fails if a key or a value with a schema was not decoded.
     pub(super) fn finish(&self) -> Result<()> {
-        let failures = render::count(self.failures, "part");
+        let failures = self.failures;
         ensure!(
-            self.failures == 0,
-            "{failures} of records could not be decoded; the output has the bytes instead"
+            failures == 0,
+            "keys and values that were printed as bytes, because they cannot be decoded: {failures}"
         );
         Ok(())
     }

@@ -1,10 +1,12 @@
 //! `dlog produce --schema`: JSON becomes keys and values of a schema in the registry.
 
-use anyhow::{Context as _, Result, anyhow};
+use std::path::Path;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
 use dlog_client::Client;
 use dlog_registry::{Code, Found};
-use dlog_schemas::TextError;
+use dlog_schemas::{Format, TextError};
 
 use crate::commands::connection::NotFound;
 use crate::commands::schema::api::{Api, encoded};
@@ -38,7 +40,7 @@ impl SchemaArgs {
             async |part, chosen: &Option<Option<String>>, message: &Option<String>| match chosen {
                 Some(chosen) => {
                     let chosen = chosen.clone().unwrap_or_else(|| format!("{topic}-{part}"));
-                    Encoder::load(&api, part, chosen, message.clone())
+                    Encoder::load(&api, (topic, part), chosen, message.clone())
                         .await
                         .map(Some)
                 }
@@ -73,21 +75,34 @@ pub(super) struct Encoder {
 impl Encoder {
     async fn load(
         api: &Api,
-        part: &'static str,
+        (topic, part): (&str, &'static str),
         chosen: String,
         message: Option<String>,
     ) -> Result<Self> {
         let (subject, version) = split_version(&chosen);
-        let target = format!("/dlog/subjects/{}/versions/{version}", encoded(subject));
+        let target = format!(
+            "/dlog/subjects/{}/versions/{version}?topic={}&key={}",
+            encoded(subject),
+            encoded(topic),
+            part == "key"
+        );
         let found = api
             .schema(&target)
             .await?
             .map_err(|error| match error.code {
+                Code::NoSchema if Path::new(&chosen).is_file() => NotFound(format!(
+                    "{chosen} is a file, not a subject: name the files before the option"
+                ))
+                .into(),
                 Code::NoSchema => {
                     NotFound(format!("{error} `dlog schema list` shows the subjects.")).into()
                 }
                 _ => anyhow!(error),
             })?;
+        ensure!(
+            message.is_none() || found.schema.format() == Format::Protobuf,
+            "{chosen} is not Protobuf, so it has no messages"
+        );
         Ok(Self {
             takes_lists: found.encode("[]", message.as_deref()).is_ok(),
             part,

@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use anyhow::{Result, anyhow, bail};
 use dlog_broker::observe::admin::{Question, Reply};
 use dlog_broker::observe::registry::RegistryRequest;
-use dlog_client::Client;
+use dlog_client::{Client, ClientError};
 use dlog_registry::{Bundle, Code, Found};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize as _;
@@ -20,6 +20,11 @@ use crate::text::write_line;
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Incompatible(pub String);
+
+/// A schema cannot be read now.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read a schema")]
+pub struct Unavailable;
 
 /// The registry of a cluster.
 pub struct Api {
@@ -46,13 +51,17 @@ impl Api {
 
     /// Reads a schema with its imports. The inner error is final: the registry lacks the schema, or refuses the caller.
     pub async fn schema(&self, target: &str) -> Result<Result<Found, dlog_registry::Error>> {
-        let (status, body) = self.exchange("GET", target, String::new()).await?;
+        let answer = self.exchange("GET", target, String::new()).await;
+        let (status, body) = answer.map_err(|error| match error.is::<ClientError>() {
+            true => error.context(Unavailable),
+            false => error,
+        })?;
         let message = body["message"].as_str().unwrap_or_default();
         match status {
             200 => Ok(Bundle::deserialize(&body)?.parse()),
             404 => Ok(Err(Code::NoSchema.error(message))),
             ..500 => Ok(Err(Code::NotPermitted.error(message))),
-            _ => bail!("cannot read a schema: {message}"),
+            _ => Err(anyhow!("{message}").context(Unavailable)),
         }
     }
 

@@ -190,6 +190,14 @@ impl<'a> Lazy<'a> {
         }
     }
 
+    /// Returns the reason why a part that was wanted is not decoded.
+    pub(super) fn into_failure(self) -> Option<String> {
+        self.parts.into_iter().find_map(|part| match part {
+            Some(Decoding::Failed(reason)) => Some(reason),
+            _ => None,
+        })
+    }
+
     pub(super) fn part(&mut self, part: Part) -> &Decoding {
         self.parts[part as usize]
             .get_or_insert_with(|| self.decoder.decode(part, self.record, self.budget))

@@ -27,12 +27,17 @@ pub(super) struct ChosenSchema {
 
 /// The versions of one request.
 #[derive(Default)]
-pub(super) struct Encoder(HashMap<(String, Option<i32>), Found>);
+pub(super) struct Encoder(HashMap<(String, Option<i32>, Part), Found>);
 
 impl Encoder {
     /// Reads a version, unless the encoder has it.
-    pub(super) async fn load(&mut self, caller: &Caller, chosen: &ChosenSchema) -> Result<()> {
-        let name = (chosen.subject.clone(), chosen.version);
+    pub(super) async fn load(
+        &mut self,
+        caller: &Caller,
+        chosen: &ChosenSchema,
+        place: (&str, Part),
+    ) -> Result<()> {
+        let name = (chosen.subject.clone(), chosen.version, place.1);
         if self.0.contains_key(&name) {
             return Ok(());
         }
@@ -40,7 +45,7 @@ impl Encoder {
         check_count("versions of schemas", self.0.len() + 1, MAX_VERSIONS)?;
         let (registry, caller) = caller.registry().ok_or_else(|| ApiError::starting(None))?;
         let found = registry
-            .version(caller, &chosen.subject, chosen.version)
+            .version(caller, &chosen.subject, chosen.version, place)
             .await;
         let found = found.map_err(|error| match error.code {
             Code::Forbidden => ApiError::forbidden(error),
@@ -53,7 +58,7 @@ impl Encoder {
 
     /// Returns the bytes of a key or a value, with the prefix.
     pub(super) fn encode(&self, part: Part, json: &str, chosen: &ChosenSchema) -> Result<Vec<u8>> {
-        let found = self.0.get(&(chosen.subject.clone(), chosen.version));
+        let found = self.0.get(&(chosen.subject.clone(), chosen.version, part));
         let found = found.ok_or_else(|| ApiError::unavailable("the schema was not read"))?;
         let message = chosen.message.as_deref().map(str::trim);
         let encoded = found.encode(json, message.filter(|name| !name.is_empty()));

@@ -54,10 +54,12 @@ pub(super) struct Gap {
 pub(super) enum GapReason {
     /// The records were deleted during the query.
     Deleted,
-    /// A batch has more than 32 MiB after unpacking, or its decoded records exceed their limit.
+    /// A batch has more than 32 MiB after unpacking.
     TooLarge,
     /// A batch cannot be decoded.
     Unreadable,
+    /// Records between these offsets name a schema and were not decoded. A search has seen only their bytes.
+    Undecoded,
     /// The records follow a transaction that is still open.
     OpenTransaction,
     /// The partition cannot be read now. The cursor still has it.
@@ -72,6 +74,23 @@ impl Gap {
             from: Some(Long(from)),
             to: Some(Long(to)),
             message: None,
+        }
+    }
+
+    /// An answer has one such gap for each partition, with the first reason.
+    fn note_undecoded(gaps: &mut Vec<Self>, partition: i32, offset: i64, reason: String) {
+        match gaps
+            .iter_mut()
+            .rfind(|it| it.partition == partition && it.reason == GapReason::Undecoded)
+        {
+            Some(gap) => {
+                gap.from = gap.from.map(|it| Long(it.0.min(offset)));
+                gap.to = gap.to.map(|it| Long(it.0.max(offset + 1)));
+            }
+            None => gaps.push(Self {
+                message: Some(reason),
+                ..Self::of(partition, GapReason::Undecoded, offset, offset + 1)
+            }),
         }
     }
 
@@ -343,20 +362,6 @@ impl Lane {
             let work = (bytes + budgets[0].spent() * DECODING_COST) * round.matcher.passes()
                 + budgets[1].spent();
             round.room_bytes = round.room_bytes.saturating_sub(work);
-            if budgets[0].has_run_out() {
-                round.gaps.push(Gap {
-                    message: Some(
-                        "its decoded records are too large, so only their bytes were searched"
-                            .to_owned(),
-                    ),
-                    ..Gap::of(
-                        self.range.partition,
-                        GapReason::TooLarge,
-                        header.base_offset,
-                        header.next_offset(),
-                    )
-                });
-            }
             kept
         });
         scanned.unwrap_or_else(|error| {
@@ -399,10 +404,11 @@ impl Lane {
             if reached_ms.is_none() || !is_backward {
                 reached_ms = Some(record.timestamp_ms);
             }
-            if !round
-                .matcher
-                .matches(&mut Lazy::new(&record, round.decoder, for_matching))
-            {
+            let mut lazy = Lazy::new(&record, round.decoder, for_matching);
+            if !round.matcher.matches(&mut lazy) {
+                if let Some(reason) = lazy.into_failure() {
+                    Gap::note_undecoded(round.gaps, self.range.partition, record.offset, reason);
+                }
                 continue;
             }
             if kept.len() == room {

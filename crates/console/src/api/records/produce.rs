@@ -92,7 +92,7 @@ pub(in crate::api) async fn produce(
 ) -> Result<Json<Produced>> {
     check_name("the name", &name)?;
     check_count("records", new.records.len(), MAX_RECORDS)?;
-    let records = to_bytes(&caller, new.records).await?;
+    let records = to_bytes(&caller, &name, new.records).await?;
     check_count(
         "bytes of records",
         records.iter().map(Ready::bytes).sum(),
@@ -163,14 +163,16 @@ impl Ready {
     }
 }
 
-async fn to_bytes(caller: &Caller, records: Vec<NewRecord>) -> Result<Vec<Ready>> {
+async fn to_bytes(caller: &Caller, topic: &str, records: Vec<NewRecord>) -> Result<Vec<Ready>> {
     let mut encoder = Encoder::default();
     for record in &records {
-        for chosen in [&record.key_schema, &record.value_schema]
-            .into_iter()
-            .flatten()
-        {
-            encoder.load(caller, chosen).await?;
+        for (part, chosen) in [
+            (Part::Key, &record.key_schema),
+            (Part::Value, &record.value_schema),
+        ] {
+            if let Some(chosen) = chosen {
+                encoder.load(caller, chosen, (topic, part)).await?;
+            }
         }
     }
     let encoding = move || {

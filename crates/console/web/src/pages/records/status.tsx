@@ -17,6 +17,7 @@ const GAP_TEXTS = {
   deleted: "were deleted before they were read",
   too_large: "are in a batch that is too large to show (above 32 MiB)",
   unreadable: "cannot be decoded",
+  undecoded: "include some that their schema does not decode, so only their bytes were searched",
   open_transaction: "are left out: they are in an open transaction, or behind one",
 };
 
