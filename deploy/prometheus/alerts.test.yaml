@@ -403,3 +403,37 @@ tests:
             exp_annotations:
               summary: c copies nothing to object storage, and other nodes do
               runbook: docs/ALERTS.md#dlogcopiesoff
+
+  - interval: 1m
+    input_series:
+      - series: dlog_mirror_lag_seconds{job="dlog", instance="a", mirror="old"}
+        values: 600x60
+      - series: dlog_mirror_stopped_partitions{job="dlog", instance="a", mirror="old"}
+        values: 0x10 2x50
+      - series: dlog_mirror_late_records{job="dlog", instance="a", mirror="old"}
+        values: 0x10 3x50
+    alert_rule_test:
+      - { eval_time: 5m, alertname: DlogMirrorBehind }
+      - { eval_time: 5m, alertname: DlogMirrorStopped }
+      - { eval_time: 5m, alertname: DlogMirrorLateRecords }
+      - eval_time: 40m
+        alertname: DlogMirrorBehind
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, mirror: old }
+            exp_annotations:
+              summary: The mirror old is 10m 0s behind
+              runbook: docs/ALERTS.md#dlogmirrorbehind
+      - eval_time: 20m
+        alertname: DlogMirrorStopped
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dlog, mirror: old }
+            exp_annotations:
+              summary: The mirror old has 2 stopped partitions
+              runbook: docs/ALERTS.md#dlogmirrorstopped
+      - eval_time: 20m
+        alertname: DlogMirrorLateRecords
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dlog, mirror: old }
+            exp_annotations:
+              summary: The source of the mirror old has got 3 records after the cut-over
+              runbook: docs/ALERTS.md#dlogmirrorlaterecords

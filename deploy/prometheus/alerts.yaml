@@ -244,3 +244,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} copies nothing to object storage, and other nodes do"
           runbook: docs/ALERTS.md#dlogcopiesoff
+
+  - name: dlog-mirrors
+    rules:
+      - alert: DlogMirrorBehind
+        expr: max by (job, mirror) (dlog_mirror_lag_seconds) > 300
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind"
+          runbook: docs/ALERTS.md#dlogmirrorbehind
+
+      - alert: DlogMirrorStopped
+        expr: max by (job, mirror) (dlog_mirror_stopped_partitions) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} has {{ $value }} stopped partitions"
+          runbook: docs/ALERTS.md#dlogmirrorstopped
+
+      - alert: DlogMirrorLateRecords
+        expr: max by (job, mirror) (dlog_mirror_late_records) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The source of the mirror {{ $labels.mirror }} has got {{ $value }} records after the cut-over"
+          runbook: docs/ALERTS.md#dlogmirrorlaterecords

@@ -28,6 +28,7 @@ mod journal;
 mod lag;
 mod log_command;
 mod lost_copies;
+mod mirror;
 mod node_changes;
 mod open_files;
 mod permissions;

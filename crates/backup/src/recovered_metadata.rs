@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dlog_metadata::mirror::MirrorState;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::restore::{PlannedEnd, Restore};
 use dlog_metadata::{
@@ -145,7 +146,9 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
         let restore = Restore {
             topic: topic.id,
             planned,
-            leaves_gap: source.restore.leaves_gap && !COORDINATOR_TOPICS.contains(&&*topic.name),
+            leaves_gap: source.restore.leaves_gap
+                && !COORDINATOR_TOPICS.contains(&&*topic.name)
+                && old.mirrored(topic.id).is_none(),
             replicas: replicas.filter(|count| *count <= source.restore.nodes),
             ..source.restore.clone()
         };
@@ -155,6 +158,7 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
             .saturating_add(LEADER_EPOCH_GAP);
         records.extend(restoring_topic(topic.id, &facts, leader_epoch, restore));
     }
+    records.extend(mirrors(old));
     let next = source
         .next_producer_id
         .max(old.next_producer_id())
@@ -168,6 +172,22 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
     let mut image = MetadataImage::default();
     records.iter().try_for_each(|record| image.apply(record))?;
     Ok(image)
+}
+
+/// The mirrors of a recovered cluster. They are paused, and no cut-over is under way.
+fn mirrors(old: &MetadataImage) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    for (name, mirror) in old.mirrors() {
+        records.push(mirror.paused().into_record(name));
+        for (topic, mirrored) in old.topics_of_mirror(name) {
+            let mut mirrored = mirrored.clone();
+            if mirrored.state.is_fetching() {
+                mirrored.state = MirrorState::Copying;
+            }
+            records.push(mirrored.into_record(topic.id));
+        }
+    }
+    records
 }
 
 fn is_kept(record: &MetadataRecord) -> bool {
@@ -197,6 +217,8 @@ fn is_kept(record: &MetadataRecord) -> bool {
         | MetadataRecord::TopicDeleted { .. }
         | MetadataRecord::DeletedTopicForgotten { .. }
         | MetadataRecord::RestoreChanged { .. }
+        | MetadataRecord::MirrorChanged { .. }
+        | MetadataRecord::MirroredChanged { .. }
         | MetadataRecord::ProducerIdsAllocated { .. } => false,
     }
 }

@@ -288,6 +288,7 @@ impl Broker {
             state.coordinators.clone(),
             state.backups.clone(),
         ));
+        tasks.spawn(state.mirrors.clone().run());
         tasks.spawn(tokens::watch(state.host.clone(), state.tokens.clone()));
         let first = endpoints.into_iter().zip(&addresses).next();
         let inside = first.map(|(endpoint, (_, address))| {

@@ -185,6 +185,11 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
     for record in fence_lost_nodes(&image, &survivor) {
         image.apply(&record)?;
     }
+    let paused: Vec<_> = image
+        .mirrors()
+        .map(|(name, mirror)| mirror.paused().into_record(name))
+        .collect();
+    paused.iter().try_for_each(|record| image.apply(record))?;
     dlog_controller::found_quorum(&logs, &raft, voter, &address, &image, Some(&state))?;
     identity::adopt(&*logs.disk, data_dir, voter)?;
     let mut recovered = Recovered {

@@ -52,6 +52,7 @@ pub mod internal_topics;
 pub mod loggers;
 pub mod login_folder;
 pub mod metrics;
+pub mod mirror;
 pub mod net;
 pub mod node;
 pub mod observe;

@@ -472,8 +472,10 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         work.clone(),
         (flushed, folder.journal.clone()),
     );
+    let coordinators = CoordinatorState::new(host);
     let state = Arc::new(BrokerState {
-        coordinators: CoordinatorState::new(host),
+        mirrors: crate::mirror::Mirrors::new(coordinators.clone()),
+        coordinators,
         follower_sessions: FollowerSessions::default(),
         fetch_sessions: FetchSessions::new(
             values.clients.max_incremental_fetch_session_cache_slots,
@@ -660,6 +662,9 @@ pub(crate) fn check_settings(settings: &StaticConfigs) -> Result<()> {
         }
     }
     crate::remote::location(&BrokerValues::given(settings).remote)?;
+    if let Err(error) = crate::mirror::allowlist(&BrokerValues::given(settings).mirror, &[]) {
+        return wrong("dlog.mirror.allowed.addresses", error.to_string());
+    }
     let topics = BrokerValues::given(settings).topics;
     if topics.num_partitions > topics.max_partitions_per_topic {
         return wrong(

@@ -221,6 +221,12 @@ pub(crate) fn apply_role(
     if !is_new && has_part && before.min_insync == min_insync {
         return;
     }
+    // The mirror and producers never append in the same leader epoch. A cut-over raises it.
+    let is_mirrored = image.mirrored(topic.id).is_some();
+    let choose_writer = || partition.log().map(|log| log.set_mirrored(is_mirrored));
+    if is_mirrored {
+        _ = choose_writer();
+    }
     let taken = match part {
         ReplicaRole::Lead => {
             let registered = image.broker(node).map_or(0, |own| own.epoch);
@@ -241,6 +247,7 @@ pub(crate) fn apply_role(
         tracing::error!(event = "partition_not_changed", topic = %topic.name, partition = partition.index, %error, "the partition cannot change its role");
         return;
     }
+    _ = choose_writer();
     let after = partition.standing();
     if after.part == ReplicaRole::Lead {
         count_changes(state, &before, &after, is_new);
@@ -309,7 +316,13 @@ pub(crate) fn settings_of(
     image: &MetadataImage,
     topic: &TopicImage,
 ) -> TopicSettings {
-    TopicSettings::resolve(&topic.configs, image, state.node_id(), &state.settings())
+    let mut settings =
+        TopicSettings::resolve(&topic.configs, image, state.node_id(), &state.settings());
+    if image.mirrored(topic.id).is_some() {
+        // Until the cut-over, the log start follows that of the source.
+        (settings.log.retention_ms, settings.log.retention_bytes) = (None, None);
+    }
+    settings
 }
 
 /// Applies the current settings to all logs. Settings of the server are part of them.

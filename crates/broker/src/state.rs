@@ -16,6 +16,7 @@ use crate::api::produce::schemas::UnpackedBatches;
 use crate::backup::Backups;
 use crate::coordinator::CoordinatorState;
 use crate::loggers::Loggers;
+use crate::mirror::Mirrors;
 use crate::net::counts::ConnectionCounts;
 use crate::net::registry::Clients;
 use crate::observe::lag::snapshot::Lag;
@@ -56,6 +57,8 @@ pub struct BrokerState {
     pub(crate) tokens: Arc<Tokens>,
     /// Backups, and the tasks of operators in the store.
     pub backups: Arc<Backups>,
+    /// Copies topics of other clusters.
+    pub mirrors: Arc<Mirrors>,
 }
 
 impl Deref for BrokerState {

@@ -14,6 +14,7 @@ pub mod group;
 pub mod health;
 pub mod kubernetes;
 pub mod log;
+pub mod mirror;
 pub mod password;
 pub mod produce;
 pub mod quota;

@@ -67,6 +67,8 @@ enum Command {
     Group(commands::group::GroupArgs),
     /// List, describe and abort transactions.
     Transaction(commands::transaction::TransactionArgs),
+    /// Move topics and groups here from another cluster, with their offsets.
+    Mirror(commands::mirror::MirrorArgs),
     /// List, register, check and delete the schemas of the registry.
     Schema(commands::schema::SchemaArgs),
     /// Add, change, remove and list users with passwords.
@@ -150,6 +152,7 @@ fn run(command: Option<Command>) -> anyhow::Result<ExitCode> {
         Some(Command::Health(arguments)) => return commands::health::run(&arguments),
         Some(Command::Group(arguments)) => return commands::group::run(arguments),
         Some(Command::Transaction(arguments)) => return commands::transaction::run(arguments),
+        Some(Command::Mirror(arguments)) => return commands::mirror::run(arguments),
         Some(Command::Schema(arguments)) => return commands::schema::run(arguments),
         Some(Command::User(arguments)) => return commands::user::run(arguments),
         Some(Command::Acl(arguments)) => return commands::acl::run(arguments),

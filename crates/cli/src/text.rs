@@ -3,6 +3,7 @@
 //! A file without a mark is UTF-8, or bytes without an encoding. It is never decoded by a guess.
 
 mod escape;
+pub mod shell;
 
 use std::io;
 use std::pin::Pin;

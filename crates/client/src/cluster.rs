@@ -1,6 +1,6 @@
 //! The brokers of a cluster: the leader of each partition, and one open connection to each broker in use.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -307,7 +307,11 @@ impl Client {
             .map(|(_, address)| address.clone())
     }
 
-    fn address_of(&self, id: i32) -> Result<String> {
+    /// The address of a broker in the last metadata.
+    ///
+    /// # Errors
+    /// [`ClientError::Unreachable`] when they do not name it.
+    pub fn address_of(&self, id: i32) -> Result<String> {
         let known = || self.shared.cache.lock().brokers.get(&id).cloned();
         let address = self.own_address(id).or_else(known);
         address.ok_or_else(|| ClientError::Unreachable {
@@ -475,6 +479,30 @@ impl Client {
             .collect::<Result<Vec<_>>>()?;
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
+    }
+
+    /// The id of the cluster, and the result for each of these topics, or for all. It creates none.
+    ///
+    /// # Errors
+    /// [`ClientError`] when the whole request fails.
+    pub async fn each_topic(
+        &self,
+        names: Option<&[String]>,
+    ) -> Result<(Option<String>, BTreeMap<String, Result<TopicInfo>>)> {
+        let asked =
+            |name: &String| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
+        let request = MetadataRequest::default()
+            .with_topics(names.map(|names| names.iter().map(asked).collect()))
+            .with_allow_auto_topic_creation(false);
+        let answer = self.metadata(&request).await?;
+        let topics = answer
+            .topics
+            .iter()
+            .filter_map(|topic| Some((topic.name.as_ref()?.to_string(), info(topic, ""))));
+        Ok((
+            answer.cluster_id.as_ref().map(ToString::to_string),
+            topics.collect(),
+        ))
     }
 
     /// The cluster as a whole.

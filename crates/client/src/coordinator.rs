@@ -4,12 +4,16 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FindCoordinatorRequest;
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
 
 use crate::cluster::{Client, RETRY_DELAY, address};
 use crate::connection::Connection;
 use crate::error::{ClientError, Result};
+
+/// The version of FindCoordinator that has a list of keys.
+const SEVERAL_KEYS: i16 = 4;
 
 /// The kind of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,16 +32,9 @@ impl Client {
     /// [`ClientError`].
     pub async fn coordinator_address(&self, kind: CoordinatorKind, key: &str) -> Result<String> {
         let key = StrBytes::from_string(key.to_owned());
-        let request = FindCoordinatorRequest::default()
-            .with_key_type(match kind {
-                CoordinatorKind::Group => 0,
-                CoordinatorKind::Transaction => 1,
-            })
-            .with_coordinator_keys(vec![key.clone()]);
         let began = Instant::now();
         loop {
-            let answer = self.call(&request, 4).await?;
-            let found = answer.coordinators.into_iter().find(|c| c.key == key);
+            let found = self.find_coordinator(kind, &key).await?;
             let found = found.ok_or_else(|| ClientError::Incomplete {
                 what: format!("the coordinator of {key}"),
             })?;
@@ -53,6 +50,43 @@ impl Client {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Brokers before Kafka 3.0 take one key in a field of its own.
+    async fn find_coordinator(
+        &self,
+        kind: CoordinatorKind,
+        key: &StrBytes,
+    ) -> Result<Option<Coordinator>> {
+        let request = FindCoordinatorRequest::default().with_key_type(match kind {
+            CoordinatorKind::Group => 0,
+            CoordinatorKind::Transaction => 1,
+        });
+        if self
+            .any()
+            .await?
+            .serves::<FindCoordinatorRequest>(SEVERAL_KEYS)
+        {
+            let answer = self
+                .call(
+                    &request.with_coordinator_keys(vec![key.clone()]),
+                    SEVERAL_KEYS,
+                )
+                .await?;
+            return Ok(answer.coordinators.into_iter().find(|it| it.key == *key));
+        }
+        let answer = self
+            .call(&request.with_key(key.clone()), SEVERAL_KEYS - 1)
+            .await?;
+        let found = Coordinator::default()
+            .with_node_id(answer.node_id)
+            .with_host(answer.host)
+            .with_port(answer.port);
+        Ok(Some(
+            found
+                .with_error_code(answer.error_code)
+                .with_error_message(answer.error_message),
+        ))
     }
 
     /// Opens a new connection, which no other caller uses, to the broker that coordinates `key`.

@@ -19,7 +19,8 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, ConsumerGroupDescribeRequest, DeleteGroupsRequest,
     DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest,
-    OffsetFetchRequest, ShareGroupDescribeRequest, TopicName, describe_groups_response,
+    OffsetFetchRequest, OffsetFetchResponse, ShareGroupDescribeRequest, TopicName,
+    describe_groups_response,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -27,6 +28,12 @@ use crate::cluster::Client;
 use crate::connection::{Connection, text};
 use crate::error::{ClientError, Result};
 use crate::lag::LAG_TAG;
+
+/// The first version of OffsetFetch that can wait for transactions.
+const STABLE_OFFSETS: i16 = 7;
+
+/// The first version of OffsetFetch that has a list of groups.
+const MANY_GROUPS: i16 = 8;
 
 /// A group in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,20 +126,24 @@ impl Client {
             .with_states_filter(words(states))
             .with_types_filter(words(kinds));
         let ask = async |coordinator, connection: Arc<Connection>| {
-            let answer = connection.call(&request, 5).await?;
-            ClientError::check(answer.error_code, || "list groups".to_owned(), None)?;
-            let listed = answer.groups.into_iter().map(|group| ListedGroup {
-                group: group.group_id.to_string(),
-                kind: group.group_type.to_string(),
-                state: group.group_state.to_string(),
-                protocol: group.protocol_type.to_string(),
-                coordinator,
-            });
-            Ok(listed.collect::<Vec<_>>())
+            list(coordinator, &connection, &request).await
         };
         let mut listed = self.each_broker(ask).await?.concat();
         listed.sort_by(|a, b| a.group.cmp(&b.group));
         Ok(listed)
+    }
+
+    /// Lists the groups of one coordinator.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn groups_at(&self, broker: i32) -> Result<Vec<ListedGroup>> {
+        list(
+            broker,
+            &*self.broker(broker).await?,
+            &ListGroupsRequest::default(),
+        )
+        .await
     }
 
     /// One group, of the classic or of the new protocol.
@@ -151,6 +162,18 @@ impl Client {
     pub async fn committed(&self, group: &str) -> Result<CommittedOffsets> {
         self.ask_group(group, |coordinator| committed(coordinator, group))
             .await
+    }
+
+    /// As [`Client::committed`], but fails with `UNSTABLE_OFFSET_COMMIT` while an open transaction has offsets of the group.
+    ///
+    /// # Errors
+    /// As [`Client::committed`].
+    pub async fn stable_committed(&self, group: &str) -> Result<CommittedOffsets> {
+        let asked = OffsetFetchRequestGroup::default().with_group_id(id(group));
+        self.ask_group(group, |coordinator| {
+            fetch_offsets(coordinator, asked.clone(), true)
+        })
+        .await
     }
 
     /// Sets offsets of a group without members.
@@ -301,18 +324,29 @@ pub(crate) async fn committed(
     group: &str,
 ) -> Result<CommittedOffsets> {
     let asked = OffsetFetchRequestGroup::default().with_group_id(id(group));
-    fetch_offsets(coordinator, asked).await
+    fetch_offsets(coordinator, asked, false).await
 }
 
 /// Fetches the offsets of a group in all topics.
 pub(crate) async fn fetch_offsets(
     coordinator: Arc<Connection>,
     asked: OffsetFetchRequestGroup,
+    is_stable: bool,
 ) -> Result<CommittedOffsets> {
     let group = asked.group_id.to_string();
-    let request = OffsetFetchRequest::default().with_groups(vec![asked.with_topics(None)]);
-    let answer = coordinator.call(&request, 9).await?;
     let what = || format!("offsets of group {group}");
+    let version = coordinator
+        .newest::<OffsetFetchRequest>()
+        .unwrap_or_default();
+    let request =
+        OffsetFetchRequest::default().with_require_stable(is_stable && version >= STABLE_OFFSETS);
+    if version < MANY_GROUPS {
+        let request = request.with_group_id(asked.group_id).with_topics(None);
+        return of_one_group(coordinator.call(&request, version).await?, &what);
+    }
+    let answer = coordinator
+        .call(&request.with_groups(vec![asked.with_topics(None)]), 9)
+        .await?;
     let found = only(answer.groups, &what)?;
     ClientError::check(found.error_code, what, None)?;
     let mut committed = CommittedOffsets::new();
@@ -322,6 +356,47 @@ pub(crate) async fn fetch_offsets(
             let lag = partition.unknown_tagged_fields.get(&LAG_TAG);
             let offset = CommittedOffset {
                 lag: lag.and_then(|lag| lag.first_chunk().copied().map(i64::from_be_bytes)),
+                offset: partition.committed_offset,
+                leader_epoch: partition.committed_leader_epoch,
+                metadata: partition.metadata.unwrap_or_default().to_string(),
+            };
+            if offset.offset >= 0 {
+                committed.insert((topic.name.to_string(), partition.partition_index), offset);
+            }
+        }
+    }
+    Ok(committed)
+}
+
+async fn list(
+    coordinator: i32,
+    connection: &Connection,
+    request: &ListGroupsRequest,
+) -> Result<Vec<ListedGroup>> {
+    let answer = connection.call(request, 5).await?;
+    ClientError::check(answer.error_code, || "list groups".to_owned(), None)?;
+    let listed = answer.groups.into_iter().map(|group| ListedGroup {
+        group: group.group_id.to_string(),
+        kind: group.group_type.to_string(),
+        state: group.group_state.to_string(),
+        protocol: group.protocol_type.to_string(),
+        coordinator,
+    });
+    Ok(listed.collect())
+}
+
+/// Reads the answer of a broker before Kafka 3.0.
+fn of_one_group(
+    answer: OffsetFetchResponse,
+    what: &impl Fn() -> String,
+) -> Result<CommittedOffsets> {
+    ClientError::check(answer.error_code, what, None)?;
+    let mut committed = CommittedOffsets::new();
+    for topic in answer.topics {
+        for partition in topic.partitions {
+            ClientError::check(partition.error_code, what, None)?;
+            let offset = CommittedOffset {
+                lag: None,
                 offset: partition.committed_offset,
                 leader_epoch: partition.committed_leader_epoch,
                 metadata: partition.metadata.unwrap_or_default().to_string(),

@@ -41,7 +41,7 @@ impl Client {
             .with_group_id(id(group))
             .with_unknown_tagged_field(LAG_TAG, Bytes::new());
         self.ask_group(group, |coordinator| {
-            fetch_offsets(coordinator, asked.clone())
+            fetch_offsets(coordinator, asked.clone(), false)
         })
         .await
     }

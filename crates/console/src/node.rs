@@ -15,6 +15,7 @@ use dlog_view::Snapshot;
 use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
 use dlog_view::events::Event;
 use dlog_view::history::{Merged, Span, Subject};
+use dlog_view::mirrors::{CutoverCheck, MirrorStatus};
 use dlog_view::transactions::Transactions;
 use dlog_view::why::Explanation;
 
@@ -117,6 +118,24 @@ pub trait Node: Send + Sync + 'static {
         client: Client,
         change: NodeChange,
     ) -> Answer<'_, Result<bool, ClientError>>;
+
+    /// The state of all mirrors. The broker checks the rights of `client`, as in the next two methods.
+    fn mirrors(&self, client: Client) -> Answer<'_, Result<Vec<MirrorStatus>, ClientError>>;
+
+    /// Pauses or resumes a mirror.
+    fn set_mirror_paused(
+        &self,
+        client: Client,
+        name: String,
+        is_paused: bool,
+    ) -> Answer<'_, Result<(), ClientError>>;
+
+    /// Runs the checks before the cut-over of all topics of a mirror.
+    fn check_cutover(
+        &self,
+        client: Client,
+        name: String,
+    ) -> Answer<'_, Result<CutoverCheck, ClientError>>;
 
     /// Converts the value of a setting with a unit, such as `7d`, to the number that brokers take.
     ///

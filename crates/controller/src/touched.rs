@@ -54,6 +54,8 @@ impl Touched {
             | MetadataRecord::QuotaChanged { .. }
             | MetadataRecord::ClusterId { .. }
             | MetadataRecord::RestoreChanged { .. }
+            | MetadataRecord::MirrorChanged { .. }
+            | MetadataRecord::MirroredChanged { .. }
             | MetadataRecord::DeletedTopicForgotten { .. }
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::LevelRaised { .. }

@@ -33,8 +33,9 @@ use tokio::task::JoinHandle;
 
 pub use dlog_objects::Stores;
 pub use dlog_storage::disk::SplitMix;
+pub use net::allowlist::{Allowlist, InvalidEntry};
 pub use net::sim::{SimHost, SimNet, TraceEvent};
-pub use net::{Halves, Inside, Listener, Net, ReadHalf, Stream, WriteHalf, pair};
+pub use net::{Halves, Inside, Limited, Listener, Net, ReadHalf, Stream, WriteHalf, pair};
 pub use random::Random;
 
 /// The environment of a process.

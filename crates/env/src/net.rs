@@ -2,6 +2,7 @@
 //!
 //! Invariant: over TCP an operation is the system call that it names, and one branch.
 
+pub mod allowlist;
 pub mod sim;
 
 use std::fmt;
@@ -21,6 +22,7 @@ use tokio::net::{TcpListener, TcpStream, UnixStream, unix};
 use tokio_rustls::client::TlsStream;
 
 use crate::tls::TlsClient;
+use allowlist::Allowlist;
 use sim::{SimHost, SimListener, SimStream};
 
 /// Most connections that wait in the kernel until they are accepted.
@@ -48,6 +50,39 @@ impl fmt::Debug for Inside {
     }
 }
 
+/// Connects only to allowed addresses.
+#[derive(Debug)]
+pub struct Limited {
+    /// The addresses.
+    pub allowlist: Allowlist,
+    /// The error for all others.
+    pub refusal: &'static str,
+    /// The TLS of its connections.
+    pub tls: Option<TlsClient>,
+}
+
+impl Limited {
+    /// The name is resolved once, so the connection goes to the address that was checked.
+    async fn connect(&self, address: &str) -> io::Result<Halves> {
+        let mut error = io::Error::new(io::ErrorKind::PermissionDenied, self.refusal);
+        let resolved = tokio::net::lookup_host(address).await?;
+        for allowed in resolved.filter(|it| self.allowlist.allows(host_of(address), *it)) {
+            match (connect_tcp(&allowed.to_string()).await, &self.tls) {
+                (Ok(stream), Some(tls)) => return tls.open_over(stream, host_of(address)).await,
+                (Ok(stream), None) => return Ok(Stream::Tcp(stream).into_split()),
+                (Err(failed), _) => error = failed,
+            }
+        }
+        Err(error)
+    }
+}
+
+/// Returns the host of `HOST:PORT`, without the brackets of IPv6.
+pub(crate) fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
 /// A network.
 #[derive(Clone, Debug, Default)]
 pub enum Net {
@@ -58,6 +93,8 @@ pub enum Net {
     Tls(TlsClient),
     /// A server's own process at one address, and another network for all others.
     Inside(Arc<Inside>),
+    /// The operating system, for the addresses of an allowlist.
+    Limited(Arc<Limited>),
     /// A host of a simulated network.
     Sim(SimHost),
 }
@@ -71,7 +108,7 @@ impl Net {
     pub fn listen(&self, address: SocketAddr) -> io::Result<Listener> {
         match self {
             Self::Inside(inside) => inside.others.listen(address),
-            Self::Tcp | Self::Tls(_) => {
+            Self::Tcp | Self::Tls(_) | Self::Limited(_) => {
                 let domain = Domain::for_address(address);
                 let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
                 socket.set_reuse_address(true)?;
@@ -96,6 +133,7 @@ impl Net {
             Self::Inside(inside) => Box::pin(inside.others.connect(address)).await,
             Self::Tcp => Ok(Stream::Tcp(connect_tcp(address).await?).into_split()),
             Self::Tls(client) => client.open(address).await,
+            Self::Limited(limited) => limited.connect(address).await,
             Self::Sim(host) => Ok(Stream::Sim(host.connect(address).await?).into_split()),
         }
     }

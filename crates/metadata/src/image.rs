@@ -11,6 +11,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::mirror::{Mirror, Mirrored};
 use crate::record::{
     BrokerLife, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionState,
 };
@@ -177,6 +178,9 @@ pub struct MetadataImage {
     security: SecurityImage,
     /// The topics with partitions that are not restored yet.
     restores: RedBlackTreeMapSync<Uuid, Restore>,
+    mirrors: RedBlackTreeMapSync<String, Mirror>,
+    /// The topics of all mirrors.
+    mirrored: RedBlackTreeMapSync<Uuid, Mirrored>,
 }
 
 /// The name of a topic in metrics, where `a.b` and `a_b` are equal. `None` if no other name can collide with it.
@@ -340,6 +344,35 @@ impl MetadataImage {
         self.restores.get(&topic_id)
     }
 
+    /// The mirrors, by name.
+    pub fn mirrors(&self) -> impl Iterator<Item = (&String, &Mirror)> {
+        self.mirrors.iter()
+    }
+
+    /// The mirror of this name.
+    pub fn mirror(&self, name: &str) -> Option<&Mirror> {
+        self.mirrors.get(name)
+    }
+
+    /// The topics of a mirror, also those that were cut over.
+    pub fn topics_of_mirror<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> impl Iterator<Item = (&'a Arc<TopicImage>, &'a Mirrored)> {
+        let own = self
+            .mirrored
+            .iter()
+            .filter(move |(_, it)| it.mirror == name);
+        own.filter_map(|(id, mirrored)| Some((self.topic_by_id(*id)?, mirrored)))
+    }
+
+    /// The state of a topic in its mirror, until its cut-over. *Only the mirror writes to such a topic.*
+    pub fn mirrored(&self, topic_id: Uuid) -> Option<&Mirrored> {
+        self.mirrored
+            .get(&topic_id)
+            .filter(|it| !it.state.is_done())
+    }
+
     /// The registered brokers that cannot read a version of the encoding.
     pub fn readers_below(&self, version: u32) -> Vec<i32> {
         let older = self.brokers().filter(|broker| broker.reads < version);
@@ -478,6 +511,16 @@ impl MetadataImage {
             MetadataRecord::RestoreChanged { topic_id, restore } => {
                 self.change_restore(*topic_id, restore.as_ref())
             }
+            MetadataRecord::MirrorChanged { name, mirror } => {
+                match mirror {
+                    Some(mirror) => self.mirrors.insert_mut(name.clone(), (**mirror).clone()),
+                    None => drop(self.mirrors.remove_mut(name)),
+                }
+                Ok(())
+            }
+            MetadataRecord::MirroredChanged { topic_id, mirrored } => {
+                self.change_mirrored(*topic_id, mirrored.as_deref())
+            }
             of_security => {
                 self.security.apply(of_security);
                 Ok(())
@@ -520,6 +563,16 @@ impl MetadataImage {
         Ok(())
     }
 
+    fn change_mirrored(&mut self, id: Uuid, mirrored: Option<&Mirrored>) -> Result<()> {
+        self.topic_by_id(id)
+            .ok_or(MetadataError::UnknownTopicId(id))?;
+        match mirrored {
+            Some(mirrored) => self.mirrored.insert_mut(id, mirrored.clone()),
+            None => drop(self.mirrored.remove_mut(&id)),
+        }
+        Ok(())
+    }
+
     fn delete_topic(&mut self, id: Uuid) -> Result<()> {
         let topic = self
             .topic_by_id(id)
@@ -531,6 +584,14 @@ impl MetadataImage {
         self.partition_count -= topic.partitions.len();
         self.names_by_id.remove_mut(&id);
         self.restores.remove_mut(&id);
+        if let Some(mirror) = self
+            .mirrored
+            .get(&id)
+            .and_then(|it| self.mirrors.get_mut(&it.mirror))
+        {
+            mirror.deleted.insert(topic.name.to_string());
+        }
+        self.mirrored.remove_mut(&id);
         self.topics.remove_mut(&topic.name);
         let replicas = topic.partitions.iter().flat_map(|one| &one.replicas);
         let nodes = replicas.copied().collect();

@@ -21,6 +21,7 @@ pub mod before_raft;
 pub mod checksum;
 pub mod configs;
 pub mod image;
+pub mod mirror;
 pub mod record;
 pub mod renewal;
 pub mod restore;

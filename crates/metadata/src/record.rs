@@ -17,10 +17,11 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::image::MetadataError;
+use crate::mirror::{Mirror, Mirrored};
 use crate::restore::Restore;
 
 /// Newest version of the encoding that this release can read.
-pub const ENCODING_VERSION: u32 = 7;
+pub const ENCODING_VERSION: u32 = 8;
 
 /// The newest version to which [`LevelRaised`](MetadataRecord::LevelRaised) raises a cluster. Records of [`SECURITY_VERSION`] do
 /// without, so that a cluster that has none of them can go back to an older release.
@@ -39,6 +40,9 @@ pub const CONDITION_VERSION: u32 = 6;
 
 /// The first version whose readers obey `dlog.schema.check` and `dlog.schema.check.key`. It has no records of its own either.
 pub const SCHEMA_CHECK_VERSION: u32 = 7;
+
+/// The first version of the encoding with mirrors. The rule of [`SECURITY_VERSION`] applies to it, too.
+pub const MIRROR_VERSION: u32 = 8;
 
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -261,6 +265,20 @@ pub enum MetadataRecord {
         /// The source of its records; `None` at the end.
         restore: Option<Restore>,
     },
+    /// A mirror was created, changed or deleted.
+    MirrorChanged {
+        /// Its name.
+        name: String,
+        /// Its state; `None` after its deletion.
+        mirror: Option<Box<Mirror>>,
+    },
+    /// A topic joined a mirror, changed its state there, or left it.
+    MirroredChanged {
+        /// The topic.
+        topic_id: Uuid,
+        /// Its state; `None` after the deletion of the mirror.
+        mirrored: Option<Box<Mirrored>>,
+    },
 }
 
 impl MetadataRecord {
@@ -276,6 +294,7 @@ impl MetadataRecord {
             | Self::AccessModeChanged { .. }
             | Self::QuotaChanged { .. } => SECURITY_VERSION,
             Self::RestoreChanged { .. } => RESTORE_VERSION,
+            Self::MirrorChanged { .. } | Self::MirroredChanged { .. } => MIRROR_VERSION,
             Self::BrokerLifeChanged { .. }
             | Self::BrokerLeaving { .. }
             | Self::BrokerRemoved { .. }

@@ -285,6 +285,14 @@ pub fn changes(image: &MetadataImage) -> impl Iterator<Item = Vec<MetadataRecord
             restore: Some(restore.clone()),
         }]
     });
+    let mirrors = image.mirrors().flat_map(|(name, mirror)| {
+        let topics = image
+            .topics_of_mirror(name)
+            .map(|(topic, it)| it.clone().into_record(topic.id));
+        std::iter::once(mirror.clone().into_record(name))
+            .chain(topics)
+            .map(|record| vec![record])
+    });
     let of_brokers = image
         .all_broker_configs()
         .map(|(node, configs)| set(&ConfigResource::Broker(*node), configs));
@@ -320,6 +328,7 @@ pub fn changes(image: &MetadataImage) -> impl Iterator<Item = Vec<MetadataRecord
         .chain(deleted)
         .chain(topics)
         .chain(restores)
+        .chain(mirrors)
         .chain(of_brokers)
         .chain(of_groups)
         .chain(of_subscriptions)

@@ -7,7 +7,7 @@
 //! * [`questions`]: the questions for single pages, with their answers.
 //! * [`transactions`]: the open transactions, from the reports of coordinators and leaders.
 //! * [`history`]: traffic and lag of the last 24 hours. [`events`]: the changes of the metadata, and failovers.
-//! * [`why`]: the causes of a group's lag.
+//! * [`why`]: the causes of a group's lag. [`mirrors`]: the state of mirrors.
 //! * [`internal`]: the records of the coordinators' topics as JSON.
 //!
 //! *An unknown value is `None`, never 0.*
@@ -18,6 +18,7 @@ pub mod figures;
 mod groups;
 pub mod history;
 pub mod internal;
+pub mod mirrors;
 pub mod questions;
 mod reading;
 mod snapshot;

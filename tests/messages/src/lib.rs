@@ -91,6 +91,10 @@ pub fn check_with(name: &str, rewrite: impl Fn(&str) -> serde_json::Result<Value
             read(&longer);
         }
     }
+    for sample in all(name) {
+        let read = rewrite(&sample.to_string());
+        assert!(read.is_ok(), "{name} cannot be read: {read:?}\n{sample}");
+    }
     let known: BTreeSet<_> = all(name).iter().map(variant).collect();
     for new in variants(&rewrite) {
         assert!(

@@ -2,6 +2,7 @@
 //! for several transactions at once. They can also ask whether partitions are part of a transaction without
 //! adding them (KIP-890).
 
+use dlog_metadata::mirror::MirrorState;
 use dlog_security::acl::{Operation, Resource};
 use dlog_transactions::{
     AddPartitions, Producer, TopicPartition, TransactionApi, TransactionError, TransactionVersion,
@@ -120,12 +121,17 @@ fn check_partitions(
     let (mut partitions, mut errors) = (Vec::new(), Vec::new());
     for topic in topics {
         let known = rights.image().topic(&topic.name);
+        let mirrored = known.and_then(|known| rights.image().mirrored(known.id));
         let is_forbidden = !may_write(&topic.name);
         for &index in &topic.partitions {
             let exists = known.is_some_and(|known| known.partition(index).is_some());
             errors.push(match exists {
                 _ if is_forbidden => Some(ResponseError::TopicAuthorizationFailed),
-                true => None,
+                true => mirrored.map(|it| match it.state {
+                    MirrorState::Copying => ResponseError::PolicyViolation,
+                    // Producers retry until the cut-over has ended.
+                    _ => ResponseError::ConcurrentTransactions,
+                }),
                 false => Some(ResponseError::UnknownTopicOrPartition),
             });
             partitions.push(TopicPartition::new(&topic.name, index));

@@ -126,7 +126,7 @@ fn delete_before(
     }
     let (hosted, partition) = state.find_partition(TopicRef::Name(topic), asked.partition_index)?;
     partition.check_leader(-1)?;
-    if !hosted.settings.load().log.cleanup.delete {
+    if !hosted.settings.load().log.cleanup.delete || state.image().mirrored(hosted.id).is_some() {
         return Err(ResponseError::PolicyViolation);
     }
     let log = partition.log()?;

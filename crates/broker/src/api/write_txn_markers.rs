@@ -220,6 +220,9 @@ fn append_one(
     }
     let partition = ctx.state.partitions.partition(topic, index);
     let partition = partition.ok_or(ResponseError::NotLeaderOrFollower)?;
+    if image.mirrored(partition.topic_id).is_some() {
+        return Err(ResponseError::PolicyViolation);
+    }
     append_marker(&partition, end_marker(&marker, ctx.state.now_ms()))
         .map(Pending::Appended)
         .map_err(|error| storage_error_code(&error))

@@ -153,6 +153,7 @@ fn resource_text(resource: &ConfigResource) -> String {
 fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
     vec![match command {
         Command::ChangeSecurity(change) => return change.parts(),
+        Command::Mirror(change) => return change.describe(image),
         Command::CreateTopic { new, .. } => format!("created the topic {}", new.name),
         Command::AddPartitions { topic, total, .. } => {
             format!("gave the topic {topic} {total} partitions")

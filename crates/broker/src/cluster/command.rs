@@ -20,6 +20,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::isr::{self, IsrProposal};
+use super::mirror::MirrorChange;
 use super::moves::{Each, Election, PartitionName};
 use super::plan::{NewTopic, Planner, SecurityChange, TopicError, check_reader};
 use super::restore::RestoreStep;
@@ -152,6 +153,8 @@ pub enum Command {
     ChangeSecurity(SecurityChange),
     /// Begin, place or end restores from object storage.
     Restore(RestoreStep),
+    /// Create or change a mirror.
+    Mirror(MirrorChange),
     /// Begin a leader epoch above that in a partition's manifest, which is from before the metadata were rolled back.
     RaiseLeaderEpoch {
         /// Id of the topic, and index in it.
@@ -344,6 +347,7 @@ impl Command {
             Self::RenewRun { node, epoch, run } => done(renew_run(image, *node, *epoch, *run)),
             Self::ChangeSecurity(change) => done(change.plan(planner)?),
             Self::Restore(step) => done(step.plan(planner)?),
+            Self::Mirror(change) => done(change.plan(planner)?),
             Self::RaiseLeaderEpoch { partition, above } => {
                 done(raise_leader_epoch(image, *partition, *above))
             }

@@ -35,6 +35,8 @@ pub enum Purpose {
     Search,
     /// How far followers have copied their partitions.
     Reports,
+    /// Requests about mirrors, which wait for disks and for their sources.
+    Mirrors,
     /// Data for metrics and operators.
     Figures,
     /// How far leaders have copied their partitions to object storage.
@@ -87,6 +89,11 @@ pub struct Links {
 }
 
 impl Links {
+    /// The network of this node.
+    pub(crate) fn net(&self) -> &Net {
+        &self.net
+    }
+
     /// Connections over a network.
     pub fn new(net: Net) -> Self {
         Self {

@@ -35,6 +35,7 @@ pub(crate) mod locate;
 pub(crate) mod majority;
 pub(crate) mod members;
 pub mod message;
+pub mod mirror;
 pub mod moves;
 pub(crate) mod outdated;
 mod peers;

@@ -17,6 +17,7 @@ use dlog_metadata::{BrokerImage, ConfigResource, MetadataImage, MetadataRecord, 
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
+use super::mirror::{MIRRORED_SETTINGS, check_not_mirrored};
 use crate::partitions::TopicSettings;
 use crate::settings::CurrentSettings;
 pub(crate) use readers::{check_reader, check_readers};
@@ -332,6 +333,18 @@ impl Planner<'_> {
                 message,
             ));
         }
+        check_not_mirrored(self.image, topic.id)?;
+        self.add_partitions(topic, total, assignments)
+    }
+
+    /// As [`Planner::grow`], also for a topic of a mirror.
+    pub(super) fn add_partitions(
+        &self,
+        topic: &TopicImage,
+        total: i32,
+        assignments: Option<&[Vec<i32>]>,
+    ) -> Result<MetadataRecord, TopicError> {
+        let name = &topic.name;
         let have = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         if total <= have {
             let message = if total == have {
@@ -443,6 +456,12 @@ impl Planner<'_> {
             // Tools may set the values of a file again and again.
             if set.and_then(|set| set.get(name)) == value.as_ref() {
                 continue;
+            }
+            if let ConfigResource::Topic(topic) = resource
+                && let Some(topic) = self.image.topic(topic)
+                && MIRRORED_SETTINGS.contains(&&**name)
+            {
+                check_not_mirrored(self.image, topic.id)?;
             }
             records.push(MetadataRecord::ConfigChanged {
                 resource: resource.clone(),

@@ -16,6 +16,7 @@ use crate::backup::{self, StoreResult, StoreTask};
 use crate::cluster::plan::Planner;
 use crate::cluster::{Answer, Cluster, Command, SecurityChange};
 use crate::context::Context;
+use crate::mirror::{MirrorQuestion, MirrorReply};
 use crate::net::clients::{self, Connected};
 use crate::observe::offline;
 use crate::observe::registry::{RegistryRequest, RegistryResponse};
@@ -87,6 +88,8 @@ pub enum Question {
     },
     /// A request for the schema registry.
     Registry(RegistryRequest),
+    /// A request about mirrors.
+    Mirror(MirrorQuestion),
 }
 
 /// The question whether the ACLs allow an operation.
@@ -142,6 +145,8 @@ pub enum Reply {
     Why(Explanation),
     /// To `Registry`.
     Registry(RegistryResponse),
+    /// To `Mirror`.
+    Mirror(MirrorReply),
     /// The command was executed.
     Done,
     /// The command has further steps: send it again.
@@ -206,6 +211,7 @@ fn check_permission(ctx: &Context, question: &Question) -> Result<(), TopicError
             ctx.open();
             Ok(())
         }
+        Question::Mirror(question) => ctx.rights().check(question.operation(), Resource::CLUSTER),
         Question::Store { task, .. } => ctx.rights().check(task.operation(), Resource::CLUSTER),
     }
 }
@@ -327,6 +333,11 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
         Question::AclDenied => return Reply::Denied(denied_requests(state).await),
         Question::AclMode => return access_mode(ctx),
         Question::Registry(request) => return ask_registry(ctx, request).await,
+        Question::Mirror(question) => {
+            let may_see = |on: Resource<'_>| ctx.rights().may(Operation::Describe, on);
+            let answered = state.mirrors.answer_operator(question, &may_see).await;
+            return answered.map_or_else(refused, Reply::Mirror);
+        }
         Question::Why { group } => {
             let explained = crate::view::explain(state, &ctx.rights(), &group).await;
             return explained.map_or_else(refused, Reply::Why);

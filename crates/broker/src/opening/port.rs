@@ -296,6 +296,10 @@ impl PeerPort {
                 Some(state) => PeerAnswer::Remote(crate::backup::answer_node(state, request).await),
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },
+            (PeerRequest::Mirror(request), Some(_)) => match self.state.get() {
+                Some(state) => PeerAnswer::Mirror(state.mirrors.answer_node(request).await),
+                None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
+            },
             (PeerRequest::Denials, Some(_)) => match self.state.get() {
                 Some(state) => PeerAnswer::Denials(state.denials.list()),
                 None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),

@@ -10,6 +10,7 @@
 //! * `agenda`: the partitions that retention and compaction have to visit.
 
 mod agenda;
+pub(crate) mod filler;
 mod flushed;
 pub(crate) mod folders;
 mod followers;

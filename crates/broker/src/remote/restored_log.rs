@@ -6,17 +6,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dlog_backup::recovered_metadata::OFFSET_GAP;
 use dlog_backup::{Archive, Error};
 use dlog_metadata::restore::Restore;
 use dlog_remote::{PartitionCopy, Piece};
 use dlog_storage::planted::{Fault, is_planted};
-use dlog_storage::record::control::EndTxnMarker;
-use dlog_storage::record::{Batch, BatchBuilder, patch_base_offset_and_epoch, patch_producer_id};
+use dlog_storage::record::{Batch, patch_base_offset_and_epoch, patch_producer_id};
 use dlog_storage::{AppendMode, Log, StorageError};
 
 use super::{Failed, Remote};
 use crate::partitions::Partition;
+use crate::partitions::filler::Filler;
 
 /// Added to the producer ids of a restored topic. Ids stay distinct through 32,767 restores of restored records.
 const PRODUCER_ID_SHIFT: i64 = 1 << 48;
@@ -97,59 +96,26 @@ impl RestoredLog {
     }
 
     /// Ends the log, and makes it durable.
-    pub(super) fn finish(&self, copy: &PartitionCopy, now_ms: i64) -> Result<(), Failed> {
+    pub(super) fn finish(
+        &self,
+        copy: &PartitionCopy,
+        is_mirrored: bool,
+        now_ms: i64,
+    ) -> Result<(), Failed> {
         Ok(self.partition.while_following(self.epoch, |log| {
             begin_at(log, copy.offsets.start)?;
             log.advance_high_watermark(log.log_end_offset())?;
-            // A later timestamp would keep the last segment from expiring.
-            let timestamp_ms = log
-                .max_timestamp()?
-                .map_or(now_ms, |found| found.timestamp_ms);
-            // This comes first. A restore that is repeated must not take the offsets of markers for those of its records.
-            self.skip_to(log, copy.offsets.end, timestamp_ms)?;
-            for producer in log
-                .producers()
-                .iter()
-                .filter(|producer| producer.current_txn_start.is_some())
-            {
-                let marker = EndTxnMarker {
-                    committed: false,
-                    coordinator_epoch: producer.coordinator_epoch.max(0),
-                };
-                let marker = marker.to_batch(
-                    producer.producer_id,
-                    producer.epoch.saturating_add(1),
-                    timestamp_ms,
-                )?;
-                self.append_new(log, &marker, log.log_end_offset())?;
-            }
-            if self.restore.leaves_gap && !is_planted(Fault::ReusedOffsets) {
-                self.skip_to(
-                    log,
-                    copy.used_end.saturating_add(OFFSET_GAP.into()),
-                    timestamp_ms,
-                )?;
+            // The source of a mirror still owns the later offsets, and ends the open transactions.
+            if !is_mirrored {
+                let leaves_gap = self.restore.leaves_gap && !is_planted(Fault::ReusedOffsets);
+                let append = |batch: &[u8], base_offset| self.append_new(log, batch, base_offset);
+                Filler::new(log, &append, now_ms)?
+                    .end_log(copy.offsets.end, leaves_gap.then_some(copy.used_end))?;
             }
             log.delete_records_before(copy.offsets.start)?;
             log.flush()?;
             log.checkpoint()
         })?)
-    }
-
-    /// Moves the log end to an offset with an empty batch, which clients skip.
-    fn skip_to(&self, log: &Log, end: i64, timestamp_ms: i64) -> Result<(), StorageError> {
-        let base_offset = log.log_end_offset().max(end - i64::from(OFFSET_GAP));
-        let Ok(last_offset_delta @ 0..) = i32::try_from(end - 1 - base_offset) else {
-            return Ok(());
-        };
-        if base_offset > log.log_end_offset() {
-            log.allow_holes_before(base_offset)?;
-        }
-        let batch = BatchBuilder::new()
-            .last_offset_delta(last_offset_delta)
-            .max_timestamp(timestamp_ms)
-            .build()?;
-        self.append_new(log, &batch, base_offset)
     }
 
     /// Appends a batch in the leader epoch of the last record. So a consumer that has kept its position sees no truncation.

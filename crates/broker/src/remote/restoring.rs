@@ -366,7 +366,16 @@ impl Shared {
             }
         }
         let (log, now_ms) = (log.clone(), self.remote.node.now_ms());
-        blocking(&self.remote.node, move || log.finish(&copy, now_ms)).await
+        let is_mirrored = self
+            .remote
+            .cluster
+            .image()
+            .mirrored(log.partition.topic_id)
+            .is_some();
+        blocking(&self.remote.node, move || {
+            log.finish(&copy, is_mirrored, now_ms)
+        })
+        .await
     }
 
     /// Starts the downloads in their order, each when there is room for it. So the oldest piece never waits for a later one.

@@ -15,7 +15,8 @@ use crate::groups::Shard;
 /// Number of share-partitions that are initialized at the same time. Each waits for a disk, perhaps on another node.
 const MAX_CONCURRENT: usize = 32;
 
-fn key(group: &Arc<str>, (topic_id, partition): TopicIdPartition) -> ShareKey {
+/// Returns the key of a share-partition.
+pub fn key(group: &Arc<str>, (topic_id, partition): TopicIdPartition) -> ShareKey {
     ShareKey {
         group: group.clone(),
         topic_id,
@@ -40,6 +41,27 @@ pub async fn record_change(
         Reply::ShareState(result) => result,
         _ => Err(GroupError::UnknownServerError),
     }
+}
+
+/// Sets the start offsets of a group without members. Returns the partitions for which it failed.
+///
+/// # Errors
+/// The error of the group.
+pub async fn set_starts(
+    state: &Arc<CoordinatorState>,
+    shard: &Arc<Shard>,
+    group: &Arc<str>,
+    starts: Vec<(TopicIdPartition, i64)>,
+) -> Result<Vec<(TopicIdPartition, StateError)>, GroupError> {
+    let change = ShareStateChange::Initializing(starts.iter().map(|(part, _)| *part).collect());
+    let state_epoch = record_change(state, shard, group, &change).await?;
+    // A member that has just left may still have state in memory: remove it first.
+    state.share.retire_group(group);
+    let what = ToInitialize {
+        state_epoch,
+        parts: starts,
+    };
+    Ok(initialize(state, shard, group, &what).await)
 }
 
 /// Initializes the state of share-partitions. Returns those for which it failed.

@@ -297,6 +297,16 @@ async fn check(remote: &RemoteArgs, client: &Client, question: AclCheck) -> Resu
     Ok(ExitCode::from(u8::from(!is_allowed)))
 }
 
+/// Returns the option of `dlog acl add` that names a resource.
+pub(super) fn resource_option(kind: ResourceType, name: &str) -> String {
+    use crate::text::shell::{quoted, word};
+    match kind {
+        ResourceType::Cluster => "--cluster".to_owned(),
+        // A name may begin with a dash.
+        _ => format!("--{}={}", word(kind.name()), quoted(name)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

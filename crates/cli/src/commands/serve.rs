@@ -107,6 +107,11 @@ async fn serve(
     logging::set_broker_id(broker.state().node_id());
     // Fails only if they were set before, and this server is new.
     drop(broker.state().loggers.set(loggers.clone()));
+    _ = broker
+        .state()
+        .mirrors
+        .read_file
+        .set(super::mirror::read_source_file);
     http::show(&state, broker.state());
     console::connect(&state, &broker);
     registry::connect(&state, &broker);

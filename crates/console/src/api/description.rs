@@ -5,8 +5,8 @@ use utoipa::OpenApi;
 
 use super::error::ApiError;
 use super::{
-    clients, events, group, groups, history, moves, nodes, overview, records, reset, security,
-    session, settings, timeline, topic, topic_changes, topics, transactions, trim, why,
+    clients, events, group, groups, history, mirrors, moves, nodes, overview, records, reset,
+    security, session, settings, timeline, topic, topic_changes, topics, transactions, trim, why,
 };
 
 #[derive(OpenApi)]
@@ -25,6 +25,9 @@ use super::{
         moves::list,
         moves::move_partition,
         moves::rebalance,
+        mirrors::list,
+        mirrors::pause,
+        mirrors::plan_cutover,
         clients::list,
         transactions::list,
         transactions::abort,

@@ -3,7 +3,7 @@
 //! * `caller`: the login and the rights of a request. `session`: logins of browsers. `audit`: lines of the audit log.
 //! * `overview`, `topics`, `groups`, `nodes`: lists, which come from the shared snapshot. `problems`: the findings of the overview.
 //! * `topic`, `group`: details, which are read for each request. `topic_changes`, `trim`, `reset`: their changes.
-//! * `clients`, `transactions`, `settings`, `moves`: the pages for operations.
+//! * `clients`, `transactions`, `settings`, `moves`, `mirrors`: the pages for operations.
 //! * `history`, `events`, `why`, `timeline`: answers that all nodes contribute to.
 //! * `records`: reads and writes records.
 //! * `security`: users, ACLs, quotas and denied requests.
@@ -22,6 +22,7 @@ mod events;
 mod group;
 mod groups;
 mod history;
+mod mirrors;
 mod moves;
 mod nodes;
 mod overview;
@@ -165,6 +166,9 @@ fn of_cluster() -> Router<Arc<ConsoleState>> {
         .route("/nodes/{node}/removal", removal)
         .route("/moves", get(moves::list).post(moves::move_partition))
         .route("/moves/rebalance", post(moves::rebalance))
+        .route("/mirrors", get(mirrors::list))
+        .route("/mirror/pause", post(mirrors::pause))
+        .route("/mirror/cutover/plan", post(mirrors::plan_cutover))
         .route("/clients", get(clients::list))
         .route("/transactions", get(transactions::list))
         .route("/transaction/abort", post(transactions::abort))

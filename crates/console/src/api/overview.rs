@@ -29,6 +29,8 @@ pub(super) struct Overview {
     topic_count: usize,
     partition_count: usize,
     group_count: usize,
+    /// 0 without DESCRIBE on the cluster.
+    mirror_count: usize,
     /// Groups whose oldest unread record is a minute old or more.
     groups_behind: usize,
     /// Whether all running nodes have reported all their groups.
@@ -62,7 +64,14 @@ pub(super) async fn read(caller: Caller) -> Json<Overview> {
     let mut groups = groups::seen(&caller, &snapshot, None);
     groups::sort(&mut groups, GroupOrder::Lag);
     let nodes = nodes::rows(&caller, &snapshot, &seen);
-    let problems = problems::find(snapshot.controller.is_some(), &nodes, &seen, &groups);
+    let image = caller.node().image();
+    let problems = problems::find(
+        snapshot.controller.is_some(),
+        &image,
+        &nodes,
+        &seen,
+        &groups,
+    );
     let busiest = of_users.iter().take(BUSIEST_TOPICS);
     let p99_us = snapshot.produce_p99_us().filter(|_| caller.sees_cluster());
     Json(Overview {
@@ -71,6 +80,7 @@ pub(super) async fn read(caller: Caller) -> Json<Overview> {
         topic_count: of_users.len(),
         partition_count: of_users.iter().map(|it| it.topic.partitions.len()).sum(),
         group_count: groups.len(),
+        mirror_count: image.mirrors().filter(|_| caller.sees_cluster()).count(),
         groups_behind: groups.iter().filter(|it| it.is_behind()).count(),
         has_all_groups: groups::missing_nodes(&snapshot).is_empty(),
         health: seen

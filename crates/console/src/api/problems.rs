@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use dlog_view::{Health, TopicSummary};
+use dlog_metadata::MetadataImage;
+use dlog_view::TopicSummary;
 use serde::Serialize;
 
 use super::groups::{GroupLag, SeenGroup};
@@ -38,6 +39,8 @@ pub(super) enum Problem {
         node: i32,
         replicas: usize,
     },
+    /// A mirror copies these partitions no further.
+    MirrorStopped(Affected),
     UnderReplicated(Affected),
     GroupBehind {
         group: Arc<str>,
@@ -61,6 +64,7 @@ pub(super) struct Affected {
 /// All findings. The groups are in the order of their lag.
 pub(super) fn find(
     has_controller: bool,
+    image: &MetadataImage,
     nodes: &[NodeRow],
     topics: &[&TopicSummary],
     groups: &[SeenGroup<'_>],
@@ -72,10 +76,13 @@ pub(super) fn find(
         .flat_map(of_node)
         .partition(|it| matches!(it, Problem::NodeDown { .. }));
     problems.extend(down);
-    problems.extend(affected(topics, |it| it.without_leader).map(Problem::WithoutLeader));
-    problems.extend(affected(topics, |it| it.below_minimum).map(Problem::BelowMinimum));
+    problems.extend(affected(topics, |it| it.health.without_leader).map(Problem::WithoutLeader));
+    problems.extend(affected(topics, |it| it.health.below_minimum).map(Problem::BelowMinimum));
     problems.extend(others);
-    problems.extend(affected(topics, |it| it.under_replicated).map(Problem::UnderReplicated));
+    let stopped = |it: &TopicSummary| image.mirrored(it.topic.id).map_or(0, |it| it.stopped.len());
+    problems.extend(affected(topics, stopped).map(Problem::MirrorStopped));
+    problems
+        .extend(affected(topics, |it| it.health.under_replicated).map(Problem::UnderReplicated));
     problems.extend(
         groups
             .iter()
@@ -85,11 +92,11 @@ pub(super) fn find(
     problems
 }
 
-fn affected(topics: &[&TopicSummary], count: fn(Health) -> usize) -> Option<Affected> {
-    let affected = || topics.iter().filter(|it| count(it.health) > 0);
+fn affected(topics: &[&TopicSummary], count: impl Fn(&TopicSummary) -> usize) -> Option<Affected> {
+    let affected = || topics.iter().filter(|it| count(it) > 0);
     let first = affected().min_by_key(|it| it.is_internal)?;
     Some(Affected {
-        partitions: affected().map(|it| count(it.health)).sum(),
+        partitions: affected().map(|it| count(it)).sum(),
         topics: affected().count(),
         topic: first.topic.name.clone(),
     })

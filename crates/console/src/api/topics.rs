@@ -59,6 +59,8 @@ pub(super) struct TopicList {
 pub(super) struct TopicRow {
     name: Arc<str>,
     is_internal: bool,
+    /// The mirror that copies it, until its cut-over.
+    mirror: Option<String>,
     partitions: usize,
     /// Replicas of its first partition.
     replicas: usize,
@@ -201,6 +203,11 @@ pub(super) fn row(
     TopicRow {
         name: topic.name.clone(),
         is_internal: summary.is_internal,
+        mirror: caller
+            .node()
+            .image()
+            .mirrored(topic.id)
+            .map(|it| it.mirror.clone()),
         partitions: topic.partitions.len(),
         replicas: topic
             .partitions

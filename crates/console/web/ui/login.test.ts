@@ -254,6 +254,9 @@ const MATRIX: [string, unknown, ...string[][]][] = [
   ["get /settings", undefined, ["describe_configs", ...CLUSTER]],
   ["patch /settings", { name: "log.retention.ms", value: "9d" }, ["alter_configs", ...CLUSTER]],
   ["post /moves/rebalance", {}, ["alter", ...CLUSTER]],
+  ["get /mirrors", undefined, ["describe", ...CLUSTER]],
+  ["post /mirror/pause", { name: "m", is_paused: true }, ["alter", ...CLUSTER]],
+  ["post /mirror/cutover/plan", { name: "m" }, ["alter", ...CLUSTER]],
   ["get /nodes/0/removal", undefined, ["describe", ...CLUSTER]],
   ["post /nodes/0/removal", { replicas: 0 }, ["alter", ...CLUSTER]],
   ["delete /nodes/0/removal", undefined, ["alter", ...CLUSTER]],
@@ -281,7 +284,7 @@ const LISTS = [
   "get /failover",
 ];
 /** With their rights, these get as far as the check of their values. Other tests make their changes. */
-const REFUSED = /^(post \/(moves|topics\/t\/trim|transaction\/abort)|delete \/group\?.*|\w+ \/nodes\/0\/removal)$/;
+const REFUSED = /^(post \/(moves|mirror\/.*|topics\/t\/trim|transaction\/abort)|delete \/group\?.*|\w+ \/nodes\/0\/removal)$/;
 
 test("the matrix has each request of the API", () => {
   const tested = [...MATRIX.map(([line]) => line.split("?")[0]), ...LISTS, "post /session", "delete /session"];

@@ -21,7 +21,7 @@ use super::files::{CertificateError, Certificates, Identity, Pem};
 use super::plaintext::{PlaintextPeers, has_no_tls};
 use super::server::{explain, roots, unusable};
 use super::versions::TlsVersions;
-use crate::net::{Halves, ReadHalf, Stream, WriteHalf, connect_tcp};
+use crate::net::{Halves, ReadHalf, Stream, WriteHalf, connect_tcp, host_of};
 
 /// The certificate authorities that a client trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,10 +145,9 @@ impl TlsClient {
     /// Connects to `HOST:PORT`.
     pub(crate) async fn open(&self, address: &str) -> io::Result<Halves> {
         let stream = connect_tcp(address).await?;
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let host = host_of(address);
         if !self.plaintext.is_allowed() {
-            return Ok(encrypted(self.connect(stream, host).await?));
+            return self.open_over(stream, host).await;
         }
         let handshake = self.connect(stream, host);
         match self.plaintext.unless_silent(address, handshake).await {
@@ -157,6 +156,11 @@ impl TlsClient {
             Some(Err(_)) | None => {}
         }
         Ok(Stream::Tcp(connect_tcp(address).await?).into_split())
+    }
+
+    /// As [`TlsClient::connect`], for a connection that is read and written separately.
+    pub(crate) async fn open_over(&self, stream: TcpStream, host: &str) -> io::Result<Halves> {
+        Ok(encrypted(self.connect(stream, host).await?))
     }
 
     /// Does the handshake. `host` is the host that the stream is connected to.

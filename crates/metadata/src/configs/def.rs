@@ -108,6 +108,8 @@ pub enum Section {
     Disk,
     /// Copies and backups in object storage.
     Remote,
+    /// Mirrors of other clusters.
+    Mirrors,
 }
 
 impl Section {
@@ -122,6 +124,7 @@ impl Section {
             Self::Transactions => "Transactions",
             Self::Upkeep => "Upkeep",
             Self::Remote => "Copies in object storage",
+            Self::Mirrors => "Mirrors",
             Self::Disk => "Room on the disk",
         }
     }

@@ -172,6 +172,7 @@ mod tests {
     fn fields_are_called_like_their_settings_and_hold_their_defaults() {
         let tables = [
             ServerValues::rows(),
+            MirrorValues::rows(),
             ClientValues::rows(),
             SecurityValues::rows(),
             NewTopicValues::rows(),

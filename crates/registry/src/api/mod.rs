@@ -196,6 +196,16 @@ impl Registry {
         store::topic(&*self.node).is_some_and(|topic| topic.is_owned)
     }
 
+    fn check_not_mirrored(&self) -> Result<()> {
+        let image = self.node.image();
+        match image.topic(SCHEMAS_TOPIC).and_then(|topic| image.mirrored(topic.id)) {
+            Some(mirrored) => Err(Code::NotPermitted.error(format!(
+                "The topic {SCHEMAS_TOPIC} belongs to the mirror {}. Make the change at the registry of its source.", mirrored.mirror
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Whether the records of a view belong to another registry.
     async fn is_foreign(&self, view: &View) -> bool {
         if view.end == 0 || self.is_owned() {
@@ -316,6 +326,7 @@ impl Registry {
         records: &[Encoded],
         (caller, plan): (&Caller, &Plan),
     ) -> Result<bool> {
+        self.check_not_mirrored()?;
         if self.is_foreign(view).await {
             return Err(Code::NotPermitted.error(format!(
                 "The topic {SCHEMAS_TOPIC} belongs to another registry. Make the change there, or stop that registry and run `dlog schema adopt`."
@@ -339,6 +350,7 @@ impl Registry {
     async fn adopt(&self, writer: &mut Writer, caller: &Caller) -> Result<()> {
         rights::require(caller, Operation::Alter, Resource::CLUSTER)?;
         check_may_change(caller)?;
+        self.check_not_mirrored()?;
         let Some(topic) = self.reader.catch_up().await?.topic else {
             return Err(
                 Code::NotPermitted.error(format!("There is no topic {SCHEMAS_TOPIC} to adopt."))

@@ -38,6 +38,12 @@ pub enum AppendMode {
         /// Epoch of the leader that sent them.
         leader_epoch: i32,
     },
+    /// This replica leads, and copies another cluster: see [`LogCore::set_mirrored`]. Offsets are kept as by a follower, and the
+    /// batches get the leader epoch. Sequence numbers are recorded, and not checked.
+    Mirror {
+        /// The current leader epoch.
+        leader_epoch: i32,
+    },
 }
 
 /// The result of an append.
@@ -112,7 +118,7 @@ impl LogCore {
         let mut writer = self.writer.lock();
         // The log may have been closed or failed while we waited for the lock, or have got another leader.
         self.check_open()?;
-        writer.role.check(mode)?;
+        writer.role.check(mode, writer.is_mirrored)?;
         if matches!(mode, AppendMode::Leader { .. })
             && let Some(duplicate) = self.check_producers(&writer, &frames)?
         {
@@ -123,7 +129,7 @@ impl LogCore {
         for frame in &mut frames {
             let base = match mode {
                 AppendMode::Leader { .. } => next,
-                AppendMode::Follower { .. } => {
+                AppendMode::Follower { .. } | AppendMode::Mirror { .. } => {
                     follower_offset(frame, next, frame.base_offset <= self.holes_before())?
                 }
             };
@@ -492,7 +498,7 @@ impl LogCore {
             AppendMode::Leader {
                 log_append_time, ..
             } => log_append_time,
-            AppendMode::Follower { .. } => None,
+            AppendMode::Follower { .. } | AppendMode::Mirror { .. } => None,
         };
         Appended {
             base_offset: frames.first().map_or(-1, |frame| frame.base_offset),

@@ -253,6 +253,8 @@ pub(crate) struct WriterState {
     next_offset: i64,
     /// Determines which appends are accepted.
     role: Role,
+    /// Whether only a mirror appends while this log leads.
+    is_mirrored: bool,
     producers: ProducerStates,
     epochs: LeaderEpochs,
     pace: IndexPace,

@@ -775,6 +775,7 @@ impl Recovery<'_> {
         }
         WriterState {
             role: Role::Alone,
+            is_mirrored: false,
             active,
             next_offset,
             producers: replay.producers,

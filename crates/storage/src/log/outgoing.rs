@@ -89,6 +89,9 @@ impl Outgoing {
                 self.max_timestamp_ms = now_ms;
             }
         }
+        if let (Some(header), AppendMode::Mirror { leader_epoch }) = (&mut self.header, mode) {
+            header.partition_leader_epoch = leader_epoch;
+        }
         self.base_offset = base_offset;
         self.last_offset = self
             .header

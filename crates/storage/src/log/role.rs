@@ -43,17 +43,25 @@ impl Role {
     ///
     /// # Errors
     /// [`RecordError::FencedLeaderEpoch`].
-    pub(super) fn check(self, mode: AppendMode) -> Result<()> {
+    pub(super) fn check(self, mode: AppendMode, is_mirrored: bool) -> Result<()> {
         let asked = match mode {
             AppendMode::Leader {
                 leader_epoch: epoch,
                 ..
+            }
+            | AppendMode::Mirror {
+                leader_epoch: epoch,
             } => Self::Leader { epoch },
             AppendMode::Follower {
                 leader_epoch: epoch,
             } => Self::Follower { epoch },
         };
-        if self == Self::Alone || self == asked {
+        let has_right_writer = match mode {
+            AppendMode::Leader { .. } => !is_mirrored,
+            AppendMode::Mirror { .. } => is_mirrored,
+            AppendMode::Follower { .. } => true,
+        };
+        if has_right_writer && (self == Self::Alone || self == asked) {
             return Ok(());
         }
         Err(self.fenced(asked))
@@ -82,6 +90,12 @@ impl LogCore {
     /// The role of this log among the replicas.
     pub fn role(&self) -> Role {
         self.writer.lock().role
+    }
+
+    /// Chooses who appends while this log leads: only a mirror ([`AppendMode::Mirror`]), or only producers and coordinators. The
+    /// others get [`RecordError::FencedLeaderEpoch`]. The choice is not stored.
+    pub fn set_mirrored(&self, is_mirrored: bool) {
+        self.writer.lock().is_mirrored = is_mirrored;
     }
 
     /// Makes this log the leader's of an epoch; returns the offset at which the epoch begins. With `is_replicated`
@@ -167,17 +181,32 @@ mod tests {
     #[test]
     fn only_the_newest_epoch_appends_and_only_in_its_role() {
         let follower = |leader_epoch| AppendMode::Follower { leader_epoch };
-        assert!(Role::Alone.check(leader(7)).is_ok() && Role::Alone.check(follower(7)).is_ok());
+        assert!(
+            Role::Alone.check(leader(7), false).is_ok()
+                && Role::Alone.check(follower(7), false).is_ok()
+        );
         let leads = Role::Alone.change(Role::Leader { epoch: 4 }).unwrap();
-        assert!(leads.check(leader(4)).is_ok());
+        assert!(leads.check(leader(4), false).is_ok());
         for fenced in [leader(3), leader(5), follower(4)] {
-            assert!(leads.check(fenced).is_err(), "{fenced:?}");
+            assert!(leads.check(fenced, false).is_err(), "{fenced:?}");
         }
         let follows = leads.change(Role::Follower { epoch: 5 }).unwrap();
-        assert!(follows.check(follower(5)).is_ok());
+        assert!(follows.check(follower(5), false).is_ok());
         for fenced in [leader(4), leader(5), follower(4)] {
-            assert!(follows.check(fenced).is_err(), "{fenced:?}");
+            assert!(follows.check(fenced, false).is_err(), "{fenced:?}");
         }
+    }
+
+    #[test]
+    fn a_mirror_and_producers_exclude_each_other() {
+        let (leads, mirror) = (Role::Leader { epoch: 4 }, |leader_epoch| {
+            AppendMode::Mirror { leader_epoch }
+        });
+        assert!(leads.check(mirror(4), true).is_ok());
+        for (mode, is_mirrored) in [(mirror(4), false), (mirror(3), true), (leader(4), true)] {
+            assert!(leads.check(mode, is_mirrored).is_err(), "{mode:?}");
+        }
+        assert!(Role::Follower { epoch: 4 }.check(mirror(4), true).is_err());
     }
 
     #[test]

@@ -42,6 +42,7 @@ mod error;
 mod format;
 mod header;
 mod iter;
+pub mod legacy;
 mod recompress;
 mod retain;
 pub mod v1;

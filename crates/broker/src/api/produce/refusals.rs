@@ -1,11 +1,15 @@
 //! Which batches are refused before they are looked at: all of a request, or those of single topics.
 
+use dlog_metadata::MetadataImage;
+use dlog_metadata::mirror::MirrorState;
 use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
+use uuid::Uuid;
 
 use super::{BatchRefusal, named};
 use crate::access::Rights;
+use crate::cluster::mirror::check_not_mirrored;
 use crate::context::Context;
 use crate::internal_topics::is_closed_to;
 use crate::partitions::HostedTopic;
@@ -70,10 +74,24 @@ impl<'a> Refusals<'a> {
             return Some(self.denied[at].1.clone());
         }
         let (caller, client_id) = (self.ctx.caller(), self.ctx.client_id.as_deref());
+        if let Some(refusal) = of_mirror(self.rights.image(), hosted?.id) {
+            return Some(refusal);
+        }
         let name = &*hosted?.name;
         is_closed_to(caller.principal(), client_id, self.rights.mode(), name).then(|| {
             let message = format!("Cannot append to internal topic {name}");
             BatchRefusal::new(ResponseError::InvalidTopicException, message)
         })
+    }
+}
+
+/// Refuses the producers of a mirrored topic. During its cut-over they retry.
+fn of_mirror(image: &MetadataImage, topic: Uuid) -> Option<BatchRefusal> {
+    match image.mirrored(topic)?.state {
+        MirrorState::Copying => check_not_mirrored(image, topic).err().map(Into::into),
+        _ => Some(BatchRefusal::new(
+            ResponseError::NotEnoughReplicas,
+            "the cut-over of this mirrored topic is under way",
+        )),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use dlog_groups::{GroupError, ShareStateChange, ToInitialize, TopicIdPartition};
+use dlog_groups::{GroupError, TopicIdPartition};
 use dlog_metadata::TopicImage;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
@@ -77,16 +77,7 @@ async fn alter(
         }
         found.push((topic, known, is_allowed));
     }
-    let parts = starts.iter().map(|(part, _)| *part).collect();
-    let change = ShareStateChange::Initializing(parts);
-    let state_epoch = setup::record_change(&ctx.state, &shard, &group, &change).await?;
-    // A member that has just left may still have state in memory: remove it first.
-    ctx.state.share.retire_group(&group);
-    let what = ToInitialize {
-        state_epoch,
-        parts: starts,
-    };
-    let failed = setup::initialize(&ctx.state, &shard, &group, &what).await;
+    let failed = setup::set_starts(&ctx.state, &shard, &group, starts).await?;
     let failed = failed
         .into_iter()
         .map(|(part, error)| (part, (code_of(error), error.to_string())));

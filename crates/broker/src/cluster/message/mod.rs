@@ -4,6 +4,7 @@
 //! says which changes they bear; its samples show what they read.
 
 mod figures;
+pub mod mirror;
 pub mod remote;
 
 use std::borrow::Cow;
@@ -101,6 +102,8 @@ pub enum PeerRequest {
     },
     /// A request about copies in object storage.
     Remote(remote::RemoteRequest),
+    /// A request about mirrors.
+    Mirror(mirror::MirrorRequest),
 }
 
 /// The identity of the node that answers.
@@ -198,6 +201,8 @@ pub enum PeerAnswer {
     Ahead(Vec<Option<Ahead>>),
     /// The answer to `Remote`.
     Remote(remote::RemoteAnswer),
+    /// The answer to `Mirror`.
+    Mirror(mirror::MirrorAnswer),
     /// The request succeeded and has no result.
     #[serde(rename = "heard")]
     Ack,

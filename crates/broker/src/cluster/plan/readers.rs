@@ -1,7 +1,7 @@
 //! Keeps features of newer releases away from nodes that would misread or ignore them.
 
 use dlog_metadata::configs::topic::needed_version;
-use dlog_metadata::record::{RESTORE_VERSION, SECURITY_VERSION};
+use dlog_metadata::record::{MIRROR_VERSION, RESTORE_VERSION, SECURITY_VERSION};
 use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataImage, TopicImage};
 use kafka_protocol::ResponseError;
@@ -31,10 +31,14 @@ pub(crate) fn check_readers(
 /// Checks that a broker which registers can read the metadata.
 ///
 /// # Errors
-/// When its release does not know users, ACLs and quotas, and there are some; the same for restores and newer settings of topics.
+/// When its release does not know users, ACLs and quotas, and there are some; the same for restores, mirrors and newer settings of topics.
 pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), TopicError> {
     if reads < RESTORE_VERSION && image.restores().next().is_some() {
         let message = "the cluster restores topics from object storage, which this release cannot do: start the release of the other nodes";
+        return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
+    }
+    if reads < MIRROR_VERSION && image.mirrors().next().is_some() {
+        let message = "the cluster has a mirror, which this release cannot read: start the release of the other nodes";
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
     let ignored = |topic: &TopicImage| Some((topic.name.clone(), ignored_setting(topic, reads)?));

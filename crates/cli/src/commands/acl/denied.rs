@@ -1,7 +1,6 @@
 //! `dlog acl denied`: denied requests as the commands that allow them.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
@@ -14,7 +13,7 @@ use serde_json::json;
 
 use crate::commands::cluster::ask;
 use crate::commands::connection::{self, RemoteArgs};
-use crate::text::is_hidden;
+use crate::text::shell::{quoted, word};
 use crate::times;
 
 /// Lists the denials of all nodes.
@@ -64,19 +63,8 @@ fn command(denial: &Denial) -> String {
     if denial.resource == "*" {
         return format!("# {principal} used the name *, and an ACL for it would allow all names");
     }
-    let resource = match denial.resource_type {
-        ResourceType::Cluster => "--cluster".to_owned(),
-        kind => {
-            let option = kind.name().to_ascii_lowercase().replace('_', "-");
-            // A name may begin with a dash.
-            format!("--{option}={}", quoted(&denial.resource))
-        }
-    };
-    let operation = denial
-        .operation
-        .name()
-        .to_ascii_lowercase()
-        .replace('_', "-");
+    let resource = super::resource_option(denial.resource_type, &denial.resource);
+    let operation = word(denial.operation.name());
     // Operators run the whole list, and each client can add to it.
     let warning = match (denial.operation, denial.resource_type) {
         _ if denial.principal == "User:ANONYMOUS" => "# for all clients without a login: ",
@@ -84,27 +72,6 @@ fn command(denial: &Denial) -> String {
         _ => "",
     };
     format!("{warning}dlog acl add --allow={principal} --operation {operation} {resource}")
-}
-
-/// Quotes a text for a shell. Clients choose names, so control characters must not reach the terminal.
-fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/@%+,".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    if !text.chars().any(is_hidden) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
-    }
-    let mut quoted = "$'".to_owned();
-    for letter in text.chars() {
-        match letter {
-            '\'' | '\\' => quoted.extend(['\\', letter]),
-            // Writing to a text cannot fail.
-            letter if is_hidden(letter) => drop(write!(quoted, "\\U{:08x}", u32::from(letter))),
-            letter => quoted.push(letter),
-        }
-    }
-    quoted + "'"
 }
 
 #[cfg(test)]

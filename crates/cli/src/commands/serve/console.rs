@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_broker::access::{PortClients, PortLogins, denied_requests};
+use dlog_broker::mirror::{Cutover, MirrorQuestion, MirrorReply};
 use dlog_broker::net::clients::connected;
 use dlog_broker::observe::admin::{KEY, Question, Reply};
 use dlog_broker::observe::lag::ask_leaders;
@@ -21,6 +22,7 @@ use dlog_view::Snapshot;
 use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
 use dlog_view::events::Event;
 use dlog_view::history::{Merged, Span, Subject};
+use dlog_view::mirrors::{CutoverCheck, MirrorStatus};
 use dlog_view::transactions::Transactions;
 use dlog_view::why::Explanation;
 
@@ -208,6 +210,61 @@ impl Node for ThisNode {
                 ask(&client, what, &question).await?,
                 Reply::GoesOn
             ))
+        })
+    }
+
+    fn mirrors(&self, client: Client) -> Answer<'_, Result<Vec<MirrorStatus>, ClientError>> {
+        Box::pin(async move {
+            match ask(
+                &client,
+                "list the mirrors",
+                &Question::Mirror(MirrorQuestion::Status(None)),
+            )
+            .await?
+            {
+                Reply::Mirror(MirrorReply::Status(all)) => Ok(all),
+                _ => Err(ClientError::Incomplete {
+                    what: "the mirrors".to_owned(),
+                }),
+            }
+        })
+    }
+
+    fn set_mirror_paused(
+        &self,
+        client: Client,
+        name: String,
+        is_paused: bool,
+    ) -> Answer<'_, Result<(), ClientError>> {
+        let question = match is_paused {
+            true => MirrorQuestion::Pause(name),
+            false => MirrorQuestion::Resume(name),
+        };
+        Box::pin(async move {
+            ask(&client, "change the mirror", &Question::Mirror(question))
+                .await
+                .map(drop)
+        })
+    }
+
+    fn check_cutover(
+        &self,
+        client: Client,
+        name: String,
+    ) -> Answer<'_, Result<CutoverCheck, ClientError>> {
+        let question = MirrorQuestion::Cutover(Cutover {
+            name,
+            topics: vec![".*".to_owned()],
+            is_dry_run: true,
+            is_source_lost: false,
+        });
+        Box::pin(async move {
+            match ask(&client, "check the cut-over", &Question::Mirror(question)).await? {
+                Reply::Mirror(MirrorReply::Checked(check)) => Ok(check),
+                _ => Err(ClientError::Incomplete {
+                    what: "the checks".to_owned(),
+                }),
+            }
         })
     }
 

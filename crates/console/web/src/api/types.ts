@@ -26,7 +26,7 @@ export type Before =
 export type DecodedFormat = "avro" | "protobuf" | "json_schema" | "internal";
 export type Field = "key" | "value" | "header" | "json";
 export type Test = "is" | "has" | "null";
-export type GapReason = "deleted" | "too_large" | "unreadable" | "open_transaction" | "unavailable";
+export type GapReason = "deleted" | "too_large" | "unreadable" | "undecoded" | "open_transaction" | "unavailable";
 export type GroupOrder = "lag" | "records" | "name" | "state" | "members";
 export type HistoryGapReason = "started" | "not_recorded" | "silent";
 export type HistorySpan = "hour" | "day";
@@ -66,6 +66,9 @@ export type Problem =
       node: number;
       replicas: number;
     }
+  | (Affected & {
+      kind: "mirror_stopped";
+    })
   | (Affected & {
       kind: "under_replicated";
     })
@@ -191,6 +194,12 @@ export interface Cut {
   from: Long;
   partition: number;
   to: Long;
+}
+export interface CutoverPlan {
+  missing_access: number;
+  notes: string[];
+  refusals: string[];
+  topic_count: number;
 }
 export interface DecodedDownload {
   schemas?: PastedSchemas | null;
@@ -386,6 +395,43 @@ export interface Login {
   token?: string | null;
   user?: string | null;
 }
+export interface MirrorList {
+  mirrors: MirrorRow[];
+}
+export interface MirrorRow {
+  done_count: number;
+  failure?: string | null;
+  groups: number;
+  is_paused: boolean;
+  name: string;
+  offsets_age_ms?: Long | null;
+  problems: string[];
+  source: string;
+  topic_count: number;
+  topics: MirroredTopic[];
+}
+export interface MirroredTopic {
+  lag_ms?: Long | null;
+  lag_records?: Long | null;
+  late_records: Long;
+  name: string;
+  obstacles: MirrorObstacle[];
+  partitions: number;
+  state: string;
+}
+export interface MirrorObstacle {
+  is_stopped: boolean;
+  partition_count: number;
+  partitions: number[];
+  reason: string;
+}
+export interface MirrorName {
+  name: string;
+}
+export interface MirrorPause {
+  is_paused: boolean;
+  name: string;
+}
 export interface Move {
   from?: Long | null;
   partition: number;
@@ -496,6 +542,7 @@ export interface Overview {
   has_all_groups: boolean;
   health: PartitionHealth;
   highest_lag?: GroupRow | null;
+  mirror_count: number;
   node_count: number;
   nodes: NodeRow[];
   partition_count: number;
@@ -511,6 +558,7 @@ export interface TopicRow {
   groups: Reader[];
   health: PartitionHealth;
   is_internal: boolean;
+  mirror?: string | null;
   name: string;
   offsets?: Long | null;
   old_since_ms?: Long | null;

@@ -12,6 +12,7 @@ import { EventsPage } from "../pages/events";
 import { FollowPage } from "../pages/follow";
 import { GroupPage } from "../pages/group";
 import { GroupsPage } from "../pages/groups";
+import { MirrorsPage } from "../pages/mirrors";
 import { NodesPage } from "../pages/nodes/page";
 import { OverviewPage } from "../pages/overview";
 import { SchemasPage } from "../pages/schemas/list";
@@ -130,6 +131,7 @@ function Page(): JSX.Element {
   if (page === "subject" && query.name) return <SubjectPage key={query.name} name={query.name} />;
   if (page === "clients") return <ClientsPage />;
   if (page === "transactions") return <TransactionsPage />;
+  if (page === "mirrors") return <MirrorsPage />;
   if (page === "events") return <EventsPage />;
   if (page === "follow") return <FollowPage />;
   if (page === "settings") return <SettingsPage />;

@@ -5,7 +5,7 @@ import { useEffect } from "preact/hooks";
 import { Dialog } from "../parts/dialog";
 import { Copy, copy, Pick } from "../parts/layout";
 import { moveFocus } from "../parts/table";
-import { MINOR_PAGES, User, ZonePick } from "./navigation";
+import { minorPages, User, ZonePick } from "./navigation";
 import { Search } from "./search";
 import { command, letterKeys, notice, openDialog, theme } from "./state";
 
@@ -73,7 +73,7 @@ function More({ onClose }: { onClose: () => void }): JSX.Element {
   return (
     <Dialog title="Choices and keys" onClose={onClose}>
       <nav class="row wrap" aria-label="Further pages">
-        {MINOR_PAGES.map(([page, title]) => (
+        {minorPages().map(([page, title]) => (
           <a key={page} class="button" href={`#/${page}`} onClick={onClose}>
             {title}
           </a>

@@ -14,8 +14,8 @@ const ZONES = [
   ["local", LOCAL_ZONE === "UTC" ? "Local" : (LOCAL_ZONE.split("/").at(-1) ?? "").replaceAll("_", " ")],
 ] as const;
 
-/** A phone has these pages in the dialog "More". */
-export const MINOR_PAGES = [
+const MINOR_PAGES = [
+  ["mirrors", "Mirrors"],
   ["schemas", "Schemas"],
   ["clients", "Clients"],
   ["transactions", "Transactions"],
@@ -23,6 +23,11 @@ export const MINOR_PAGES = [
   ["access", "Access"],
   ["settings", "Settings"],
 ] as const;
+
+/** A phone has these pages in the dialog "More". */
+export function minorPages(): (typeof MINOR_PAGES)[number][] {
+  return MINOR_PAGES.filter(([page]) => page !== "mirrors" || overview.value?.mirror_count);
+}
 
 export function ZonePick(): JSX.Element {
   return <Pick label="Time zone" options={ZONES} value={zoneChoice.value} onPick={(value) => (zoneChoice.value = value)} />;
@@ -123,7 +128,7 @@ export function Navigation(): JSX.Element {
       <Link icon="nodes" title="Nodes" page="nodes">
         {totals?.node_count}
       </Link>
-      {MINOR_PAGES.map(([page, title]) => (
+      {minorPages().map(([page, title]) => (
         <Link key={page} icon={page} title={title} page={page} class="minor" />
       ))}
       <button type="button" class="plain" onClick={() => (openDialog.value = "more")}>

@@ -37,6 +37,13 @@ function finding(problem: Problem): Finding {
       return { ...ofPartitions(problem, "too few in-sync replicas", "Producers with acks=all are refused there."), isBad: true };
     case "under_replicated":
       return ofPartitions(problem, "a replica that is not in sync", "Clients are served with fewer copies.");
+    case "mirror_stopped":
+      return {
+        ...ofPartitions(problem, "stopped in the mirror", ""),
+        text: "New records of the source are not copied there.",
+        target: "#/mirrors",
+        isBad: true,
+      };
     case "node_down":
       return {
         title: `Node ${problem.node} is down.`,

@@ -21,7 +21,7 @@ import { SubjectLinks } from "./schemas/links";
 import { TimelineTab } from "./timeline/tab";
 import { DeleteDialog, GrowDialog } from "./topic-changes";
 import { SettingsTab } from "./topic-settings";
-import { Health, TopicSize } from "./topics";
+import { TopicSize, TopicState } from "./topics";
 import { TrimDialog } from "./trim";
 
 const TABS = ["Records", "Timeline", "Partitions", "Groups", "Clients", "Settings"];
@@ -38,7 +38,11 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
         facts={data && [<Facts key="facts" topic={data} />, <SubjectLinks key="subjects" topic={name} />]}
       >
         {data && (
-          <Action isMain blocked={lacks(data.missing_rights, "WRITE", "topic")} onClick={() => setIsProducing(true)}>
+          <Action
+            isMain
+            blocked={data.summary?.mirror ? "A mirror writes it" : lacks(data.missing_rights, "WRITE", "topic")}
+            onClick={() => setIsProducing(true)}
+          >
             Produce…
           </Action>
         )}
@@ -61,7 +65,7 @@ function Facts({ topic: { summary, partition_count } }: { topic: TopicDetails })
   if (!summary) return <>{counted(partition_count, "partition")}</>;
   return (
     <>
-      {counted(partition_count, "partition")} · {counted(summary.replicas, "replica")} · <Health of={summary.health} /> · size{" "}
+      {counted(partition_count, "partition")} · {counted(summary.replicas, "replica")} · <TopicState topic={summary} /> · size{" "}
       <TopicSize topic={summary} />
       {summary.traffic && ` · ${rateText(summary.traffic.records_in)} records a second`}
     </>

@@ -24,7 +24,7 @@ export const TOPIC_COLUMNS = {
       </a>
     ),
   },
-  state: { title: "State", sort: "problems", cell: (topic) => <Health of={topic.health} /> },
+  state: { title: "State", sort: "problems", cell: (topic) => <TopicState topic={topic} /> },
   partitions: { title: "Partitions", sort: "partitions", class: "number minor", cell: (topic) => <Num of={topic.partitions} /> },
   replicas: { title: "Replicas", class: "number minor", cell: (topic) => topic.replicas },
   records: {
@@ -46,6 +46,20 @@ export function Health({ of }: { of: PartitionHealth }): JSX.Element {
   if (of.below_minimum > 0) return <Flag isBad>{whole(of.below_minimum)} with too few in-sync replicas</Flag>;
   if (of.under_replicated > 0) return <Flag>{whole(of.under_replicated)} not in sync</Flag>;
   return <>{of.moving > 0 ? `${whole(of.moving)} moving` : "in sync"}</>;
+}
+
+export function TopicState({ topic }: { topic: TopicRow }): JSX.Element {
+  return (
+    <>
+      <Health of={topic.health} />
+      {topic.mirror && [
+        " ",
+        <a key="mirror" class="chip" href="#/mirrors" title={`The mirror ${topic.mirror} copies it, and producers are refused.`}>
+          mirrored
+        </a>,
+      ]}
+    </>
+  );
 }
 
 export function TopicSize({ topic }: { topic: TopicRow }): JSX.Element {

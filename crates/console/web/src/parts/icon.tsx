@@ -7,6 +7,7 @@ const PATHS = {
   nodes: "M2.5 2.5h11v4.5h-11zM2.5 9h11v4.5h-11zM5 4.8h.5M5 11.3h.5",
   schemas: "M6 2.5C3 2.5 5.5 8 2.5 8c3 0 .5 5.5 3.5 5.5M10 2.5c3 0 .5 5.5 3.5 5.5-3 0-.5 5.5-3.5 5.5",
   access: "M3.5 7h9v6.5h-9zM5.5 7V5a2.5 2.5 0 0 1 5 0v2",
+  mirrors: "M2 3h4v10H2zM10 3h4v10h-4zM6 8h4",
   clients: "M2 3h12v8H2zM5.5 13.5h5",
   transactions: "M2.5 5.5h11L11 3M13.5 10.5h-11L5 13",
   events: "M8 14A6 6 0 1 0 7.99 14M8 4.5V8l2.5 1.5",

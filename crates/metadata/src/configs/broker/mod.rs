@@ -6,6 +6,7 @@
 mod clients;
 mod disk;
 mod groups;
+mod mirror;
 mod remote;
 mod security;
 mod server;
@@ -26,6 +27,7 @@ use crate::image::MetadataImage;
 pub use clients::ClientValues;
 pub use disk::DiskValues;
 pub use groups::CoordinatorValues;
+pub use mirror::MirrorValues;
 pub use remote::RemoteValues;
 pub use security::SecurityValues;
 pub use server::ServerValues;
@@ -76,6 +78,8 @@ pub struct BrokerValues {
     pub disk: DiskValues,
     /// Copies in object storage.
     pub remote: RemoteValues,
+    /// Mirrors of other clusters.
+    pub mirror: MirrorValues,
 }
 
 impl BrokerValues {
@@ -92,6 +96,7 @@ impl BrokerValues {
             upkeep: UpkeepValues::read(&resolve),
             disk: DiskValues::read(&resolve),
             remote: RemoteValues::read(&resolve),
+            mirror: MirrorValues::read(&resolve),
         }
     }
 
@@ -121,6 +126,7 @@ pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
         UpkeepValues::DEFS,
         DiskValues::DEFS,
         RemoteValues::DEFS,
+        MirrorValues::DEFS,
         unserved::UNSERVED,
     ]
     .concat();

@@ -1,0 +1,497 @@
+//! The records that create and change mirrors, and that cut their topics over. Pure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::Guard;
+use dlog_metadata::mirror::{Mirror, MirrorState, Mirrored};
+use dlog_metadata::record::MIRROR_VERSION;
+use dlog_metadata::{ConfigResource, MetadataImage, MetadataRecord, TopicImage, schemas_topic};
+use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::moves::Changes;
+use super::plan::{NewTopic, Planner, TopicError, check_readers};
+
+type Records = Result<Vec<MetadataRecord>, TopicError>;
+
+/// A change of one mirror. *Each can be repeated, and may arrive late.*
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct MirrorChange {
+    /// The name of the mirror.
+    pub name: String,
+    /// Its id.
+    pub id: Uuid,
+    /// The change.
+    pub step: MirrorStep,
+}
+
+/// The kinds of changes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MirrorStep {
+    /// Create the mirror, without topics.
+    Create(Box<Mirror>),
+    /// Delete it.
+    Delete,
+    /// Pause it.
+    Pause,
+    /// Resume it, and let its stopped partitions try again.
+    Resume,
+    /// Create these topics, or give them the partitions and settings of the source. A topic that cannot be changed is skipped.
+    Follow(Vec<SourceTopic>),
+    /// Delete the topic with this id, and create it again.
+    Restart(Uuid, SourceTopic),
+    /// Stop partitions of a topic, each with its reason.
+    Stop(Uuid, BTreeMap<i32, String>),
+    /// Note the progress of a compacted topic.
+    Complete {
+        /// The topic.
+        topic: Uuid,
+        /// See [`Mirrored::complete_ms`].
+        complete_ms: i64,
+        /// See [`Mirrored::may_lack_tombstones`].
+        may_lack_tombstones: bool,
+    },
+    /// Begin a cut-over with this id.
+    Drain(Uuid, Vec<Uuid>),
+    /// End the cut-over with this id, because of a failure.
+    GiveUp(Uuid, String),
+    /// Begin the cut-over of topics whose source is lost.
+    Close(Vec<Uuid>),
+    /// Store the highest known offsets of such a topic.
+    StoreEnds(Uuid, Vec<i64>),
+    /// Give topics to producers.
+    Finish {
+        /// The state that they must be in.
+        from: MirrorState,
+        /// Each topic, with the leader epoch and the source's end of each partition.
+        topics: Vec<(Uuid, Vec<(i32, i64)>)>,
+        /// The time, Unix ms.
+        at_ms: i64,
+    },
+}
+
+/// A topic as the source has it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SourceTopic {
+    /// Its name.
+    pub name: String,
+    /// Its id at the source.
+    pub source_id: Uuid,
+    /// The id that it gets if it is created here.
+    pub new_id: Uuid,
+    /// The number of its partitions.
+    pub partitions: i32,
+    /// Its values of the [mirrored settings](MIRRORED_SETTINGS).
+    pub configs: BTreeMap<String, String>,
+    /// The time when the source was asked, Unix ms.
+    pub seen_ms: i64,
+}
+
+/// The settings that a mirrored topic takes from its source. The first three decide which records are deleted.
+pub const MIRRORED_SETTINGS: [&str; 14] = [
+    "cleanup.policy",
+    "retention.bytes",
+    "retention.ms",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "segment.bytes",
+    "segment.ms",
+];
+
+/// Refuses a change of a topic that belongs to a mirror.
+pub(crate) fn check_not_mirrored(image: &MetadataImage, topic: Uuid) -> Result<(), TopicError> {
+    let Some(Mirrored { mirror, .. }) = image.mirrored(topic) else {
+        return Ok(());
+    };
+    Err(refusal(format!(
+        "the topic belongs to the mirror {mirror}: make the change at its source, or run `dlog mirror cutover {mirror}`"
+    )))
+}
+
+pub(crate) fn refusal(message: impl Into<String>) -> TopicError {
+    TopicError::new(ResponseError::PolicyViolation, message)
+}
+
+pub(crate) fn unknown_mirror(name: &str) -> TopicError {
+    TopicError::new(
+        ResponseError::ResourceNotFound,
+        format!("there is no mirror {name}"),
+    )
+}
+
+impl MirrorChange {
+    pub(super) fn plan(&self, planner: &Planner<'_>) -> Records {
+        let known = planner.image.mirror(&self.name);
+        match (&self.step, known) {
+            (MirrorStep::Create(_), Some(known)) if known.id == self.id => Ok(Vec::new()),
+            (MirrorStep::Create(_), Some(_)) => {
+                let message = format!("the mirror {} exists already", self.name);
+                Err(TopicError::new(ResponseError::TopicAlreadyExists, message))
+            }
+            (MirrorStep::Create(new), None) => {
+                check_readers(planner.image, MIRROR_VERSION, "mirrors")?;
+                Ok(vec![new.clone().into_record(&self.name)])
+            }
+            (step, Some(mirror)) if mirror.id == self.id => Planning {
+                planner,
+                name: &self.name,
+                mirror,
+            }
+            .step(step),
+            (MirrorStep::Delete, _) => Ok(Vec::new()),
+            _ => Err(unknown_mirror(&self.name)),
+        }
+    }
+
+    /// The lines of the audit log. Only the steps that operators ask for have some.
+    pub(super) fn describe(&self, image: &MetadataImage) -> Vec<String> {
+        let names = |ids: &[Uuid]| {
+            super::audit::listed(
+                ids.iter()
+                    .filter_map(|id| Some(&image.topic_by_id(*id)?.name)),
+            )
+        };
+        let mut source = image.mirror(&self.name).map(|it| &it.plan.source);
+        let change = match &self.step {
+            MirrorStep::Create(new) => {
+                source = Some(&new.plan.source);
+                format!("created it for the topics {}", new.plan.topics.join(", "))
+            }
+            MirrorStep::Delete => "deleted it".to_owned(),
+            MirrorStep::Pause => "paused it".to_owned(),
+            MirrorStep::Resume => "resumed it".to_owned(),
+            MirrorStep::Follow(topics) => format!(
+                "added {}",
+                super::audit::listed(topics.iter().map(|it| &it.name))
+            ),
+            MirrorStep::Restart(_, topic) => format!("deleted {} to copy it again", topic.name),
+            MirrorStep::Drain(_, topics) => format!("began the cut-over of {}", names(topics)),
+            MirrorStep::Close(topics) => {
+                format!("began the cut-over without the source of {}", names(topics))
+            }
+            _ => return Vec::new(),
+        };
+        let source = source.map(ToString::to_string).unwrap_or_default();
+        vec![format!("mirror {} of {source}: {change}", self.name)]
+    }
+}
+
+/// The changes of a mirror that exists.
+pub(crate) struct Planning<'a> {
+    pub(crate) planner: &'a Planner<'a>,
+    pub(crate) name: &'a str,
+    pub(crate) mirror: &'a Mirror,
+}
+
+impl Planning<'_> {
+    fn step(&self, step: &MirrorStep) -> Records {
+        Ok(match step {
+            MirrorStep::Create(_) => Vec::new(),
+            MirrorStep::Delete => self.delete()?,
+            MirrorStep::Pause => self.change(|it| it.is_paused = true),
+            MirrorStep::Resume => [
+                self.change(|it| it.is_paused = false),
+                self.change_topics(|_, it| it.stopped.clear()),
+            ]
+            .concat(),
+            MirrorStep::Follow(topics) => self.follow_all(topics)?,
+            MirrorStep::Restart(old, topic) => self.restart(*old, topic)?,
+            MirrorStep::Stop(topic, reasons) => self.change_topic(*topic, |it| {
+                if it.state.is_fetching() {
+                    it.stopped.extend(reasons.clone());
+                }
+            }),
+            MirrorStep::Complete {
+                topic,
+                complete_ms,
+                may_lack_tombstones,
+            } => self.change_topic(*topic, |it| {
+                it.complete_ms = it.complete_ms.max(*complete_ms);
+                it.may_lack_tombstones |= may_lack_tombstones;
+            }),
+            MirrorStep::Drain(attempt, topics) => self.drain(*attempt, topics)?,
+            MirrorStep::GiveUp(attempt, reason) => self.give_up(*attempt, reason),
+            MirrorStep::Close(topics) => self.change_topics(|id, it| {
+                if topics.contains(&id) && it.state.is_fetching() {
+                    it.state = MirrorState::Closing;
+                }
+            }),
+            MirrorStep::StoreEnds(topic, ends) => self.change_topic(*topic, |it| {
+                if it.state == MirrorState::Closing && it.ends.is_empty() {
+                    it.ends.clone_from(ends);
+                }
+            }),
+            MirrorStep::Finish {
+                from,
+                topics,
+                at_ms,
+            } => self.finish(*from, topics, *at_ms)?,
+        })
+    }
+
+    fn topics(&self) -> impl Iterator<Item = (&Arc<TopicImage>, &Mirrored)> {
+        self.planner.image.topics_of_mirror(self.name)
+    }
+
+    /// Returns the state of a topic of this mirror that is not cut over.
+    fn own(&self, topic: Uuid) -> Option<&Mirrored> {
+        self.planner
+            .image
+            .mirrored(topic)
+            .filter(|it| it.mirror == self.name)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Mirror)) -> Vec<MetadataRecord> {
+        let mut next = self.mirror.clone();
+        change(&mut next);
+        Vec::from_iter((next != *self.mirror).then(|| next.into_record(self.name)))
+    }
+
+    fn change_topic(&self, id: Uuid, change: impl FnOnce(&mut Mirrored)) -> Vec<MetadataRecord> {
+        let changed = self.own(id).and_then(|now| {
+            let mut next = now.clone();
+            change(&mut next);
+            (next != *now).then(|| next.into_record(id))
+        });
+        Vec::from_iter(changed)
+    }
+
+    fn change_topics(&self, change: impl Fn(Uuid, &mut Mirrored)) -> Vec<MetadataRecord> {
+        let changed = self
+            .topics()
+            .map(|(topic, _)| self.change_topic(topic.id, |it| change(topic.id, it)));
+        changed.flatten().collect()
+    }
+
+    fn delete(&self) -> Records {
+        if let Some((topic, _)) = self.topics().find(|(_, it)| !it.state.is_done()) {
+            return Err(refusal(format!(
+                "the mirror still copies {}: cut its topics over with `dlog mirror cutover {}`, or delete them",
+                topic.name, self.name
+            )));
+        }
+        let topics = self
+            .topics()
+            .map(|(topic, _)| MetadataRecord::MirroredChanged {
+                topic_id: topic.id,
+                mirrored: None,
+            });
+        let deleted = MetadataRecord::MirrorChanged {
+            name: self.name.to_owned(),
+            mirror: None,
+        };
+        Ok(topics.chain([deleted]).collect())
+    }
+
+    /// Plans each topic with the records of the earlier ones, because their names may collide.
+    fn follow_all(&self, topics: &[SourceTopic]) -> Records {
+        let (mut image, mut all) = (self.planner.image.clone(), Vec::new());
+        for topic in topics {
+            let planner = &self.planner.with_image(&image);
+            let records = Planning { planner, ..*self }
+                .follow(topic)
+                .unwrap_or_default();
+            records.iter().try_for_each(|record| image.apply(record))?;
+            all.extend(records);
+        }
+        Ok(all)
+    }
+
+    /// Returns the records that make a topic here like that of the source.
+    pub(crate) fn follow(&self, source: &SourceTopic) -> Records {
+        let image = self.planner.image;
+        let Some(topic) = image.topic(&source.name) else {
+            let is_wanted = !self.mirror.is_finished && !self.mirror.deleted.contains(&source.name);
+            return if is_wanted {
+                self.create(source)
+            } else {
+                Ok(Vec::new())
+            };
+        };
+        let Some(own) = self.own(topic.id) else {
+            if self.mirror.deleted.contains(&source.name)
+                || self.topics().any(|(own, _)| own.id == topic.id)
+            {
+                return Ok(Vec::new());
+            }
+            let owner = image
+                .mirrored(topic.id)
+                .map(|it| format!(" in the mirror {}", it.mirror));
+            let message = format!(
+                "the topic {} exists here{}: delete it, or leave it out with --exclude",
+                topic.name,
+                owner.unwrap_or_default()
+            );
+            return Err(TopicError::new(ResponseError::TopicAlreadyExists, message));
+        };
+        let is_same = own.source_id == source.source_id || own.source_id.is_nil();
+        if !is_same
+            || !own.state.is_fetching()
+            || !own.stopped.is_empty()
+            || image.restore(topic.id).is_some()
+        {
+            return Ok(Vec::new());
+        }
+        let settings = source
+            .configs
+            .iter()
+            .map(|(name, value)| (&**name, &**value));
+        let mut records = settings_of(topic, settings);
+        if usize::try_from(source.partitions).is_ok_and(|count| count > topic.partitions.len()) {
+            records.push(
+                self.planner
+                    .add_partitions(topic, source.partitions, None)?,
+            );
+        }
+        Ok(records)
+    }
+
+    fn create(&self, source: &SourceTopic) -> Records {
+        let new = NewTopic {
+            name: source.name.clone(),
+            partitions: source.partitions,
+            replication_factor: -1,
+            assignments: Vec::new(),
+            configs: source.configs.clone().into_iter().collect(),
+        };
+        let mirrored = Mirrored {
+            mirror: self.name.to_owned(),
+            source_id: source.source_id,
+            state: MirrorState::Copying,
+            stopped: BTreeMap::new(),
+            complete_ms: source.seen_ms,
+            may_lack_tombstones: false,
+            ends: Vec::new(),
+        };
+        let mut records = self.planner.create(&new, source.new_id)?;
+        records.push(mirrored.into_record(source.new_id));
+        Ok(records)
+    }
+
+    fn restart(&self, old: Uuid, source: &SourceTopic) -> Records {
+        let mut image = self.planner.image.clone();
+        if image.topic_by_id(source.new_id).is_some() {
+            return Ok(Vec::new());
+        }
+        if self
+            .own(old)
+            .is_none_or(|it| it.state != MirrorState::Copying)
+        {
+            return Err(refusal(format!(
+                "the mirror does not copy {} now",
+                source.name
+            )));
+        }
+        // The second record undoes the note of the deletion.
+        let mut records = vec![
+            self.planner.delete(old)?,
+            self.mirror.clone().into_record(self.name),
+        ];
+        records.iter().try_for_each(|record| image.apply(record))?;
+        let planner = &self.planner.with_image(&image);
+        records.extend(Planning { planner, ..*self }.create(source)?);
+        Ok(records)
+    }
+
+    fn drain(&self, attempt: Uuid, topics: &[Uuid]) -> Records {
+        let state = MirrorState::Draining { attempt };
+        let is_other =
+            |it: &Mirrored| matches!(it.state, MirrorState::Draining { .. }) && it.state != state;
+        if self.topics().any(|(_, it)| is_other(it)) {
+            return Err(refusal(
+                "another cut-over of this mirror is under way: `dlog mirror status` shows it",
+            ));
+        }
+        let drained = self.change_topics(|id, it| {
+            if topics.contains(&id) && it.state == MirrorState::Copying {
+                it.state = state;
+            }
+        });
+        Ok([self.change(|it| it.failure = None), drained].concat())
+    }
+
+    fn give_up(&self, attempt: Uuid, reason: &str) -> Vec<MetadataRecord> {
+        let mut records = self.change_topics(|_, it| {
+            if it.state == (MirrorState::Draining { attempt }) {
+                it.state = MirrorState::Copying;
+            }
+        });
+        if !records.is_empty() {
+            records.extend(self.change(|it| it.failure = Some(reason.to_owned())));
+        }
+        records
+    }
+
+    /// The new leader epochs end the appends of the mirror, and begin those of producers.
+    fn finish(&self, from: MirrorState, topics: &[(Uuid, Vec<(i32, i64)>)], at_ms: i64) -> Records {
+        let (mut records, mut changes, mut finished) = (Vec::new(), Changes::default(), 0);
+        for (id, reached) in topics {
+            let (Some(topic), Some(own)) = (self.planner.image.topic_by_id(*id), self.own(*id))
+            else {
+                continue;
+            };
+            let epochs = topic.partitions.iter().map(|it| it.leader_epoch);
+            let is_unchanged =
+                own.state == from && (own.stopped.is_empty() || from == MirrorState::Closing);
+            if !is_unchanged || !epochs.eq(reached.iter().map(|(epoch, _)| *epoch)) {
+                return Err(refusal(format!(
+                    "the leaders or the state of {} have changed",
+                    topic.name
+                )));
+            }
+            for (now, index) in topic.partitions.iter().zip(0..) {
+                changes.add(topic, index, now, now.with_epoch_above(now.leader_epoch));
+            }
+            records.extend(self.change_topic(*id, |it| {
+                it.state = MirrorState::Done { at_ms };
+                it.ends = reached.iter().map(|(_, end)| *end).collect();
+                it.stopped.clear();
+            }));
+            if *topic.name == *schemas_topic::NAME && topic.partitions.len() == 1 {
+                records.extend(settings_of(topic, schemas_topic::SETTINGS.into_iter()));
+            }
+            finished += 1;
+        }
+        if finished == self.topics().filter(|(_, it)| !it.state.is_done()).count() {
+            records.extend(self.change(|it| it.is_finished = true));
+        }
+        records.extend(changes.into_records());
+        Ok(records)
+    }
+}
+
+/// Returns the records for those of these settings that the topic lacks.
+fn settings_of<'a>(
+    topic: &TopicImage,
+    settings: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Vec<MetadataRecord> {
+    let changed =
+        settings.filter(|(name, value)| topic.configs.get(*name).is_none_or(|now| now != value));
+    let record = |(name, value): (&str, &str)| MetadataRecord::ConfigChanged {
+        resource: ConfigResource::Topic(topic.name.to_string()),
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    changed.map(record).collect()
+}
+
+impl Planner<'_> {
+    fn with_image<'a>(&self, image: &'a MetadataImage) -> Planner<'a> {
+        Planner {
+            image,
+            node_id: self.node_id,
+            settings: Guard::from_inner(Arc::clone(&self.settings)),
+            silent: self.silent.clone(),
+        }
+    }
+}

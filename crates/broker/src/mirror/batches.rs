@@ -1,0 +1,199 @@
+//! Reads the batches that a source has sent for one partition. Pure.
+
+use bytes::{Bytes, BytesMut};
+use dlog_storage::record::{Batch, Record, RecordError, legacy, patch_producer_id};
+
+/// Added to each producer id. Otherwise a producer here could get an id of the source, and its records would pass for duplicates.
+/// Restores add 2⁴⁸, so all ids stay distinct.
+const PRODUCER_ID_SHIFT: i64 = 1 << 60;
+
+/// Why the answer of a source cannot be appended.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Fault {
+    #[error("the source has sent a damaged batch: {0}")]
+    Damaged(#[from] RecordError),
+    #[error(
+        "the source has other records than the copy at offset {0}, for example after an unclean election"
+    )]
+    Diverged(i64),
+    #[error(
+        "the producer ids of the source are too high, because too many mirrors have passed them on"
+    )]
+    ProducerId,
+}
+
+/// The batches of an answer, by their place in the log.
+#[derive(Debug, Default)]
+pub(super) struct Answered {
+    /// Those before the end of the log.
+    pub known: Vec<Batch>,
+    /// Those from its end on.
+    pub new: Vec<Batch>,
+    /// The source has no record from the fetch offset up to this one.
+    pub empty_until: Option<i64>,
+}
+
+impl Answered {
+    /// Reads the answer to a fetch at the offset `asked`, for a log that ends at `end`. An incomplete last batch is left out.
+    pub(super) fn read(mut bytes: Bytes, asked: i64, end: i64) -> Result<Self, Fault> {
+        let (mut answered, mut next) = (Self::default(), 0);
+        while let Some(batch) = split_first(&mut bytes, end)? {
+            let header = *batch.header();
+            if header.base_offset < next || header.last_offset() == i64::MAX {
+                return Err(
+                    RecordError::Inconsistent("the offsets do not ascend".to_owned()).into(),
+                );
+            }
+            next = header.next_offset();
+            if header.is_control() && header.base_offset < asked && asked < next {
+                // A cluster of ours sends this placeholder for offsets without records.
+                answered.empty_until = Some(next);
+            } else if next <= end {
+                answered.known.push(batch);
+            } else if header.base_offset >= end {
+                answered.new.push(batch);
+            } else {
+                return Err(Fault::Diverged(header.base_offset));
+            }
+        }
+        Ok(answered)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.known.is_empty() && self.new.is_empty() && self.empty_until.is_none()
+    }
+
+    /// Checks the last batch of the log. Compaction on either side may have removed records, so only those that both have count.
+    pub(super) fn compare(&self, last: &Batch) -> Result<(), Fault> {
+        let own: Vec<Record> = last.records()?.collect::<Result<_, _>>()?;
+        for batch in &self.known {
+            for theirs in batch.records()? {
+                let theirs = theirs?;
+                let found = own.binary_search_by_key(&theirs.offset, |it| it.offset);
+                if found.is_ok_and(|at| own[at] != theirs) {
+                    return Err(Fault::Diverged(theirs.offset));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the base offset of the last new batch that does not follow the one before it.
+    pub(super) fn last_hole(&self, mut next: i64) -> Option<i64> {
+        let headers = self.new.iter().map(Batch::header);
+        let after_holes =
+            headers.filter(|it| std::mem::replace(&mut next, it.next_offset()) < it.base_offset);
+        after_holes.last().map(|it| it.base_offset)
+    }
+
+    /// Joins the new batches, and gives them the producer ids that they have here.
+    pub(super) fn to_append(&self) -> Result<Bytes, Fault> {
+        let mut bytes = BytesMut::with_capacity(self.new.iter().map(|it| it.bytes().len()).sum());
+        for batch in &self.new {
+            let begin = bytes.len();
+            bytes.extend_from_slice(batch.bytes());
+            if batch.header().has_producer_id() {
+                let id = batch.header().producer_id.checked_add(PRODUCER_ID_SHIFT);
+                patch_producer_id(&mut bytes[begin..], id.ok_or(Fault::ProducerId)?)?;
+            }
+        }
+        Ok(bytes.freeze())
+    }
+}
+
+/// Takes the next batch, and verifies its checksum.
+fn split_first(bytes: &mut Bytes, end: i64) -> Result<Option<Batch>, RecordError> {
+    if legacy::is_next(bytes) {
+        return legacy::convert_first(bytes, end)?
+            .map(Batch::from_bytes)
+            .transpose();
+    }
+    let batch = Batch::split_first(bytes)?;
+    batch
+        .as_ref()
+        .map_or(Ok(()), Batch::verify_crc)
+        .map(|()| batch)
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_storage::record::BatchBuilder;
+
+    use super::*;
+
+    /// A batch with a record for each letter. A space is a record that compaction has removed.
+    fn batch(builder: BatchBuilder, base_offset: i64, values: &str) -> Bytes {
+        let mut builder = builder
+            .base_offset(base_offset)
+            .last_offset_delta(values.len() as i32 - 1);
+        for (delta, value) in (0..).zip(values.bytes()).filter(|(_, it)| *it != b' ') {
+            builder
+                .push_at(delta, 1, None, Some(&[value]), &[])
+                .unwrap();
+        }
+        builder.build().unwrap()
+    }
+
+    fn read(batches: &[(i64, &str)], end: i64) -> Result<Answered, Fault> {
+        let batches = batches
+            .iter()
+            .map(|(base, values)| batch(BatchBuilder::new(), *base, values));
+        Answered::read(batches.collect::<Vec<_>>().concat().into(), end - 1, end)
+    }
+
+    #[test]
+    fn only_records_that_both_have_are_compared() {
+        let last = Batch::from_bytes(batch(BatchBuilder::new(), 5, "a c")).unwrap();
+        let compare = |batches| read(batches, 8)?.compare(&last);
+        for same in [
+            &[(5, "abc"), (8, "d")][..],
+            &[(5, " b ")],
+            &[(7, "c")],
+            &[(20, "x")],
+        ] {
+            compare(same).unwrap();
+        }
+        assert!(matches!(compare(&[(6, "bx")]), Err(Fault::Diverged(7))));
+        assert!(matches!(compare(&[(7, "cd")]), Err(Fault::Diverged(7))));
+    }
+
+    #[test]
+    fn holes_are_found_and_offsets_must_ascend() {
+        let answered = read(&[(7, "a"), (8, "b"), (12, "c"), (13, "d")], 8).unwrap();
+        assert_eq!((answered.new.len(), answered.last_hole(8)), (3, Some(12)));
+        assert!(matches!(
+            read(&[(9, "ab"), (10, "c")], 8),
+            Err(Fault::Damaged(_))
+        ));
+    }
+
+    #[test]
+    fn a_damaged_batch_is_refused_and_an_incomplete_one_waits() {
+        let mut bytes = batch(BatchBuilder::new(), 0, "ab").to_vec();
+        for length in 0..bytes.len() {
+            assert!(
+                Answered::read(Bytes::copy_from_slice(&bytes[..length]), 0, 0)
+                    .unwrap()
+                    .is_empty()
+            );
+        }
+        bytes[65] ^= 1;
+        assert!(matches!(
+            Answered::read(bytes.into(), 0, 0),
+            Err(Fault::Damaged(_))
+        ));
+    }
+
+    #[test]
+    fn producer_ids_are_shifted_until_they_overflow() {
+        let shifted = |id| {
+            let answered =
+                Answered::read(batch(BatchBuilder::new().producer(id, 0, 0), 0, "a"), 0, 0)?;
+            let batch = Batch::from_bytes(answered.to_append()?)?;
+            batch.verify_crc()?;
+            Ok::<_, Fault>(batch.header().producer_id)
+        };
+        assert_eq!(shifted(7).unwrap(), (1 << 60) + 7);
+        assert!(matches!(shifted(7 << 60), Err(Fault::ProducerId)));
+    }
+}

@@ -1,0 +1,298 @@
+//! The task of one mirror on the controller's node: it follows topics, copies group offsets, and runs cut-overs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_metadata::MetadataImage;
+use dlog_metadata::mirror::{Mirror, MirrorState, Mirrored};
+use tokio::time::{Instant, sleep};
+
+use super::groups::{self, Pass};
+use super::leader::Reports;
+use super::source::{Mark, SourceClient, SourceError};
+use super::survey::Survey;
+use super::{Handle, cutover, status};
+use crate::cluster::message::mirror::{Committed, Findings};
+use crate::cluster::mirror::MirrorStep;
+use crate::reconcile::settings_of;
+
+/// The time between two looks at the metadata of this cluster.
+const TICK: Duration = Duration::from_millis(200);
+
+const OFFSETS_INTERVAL: Duration = Duration::from_secs(5);
+const TOPICS_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The time after a cut-over in which the source is watched for late records, in ms.
+const WATCH_MS: i64 = 24 * 3_600_000;
+
+/// The most time between two notes of the progress of a compacted topic, in ms.
+const NOTE_INTERVAL_MS: i64 = 3_600_000;
+
+/// A shorter `delete.retention.ms` counts as this time. No copy could prove that it keeps up with less.
+const MIN_TOMBSTONE_MS: i64 = 60_000;
+
+/// Runs until the mirror is deleted.
+pub(super) async fn run(handle: Handle) {
+    let is_deleted = async {
+        while handle.mirror(&handle.state().image()).is_some() {
+            sleep(TICK).await;
+        }
+    };
+    let working = async {
+        tokio::join!(
+            handle.watch_topics(),
+            handle.watch_progress(),
+            handle.watch_cutovers()
+        )
+    };
+    tokio::select! {
+        biased;
+        () = is_deleted => {}
+        _ = working => {}
+    }
+    handle.all.findings.lock().remove(&handle.id);
+}
+
+impl Handle {
+    pub(super) fn is_controller(&self) -> bool {
+        let leader = self.state().cluster.controller.leader();
+        leader.is_some_and(|it| it.node == self.state().node_id())
+    }
+
+    /// Waits until this time has come and this node is the controller. Returns the metadata and the mirror.
+    async fn turn(&self, at: Instant) -> (Arc<MetadataImage>, Mirror) {
+        loop {
+            let image = self.state().image();
+            if !self.is_controller() {
+                if self.all.findings.lock().remove(&self.id).is_some() {
+                    self.all.metrics.forget_status(&self.name);
+                }
+            } else if let Some(mirror) = self
+                .mirror(&image)
+                .filter(|_| Instant::now() >= at)
+                .cloned()
+            {
+                return (image, mirror);
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    fn note(&self, change: impl FnOnce(&mut Findings)) {
+        change(self.all.findings.lock().entry(self.id).or_default());
+    }
+
+    /// Returns the client, which stays until a request fails.
+    pub(super) async fn client(
+        &self,
+        kept: &mut Option<SourceClient>,
+        mirror: &Mirror,
+    ) -> Result<SourceClient, SourceError> {
+        match kept {
+            Some(source) => Ok(source.clone()),
+            None => Ok(kept
+                .insert(SourceClient::open(&self.all, mirror).await?)
+                .clone()),
+        }
+    }
+
+    /// Returns the text of an error, and drops the client.
+    fn error_of(
+        &self,
+        result: Result<(), SourceError>,
+        kept: &mut Option<SourceClient>,
+    ) -> Option<String> {
+        let error = result.err()?;
+        self.all.metrics.count_error(&self.name);
+        *kept = None;
+        Some(error.to_string())
+    }
+
+    async fn watch_cutovers(&self) {
+        loop {
+            let (image, mirror) = self.turn(Instant::now() + TICK).await;
+            let mut states = image.topics_of_mirror(&self.name).map(|(_, it)| it.state);
+            if let Some(MirrorState::Draining { attempt }) =
+                states.find(|it| matches!(it, MirrorState::Draining { .. }))
+            {
+                cutover::drain(self, &mirror, attempt).await;
+            }
+            cutover::close(self).await;
+        }
+    }
+
+    async fn watch_topics(&self) {
+        let (mut next, mut kept) = (Instant::now(), None);
+        loop {
+            let (image, mirror) = self.turn(next).await;
+            let looking = async {
+                if !mirror.is_finished && !mirror.is_paused {
+                    self.follow_topics(&self.client(&mut kept, &mirror).await?, &mirror)
+                        .await?;
+                }
+                self.find_late_records(&mut kept, &image, &mirror).await
+            };
+            let result = looking.await;
+            let error = self.error_of(result, &mut kept);
+            next = Instant::now()
+                + if error.is_some() || mirror.is_paused {
+                    OFFSETS_INTERVAL
+                } else {
+                    TOPICS_INTERVAL
+                };
+            self.note(|it| it.topics_error = error);
+        }
+    }
+
+    async fn follow_topics(
+        &self,
+        source: &SourceClient,
+        mirror: &Mirror,
+    ) -> Result<(), SourceError> {
+        let mut survey = Survey::of(self, source, &mirror.plan, None).await?;
+        let errors = survey.keep_changes(self, mirror);
+        survey
+            .apply(self)
+            .await
+            .map_err(|error| SourceError::Unavailable(error.message))?;
+        survey.refused.extend(
+            errors
+                .into_iter()
+                .map(|(name, error)| (name, error.message)),
+        );
+        self.note(|it| it.skipped = survey.refused);
+        Ok(())
+    }
+
+    /// Looks for records that producers have written to the source after the cut-over.
+    async fn find_late_records(
+        &self,
+        kept: &mut Option<SourceClient>,
+        image: &MetadataImage,
+        mirror: &Mirror,
+    ) -> Result<(), SourceError> {
+        let now_ms = self.state().now_ms();
+        let is_watched = |it: &Mirrored| matches!(it.state, MirrorState::Done { at_ms } if now_ms - at_ms < WATCH_MS);
+        let watched = image
+            .topics_of_mirror(&self.name)
+            .filter(|(_, it)| is_watched(it) && !mirror.is_paused);
+        let watched: BTreeMap<_, _> = watched
+            .map(|(topic, it)| (topic.name.to_string(), it))
+            .collect();
+        if watched.is_empty() {
+            *kept = kept
+                .take()
+                .filter(|_| !mirror.is_finished && !mirror.is_paused);
+            return Ok(());
+        }
+        let source = self.client(kept, mirror).await?;
+        let topics = source
+            .topics(Some(&Vec::from_iter(watched.keys().cloned())))
+            .await?;
+        let topics: Vec<_> = topics.values().flatten().collect();
+        let mut late = BTreeMap::<String, i64>::new();
+        for ((name, index), end) in source.marks(&topics, Mark::HighWatermark).await? {
+            let stored = watched
+                .get(&*name)
+                .and_then(|it| it.ends.get(usize::try_from(index).ok()?));
+            if let count @ 1.. = end - stored.copied().unwrap_or(0) {
+                *late.entry(name.to_string()).or_default() += count;
+            }
+        }
+        self.note(|it| {
+            for (topic, records) in late.iter().filter(|(topic, count)| it.late.get(*topic) != Some(count)) {
+                tracing::error!(event = "mirror_late_records", mirror = %self.name, topic, records, "producers have written to the source after the cut-over");
+            }
+            it.late.extend(late);
+        });
+        Ok(())
+    }
+
+    async fn watch_progress(&self) {
+        let (mut next, mut kept) = (Instant::now(), None);
+        loop {
+            let (image, mirror) = self.turn(next).await;
+            next = Instant::now() + OFFSETS_INTERVAL;
+            let reports = self.reports().await;
+            self.note(|_| ());
+            self.all
+                .metrics
+                .show(&status::of(self, &image, &mirror, &reports, &|_| true));
+            self.note_compacted(&image, &reports).await;
+            let is_copying = image
+                .topics_of_mirror(&self.name)
+                .any(|(_, it)| it.state.is_fetching());
+            let result = match is_copying && !mirror.is_paused {
+                true => self.copy_offsets(&mut kept, &mirror, &reports).await,
+                false => {
+                    kept = None;
+                    Ok(())
+                }
+            };
+            let error = self.error_of(result, &mut kept);
+            self.note(|it| it.offsets_error = error);
+        }
+    }
+
+    async fn copy_offsets(
+        &self,
+        kept: &mut Option<SourceClient>,
+        mirror: &Mirror,
+        reports: &Reports,
+    ) -> Result<(), SourceError> {
+        let (began_ms, source) = (self.state().now_ms(), self.client(kept, mirror).await?);
+        let listed = groups::list(&source, mirror).await?;
+        let results = groups::copy(self, &source, (&listed, reports), Pass::Periodic).await?;
+        check_committed(&results)?;
+        self.note(|it| (it.offsets_ms, it.groups) = (Some(began_ms), results.len()));
+        Ok(())
+    }
+
+    /// Stores up to which time compacted topics are complete, and whether they have fallen too far behind.
+    async fn note_compacted(&self, image: &MetadataImage, reports: &Reports) {
+        let copying = image
+            .topics_of_mirror(&self.name)
+            .filter(|(_, it)| it.state.is_fetching());
+        let steps = copying.filter_map(|(topic, mirrored)| {
+            let log = settings_of(self.state(), image, topic).log;
+            let complete_ms = reports.of(topic).map(|it| it?.complete_ms).min()??;
+            let (passed_ms, allowed_ms) = (
+                complete_ms - mirrored.complete_ms,
+                log.delete_retention_ms.max(MIN_TOMBSTONE_MS),
+            );
+            (log.cleanup.compact && passed_ms > NOTE_INTERVAL_MS.min(allowed_ms / 4)).then_some(
+                MirrorStep::Complete {
+                    topic: topic.id,
+                    complete_ms,
+                    may_lack_tombstones: passed_ms > allowed_ms,
+                },
+            )
+        });
+        for step in steps.collect::<Vec<_>>() {
+            // The next round tries again.
+            _ = self.submit(step).await;
+        }
+    }
+}
+
+/// Whether compaction at the source may have removed tombstones of a topic before they were copied.
+pub(super) fn may_lack_tombstones(
+    mirrored: &Mirrored,
+    log: &dlog_storage::LogConfig,
+    now_ms: i64,
+) -> bool {
+    let allowed_ms = log.delete_retention_ms.max(MIN_TOMBSTONE_MS);
+    log.cleanup.compact
+        && (mirrored.may_lack_tombstones || now_ms - mirrored.complete_ms > allowed_ms)
+}
+
+/// Fails if a coordinator has failed.
+pub(super) fn check_committed(results: &BTreeMap<String, Committed>) -> Result<(), SourceError> {
+    results.iter().try_for_each(|(group, result)| match result {
+        Committed::Failed(reason) => Err(SourceError::Unavailable(format!(
+            "the offsets of the group {group} were not stored: {reason}"
+        ))),
+        _ => Ok(()),
+    })
+}

@@ -1,0 +1,315 @@
+//! The steps of a cut-over on the controller's node. Its state is in the metadata, so another controller can begin them again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_metadata::mirror::{Mirror, MirrorState, Mirrored};
+use dlog_metadata::{MetadataImage, TopicImage};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use super::Handle;
+use super::control::check_committed;
+use super::groups::{self, Pass};
+use super::source::{Mark, SourceClient, SourceError};
+use crate::cluster::message::mirror::{MirrorAnswer, MirrorRequest};
+use crate::cluster::mirror::MirrorStep;
+use crate::partitions::PartitionKey;
+
+/// The time for which the source must stand still.
+const QUIET_TIME: Duration = Duration::from_secs(10);
+
+/// The time limit of draining. Afterwards the topics return to copying.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// The time between two looks at the source.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The most writers that a failure names.
+const MAX_NAMED_WRITERS: usize = 5;
+
+type Ends = BTreeMap<PartitionKey, i64>;
+
+/// The reason why a cut-over cannot finish yet.
+struct Obstacle {
+    reason: String,
+    /// A partition of the source that has writers.
+    written: Option<(Arc<str>, i32)>,
+}
+
+impl<T: ToString> From<T> for Obstacle {
+    fn from(reason: T) -> Self {
+        Self {
+            reason: reason.to_string(),
+            written: None,
+        }
+    }
+}
+
+struct Draining<'a> {
+    handle: &'a Handle,
+    mirror: &'a Mirror,
+    attempt: Uuid,
+    kept: Option<SourceClient>,
+    /// The ends of the source, and the time since when they have stood still.
+    quiet: Option<(Ends, Instant)>,
+    /// The last obstacle besides the quiet time.
+    obstacle: Obstacle,
+}
+
+/// Runs a cut-over until its topics are done, or copy again.
+pub(super) async fn drain(handle: &Handle, mirror: &Mirror, attempt: Uuid) {
+    let obstacle = "the source has not answered".into();
+    let mut draining = Draining {
+        handle,
+        mirror,
+        attempt,
+        kept: None,
+        quiet: None,
+        obstacle,
+    };
+    if timeout(DEADLINE, draining.run()).await.is_ok() {
+        return;
+    }
+    let reason = draining.failure().await;
+    tracing::warn!(event = "mirror_cutover_failed", mirror = %handle.name, reason, "the topics of the cut-over are copied again");
+    _ = handle.submit(MirrorStep::GiveUp(attempt, reason)).await;
+}
+
+fn topics_in<'a>(
+    image: &'a MetadataImage,
+    mirror: &'a str,
+    state: MirrorState,
+) -> Vec<(&'a TopicImage, &'a Mirrored)> {
+    let topics = image
+        .topics_of_mirror(mirror)
+        .filter(|(_, it)| it.state == state);
+    topics
+        .map(|(topic, mirrored)| (&**topic, mirrored))
+        .collect()
+}
+
+impl Draining<'_> {
+    async fn run(&mut self) {
+        let state = MirrorState::Draining {
+            attempt: self.attempt,
+        };
+        loop {
+            let image = self.handle.state().image();
+            let topics = topics_in(&image, &self.handle.name, state);
+            if topics.is_empty() || !self.handle.is_controller() {
+                return;
+            }
+            if let Err(obstacle) = self.step(&topics).await {
+                self.obstacle = obstacle;
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    /// Looks at the source, and finishes the cut-over if it has been quiet for long enough.
+    async fn step(&mut self, topics: &[(&TopicImage, &Mirrored)]) -> Result<(), Obstacle> {
+        let source = self.handle.client(&mut self.kept, self.mirror).await?;
+        let before = self.quiet.take();
+        let ends = look(&source, topics, before.as_ref().map(|(ends, _)| ends)).await?;
+        let since = before.map_or_else(Instant::now, |(_, since)| since);
+        self.quiet = Some((ends.clone(), since));
+        if since.elapsed() < QUIET_TIME {
+            return Ok(());
+        }
+        let seal = |keys: Vec<PartitionKey>| {
+            MirrorRequest::Seal(
+                self.attempt,
+                keys.into_iter().map(|key| (key, ends[&key])).collect(),
+            )
+        };
+        let reached = ask_leaders(self.handle, topics, &ends, seal).await?;
+        let ids: Vec<_> = topics.iter().map(|(topic, _)| topic.id).collect();
+        let (listed, reports) = (
+            groups::list(&source, self.mirror).await?,
+            self.handle.reports().await,
+        );
+        if ends.keys().any(|key| {
+            reports
+                .partitions
+                .get(key)
+                .is_none_or(|it| it.problem.is_some())
+        }) {
+            return Err("a leader here has not reported its end".into());
+        }
+        check_committed(
+            &groups::copy(self.handle, &source, (&listed, &reports), Pass::Final(&ids)).await?,
+        )?;
+        look(&source, topics, Some(&ends)).await?;
+        finish(
+            self.handle,
+            MirrorState::Draining {
+                attempt: self.attempt,
+            },
+            reached,
+        )
+        .await
+    }
+
+    async fn failure(&self) -> String {
+        let Obstacle { reason, written } = &self.obstacle;
+        let (Some((topic, index)), Some(source)) = (written, &self.kept) else {
+            return reason.clone();
+        };
+        let mut producers = source
+            .client
+            .active_producers(topic, *index)
+            .await
+            .unwrap_or_default();
+        producers.sort_by_key(|it| {
+            std::cmp::Reverse((it.transaction_start.is_some(), it.last_timestamp_ms))
+        });
+        let ids: Vec<_> = producers
+            .iter()
+            .take(MAX_NAMED_WRITERS)
+            .map(|it| it.producer_id.to_string())
+            .collect();
+        match ids.is_empty() {
+            true => reason.clone(),
+            false => format!("{reason}; its newest producer ids are {}", ids.join(", ")),
+        }
+    }
+}
+
+/// Returns the ends of topics at the source, unless they differ from those `before` or a transaction is open.
+async fn look(
+    source: &SourceClient,
+    topics: &[(&TopicImage, &Mirrored)],
+    before: Option<&Ends>,
+) -> Result<Ends, Obstacle> {
+    let names: Vec<_> = topics
+        .iter()
+        .map(|(topic, _)| topic.name.to_string())
+        .collect();
+    let found = source.topics(Some(&names)).await?;
+    let mut theirs = Vec::new();
+    for (topic, mirrored) in topics {
+        let found = found.get(&*topic.name).and_then(|it| it.as_ref().ok());
+        let found = found.filter(|it| mirrored.source_id.is_nil() || it.id == mirrored.source_id);
+        let found = found.filter(|it| it.partitions.len() == topic.partitions.len());
+        theirs.push(found.ok_or_else(|| {
+            format!(
+                "the source lacks {}, or has another number of its partitions",
+                topic.name
+            )
+        })?);
+    }
+    // In this order, equal offsets show that no transaction was open in between.
+    let stable = source.marks(&theirs, Mark::LastStable).await?;
+    let high = source.marks(&theirs, Mark::HighWatermark).await?;
+    let mut ends = Ends::new();
+    for (topic, _) in topics {
+        for index in (0..).take(topic.partitions.len()) {
+            let (name, key) = ((topic.name.clone(), index), (topic.id, index));
+            let missing =
+                || SourceError::Unavailable(format!("the source lacks {}-{index}", topic.name));
+            let end = *high.get(&name).ok_or_else(missing)?;
+            if stable.get(&name) != Some(&end)
+                || before.is_some_and(|before| before.get(&key) != Some(&end))
+            {
+                let reason = format!(
+                    "{}-{index} gets records at the source, or has an open transaction: stop its producers",
+                    topic.name
+                );
+                return Err(Obstacle {
+                    reason,
+                    written: Some(name),
+                });
+            }
+            ends.insert(key, end);
+        }
+    }
+    Ok(ends)
+}
+
+/// Each topic, with the leader epoch and the end of each partition.
+type Reached = Vec<(Uuid, Vec<(i32, i64)>)>;
+
+/// Sends each leader a request with its partitions. Fails unless all partitions are ready.
+async fn ask_leaders(
+    handle: &Handle,
+    topics: &[(&TopicImage, &Mirrored)],
+    ends: &Ends,
+    request: impl Fn(Vec<PartitionKey>) -> MirrorRequest,
+) -> Result<Reached, Obstacle> {
+    let mut by_leader = BTreeMap::<i32, Vec<PartitionKey>>::new();
+    for (topic, _) in topics {
+        for (leader, index) in topic
+            .partitions
+            .iter()
+            .zip(0..)
+            .filter_map(|(it, index)| Some((it.leader?, index)))
+        {
+            by_leader.entry(leader).or_default().push((topic.id, index));
+        }
+    }
+    let asking: Vec<_> = by_leader
+        .into_iter()
+        .map(|(node, keys)| handle.all.ask(node, request(keys)))
+        .collect();
+    let mut epochs = BTreeMap::new();
+    for answer in join_all(asking).await {
+        if let Some(MirrorAnswer::Ready(ready)) = answer {
+            epochs.extend(ready);
+        }
+    }
+    let of_topic = |(topic, _): &(&TopicImage, &Mirrored)| {
+        let reached = (0..).take(topic.partitions.len()).map(|index| {
+            let found = epochs.get(&(topic.id, index)).copied().zip(ends.get(&(topic.id, index)).copied());
+            found.ok_or_else(|| format!("{}-{index} has not committed all records of the source, or has an open transaction", topic.name))
+        });
+        Ok((topic.id, reached.collect::<Result<_, String>>()?))
+    };
+    topics.iter().map(of_topic).collect()
+}
+
+async fn finish(handle: &Handle, from: MirrorState, topics: Reached) -> Result<(), Obstacle> {
+    let (count, at_ms) = (topics.len(), handle.state().now_ms());
+    handle
+        .submit(MirrorStep::Finish {
+            from,
+            topics,
+            at_ms,
+        })
+        .await?;
+    tracing::info!(event = "mirror_cut_over", mirror = %handle.name, topics = count, "producers can write to the topics of the cut-over");
+    Ok(())
+}
+
+/// Takes the next step for the topics whose source is lost. It has no deadline, because they never copy again.
+pub(super) async fn close(handle: &Handle) {
+    let image = handle.state().image();
+    let topics = topics_in(&image, &handle.name, MirrorState::Closing);
+    let (unknown, known): (Vec<_>, Vec<_>) =
+        topics.into_iter().partition(|(_, it)| it.ends.is_empty());
+    if !unknown.is_empty() {
+        let reports = handle.reports().await;
+        for (topic, _) in unknown {
+            let highest = reports.of(topic).map(|it| {
+                it.filter(|it| it.is_closing)
+                    .map(|it| it.end.max(it.source_end.unwrap_or(0)))
+            });
+            if let Some(ends) = highest.collect::<Option<Vec<_>>>() {
+                _ = handle.submit(MirrorStep::StoreEnds(topic.id, ends)).await;
+            }
+        }
+    }
+    let ends = known.iter().flat_map(|(topic, it)| {
+        (0..)
+            .zip(&it.ends)
+            .map(|(index, end)| ((topic.id, index), *end))
+    });
+    let ends: Ends = ends.collect();
+    if !known.is_empty()
+        && let Ok(reached) = ask_leaders(handle, &known, &ends, MirrorRequest::Close).await
+    {
+        _ = finish(handle, MirrorState::Closing, reached).await;
+    }
+}

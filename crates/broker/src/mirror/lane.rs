@@ -1,0 +1,420 @@
+//! The copy of one partition in one leader epoch: what it fetches next, and what an answer does to its log.
+//!
+//! A lane *doubts* its source at its start and after each error, which includes each change of the leader there. It then waits for
+//! newer metadata, which have the id of the topic, and fetches its last offset again to compare the records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dlog_storage::record::Batch;
+use dlog_storage::{AppendMode, Log, ReadLimit, StorageError};
+use kafka_protocol::ResponseError;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::batches::{Answered, Fault};
+use super::leader::{Slot, filling};
+use crate::host::HostState;
+use crate::partitions::Partition;
+
+/// After this time without an answer, the source may have replaced the topic unnoticed.
+const MAX_SILENCE: Duration = Duration::from_secs(30);
+
+/// The pause after an error that does not end by itself.
+const LONG_PAUSE: Duration = Duration::from_secs(1);
+
+/// The answer of the source for one partition.
+pub(super) enum Outcome {
+    Records {
+        bytes: Bytes,
+        start: i64,
+        high_watermark: i64,
+    },
+    /// The fetch offset is outside of this start and high watermark.
+    OutOfRange {
+        start: i64,
+        high_watermark: i64,
+    },
+    Refused(ResponseError),
+    /// The answer lacks the partition. A broker that throttles its client answers so.
+    Skipped,
+    /// The request has failed, for this reason.
+    Failed(String),
+}
+
+/// Why a lane does not go on.
+enum Setback {
+    /// It tries again later.
+    Wait(String),
+    /// It needs an operator.
+    Stop(String),
+}
+
+impl From<Fault> for Setback {
+    fn from(fault: Fault) -> Self {
+        Self::Stop(fault.to_string())
+    }
+}
+
+impl From<StorageError> for Setback {
+    fn from(error: StorageError) -> Self {
+        Self::Wait(error.to_string())
+    }
+}
+
+pub(super) struct Lane {
+    pub partition: Arc<Partition>,
+    pub epoch: i32,
+    /// The id of the topic at the source, or nil.
+    pub source_id: Uuid,
+    pub slot: Arc<Mutex<Slot>>,
+    log: Arc<Log>,
+    /// The time of the last reason for a doubt, until a comparison has ended it.
+    pub doubt: Option<Instant>,
+    /// The source's log start, and the time when it was seen. It is acted on after newer metadata.
+    source_start: Option<(i64, Instant)>,
+    /// The source has deleted the records before this offset.
+    resume_at: i64,
+    /// The end of the log before the last append.
+    before_append: i64,
+    /// A high watermark of the source that the log has not reached, and its time in Unix ms.
+    goal: Option<(i64, i64)>,
+    answered_at: Instant,
+    /// The time of its last records. The lane that has waited longest is first in a fetch, where any size fits.
+    pub served_at: Instant,
+    pub paused_until: Instant,
+    /// The reason why it must stop.
+    pub stop: Option<String>,
+}
+
+impl Lane {
+    /// Returns `None` for a partition without a log.
+    pub(super) fn new(
+        partition: Arc<Partition>,
+        source_id: Uuid,
+        slot: Arc<Mutex<Slot>>,
+    ) -> Option<Self> {
+        let now = Instant::now();
+        Some(Self {
+            log: partition.log().ok()?.clone(),
+            epoch: partition.leader_epoch(),
+            partition,
+            source_id,
+            slot,
+            doubt: Some(now),
+            source_start: None,
+            resume_at: 0,
+            before_append: 0,
+            goal: None,
+            answered_at: now,
+            served_at: now,
+            paused_until: now,
+            stop: None,
+        })
+    }
+
+    /// Whether the replicas have kept up. The log is at most two appends ahead of them.
+    pub(super) fn is_committed(&self) -> bool {
+        self.log.high_watermark() >= self.before_append
+    }
+
+    /// Whether this node still leads in the epoch of the lane.
+    pub(super) fn is_current(&self) -> bool {
+        self.partition.leads() && self.partition.leader_epoch() == self.epoch
+    }
+
+    /// Pauses the lane, and shows the reason in the status.
+    pub(super) fn wait_for(&mut self, reason: String) {
+        self.set_back(&mut self.slot.clone().lock(), reason);
+    }
+
+    fn set_back(&mut self, slot: &mut Slot, reason: String) {
+        (slot.problem, slot.agrees_in) = (Some(reason), None);
+        (self.doubt, self.paused_until) = (Some(Instant::now()), Instant::now() + LONG_PAUSE);
+    }
+
+    /// Begins a doubt after a long silence.
+    pub(super) fn check_silence(&mut self, now: Instant) {
+        if self.doubt.is_none() && now - self.answered_at > MAX_SILENCE {
+            self.doubt = Some(now);
+        }
+    }
+
+    pub(super) fn fetch_offset(&self) -> i64 {
+        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        match self.doubt {
+            Some(_) if start < end && self.resume_at < end => end - 1,
+            _ => end.max(self.resume_at),
+        }
+    }
+
+    /// Whether [`Lane::follow_start`] has work, with metadata that were asked for at this time.
+    pub(super) fn has_new_start(&self, confirmed_at: Instant) -> bool {
+        self.source_start
+            .is_some_and(|(_, seen_at)| seen_at < confirmed_at)
+    }
+
+    /// Deletes the records that the source has deleted. Waits for the disk.
+    pub(super) fn follow_start(&mut self, state: &HostState) {
+        let Some((start, _)) = self.source_start.take() else {
+            return;
+        };
+        self.resume_at = self.resume_at.max(start);
+        self.under_lock(state, |lane, _| Ok(lane.delete_old()?));
+    }
+
+    fn delete_old(&self) -> Result<(), StorageError> {
+        // Until the log has passed the source's start, its records may be the only copy.
+        let is_due = self.log.log_start_offset() < self.resume_at
+            && self.resume_at <= self.log.high_watermark();
+        if is_due {
+            self.log.delete_records_before(self.resume_at)?;
+            self.partition.notify_deletion();
+        }
+        Ok(())
+    }
+
+    /// Applies the answer to a fetch at the offset `asked`, which was sent at `sent_ms`. Waits for the disk.
+    pub(super) fn take(
+        &mut self,
+        state: &HostState,
+        (asked, sent_ms): (i64, i64),
+        outcome: Outcome,
+    ) {
+        self.under_lock(state, |lane, slot| {
+            slot.problem = None;
+            match outcome {
+                Outcome::Records {
+                    bytes,
+                    start,
+                    high_watermark,
+                } => {
+                    slot.source_end = Some(high_watermark);
+                    lane.take_records(
+                        state,
+                        &Answered::read(bytes, asked, lane.log.log_end_offset())?,
+                        high_watermark,
+                    )?;
+                    if lane.doubt.is_none() {
+                        lane.note_start(start);
+                        lane.note_progress(slot, high_watermark, sent_ms);
+                    }
+                    Ok(())
+                }
+                Outcome::OutOfRange {
+                    start,
+                    high_watermark,
+                } => {
+                    slot.source_end = Some(high_watermark);
+                    lane.take_range(asked, start, high_watermark)
+                }
+                Outcome::Refused(error) if is_about_leaders(error) => {
+                    lane.doubt = Some(Instant::now());
+                    Ok(())
+                }
+                Outcome::Refused(ResponseError::TopicAuthorizationFailed) => Err(Setback::Wait(
+                    "the mirror lacks the right READ at the source".to_owned(),
+                )),
+                Outcome::Refused(error) => Err(Setback::Wait(format!(
+                    "the source refuses the fetch: {error}"
+                ))),
+                Outcome::Skipped => Ok(()),
+                Outcome::Failed(reason) => Err(Setback::Wait(reason)),
+            }
+        });
+    }
+
+    /// Runs a step if the mirror may still change the log. A cut-over takes the same lock.
+    fn under_lock(
+        &mut self,
+        state: &HostState,
+        step: impl FnOnce(&mut Self, &mut Slot) -> Result<(), Setback>,
+    ) {
+        let slot = self.slot.clone();
+        let mut slot = slot.lock();
+        if !self.is_current() || !slot.may_append(&state.image(), self.partition.topic_id) {
+            self.paused_until = Instant::now() + LONG_PAUSE;
+            return;
+        }
+        match step(self, &mut slot) {
+            Ok(()) => {}
+            Err(Setback::Wait(reason)) => self.set_back(&mut slot, reason),
+            Err(Setback::Stop(reason)) => self.stop = Some(reason),
+        }
+        slot.agrees_in = (self.doubt.is_none() && self.stop.is_none()).then_some(self.epoch);
+    }
+
+    fn take_range(&mut self, asked: i64, start: i64, high_watermark: i64) -> Result<(), Setback> {
+        let (own_start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        if high_watermark < end {
+            return Err(Setback::Stop(format!(
+                "the source ends at offset {high_watermark}, and the copy at {end}, for example after an unclean election"
+            )));
+        }
+        if start > end && own_start < end && self.source_id.is_nil() {
+            return Err(Setback::Stop(format!(
+                "the source begins at offset {start}, after the end of the copy, and has no topic id to show that it is the same topic"
+            )));
+        }
+        // If the source has deleted exactly the records of the copy, nothing is left to compare.
+        (self.doubt, self.answered_at) = (
+            (start != end || asked >= start).then(Instant::now),
+            Instant::now(),
+        );
+        if start > self.resume_at && asked < start {
+            self.source_start = Some((start, self.doubt.unwrap_or(self.answered_at)));
+        }
+        Ok(())
+    }
+
+    fn take_records(
+        &mut self,
+        state: &HostState,
+        answered: &Answered,
+        high_watermark: i64,
+    ) -> Result<(), Setback> {
+        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        if self.doubt.is_some() && self.fetch_offset() < end {
+            if answered.is_empty() {
+                // Other partitions have filled the answer, or a new leader has not raised its high watermark yet.
+                let behind =
+                    || format!("the source ends at offset {high_watermark}, and the copy at {end}");
+                return if high_watermark < end {
+                    Err(Setback::Wait(behind()))
+                } else {
+                    Ok(())
+                };
+            }
+            self.last_batch()?
+                .map_or(Ok(()), |last| answered.compare(&last))?;
+        }
+        (self.doubt, self.answered_at) = (None, Instant::now());
+        let first = answered.new.first().map(|it| it.header().base_offset);
+        let empty_until = answered
+            .empty_until
+            .or((high_watermark == self.resume_at).then_some(high_watermark));
+        if let Some(next) = first
+            .or(empty_until)
+            .filter(|next| end < self.resume_at.min(*next))
+        {
+            self.skip_deleted(state, next, start < end)?;
+        }
+        if let Some(next) = empty_until.filter(|next| first.is_none() && end < *next) {
+            filling(&self.log, self.epoch, state.now_ms(), |filler| {
+                filler.skip_to(next)
+            })?;
+        }
+        if first.is_some() {
+            self.append(state, answered, high_watermark)?;
+        }
+        Ok(self.delete_old()?)
+    }
+
+    fn last_batch(&self) -> Result<Option<Batch>, StorageError> {
+        let slice = self.log.read_range(
+            self.log.log_end_offset() - 1,
+            i32::MAX as usize,
+            ReadLimit::End,
+        )?;
+        let bytes = slice
+            .to_bytes()
+            .map_err(|error| StorageError::io("read", self.log.dir(), error));
+        Ok(Batch::split_first(&mut bytes?)?)
+    }
+
+    /// Prepares for records at `next`, after offsets that the source has deleted before they were copied. Markers may be among
+    /// those, so the open transactions end here. Their records are about to be deleted too.
+    fn skip_deleted(&self, state: &HostState, next: i64, has_records: bool) -> Result<(), Setback> {
+        let (end, open) = (
+            self.log.log_end_offset(),
+            self.log.open_transactions().len(),
+        );
+        if open as i64 > next - end {
+            return Err(Setback::Stop(
+                "the source has deleted records of open transactions before they were copied"
+                    .to_owned(),
+            ));
+        }
+        if has_records || end > 0 {
+            let (topic, partition) = (&self.partition.topic, self.partition.index);
+            tracing::warn!(event = "mirror_records_missed", %topic, partition, from = end, to = self.resume_at, "the source has deleted these offsets before they were copied");
+        }
+        Ok(filling(&self.log, self.epoch, state.now_ms(), |filler| {
+            filler.abort_open(0)
+        })?)
+    }
+
+    fn append(
+        &mut self,
+        state: &HostState,
+        answered: &Answered,
+        high_watermark: i64,
+    ) -> Result<(), Setback> {
+        let (bytes, end) = (answered.to_append()?, self.log.log_end_offset());
+        let admitted = state.guard.admit(state, bytes.len());
+        let pause =
+            admitted.map_err(|_| Setback::Wait("the disk is full: make room".to_owned()))?;
+        self.paused_until = Instant::now() + pause;
+        if let Some(hole) = answered
+            .last_hole(end)
+            .filter(|hole| *hole > self.log.holes_before())
+        {
+            // Each call flushes, so one call covers all that the source may have compacted.
+            let is_compacted = self.log.config().cleanup.compact;
+            self.log.allow_holes_before(if is_compacted {
+                hole.max(high_watermark)
+            } else {
+                hole
+            })?;
+        }
+        self.log.append_batches(
+            bytes,
+            AppendMode::Mirror {
+                leader_epoch: self.epoch,
+            },
+        )?;
+        (self.before_append, self.served_at) = (end, Instant::now());
+        Ok(())
+    }
+
+    fn note_start(&mut self, start: i64) {
+        if self.source_start.is_none() && start > self.resume_at.max(self.log.log_start_offset()) {
+            self.source_start = Some((start, Instant::now()));
+        }
+    }
+
+    fn note_progress(&mut self, slot: &mut Slot, high_watermark: i64, sent_ms: i64) {
+        let end = self.log.log_end_offset();
+        for (offset, time_ms) in self
+            .goal
+            .take()
+            .into_iter()
+            .chain([(high_watermark, sent_ms)])
+        {
+            if end < offset {
+                self.goal = Some((offset, time_ms));
+                return;
+            }
+            slot.complete_ms = Some(time_ms);
+        }
+    }
+}
+
+/// Whether newer metadata of the source end an error, or show why it lasts.
+fn is_about_leaders(error: ResponseError) -> bool {
+    use ResponseError as E;
+    matches!(
+        error,
+        E::NotLeaderOrFollower
+            | E::FencedLeaderEpoch
+            | E::UnknownLeaderEpoch
+            | E::OffsetNotAvailable
+            | E::OffsetOutOfRange
+            | E::UnknownTopicOrPartition
+            | E::UnknownTopicId
+            | E::InconsistentTopicId
+            | E::LeaderNotAvailable
+    )
+}

@@ -1,0 +1,73 @@
+//! Fills offsets that have no records: with empty batches, which clients skip, and with abort markers. Restores and mirrors use it.
+
+use dlog_metadata::restore::OFFSET_GAP;
+use dlog_storage::record::BatchBuilder;
+use dlog_storage::record::control::EndTxnMarker;
+use dlog_storage::{Log, StorageError};
+
+/// Appends a batch at an offset.
+pub(crate) type Append<'a> = &'a dyn Fn(&[u8], i64) -> Result<(), StorageError>;
+
+/// *Each of its steps can be repeated, also by another leader.* All of them wait for the disk.
+pub(crate) struct Filler<'a> {
+    log: &'a Log,
+    append: Append<'a>,
+    timestamp_ms: i64,
+}
+
+impl<'a> Filler<'a> {
+    pub(crate) fn new(log: &'a Log, append: Append<'a>, now_ms: i64) -> Result<Self, StorageError> {
+        // A later timestamp would keep the last segment from expiring.
+        let newest = log.max_timestamp()?;
+        let timestamp_ms = newest.map_or(now_ms, |found| found.timestamp_ms);
+        Ok(Self {
+            log,
+            append,
+            timestamp_ms,
+        })
+    }
+
+    /// Ends a log whose records end before `end`: aborts its open transactions, and leaves the gap after `used_end`.
+    pub(crate) fn end_log(&self, end: i64, used_end: Option<i64>) -> Result<(), StorageError> {
+        // This comes first. A restore that is repeated must not take the offsets of markers for those of its records.
+        self.skip_to(end)?;
+        self.abort_open(1)?;
+        used_end.map_or(Ok(()), |used| {
+            self.skip_to(used.saturating_add(OFFSET_GAP.into()))
+        })
+    }
+
+    /// Appends an abort marker for each open transaction. `fence` is added to the epoch of its producer.
+    pub(crate) fn abort_open(&self, fence: i16) -> Result<(), StorageError> {
+        let producers = self.log.producers();
+        for producer in producers.iter().filter(|it| it.current_txn_start.is_some()) {
+            let marker = EndTxnMarker {
+                committed: false,
+                coordinator_epoch: producer.coordinator_epoch.max(0),
+            };
+            let marker = marker.to_batch(
+                producer.producer_id,
+                producer.epoch.saturating_add(fence),
+                self.timestamp_ms,
+            )?;
+            (self.append)(&marker, self.log.log_end_offset())?;
+        }
+        Ok(())
+    }
+
+    /// Moves the log end to an offset with an empty batch.
+    pub(crate) fn skip_to(&self, end: i64) -> Result<(), StorageError> {
+        let base_offset = self.log.log_end_offset().max(end - i64::from(OFFSET_GAP));
+        let Ok(last_offset_delta @ 0..) = i32::try_from(end - 1 - base_offset) else {
+            return Ok(());
+        };
+        if base_offset > self.log.log_end_offset() {
+            self.log.allow_holes_before(base_offset)?;
+        }
+        let batch = BatchBuilder::new()
+            .last_offset_delta(last_offset_delta)
+            .max_timestamp(self.timestamp_ms)
+            .build()?;
+        (self.append)(&batch, base_offset)
+    }
+}

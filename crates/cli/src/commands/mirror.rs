@@ -1,0 +1,387 @@
+//! `dlog mirror`: moves topics and groups here from another cluster.
+
+mod access;
+mod status;
+
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::{Args, Subcommand};
+use dlog_broker::mirror::{Cutover, MirrorQuestion, MirrorReply, SourceFile};
+use dlog_broker::observe::admin::{Question, Reply};
+use dlog_client::Client;
+use dlog_env::Net;
+use dlog_metadata::mirror::{MirrorPlan, MirrorState, Source};
+use dlog_metadata::schemas_topic;
+use dlog_view::mirrors::{CutoverCheck, MirrorStatus};
+use serde_json::json;
+
+use super::cluster::ask;
+use super::connection::{self, EXIT_CODES, RemoteArgs, client_file, confirm, note, print_json};
+use super::log::render::count;
+use super::schema::api::Api;
+use crate::text::write_line;
+use crate::units::bytes_in;
+
+/// The time between two looks at a cut-over.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The longest wait for the end of a cut-over. Each new controller begins its minute again.
+const MAX_WAIT: Duration = Duration::from_secs(300);
+
+const EXAMPLES: &str = "Examples:
+  dlog mirror create old --from 127.0.0.1:19092
+  dlog mirror create old --source production --topics 'orders-.*,_schemas' --rate 50MB
+  dlog mirror status
+  dlog mirror cutover old --dry-run";
+
+/// Options of `dlog mirror`.
+#[derive(Args, Debug)]
+#[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
+pub struct MirrorArgs {
+    #[command(flatten)]
+    remote: RemoteArgs,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Begin to copy topics and the offsets of groups. Consumers can read the topics, and producers are refused.
+    Create(CreateArgs),
+    /// Show the lag of each topic, and each partition that does not advance.
+    #[command(visible_alias = "list")]
+    Status {
+        /// The mirror; all without it.
+        name: Option<String>,
+    },
+    /// Send no more requests to the source.
+    Pause {
+        /// The mirror.
+        name: String,
+    },
+    /// Continue after a pause, and let stopped partitions try again.
+    Resume {
+        /// The mirror.
+        name: String,
+    },
+    /// Delete a mirrored topic here, and copy it again.
+    Restart {
+        /// The topic.
+        topic: String,
+        /// Do not ask.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Give topics to the producers here, after those of the source have stopped.
+    Cutover(CutoverArgs),
+    /// Delete a mirror whose topics were cut over. The topics stay.
+    Delete {
+        /// The mirror.
+        name: String,
+    },
+}
+
+#[derive(Args, Debug)]
+struct CreateArgs {
+    /// A name for the mirror.
+    name: String,
+    /// The source, whose addresses, TLS and login are in SOURCE.properties in the folder dlog.mirror.dir of each node.
+    #[arg(long, required_unless_present = "from", conflicts_with = "from")]
+    source: Option<String>,
+    /// Brokers of a source without TLS and login, separated by commas.
+    #[arg(long, value_name = "HOST:PORT")]
+    from: Option<String>,
+    /// The topics, as regular expressions of whole names, separated by commas. Later topics that match are added.
+    #[arg(
+        long,
+        value_name = "PATTERNS",
+        value_delimiter = ',',
+        default_value = ".*"
+    )]
+    topics: Vec<String>,
+    /// The topics to leave out.
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    exclude: Vec<String>,
+    /// The groups whose offsets are copied.
+    #[arg(
+        long,
+        value_name = "PATTERNS",
+        value_delimiter = ',',
+        default_value = ".*"
+    )]
+    groups: Vec<String>,
+    /// The most bytes a second, such as 50MB. Each node gets an equal part.
+    #[arg(long, value_name = "BYTES", value_parser = bytes_in::<u64>(1..=1 << 40))]
+    rate: Option<u64>,
+}
+
+#[derive(Args, Debug)]
+struct CutoverArgs {
+    /// The mirror.
+    name: String,
+    /// The topics, as regular expressions of whole names, separated by commas.
+    #[arg(
+        long,
+        value_name = "PATTERNS",
+        value_delimiter = ',',
+        default_value = ".*"
+    )]
+    topics: Vec<String>,
+    /// Only print the checks.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do without the source: abort open transactions, and continue 1,000,000,000 offsets later. It cannot be undone.
+    #[arg(long)]
+    source_is_lost: bool,
+    /// Do not ask.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// Reads the file of a source for a node.
+///
+/// # Errors
+/// As [`client_file::read`].
+pub fn read_source_file(path: &Path) -> Result<SourceFile, String> {
+    let file = client_file::read(path)?;
+    Ok(SourceFile {
+        bootstrap: file.bootstrap,
+        client_id: file.client_id,
+        tls: match file.net {
+            Net::Tls(tls) => Some(tls),
+            _ => None,
+        },
+        login: file.login,
+    })
+}
+
+/// Runs `dlog mirror`.
+pub fn run(arguments: MirrorArgs) -> Result<ExitCode> {
+    connection::run(async move {
+        let session = Session {
+            client: arguments.remote.connect().await?,
+            prints_json: arguments.remote.json,
+        };
+        match arguments.action {
+            Action::Create(new) => session.create(new).await,
+            Action::Status { name } => {
+                status::print(&session.status(name).await?, session.prints_json)
+            }
+            Action::Pause { name } => {
+                session
+                    .change(MirrorQuestion::Pause(name.clone()), "paused", &name)
+                    .await
+            }
+            Action::Resume { name } => {
+                session
+                    .change(MirrorQuestion::Resume(name.clone()), "resumed", &name)
+                    .await
+            }
+            Action::Delete { name } => {
+                session
+                    .change(MirrorQuestion::Delete(name.clone()), "deleted", &name)
+                    .await
+            }
+            Action::Restart { topic, yes } => session.restart(&topic, yes).await,
+            Action::Cutover(arguments) => session.cut_over(&arguments).await,
+        }?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// People write a space after a comma.
+fn trimmed(patterns: &[String]) -> Vec<String> {
+    patterns
+        .iter()
+        .map(|pattern| pattern.trim().to_owned())
+        .collect()
+}
+
+struct Session {
+    client: Client,
+    prints_json: bool,
+}
+
+impl Session {
+    async fn ask(&self, question: MirrorQuestion) -> Result<MirrorReply> {
+        match ask(&self.client, &Question::Mirror(question)).await? {
+            Reply::Mirror(reply) => Ok(reply),
+            _ => bail!("the broker has answered another request"),
+        }
+    }
+
+    /// Prints the lines of the answer as notes.
+    async fn ask_with_notes(&self, question: MirrorQuestion) -> Result<()> {
+        if let MirrorReply::Done(lines) = self.ask(question).await? {
+            lines.iter().for_each(|line| note(line));
+        }
+        Ok(())
+    }
+
+    async fn status(&self, name: Option<String>) -> Result<Vec<MirrorStatus>> {
+        match self.ask(MirrorQuestion::Status(name)).await? {
+            MirrorReply::Status(all) => Ok(all),
+            _ => bail!("the broker has answered another request"),
+        }
+    }
+
+    async fn change(&self, question: MirrorQuestion, result: &str, name: &str) -> Result<()> {
+        self.ask_with_notes(question).await?;
+        self.report(result, name)
+    }
+
+    fn report(&self, result: &str, name: &str) -> Result<()> {
+        match self.prints_json {
+            true => print_json(&json!({"name": name, "result": result})),
+            false => Ok(write_line!(io::stdout(), "{result} {name}")?),
+        }
+    }
+
+    async fn create(&self, new: CreateArgs) -> Result<()> {
+        let source = new
+            .source
+            .map(Source::File)
+            .or(new.from.map(Source::Address));
+        let plan = MirrorPlan {
+            source: source.context("name the source with --source or --from")?,
+            topics: trimmed(&new.topics),
+            exclude: trimmed(&new.exclude),
+            groups: trimmed(&new.groups),
+            rate: new.rate,
+        };
+        self.change(
+            MirrorQuestion::Create(new.name.clone(), plan),
+            "created",
+            &new.name,
+        )
+        .await
+    }
+
+    async fn restart(&self, topic: &str, yes: bool) -> Result<()> {
+        let question = |is_dry_run| MirrorQuestion::Restart {
+            topic: topic.to_owned(),
+            is_dry_run,
+        };
+        self.ask_with_notes(question(true)).await?;
+        confirm(
+            &format!("Delete the records of {topic} here? Records that the source lacks are lost."),
+            yes,
+        )?;
+        self.ask(question(false)).await?;
+        self.report("restarted", topic)
+    }
+
+    async fn check(&self, arguments: &CutoverArgs, is_dry_run: bool) -> Result<CutoverCheck> {
+        let request = Cutover {
+            name: arguments.name.clone(),
+            topics: trimmed(&arguments.topics),
+            is_dry_run,
+            is_source_lost: arguments.source_is_lost,
+        };
+        match self.ask(MirrorQuestion::Cutover(request)).await? {
+            MirrorReply::Checked(check) => Ok(check),
+            _ => bail!("the broker has answered another request"),
+        }
+    }
+
+    /// Only the commands of a dry run go to standard output, so that they can be saved as a script.
+    fn print_check(&self, check: &CutoverCheck, is_dry_run: bool) -> Result<()> {
+        check
+            .notes
+            .iter()
+            .chain(&check.refusals)
+            .for_each(|line| note(line));
+        if let count @ 1.. = check.missing.count() {
+            note(&format!(
+                "this cluster lacks {count} of the users, ACLs and quotas of the source; --dry-run prints their commands"
+            ));
+        }
+        if self.prints_json {
+            print_json(&json!(check))?;
+        } else if is_dry_run {
+            for line in access::commands(&check.missing) {
+                write_line!(io::stdout(), "{line}")?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn cut_over(&self, arguments: &CutoverArgs) -> Result<()> {
+        let mut check = self
+            .check(arguments, arguments.dry_run || arguments.source_is_lost)
+            .await?;
+        self.print_check(&check, arguments.dry_run)?;
+        let topics = count(check.topics.len() as u64, "topic");
+        ensure!(
+            check.refusals.is_empty(),
+            "nothing was changed: the cut-over cannot begin"
+        );
+        if arguments.dry_run {
+            note(&format!("the cut-over of {topics} can begin"));
+            return Ok(());
+        }
+        if arguments.source_is_lost {
+            confirm(
+                &format!(
+                    "Cut {topics} over without the source? The records that only it has are never copied."
+                ),
+                arguments.yes,
+            )?;
+            check = self.check(arguments, false).await?;
+        } else {
+            note(
+                "waiting until the source has been without writes for 10 s; the cut-over goes on if this command ends",
+            );
+        }
+        self.await_cutover(&arguments.name, &check.topics).await?;
+        if check
+            .topics
+            .iter()
+            .any(|topic| topic == schemas_topic::NAME)
+        {
+            let adopted = Api::of(self.client.clone())
+                .call("POST", "/dlog/adopt", String::new())
+                .await;
+            adopted.context(
+                "the topics were cut over, but the registry is not ready: run `dlog schema adopt`",
+            )?;
+        }
+        self.report("cut over", &topics)
+    }
+
+    /// Waits until all topics are done. The node that it asks may fail meanwhile.
+    async fn await_cutover(&self, name: &str, topics: &[String]) -> Result<()> {
+        let began = Instant::now();
+        while began.elapsed() < MAX_WAIT {
+            if let Some(mirror) = self
+                .status(Some(name.to_owned()))
+                .await
+                .unwrap_or_default()
+                .pop()
+            {
+                let states = || {
+                    mirror
+                        .topics
+                        .iter()
+                        .filter(|it| topics.binary_search(&it.name).is_ok())
+                        .map(|it| it.state)
+                };
+                if states().all(MirrorState::is_done) {
+                    return Ok(());
+                }
+                if let (Some(reason), true) = (
+                    &mirror.failure,
+                    states().any(|it| it == MirrorState::Copying),
+                ) {
+                    bail!("the cut-over has failed, and the mirror copies again: {reason}");
+                }
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+        bail!("the cut-over goes on: `dlog mirror status {name}` shows its end")
+    }
+}

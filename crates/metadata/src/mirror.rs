@@ -1,0 +1,160 @@
+//! Mirrors: topics that are copied from another cluster, the *source*, with their offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::MetadataRecord;
+
+/// How the nodes reach a source. It has no secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    /// By the file `NAME.properties` in the folder `dlog.mirror.dir` of each node.
+    File(String),
+    /// At these addresses, without TLS and login.
+    Address(String),
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::File(text) | Self::Address(text)) = self;
+        f.write_str(text)
+    }
+}
+
+/// The choices of the operator who has created a mirror. Patterns are regular expressions of whole names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorPlan {
+    /// The source.
+    pub source: Source,
+    /// The patterns of the topics.
+    pub topics: Vec<String>,
+    /// The patterns of topics that are left out.
+    pub exclude: Vec<String>,
+    /// The patterns of the groups whose offsets are copied.
+    pub groups: Vec<String>,
+    /// The most bytes a second, for all nodes together.
+    pub rate: Option<u64>,
+}
+
+/// A mirror.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mirror {
+    /// A random id. A later mirror of the same name has another one.
+    pub id: Uuid,
+    /// Its source, topics and groups.
+    pub plan: MirrorPlan,
+    /// The cluster id of the source.
+    pub cluster_id: String,
+    /// Whether it sends no requests to the source.
+    pub is_paused: bool,
+    /// Whether its last topic was cut over. It then adds no topics.
+    pub is_finished: bool,
+    /// Its topics that were deleted here. It does not create them again.
+    pub deleted: BTreeSet<String>,
+    /// The reason why its last cut-over has failed.
+    pub failure: Option<String>,
+}
+
+impl Mirror {
+    /// Returns the record that stores it.
+    pub fn into_record(self, name: &str) -> MetadataRecord {
+        MetadataRecord::MirrorChanged {
+            name: name.to_owned(),
+            mirror: Some(Box::new(self)),
+        }
+    }
+
+    /// Returns it as a recovered cluster has it. Its metadata may be older than a cut-over, so an operator must decide.
+    pub fn paused(&self) -> Self {
+        Self {
+            is_paused: true,
+            ..self.clone()
+        }
+    }
+}
+
+/// The state of a topic in its mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MirrorState {
+    /// Its leaders copy the source.
+    Copying,
+    /// A cut-over waits until the source stands still. It may return to `Copying`.
+    Draining {
+        /// A random id of the cut-over.
+        attempt: Uuid,
+    },
+    /// The source is lost. The leaders end their logs, and never copy again.
+    Closing,
+    /// It belongs to producers.
+    Done {
+        /// The time of the cut-over, Unix ms.
+        at_ms: i64,
+    },
+}
+
+impl MirrorState {
+    /// Whether the leaders fetch from the source.
+    pub fn is_fetching(self) -> bool {
+        matches!(self, Self::Copying | Self::Draining { .. })
+    }
+
+    /// Whether the topic was cut over.
+    pub fn is_done(self) -> bool {
+        matches!(self, Self::Done { .. })
+    }
+}
+
+/// A topic of a mirror.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mirrored {
+    /// The name of the mirror.
+    pub mirror: String,
+    /// The id of the topic at the source; nil before Kafka 2.8.
+    pub source_id: Uuid,
+    /// Its state.
+    pub state: MirrorState,
+    /// The partitions that copy no further, with the reasons.
+    #[serde(with = "pairs")]
+    pub stopped: BTreeMap<i32, String>,
+    /// All partitions have the records that the source had at this time, Unix ms. It advances only for compacted topics.
+    pub complete_ms: i64,
+    /// Whether compaction at the source may have removed tombstones before they were copied.
+    pub may_lack_tombstones: bool,
+    /// The end of each partition at the source, from the cut-over on.
+    pub ends: Vec<i64>,
+}
+
+impl Mirrored {
+    /// Returns the record that stores it.
+    pub fn into_record(self, topic_id: Uuid) -> MetadataRecord {
+        MetadataRecord::MirroredChanged {
+            topic_id,
+            mirrored: Some(Box::new(self)),
+        }
+    }
+}
+
+/// Stores a map as a list of pairs. In a record, which is an enum with an inner tag, serde cannot read numbers as keys.
+mod pairs {
+    use std::collections::BTreeMap;
+
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(
+        map: &BTreeMap<i32, String>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        to.collect_seq(map)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<BTreeMap<i32, String>, D::Error> {
+        Vec::<(i32, String)>::deserialize(from).map(BTreeMap::from_iter)
+    }
+}

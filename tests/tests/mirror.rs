@@ -1,0 +1,171 @@
+//! `dlog mirror` between two of our clusters: `moves` has cut-overs, `sources` has sources that change or fail, and `refusals` has
+//! bad input.
+
+mod moves;
+mod refusals;
+mod sources;
+
+use std::net::SocketAddr;
+
+use dlog_system_tests::command::Cli;
+use dlog_system_tests::server::{Server, ServerOptions, on_one_port};
+use dlog_system_tests::{retry, wait_for};
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// The commands of one cluster. Spaces separate their arguments.
+struct Side(Cli);
+
+impl Side {
+    fn at(address: SocketAddr) -> Self {
+        Self(Cli::new(address))
+    }
+
+    fn try_run(&self, arguments: &str) -> anyhow::Result<String> {
+        self.0.run(&Vec::from_iter(arguments.split(' ')))
+    }
+
+    #[track_caller]
+    fn run(&self, arguments: &str) -> String {
+        self.try_run(arguments).unwrap()
+    }
+
+    /// Runs a command that must fail with this text.
+    #[track_caller]
+    fn refused(&self, arguments: &str, text: &str) {
+        let error = format!("{:#}", self.try_run(arguments).unwrap_err());
+        assert!(error.contains(text), "{arguments}: {error}");
+    }
+
+    /// Writes a record for each word.
+    fn try_produce(&self, topic: &str, words: &str) -> anyhow::Result<String> {
+        let lines = words.replace(' ', "\n");
+        self.0.run_with(&["produce", topic], lines.as_bytes())
+    }
+
+    #[track_caller]
+    fn produce(&self, topic: &str, words: &str) {
+        self.try_produce(topic, words).unwrap();
+    }
+
+    /// Returns the committed records of a topic as `partition/offset=value`, sorted.
+    #[track_caller]
+    fn records(&self, topic: &str) -> Vec<String> {
+        let reading =
+            format!(r"consume {topic} --from beginning --committed --template %p/%o=%v\n");
+        let text = retry("records", || self.try_run(&reading)).unwrap();
+        let mut records: Vec<_> = text.lines().map(str::to_owned).collect();
+        records.sort();
+        records
+    }
+
+    #[track_caller]
+    fn await_records(&self, topic: &str, expected: &[impl AsRef<str>]) {
+        let expected: Vec<_> = expected.iter().map(AsRef::as_ref).collect();
+        let compare = || {
+            let found = self.records(topic);
+            let status = || self.try_run("mirror status");
+            anyhow::ensure!(
+                found == expected,
+                "{found:?}, not {expected:?}: {:?}",
+                status()
+            );
+            Ok(())
+        };
+        retry("the copy", compare).unwrap();
+    }
+
+    #[track_caller]
+    fn await_status(&self, text: &str) {
+        let find = || {
+            let status = self.try_run("mirror status")?;
+            anyhow::ensure!(status.contains(text), "{status}");
+            Ok(())
+        };
+        retry(text, find).unwrap();
+    }
+
+    /// Returns the offset of a group in its first partition.
+    fn offset_of(&self, group: &str) -> Option<i64> {
+        let described = self
+            .try_run(&format!("group describe {group} --json"))
+            .ok()?;
+        described.parse::<Value>().ok()?["offsets"][0]["offset"].as_i64()
+    }
+
+    #[track_caller]
+    fn await_offset(&self, group: &str, offset: i64) {
+        wait_for("the offset", || {
+            (self.offset_of(group)? == offset).then_some(())
+        })
+        .unwrap();
+    }
+
+    #[track_caller]
+    fn commit(&self, group: &str, topic: &str, offset: i64) {
+        self.run(&format!(
+            "group reset-offsets {group} --topic {topic}:0 --to-offset {offset} --execute"
+        ));
+    }
+}
+
+/// A cluster of one node, which keeps its port at a restart.
+struct Node {
+    server: Server,
+    options: ServerOptions,
+    side: Side,
+    folder: TempDir,
+}
+
+impl Node {
+    fn start() -> Self {
+        Self::start_with(|options| options)
+    }
+
+    fn start_with(change: impl FnOnce(ServerOptions) -> ServerOptions) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let options = change(on_one_port(folder.path()).unwrap());
+        let server = options.start().unwrap();
+        Self {
+            side: Side::at(server.kafka),
+            server,
+            options,
+            folder,
+        }
+    }
+
+    /// Kills the node, runs `meanwhile`, and starts the node again.
+    fn restarted(self, meanwhile: impl FnOnce()) -> Self {
+        self.server.kill().unwrap();
+        meanwhile();
+        Self {
+            server: self.options.start().unwrap(),
+            ..self
+        }
+    }
+}
+
+impl std::ops::Deref for Node {
+    type Target = Side;
+
+    fn deref(&self) -> &Side {
+        &self.side
+    }
+}
+
+/// Returns the command that creates the mirror `old`.
+fn create_from(source: &Node) -> String {
+    format!("mirror create old --from {}", source.server.kafka)
+}
+
+/// Returns a source with the records `a b c` in the topic `t`, and a target that has copied them.
+fn copied() -> (Node, Node) {
+    let (source, target) = (Node::start(), Node::start());
+    source.run("topic create t --partitions 1");
+    source.produce("t", "a b c");
+    target.run(&create_from(&source));
+    target.await_records("t", &ABC);
+    (source, target)
+}
+
+const ABC: [&str; 3] = ["0/0=a", "0/1=b", "0/2=c"];

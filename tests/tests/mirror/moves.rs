@@ -1,0 +1,211 @@
+//! Cut-overs.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dlog_system_tests::cluster::Cluster;
+use dlog_system_tests::process::must;
+use dlog_system_tests::produce::IdempotentProducer;
+use dlog_system_tests::server::binary;
+use dlog_system_tests::transactions::{Protocol, Step, Transaction};
+use dlog_system_tests::wire::Connection;
+
+use super::*;
+
+/// Runs the steps of a transaction up to `last`. Its group has the same name, and gets the offset 1.
+fn transact(node: &Node, id: &str, commits: bool, last: Step) {
+    let mut connection = Connection::open(node.server.kafka).unwrap();
+    let mut transaction = Transaction::new(Protocol::V1, id, "orders", 1, commits);
+    for step in Step::of(Protocol::V1).into_iter().filter(|it| *it <= last) {
+        transaction.run(&mut connection, step).unwrap();
+    }
+}
+
+/// Writes with the next producer id of a node, from sequence number 0. Returns the offsets.
+fn write_idempotently(node: &Node) -> Vec<i64> {
+    let mut producer = IdempotentProducer::new(node.server.kafka, "orders", 0).unwrap();
+    producer.write(2, || Some(node.server.kafka)).unwrap();
+    producer.offsets
+}
+
+#[test]
+fn records_settings_and_offsets_move_and_late_records_are_reported() {
+    let source = Node::start_with(|it| it.set("log.retention.ms", 123_456_789));
+    let target = Node::start();
+    source.run("topic create orders later --partitions 2");
+    assert_eq!(write_idempotently(&source), [0, 1]);
+    transact(&source, "kept", true, Step::End);
+    transact(&source, "aborted", false, Step::End);
+    target.run(&create_from(&source));
+    target.await_records("orders", &source.records("orders"));
+    target.await_offset("kept", 1);
+    assert!(target.run("topic describe orders").contains("123456789"));
+
+    let error = target.try_produce("orders", "x").unwrap_err();
+    assert!(format!("{error:#}").contains("mirror old"), "{error:#}");
+    target.refused("topic alter orders --partitions 3", "mirror old");
+    target.refused("topic alter orders --config retention.ms=1", "mirror old");
+    target.refused(
+        "topic delete-records orders --before end --execute",
+        "olicy",
+    );
+    target.refused("mirror delete old", "still copies");
+
+    // The mirror never lowers an offset.
+    target.commit("ahead", "orders", 4);
+    source.commit("ahead", "orders", 2);
+    source.commit("kept", "orders", 3);
+    target.run("mirror cutover old --topics orders");
+    assert_eq!(
+        ["kept", "ahead"].map(|it| target.offset_of(it)),
+        [Some(3), Some(4)]
+    );
+    assert_eq!(target.records("orders"), source.records("orders"));
+    // This producer has the id and the sequence numbers of the first one at the source.
+    assert_eq!(write_idempotently(&target), [6, 7]);
+    assert!(target.try_produce("later", "x").is_err());
+
+    source.produce("orders", "late");
+    target.await_status("late: orders has got 1 offset");
+    let late = || {
+        target
+            .server
+            .metric(r#"dlog_mirror_late_records{mirror="old"}"#)
+    };
+    wait_for("the metric", || (late().ok()? == 1.0).then_some(())).unwrap();
+    let log = target.server.log().unwrap();
+    assert!(log.contains("began the cut-over of orders"), "{log}");
+    target.run("topic delete later");
+    target.run("mirror delete old");
+    target.produce("orders", "new");
+}
+
+#[test]
+fn a_lost_source_leaves_no_open_transaction_and_no_offset_is_given_twice() {
+    let (source, target) = (Node::start(), Node::start());
+    source.run("topic create orders --partitions 2");
+    transact(&source, "open", true, Step::Second);
+    source.produce("orders", "behind");
+    target.run(&create_from(&source));
+    let count = || target.0.records_of("orders").ok();
+    wait_for("the copy", || (count()? == 3).then_some(())).unwrap();
+    assert!(target.records("orders").is_empty());
+    source.server.kill().unwrap();
+
+    target.refused("mirror cutover old --timeout 50", "--source-is-lost");
+    target.run("mirror cutover old --source-is-lost --yes");
+    let target = target.restarted(|| ());
+    assert!(write_idempotently(&target)[0] > 1_000_000_000);
+    let records = target.records("orders");
+    assert_eq!(records.len(), 3, "{records:?}");
+    assert!(
+        records.iter().any(|it| it.ends_with("/1=behind")),
+        "{records:?}"
+    );
+}
+
+#[test]
+fn a_cut_over_fails_while_the_source_has_writers() {
+    let (source, target) = copied();
+    let is_over = AtomicBool::new(false);
+    let failed = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                source.produce("t", "more");
+                std::thread::sleep(std::time::Duration::from_secs(1));
+            }
+        });
+        let failed = target.try_run("mirror cutover old");
+        is_over.store(true, Ordering::Relaxed);
+        failed
+    });
+    let error = format!("{:#}", failed.unwrap_err());
+    assert!(error.contains("stop its producers"), "{error}");
+    target.await_records("t", &source.records("t"));
+    assert!(target.try_produce("t", "x").is_err());
+}
+
+#[test]
+fn a_move_survives_kills_of_the_source_of_leaders_of_the_controller_and_of_the_command() {
+    let (mut source, dir) = (Node::start(), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start_here(&binary().unwrap(), dir.path(), 3, &[]).unwrap();
+    cluster.until_whole().unwrap();
+    source.run("topic create t --partitions 6");
+    cluster.operator().run(&create_from(&source)).unwrap();
+    for node in 0..3 {
+        (0..6).for_each(|round| source.produce("t", &format!("a{node}{round} b c")));
+        cluster.kill(node).unwrap();
+        source = source.restarted(|| ());
+        source.produce("t", "d e f");
+        cluster.launch(node).unwrap();
+        cluster.until_whole().unwrap();
+    }
+    let controller = cluster.controller().unwrap().unwrap();
+    let target = Side::at(cluster.address((controller + 1) % 3));
+    retry("the checks", || {
+        target.try_run("mirror cutover old --dry-run")
+    })
+    .unwrap();
+    let mut command = target
+        .0
+        .command(&["mirror", "cutover", "old"])
+        .unwrap()
+        .spawn()
+        .unwrap();
+    target.await_status("draining");
+    command.kill().unwrap();
+    command.wait().unwrap();
+    cluster.kill(controller).unwrap();
+    target.await_status("done");
+    cluster.launch(controller).unwrap();
+    cluster.until_whole().unwrap();
+    assert_eq!(target.records("t"), source.records("t"));
+    target.produce("t", "new");
+    target.run("cluster verify");
+}
+
+#[test]
+fn the_registry_reads_a_mirrored_topic_and_writes_it_after_the_cut_over() {
+    let (source, target) = (Node::start(), Node::start());
+    let register = |name: &str| {
+        let file = source.folder.path().join(format!("{name}.avsc"));
+        std::fs::write(
+            &file,
+            format!(r#"{{"type":"fixed","name":"{name}","size":1}}"#),
+        )
+        .unwrap();
+        format!("schema register {name} {}", file.display())
+    };
+    source.run(&register("A"));
+    target.run(&create_from(&source));
+    source.run(&register("B"));
+    assert!(
+        retry("the schema", || target.try_run(&register("B")))
+            .unwrap()
+            .contains("id 2")
+    );
+    target.refused(&register("C"), "mirror old");
+    target.run("mirror cutover old");
+    assert!(target.run(&register("C")).contains("id 3"));
+}
+
+#[test]
+fn a_dry_run_prints_commands_that_add_the_quotas_of_the_source() {
+    let (source, target) = copied();
+    source.run("quota set --any-user --client-id it's producer_byte_rate=1000");
+    let commands = retry("the checks", || {
+        target.try_run("mirror cutover old --dry-run")
+    })
+    .unwrap();
+    assert!(commands.starts_with("dlog quota set"), "{commands}");
+    let script = format!("dlog() {{ {:?} \"$@\"; }}\n{commands}", binary().unwrap());
+    let mut shell = Command::new("bash");
+    must(
+        shell
+            .args(["-ec", &script])
+            .env("DLOG_BOOTSTRAP", target.server.kafka.to_string()),
+    )
+    .unwrap();
+    assert_eq!(target.run("quota list"), source.run("quota list"));
+    assert_eq!(target.run("mirror cutover old --dry-run"), "");
+}

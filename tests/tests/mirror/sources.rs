@@ -1,0 +1,175 @@
+//! Sources that change, lose records, or send damaged answers.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::thread;
+
+use dlog_system_tests::process::must;
+
+use super::*;
+
+#[test]
+fn deletions_new_partitions_and_new_topics_are_followed() {
+    let (source, target) = copied();
+    source.run("topic alter t --partitions 2");
+    source.run("topic create new --partitions 1");
+    source.produce("new", "n");
+    source.run("topic delete-records t:0 --before 1 --execute");
+    target.await_records("t", &ABC[1..]);
+
+    target.run("mirror pause old");
+    target.await_status("paused");
+    let source = source.restarted(|| ());
+    for partition in ["0", "1"] {
+        let arguments = ["produce", "t", "--partition", partition];
+        for value in [b"d", b"e", b"f"] {
+            source.0.run_with(&arguments, value).unwrap();
+        }
+    }
+    source.run("topic delete-records t:0 --before 5 --execute");
+    target.run("mirror resume old");
+    target.await_records("t", &["0/5=f", "1/0=d", "1/1=e", "1/2=f"]);
+    target.await_records("new", &["0/0=n"]);
+    assert!(
+        target
+            .server
+            .log()
+            .unwrap()
+            .contains("mirror_records_missed")
+    );
+}
+
+#[test]
+fn a_topic_that_the_source_creates_again_stops_and_keeps_its_records() {
+    let (source, target) = copied();
+    source.run("topic delete t");
+    source.run("topic create t --partitions 1");
+    source.produce("t", "u v w x y");
+    source.run("topic delete-records t --before 4 --execute");
+    target.await_status("created it again");
+    assert_eq!(target.records("t"), ABC);
+    target.refused("mirror cutover old", "t-0 has stopped");
+    target.run("mirror restart t --yes");
+    target.await_records("t", &["0/4=y"]);
+}
+
+/// The source returns to an older copy of its folder, which is what an unclean election does to a partition.
+#[test]
+fn records_that_the_source_has_replaced_stop_the_partition() {
+    let (source, target) = copied();
+    let [data, older] = ["data", "older"].map(|it| source.folder.path().join(it));
+    let source =
+        source.restarted(|| _ = must(Command::new("cp").arg("-a").args([&data, &older])).unwrap());
+    source.produce("t", "d");
+    let copy = source.records("t");
+    target.await_records("t", &copy);
+    target.run("mirror pause old");
+    let source = source.restarted(|| {
+        std::fs::remove_dir_all(&data).unwrap();
+        std::fs::rename(&older, &data).unwrap();
+    });
+    source.produce("t", "other");
+    source.produce("t", "more");
+    target.run("mirror resume old");
+    target.await_status("other records than the copy at offset 3");
+    assert_eq!(target.records("t"), copy);
+}
+
+#[test]
+fn a_compacted_topic_keeps_its_offsets_through_two_mirrors() {
+    let source = Node::start_with(|it| it.set("log.cleaner.backoff.ms", 100));
+    let (middle, target) = (Node::start(), Node::start());
+    let settings = "-c cleanup.policy=compact -c segment.ms=100 -c min.cleanable.dirty.ratio=0";
+    source.run(&format!("topic create t --partitions 1 {settings}"));
+    let write = |line: &str| {
+        source
+            .0
+            .run_with(&["produce", "t", "--key-separator", ":"], line.as_bytes())
+            .unwrap()
+    };
+    write("first:1");
+    let mut written = 1;
+    let has_holes = || {
+        write(&format!("same:{written}"));
+        written += 1;
+        (source.records("t").len() + 3 < written).then_some(())
+    };
+    wait_for("compaction", has_holes).unwrap();
+    source.run("topic alter t -c min.compaction.lag.ms=3600000");
+    middle.run(&create_from(&source));
+    target.run(&create_from(&middle));
+    let is_copied = || (target.records("t") == source.records("t")).then_some(());
+    wait_for("the copy", is_copied).unwrap();
+    let target = target.restarted(|| ());
+    assert_eq!(target.records("t"), source.records("t"));
+}
+
+/// Passes the answers of a broker on. `change` gets each frame with its length.
+fn relay(mut broker: &TcpStream, mut client: &TcpStream, change: fn(&mut [u8])) -> io::Result<()> {
+    loop {
+        let mut frame = vec![0; 4];
+        broker.read_exact(&mut frame)?;
+        let length = u32::from_be_bytes(*frame.first_chunk().unwrap());
+        broker.take(length.into()).read_to_end(&mut frame)?;
+        change(&mut frame);
+        client.write_all(&frame)?;
+    }
+}
+
+/// Starts a source that clients reach through a proxy, which changes its answers.
+fn behind_proxy(change: fn(&mut [u8])) -> Node {
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let advertised = format!("PLAINTEXT://{}", proxy.local_addr().unwrap());
+    let source = Node::start_with(|it| it.set("advertised.listeners", advertised));
+    let address = source.server.kafka;
+    thread::spawn(move || -> io::Result<()> {
+        loop {
+            let (client, broker) = (proxy.accept()?.0, TcpStream::connect(address)?);
+            let (mut from, mut to) = (client.try_clone()?, broker.try_clone()?);
+            thread::spawn(move || io::copy(&mut from, &mut to));
+            thread::spawn(move || relay(&broker, &client, change));
+        }
+    });
+    source
+}
+
+fn find(frame: &[u8], text: &[u8]) -> Option<usize> {
+    frame.windows(text.len()).position(|it| it == text)
+}
+
+#[test]
+fn damaged_batches_and_oversized_answers_are_refused() {
+    let damage: fn(&mut [u8]) = |frame| _ = find(frame, b"secret").map(|at| frame[at] ^= 1);
+    let oversize: fn(&mut [u8]) = |frame| _ = find(frame, b"secret").map(|_| frame[0] = 0x7f);
+    for (change, reason) in [(damage, "damaged batch"), (oversize, "invalid answer")] {
+        let (source, target) = (behind_proxy(change), Node::start());
+        source.run("topic create t --partitions 1");
+        source.produce("t", "a b c");
+        target.run(&create_from(&source));
+        target.await_records("t", &ABC);
+        source.produce("t", "secret");
+        target.await_status(reason);
+        assert_eq!(target.records("t"), ABC);
+    }
+}
+
+#[test]
+fn a_recovered_cluster_pauses_its_mirror_and_continues_without_a_gap() {
+    let (source, store) = (Node::start(), tempfile::tempdir().unwrap());
+    let url = store.path().display().to_string();
+    let lost = Node::start_with(|it| it.set("dlog.remote.url", &url));
+    source.run("topic create t --partitions 1");
+    source.produce("t", "a b c");
+    lost.run(&create_from(&source));
+    lost.await_records("t", &ABC);
+    lost.run("backup create b");
+    lost.server.kill().unwrap();
+    source.produce("t", "d");
+
+    let recovered = Node::start_with(|it| it.recovering(&[&url, "--yes", "--old-cluster-is-gone"]));
+    recovered.await_status("paused");
+    recovered.await_records("t", &ABC);
+    recovered.run("mirror resume old");
+    recovered.await_records("t", &source.records("t"));
+}
