@@ -25,7 +25,7 @@ impl fmt::Display for Source {
     }
 }
 
-/// The choices of the operator who has created a mirror. Patterns are regular expressions of whole names.
+/// The settings of a mirror. Patterns are regular expressions of whole names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPlan {
     /// The source.

@@ -209,3 +209,26 @@ fn a_dry_run_prints_commands_that_add_the_quotas_of_the_source() {
     assert_eq!(target.run("quota list"), source.run("quota list"));
     assert_eq!(target.run("mirror cutover old --dry-run"), "");
 }
+
+#[test]
+fn a_dry_run_names_the_records_that_retention_may_delete() {
+    let source = Node::start_with(|it| it.set("log.retention.check.interval.ms", 3_600_000));
+    let target = Node::start();
+    source.run("topic create t --partitions 1");
+    source.produce("t", "a b c");
+    target.run(&create_from(&source));
+    target.await_records("t", &ABC);
+    let checks = || target.try_run("mirror cutover old --dry-run --json");
+    assert!(!retry("the checks", checks).unwrap().contains("retention"));
+
+    // Retention by size keeps the only segment at the source. The restart copies the setting at once.
+    source.run("topic alter t --config retention.bytes=1");
+    target.run("mirror restart t --yes");
+    let is_named = || {
+        checks()
+            .ok()?
+            .contains("offsets beyond its retention")
+            .then_some(())
+    };
+    wait_for("the note", is_named).unwrap();
+}

@@ -13,8 +13,7 @@ use uuid::Uuid;
 use super::Mirrors;
 use crate::cluster::message::mirror::{Findings, NodeReport, Progress};
 use crate::partitions::filler::Filler;
-use crate::partitions::{Partition, PartitionKey};
-use crate::reconcile::settings_of;
+use crate::partitions::{Partition, PartitionKey, TopicSettings};
 
 /// What this node knows of a mirrored partition. *Each change of the log by the mirror holds its lock.*
 #[derive(Debug, Default)]
@@ -145,7 +144,9 @@ impl Mirrors {
     pub(super) fn expired(&self, topics: &[Uuid]) -> Vec<(Uuid, i64)> {
         let (image, now_ms) = (self.state.image(), self.state.now_ms());
         let count = |topic: &Arc<TopicImage>| {
-            let config = settings_of(&self.state, &image, topic).log;
+            // The open log has no retention until the cut-over.
+            let (node, settings) = (self.state.node_id(), self.state.settings());
+            let config = TopicSettings::resolve(&topic.configs, &image, node, &settings).log;
             let led = (0..)
                 .take(topic.partitions.len())
                 .filter_map(|index| self.led((topic.id, index)));

@@ -92,8 +92,8 @@ impl LogCore {
         self.writer.lock().role
     }
 
-    /// Chooses who appends while this log leads: only a mirror ([`AppendMode::Mirror`]), or only producers and coordinators. The
-    /// others get [`RecordError::FencedLeaderEpoch`]. The choice is not stored.
+    /// Marks the log as mirrored. A mirrored leader accepts only [`AppendMode::Mirror`], and any other leader refuses that mode.
+    /// A refused append gets [`RecordError::FencedLeaderEpoch`]. The mark is not stored.
     pub fn set_mirrored(&self, is_mirrored: bool) {
         self.writer.lock().is_mirrored = is_mirrored;
     }

@@ -23,9 +23,9 @@ const SETTINGS: [(&str, &str); 4] = [
     ("broker.session.timeout.ms", "30000"),
 ];
 
-/// The user who may write all topics, and register shared imports.
+/// This user has WRITE on all topics, and may register shared imports.
 pub(super) const WRITER: &str = "writer";
-/// The user who may read all topics.
+/// This user has READ on all topics.
 pub(super) const READER: &str = "reader";
 /// The options of `dlog acl add` for the registration of shared imports.
 pub(super) const SHARED_IMPORTS: &str = "--operation create --topic _schemas";
