@@ -11,7 +11,9 @@ use super::console::{Node, password, three_nodes, until};
 use super::*;
 
 /// Routes that change nothing, in spite of their method.
-const READING: [&str; 3] = [
+const READING: [&str; 5] = [
+    "POST /mirror/cutover/plan",
+    "POST /topics/{topic}/records/{partition}/{offset}/decoded",
     "POST /topics/{topic}/trim/plan",
     "POST /topics/{topic}/records/query",
     "POST /group/offsets/plan",
@@ -119,6 +121,23 @@ impl<'a> Auditor<'a> {
         self.change("PATCH /settings", setting).await;
     }
 
+    async fn change_mirror(&mut self, dir: &Path) {
+        let mut open = dlog();
+        open.args(["serve", "--kafka=127.0.0.1:0", "--http=off", "--data-dir"]);
+        open.arg(dir.join("source"));
+        let (source, server) = (Server::start(open), &self.nodes[0].server);
+        let from = source.field("kafka");
+        printed(dlog().args(["topic", "create", "copied", "--bootstrap", from]));
+        as_admin(dir, server, &["mirror", "create", "old", "--from", from]);
+        self.change(
+            "POST /mirror/pause",
+            json!({ "name": "old", "is_paused": true }),
+        )
+        .await;
+        as_admin(dir, server, &["topic", "delete", "copied"]);
+        as_admin(dir, server, &["mirror", "delete", "old"]);
+    }
+
     /// Node 3 is down, so a move to it does not end, and neither does the removal of the node that the replica leaves.
     async fn change_nodes(&mut self) {
         let node = self.nodes[0];
@@ -185,6 +204,7 @@ async fn each_changing_route_writes_a_line_with_its_user() {
     auditor.change("POST /session", form).await;
     auditor.change_topics_and_groups().await;
     auditor.change_access().await;
+    auditor.change_mirror(dir).await;
     auditor.change("POST /moves/rebalance", json!({})).await;
 
     let [second, third] = [1, 2].map(start);

@@ -320,8 +320,8 @@ fn an_import_reserves_its_ids_first() {
         foreign("b", 5, 1),
     ]);
     let expected = [
-        json!({"context": ".", "lastId": 7}),
-        json!({"context": ".team", "lastId": 3}),
+        json!({"context": ".", "lastId": 1_000_007}),
+        json!({"context": ".team", "lastId": 1_000_003}),
     ];
     assert_eq!((&ordered[..2], ordered.len()), (&expected[..], 5));
 }

@@ -139,11 +139,11 @@ fn a_quadratic_comparison_is_refused() {
 fn values_without_bytes_are_counted() {
     let nulls = schema(r#"{"type":"array","items":"null"}"#);
     for count in [
-        long(10_000_001),
+        long(2_000_001),
         long(i64::MAX),
         [long(i64::MIN), long(0)].concat(),
     ] {
-        assert_refused(nulls.decode(&count), "more than 10000000 values");
+        assert_refused(nulls.decode(&count), "more than 2000000 values");
     }
     let item = record("R", &field(&"a".repeat(1_000), r#""null""#));
     let names = schema(&format!(r#"{{"type":"array","items":{item}}}"#));
@@ -160,7 +160,7 @@ fn defaults_cannot_grow_without_a_limit() {
     });
     let text = record("R", r#"{"name":"a","type":"T60","default":{}}"#);
     let doubling = parse_with(&text, &imports, Checks::Strict).unwrap();
-    assert_refused(doubling.encode("{}", None), "more than 67108864 bytes");
+    assert_refused(doubling.encode("{}", None), "more than 2000000 steps");
 }
 
 #[test]

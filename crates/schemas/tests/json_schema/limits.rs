@@ -54,7 +54,7 @@ fn a_record_has_limits_of_levels_and_values() {
     assert!(accepts(&tree, &nested("[", "null", "]", MAX_DEPTH)));
     assert!(record_error(&tree, &"[".repeat(MAX_DEPTH + 1)).contains("more than 100 levels"));
     let error = record_error(&tree, &format!("[{}", ",".repeat(MAX_ITEMS)));
-    assert!(error.contains("more than 10000000 values"));
+    assert!(error.contains("more than 2000000 values"));
 }
 
 #[test]
