@@ -172,24 +172,21 @@ fn without_the_registry_only_unknown_ids_wait() {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, registries) = cluster::start(dir.path());
     let cli = Cli::new(cluster.address(0));
-    let create = |topic: &str, more: &[&str]| {
-        let words = [
-            "topic",
-            "create",
-            topic,
-            "--partitions",
-            "1",
-            "--replicas",
-            "1",
-        ];
-        cli.run(&[&words, more].concat()).unwrap();
+    let create = |topic: &str, more: &str| {
+        let words = format!("topic create {topic} --partitions 1 --replicas 1{more}");
+        cli.run(&Vec::from_iter(words.split(' '))).unwrap();
         cluster.places().unwrap()[&cluster.partitions(topic).unwrap()[0].leader]
     };
-    let (schemas, place) = (
-        create("_schemas", &[]),
-        create("t", &["--config", "dlog.schema.check=id"]),
-    );
-    assert_ne!(schemas, place);
+    let schemas = create("_schemas", "");
+    // The controller chooses the node.
+    let elsewhere = || {
+        let place = create("t", " --config dlog.schema.check=id");
+        if place == schemas {
+            cli.run(&["topic", "delete", "t"]).unwrap();
+        }
+        (place != schemas).then_some(place)
+    };
+    let place = wait_for("a topic on another node", elsewhere).unwrap();
     let leader = cluster.address(place);
     let [known, new] = [["a?"], ["b?"]].map(|fields| record("R", &fields));
     let known = named(registries[schemas].register("t-value", &known), b"\0");
