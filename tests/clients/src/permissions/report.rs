@@ -22,6 +22,8 @@ group, a transactional id, or the cluster.
 - An ACL that denies wins over each one that allows. What no ACL allows is forbidden. Super users need no ACL.
 - A client learns nothing about what it may not use: a forbidden name has the same answer, whether it exists or not.
 - `dlog cluster status` and the other reports of `dlog cluster` need DESCRIBE on the cluster; its changes need ALTER.
+- `dlog mirror status` needs DESCRIBE on the cluster, and shows the topics with DESCRIBE. Its other commands need ALTER on the cluster.
+  A cut-over also needs DESCRIBE on its topics.
 - `dlog group why` needs DESCRIBE on the group, covers the topics with DESCRIBE, and samples keys only with READ.
 - Metrics and `/cluster/safe-to-stop` need DESCRIBE on the cluster; `/health` needs no login. [The console](CONSOLE.md#rest-api) has a table
   of its own. A gRPC client needs the rights of the requests that its call sends.
