@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use dlog_metadata::mirror::MirrorState;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::restore::{PlannedEnd, Restore};
 use dlog_metadata::{
@@ -115,8 +114,19 @@ pub struct Refounding {
     pub is_read_only: bool,
     /// Whether topics keep their records for ever, whatever their retention was.
     pub keeps_records: bool,
-    /// The ends of the partitions, if the store has refused the plan.
-    pub planned: Option<BTreeMap<PartitionId, PlannedEnd>>,
+    /// The ends of the partitions.
+    pub ends: BTreeMap<PartitionId, PlannedEnd>,
+    /// Whether the store has the plan. Otherwise the metadata keep the ends.
+    pub is_plan_stored: bool,
+}
+
+impl Refounding {
+    fn ends_of<'a>(&'a self, topic: &'a TopicImage) -> impl Iterator<Item = PlannedEnd> {
+        let end_of = |index| self.ends.get(&(topic.id, index).into()).copied();
+        (0..)
+            .take(topic.partitions.len())
+            .map(move |index| end_of(index).unwrap_or_default())
+    }
 }
 
 /// The metadata of a new cluster with the topics, settings, users and rights of an old one. They have no cluster id and no brokers.
@@ -135,14 +145,7 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
         let replicas = old
             .restore(topic.id)
             .map_or(facts.replicas, |earlier| earlier.replicas);
-        let planned = source.planned.as_ref().map(|ends| {
-            let end_of = |index| {
-                ends.get(&(topic.id, index).into())
-                    .copied()
-                    .unwrap_or_default()
-            };
-            (0..facts.partitions).map(end_of).collect()
-        });
+        let planned = (!source.is_plan_stored).then(|| source.ends_of(topic).collect());
         let restore = Restore {
             topic: topic.id,
             planned,
@@ -158,7 +161,7 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
             .saturating_add(LEADER_EPOCH_GAP);
         records.extend(restoring_topic(topic.id, &facts, leader_epoch, restore));
     }
-    records.extend(mirrors(old));
+    records.extend(mirrors(old, source));
     let next = source
         .next_producer_id
         .max(old.next_producer_id())
@@ -174,17 +177,14 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
     Ok(image)
 }
 
-/// The mirrors of a recovered cluster. They are paused, and no cut-over is under way.
-fn mirrors(old: &MetadataImage) -> Vec<MetadataRecord> {
+/// The mirrors of a recovered cluster. They are paused.
+fn mirrors(old: &MetadataImage, source: &Refounding) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for (name, mirror) in old.mirrors() {
         records.push(mirror.paused().into_record(name));
         for (topic, mirrored) in old.topics_of_mirror(name) {
-            let mut mirrored = mirrored.clone();
-            if mirrored.state.is_fetching() {
-                mirrored.state = MirrorState::Copying;
-            }
-            records.push(mirrored.into_record(topic.id));
+            let stored = source.ends_of(topic).map(|it| it.used_end);
+            records.push(mirrored.recovered(stored).into_record(topic.id));
         }
     }
     records

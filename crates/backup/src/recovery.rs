@@ -308,9 +308,7 @@ impl Recovery {
             let (end, used_end) = (copy.offsets.end, copy.used_end);
             (copy.id, PlannedEnd { end, used_end })
         };
-        let planned = name
-            .is_none()
-            .then(|| self.partitions.iter().map(planned_end).collect());
+        let is_plan_stored = name.is_some();
         let epochs = self.partitions.iter().map(|copy| copy.leader_epoch);
         let (archive, request) = (&self.archive, &self.request);
         let restore = Restore {
@@ -332,7 +330,8 @@ impl Recovery {
             next_producer_id: self.next_producer_id,
             is_read_only: request.is_read_only,
             keeps_records: request.keeps_records,
-            planned,
+            ends: self.partitions.iter().map(planned_end).collect(),
+            is_plan_stored,
         };
         recovered_metadata::cluster(&self.image, &source)
             .map_err(|error| Error::Refused(error.to_string()))

@@ -368,9 +368,13 @@ impl MetadataImage {
 
     /// The state of a topic in its mirror, until its cut-over. *Only the mirror writes to such a topic.*
     pub fn mirrored(&self, topic_id: Uuid) -> Option<&Mirrored> {
-        self.mirrored
-            .get(&topic_id)
+        self.ever_mirrored(topic_id)
             .filter(|it| !it.state.is_done())
+    }
+
+    /// The state of a topic in its mirror, also after its cut-over.
+    pub fn ever_mirrored(&self, topic_id: Uuid) -> Option<&Mirrored> {
+        self.mirrored.get(&topic_id)
     }
 
     /// The registered brokers that cannot read a version of the encoding.

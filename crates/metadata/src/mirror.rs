@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::MetadataRecord;
+use crate::restore::OFFSET_GAP;
 
 /// How the nodes reach a source. It has no secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,9 +128,50 @@ pub struct Mirrored {
     pub may_lack_tombstones: bool,
     /// The end of each partition at the source, from the cut-over on.
     pub ends: Vec<i64>,
+    /// After a recovery, the lost cluster may have given the offsets before these to producers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub used_ends: Vec<i64>,
 }
 
 impl Mirrored {
+    /// Returns it as a recovered cluster has it. `stored` has the highest offset of each partition that the store knows of.
+    ///
+    /// The lost cluster may have cut the topic over without its source, and the store may lack that step or its records. So the
+    /// offsets in one more gap count as used.
+    pub fn recovered(&self, stored: impl Iterator<Item = i64>) -> Self {
+        let is_done = self.state.is_done();
+        let used_end = |(index, stored): (usize, i64)| {
+            let known = [&self.ends, &self.used_ends].map(|it| it.get(index).copied().unwrap_or(0));
+            // The restore of a topic that is done leaves its own gap after the stored offsets.
+            let stored = if is_done { 0 } else { stored };
+            known
+                .into_iter()
+                .fold(stored, i64::max)
+                .saturating_add(OFFSET_GAP.into())
+        };
+        Self {
+            state: match self.state {
+                MirrorState::Draining { .. } => MirrorState::Copying,
+                state => state,
+            },
+            ends: if is_done {
+                self.ends.clone()
+            } else {
+                Vec::new()
+            },
+            used_ends: stored.enumerate().map(used_end).collect(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the entry of [`Mirrored::used_ends`] for a partition, or 0.
+    pub fn used_end(&self, index: i32) -> i64 {
+        let found = usize::try_from(index)
+            .ok()
+            .and_then(|it| self.used_ends.get(it));
+        found.copied().unwrap_or(0)
+    }
+
     /// Returns the record that stores it.
     pub fn into_record(self, topic_id: Uuid) -> MetadataRecord {
         MetadataRecord::MirroredChanged {
@@ -156,5 +198,35 @@ mod pairs {
         from: D,
     ) -> Result<BTreeMap<i32, String>, D::Error> {
         Vec::<(i32, String)>::deserialize(from).map(BTreeMap::from_iter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recovery_passes_the_offsets_of_a_cut_over_that_the_store_lacks() {
+        let gap = i64::from(OFFSET_GAP);
+        let mirrored = |state, ends: &[i64]| Mirrored {
+            mirror: "old".to_owned(),
+            source_id: Uuid::nil(),
+            state,
+            stopped: BTreeMap::new(),
+            complete_ms: 0,
+            may_lack_tombstones: false,
+            ends: ends.to_vec(),
+            used_ends: Vec::new(),
+        };
+        let recovered = |it: &Mirrored| it.recovered([5, 20].into_iter());
+        let closing = recovered(&mirrored(MirrorState::Closing, &[9, 9]));
+        assert_eq!(
+            (closing.state, closing.ends.len()),
+            (MirrorState::Closing, 0)
+        );
+        assert_eq!(closing.used_ends, [9 + gap, 20 + gap]);
+        assert_eq!(recovered(&closing).used_end(0), 9 + 2 * gap);
+        let done = recovered(&mirrored(MirrorState::Done { at_ms: 1 }, &[9, 9]));
+        assert_eq!((done.ends, done.used_ends), (vec![9; 2], vec![9 + gap; 2]));
     }
 }

@@ -57,6 +57,8 @@ pub enum Fault {
     Store(SimFaults),
     /// All machines are lost with their disks.
     LostDisks,
+    /// The source of a mirror is killed or loses its power, and starts again after this time.
+    SourceDown(u64),
 }
 
 /// Largest error of a time of day, in ms. It is below an hour, because servers refuse timestamps that are further ahead.
@@ -255,7 +257,8 @@ impl FaultInjector {
             | Fault::Joins
             | Fault::Leaves
             | Fault::Store(_)
-            | Fault::LostDisks => return,
+            | Fault::LostDisks
+            | Fault::SourceDown(_) => return,
             Fault::Kill(lasts_ms) => {
                 machine.kill();
                 lasts_ms

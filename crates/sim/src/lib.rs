@@ -26,4 +26,4 @@ mod process;
 mod run;
 mod watch;
 
-pub use run::{Options, Outcome, shown_ms, simulate};
+pub use run::{Kind, Options, Outcome, shown_ms, simulate};

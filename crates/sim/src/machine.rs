@@ -78,6 +78,8 @@ pub struct Machine {
     pub recover: Option<Arc<Recover>>,
     /// Error of its time of day, in ms.
     clock_is_off_by: Arc<AtomicI64>,
+    /// The time that each flush takes longer, in ms.
+    flush_delay_ms: Arc<AtomicU64>,
     net: SimNet,
     now: SimTime,
     random: SplitMix,
@@ -117,6 +119,7 @@ impl Machine {
             bucket: None,
             recover: None,
             clock_is_off_by: Arc::default(),
+            flush_delay_ms: Arc::default(),
             net: net.clone(),
             now: now.clone(),
             random: SplitMix(seed),
@@ -178,6 +181,7 @@ impl Machine {
             move || BEGIN_MS + now.load(Ordering::Relaxed) as i64 + off_by.load(Ordering::Relaxed);
         let threads = FlushTimes {
             now: self.now.clone(),
+            delay_ms: self.flush_delay_ms.clone(),
             random: Mutex::new(SplitMix(self.random.next())),
         };
         let env = Env {
@@ -245,6 +249,11 @@ impl Machine {
     /// Sets the error of the time of day, in ms. Monotonic time is not affected.
     pub fn set_clock(&self, off_by_ms: i64) {
         self.clock_is_off_by.store(off_by_ms, Ordering::Relaxed);
+    }
+
+    /// Lets each flush take this much longer from now on.
+    pub fn slow_down_flushes(&self, delay_ms: u64) {
+        self.flush_delay_ms.store(delay_ms, Ordering::Relaxed);
     }
 
     /// Injects a fault into the disk.
@@ -359,6 +368,7 @@ impl fmt::Debug for Machine {
 #[derive(Debug)]
 struct FlushTimes {
     now: SimTime,
+    delay_ms: Arc<AtomicU64>,
     random: Mutex<SplitMix>,
 }
 
@@ -372,7 +382,7 @@ impl SimThreads for FlushTimes {
         let takes_ms = {
             let mut random = self.random.lock();
             let most_ms = if random.below(20) == 0 { 200 } else { 5 };
-            1 + random.below(most_ms)
+            1 + random.below(most_ms) + self.delay_ms.load(Ordering::Relaxed)
         };
         // Without a runtime the process is being killed, and no flush happens.
         let Ok(process) = Handle::try_current() else {

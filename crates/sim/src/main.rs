@@ -11,9 +11,9 @@ use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
-use clap::Parser;
+use clap::{Args, Parser};
 use dlog_env::SplitMix;
-use dlog_sim::{Options, Outcome, shown_ms, simulate};
+use dlog_sim::{Kind, Options, Outcome, shown_ms, simulate};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -41,12 +41,8 @@ struct Arguments {
     /// Simulated seconds in which clients work and faults happen.
     #[arg(long, default_value_t = 30)]
     work: u64,
-    /// Let clients log in with SCRAM, and give them ACLs and quotas.
-    #[arg(long)]
-    secure: bool,
-    /// Let the servers copy to object storage. After the work all disks are lost, and a new cluster is recovered.
-    #[arg(long, conflicts_with = "secure")]
-    lost_disks: bool,
+    #[command(flatten)]
+    kind: KindArguments,
     /// Write the operations and results of all clients to this file, as JSON lines. Only for a single seed.
     #[arg(long, conflicts_with_all = ["seeds", "minutes"])]
     history: Option<PathBuf>,
@@ -59,8 +55,36 @@ struct Arguments {
     planted: Option<String>,
     /// Search for each planted fault in its range of seeds, and fail if one is not found. With --planted: only for that fault.
     #[cfg(feature = "planted")]
-    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "nodes", "work", "secure", "lost_disks", "history", "trace"])]
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "nodes", "work", "secure", "lost_disks", "mirror", "history", "trace"])]
     all_planted: bool,
+}
+
+#[derive(Args, Debug)]
+#[group(multiple = false)]
+struct KindArguments {
+    /// Let clients log in with SCRAM, and give them ACLs and quotas.
+    #[arg(long)]
+    secure: bool,
+    /// Let the servers copy to object storage. After the work all disks are lost, and a new cluster is recovered.
+    #[arg(long)]
+    lost_disks: bool,
+    /// Let the clients work in another cluster first, whose topics a mirror moves here.
+    #[arg(long)]
+    mirror: bool,
+}
+
+impl KindArguments {
+    /// The kind of the run, and the option that has chosen it.
+    fn chosen(&self) -> (Kind, Option<&'static str>) {
+        match self {
+            Self { secure: true, .. } => (Kind::Secured, Some("--secure")),
+            Self {
+                lost_disks: true, ..
+            } => (Kind::LostDisks, Some("--lost-disks")),
+            Self { mirror: true, .. } => (Kind::Mirror, Some("--mirror")),
+            _ => (Kind::Plain, None),
+        }
+    }
 }
 
 fn machines(given: &str) -> Result<u8, &'static str> {
@@ -141,8 +165,7 @@ fn main() -> Result<ExitCode> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["--seed", &(first + tried).to_string()]);
         command.args(["--work", &arguments.work.to_string()]);
-        command.args(arguments.secure.then_some("--secure"));
-        command.args(arguments.lost_disks.then_some("--lost-disks"));
+        command.args(arguments.kind.chosen().1);
         if let Some(nodes) = arguments.nodes {
             command.args(["--nodes", &nodes.to_string()]);
         }
@@ -178,15 +201,11 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
         .with_timer(SimulatedTime)
         .init();
     let nodes = arguments.nodes.unwrap_or_else(|| nodes_of(seed));
+    let (kind, option) = arguments.kind.chosen();
     let repeat = format!(
-        "repeat it: cargo xtask sim --seed {seed} --nodes {nodes} --work {}{}{}",
+        "repeat it: cargo xtask sim --seed {seed} --nodes {nodes} --work {}{}",
         arguments.work,
-        if arguments.secure { " --secure" } else { "" },
-        if arguments.lost_disks {
-            " --lost-disks"
-        } else {
-            ""
-        }
+        option.map(|it| format!(" {it}")).unwrap_or_default()
     );
     let hint = repeat.clone();
     thread::spawn(move || {
@@ -203,8 +222,7 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
     }
     let work_ms = arguments.work * 1000;
     let outcome = simulate(Options {
-        is_secured: arguments.secure,
-        loses_disks: arguments.lost_disks,
+        kind,
         seed,
         nodes,
         work_ms,

@@ -41,6 +41,10 @@ pub const SEARCHES: &[Search] = &[
     (Fault::EmptyDiskVotes,          "--nodes 3 --work 5",               1..=200),
     (Fault::ConditionOutsideLock,    "--nodes 3 --work 5",               1..=20),
     (Fault::EarlyRefusal,            "--nodes 3 --work 15",              1..=1000),
+    (Fault::UnchangedProducerIds,    "--nodes 1 --work 2 --mirror",      1..=100),
+    (Fault::AppendAfterCutover,      "--nodes 1 --work 2 --mirror",      1..=100),
+    (Fault::CutoverBeforeCommit,     "--nodes 3 --work 2 --mirror",      1..=500),
+    (Fault::FollowedRecreatedTopic,  "--nodes 1 --work 2 --mirror",      1..=100),
 ];
 
 /// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a

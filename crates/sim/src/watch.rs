@@ -240,7 +240,7 @@ pub fn compare(machines: &[Machine]) -> Result<()> {
 }
 
 /// The committed records, by offset.
-fn records(server: &BrokerState, topic: &str, index: i32) -> Result<BTreeMap<i64, Record>> {
+pub fn records(server: &BrokerState, topic: &str, index: i32) -> Result<BTreeMap<i64, Record>> {
     let partition = server.partitions.partition(topic, index);
     let partition = partition.context("the partition does not exist")?;
     let log = partition.online_log()?;

@@ -71,6 +71,11 @@ fn the_same_seed_gives_the_same_loss_of_all_disks_and_recovery() {
 }
 
 #[test]
+fn the_same_seed_gives_the_same_move_from_another_cluster() {
+    is_repeated("3", &["--mirror"]);
+}
+
+#[test]
 fn a_single_server_is_recovered_after_the_loss_of_its_disk() {
     survives_lost_disks("21", "1", "7");
 }

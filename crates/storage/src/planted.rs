@@ -54,11 +54,19 @@ pub enum Fault {
     ConditionOutsideLock,
     /// A leader refuses a conditional append before the records in its way are committed.
     EarlyRefusal,
+    /// A mirror keeps the producer ids of its source.
+    UnchangedProducerIds,
+    /// A mirror goes on appending after the cut-over.
+    AppendAfterCutover,
+    /// A cut-over does not wait until the copied records are committed.
+    CutoverBeforeCommit,
+    /// A mirror takes a topic that the source has created again for the old one, and follows its log start.
+    FollowedRecreatedTopic,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 28] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -83,6 +91,10 @@ impl Fault {
         Self::EmptyDiskVotes,
         Self::ConditionOutsideLock,
         Self::EarlyRefusal,
+        Self::UnchangedProducerIds,
+        Self::AppendAfterCutover,
+        Self::CutoverBeforeCommit,
+        Self::FollowedRecreatedTopic,
     ];
 }
 

@@ -4,11 +4,12 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dlog_system_tests::cluster::Cluster;
-use dlog_system_tests::process::must;
+use dlog_system_tests::process::{Guarded, must, signal};
 use dlog_system_tests::produce::IdempotentProducer;
 use dlog_system_tests::server::binary;
 use dlog_system_tests::transactions::{Protocol, Step, Transaction};
 use dlog_system_tests::wire::Connection;
+use rustix::process::Signal;
 
 use super::*;
 
@@ -231,4 +232,65 @@ fn a_dry_run_names_the_records_that_retention_may_delete() {
             .then_some(())
     };
     wait_for("the note", is_named).unwrap();
+}
+
+#[test]
+fn no_topic_of_the_source_is_left_out_silently() {
+    let (source, target) = copied();
+    source.run("topic create new --partitions 1");
+    source.produce("new", "n");
+    // The command is refused until the mirror has the topic.
+    let done = retry("the cut-over", || target.try_run("mirror cutover old"));
+    assert_eq!(done.unwrap().trim(), "cut over 2 topics");
+    assert_eq!(target.records("new"), ["0/0=n"]);
+    source.run("topic create late");
+    target.await_status("late is not mirrored: the source has created it after the last cut-over");
+}
+
+#[test]
+fn a_group_that_runs_here_is_named_and_keeps_its_offsets_when_it_restarts() {
+    let (source, target) = copied();
+    let consume = [
+        "consume",
+        "t",
+        "--group",
+        "g",
+        "--from",
+        "beginning",
+        "--follow",
+    ];
+    let member = Guarded(target.0.command(&consume).unwrap().spawn().unwrap());
+    target.await_offset("g", 3);
+    source.commit("g", "t", 1);
+    let await_note = |text| {
+        let checks = || target.try_run("mirror cutover old --dry-run --json");
+        wait_for(text, || checks().ok()?.contains(text).then_some(())).unwrap();
+    };
+    await_note("the group g has members here");
+    signal(&member, Signal::TERM).unwrap();
+    await_note("the group g is ahead here");
+    target.run("mirror cutover old");
+    assert_eq!(target.offset_of("g"), Some(3));
+}
+
+#[test]
+fn a_recovery_from_before_the_cut_over_gives_no_offset_twice() {
+    let (source, store) = (Node::start(), tempfile::tempdir().unwrap());
+    let url = store.path().display().to_string();
+    let lost = Node::start_with(|it| it.set("dlog.remote.url", &url));
+    source.run("topic create orders --partitions 1");
+    source.produce("orders", "a b c");
+    lost.run(&create_from(&source));
+    lost.await_records("orders", &ABC);
+    lost.run("backup create before");
+    source.server.kill().unwrap();
+    lost.run("mirror cutover old --source-is-lost --yes");
+    let given = write_idempotently(&lost);
+    lost.server.kill().unwrap();
+
+    let options = [&url, "--backup", "before", "--yes", "--old-cluster-is-gone"];
+    let recovered = Node::start_with(|it| it.recovering(&options));
+    recovered.await_records("orders", &ABC);
+    recovered.run("mirror cutover old --source-is-lost --yes");
+    assert!(write_idempotently(&recovered)[0] > given[1]);
 }

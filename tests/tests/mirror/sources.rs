@@ -5,7 +5,9 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::thread;
 
+use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::process::must;
+use dlog_system_tests::server::binary;
 
 use super::*;
 
@@ -76,6 +78,42 @@ fn records_that_the_source_has_replaced_stop_the_partition() {
     assert_eq!(target.records("t"), copy);
 }
 
+/// The rate keeps the mirror from fetching during the election, so no error shows it.
+#[test]
+fn an_unclean_election_between_two_fetches_stops_the_partition() {
+    let (dir, target) = (tempfile::tempdir().unwrap(), Node::start());
+    let mut cluster = Cluster::start_here(&binary().unwrap(), dir.path(), 3, &[]).unwrap();
+    let settings = "-c unclean.leader.election.enable=true -c min.insync.replicas=1";
+    let create = format!("topic create t --partitions 1 --replicas 2 {settings}");
+    cluster.operator().run(&create).unwrap();
+    let (partition, places) = (
+        cluster.partitions("t").unwrap().remove(0),
+        cluster.places().unwrap(),
+    );
+    let leader = places[&partition.leader];
+    let follower = partition
+        .replicas
+        .iter()
+        .map(|it| places[it])
+        .find(|it| *it != leader)
+        .unwrap();
+    let third = cluster.address(3 - leader - follower);
+    let source = Side::at(third);
+    target.run(&format!("mirror create old --from {third} --rate 1000"));
+
+    cluster.kill(follower).unwrap();
+    cluster.until_others_lead().unwrap();
+    source.produce("t", &"x".repeat(20_000));
+    let copy = source.records("t");
+    target.await_records("t", &copy);
+    cluster.kill(leader).unwrap();
+    cluster.launch(follower).unwrap();
+    retry("the election", || source.try_produce("t", "other")).unwrap();
+    source.produce("t", "more");
+    target.await_status("other records than the copy at offset 0");
+    assert_eq!(target.records("t"), copy);
+}
+
 #[test]
 fn a_compacted_topic_keeps_its_offsets_through_two_mirrors() {
     let source = Node::start_with(|it| it.set("log.cleaner.backoff.ms", 100));
@@ -142,7 +180,13 @@ fn find(frame: &[u8], text: &[u8]) -> Option<usize> {
 fn damaged_batches_and_oversized_answers_are_refused() {
     let damage: fn(&mut [u8]) = |frame| _ = find(frame, b"secret").map(|at| frame[at] ^= 1);
     let oversize: fn(&mut [u8]) = |frame| _ = find(frame, b"secret").map(|_| frame[0] = 0x7f);
-    for (change, reason) in [(damage, "damaged batch"), (oversize, "invalid answer")] {
+    // The base offset lies 67 bytes before the value of the first record, outside of the checksum.
+    let shift: fn(&mut [u8]) = |frame| _ = find(frame, b"secret").map(|at| frame[at - 64] ^= 1);
+    for (change, reason) in [
+        (damage, "damaged batch"),
+        (oversize, "invalid answer"),
+        (shift, "begins after the high watermark"),
+    ] {
         let (source, target) = (behind_proxy(change), Node::start());
         source.run("topic create t --partitions 1");
         source.produce("t", "a b c");

@@ -311,11 +311,15 @@ impl Planning<'_> {
     pub(crate) fn follow(&self, source: &SourceTopic) -> Records {
         let image = self.planner.image;
         let Some(topic) = image.topic(&source.name) else {
-            let is_wanted = !self.mirror.is_finished && !self.mirror.deleted.contains(&source.name);
-            return if is_wanted {
-                self.create(source)
-            } else {
-                Ok(Vec::new())
+            return match (
+                self.mirror.deleted.contains(&source.name),
+                self.mirror.is_finished,
+            ) {
+                (true, _) => Ok(Vec::new()),
+                (false, true) => Err(refusal(
+                    "the source has created it after the last cut-over: copy it with a new mirror",
+                )),
+                (false, false) => self.create(source),
             };
         };
         let Some(own) = self.own(topic.id) else {
@@ -372,6 +376,7 @@ impl Planning<'_> {
             complete_ms: source.seen_ms,
             may_lack_tombstones: false,
             ends: Vec::new(),
+            used_ends: Vec::new(),
         };
         let mut records = self.planner.create(&new, source.new_id)?;
         records.push(mirrored.into_record(source.new_id));

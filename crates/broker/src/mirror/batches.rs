@@ -1,6 +1,7 @@
 //! Reads the batches that a source has sent for one partition. Pure.
 
 use bytes::{Bytes, BytesMut};
+use dlog_storage::planted::{self, is_planted};
 use dlog_storage::record::{Batch, Record, RecordError, legacy, patch_producer_id};
 
 /// Added to each producer id. Otherwise a producer here could get an id of the source, and its records would pass for duplicates.
@@ -86,13 +87,21 @@ impl Answered {
         after_holes.last().map(|it| it.base_offset)
     }
 
+    /// Whether the answer skips offsets that the source has not even given. No checksum covers a base offset, so it is damaged then.
+    /// A batch without a hole before it may lie beyond `high_watermark`, because Kafka reads that before the records.
+    pub(super) fn skips_beyond(&self, end: i64, high_watermark: i64) -> bool {
+        self.last_hole(end).is_some_and(|it| it >= high_watermark)
+            || self.empty_until.is_some_and(|it| it > high_watermark)
+    }
+
     /// Joins the new batches, and gives them the producer ids that they have here.
     pub(super) fn to_append(&self) -> Result<Bytes, Fault> {
         let mut bytes = BytesMut::with_capacity(self.new.iter().map(|it| it.bytes().len()).sum());
         for batch in &self.new {
             let begin = bytes.len();
             bytes.extend_from_slice(batch.bytes());
-            if batch.header().has_producer_id() {
+            if batch.header().has_producer_id() && !is_planted(planted::Fault::UnchangedProducerIds)
+            {
                 let id = batch.header().producer_id.checked_add(PRODUCER_ID_SHIFT);
                 patch_producer_id(&mut bytes[begin..], id.ok_or(Fault::ProducerId)?)?;
             }
@@ -161,6 +170,7 @@ mod tests {
     fn holes_are_found_and_offsets_must_ascend() {
         let answered = read(&[(7, "a"), (8, "b"), (12, "c"), (13, "d")], 8).unwrap();
         assert_eq!((answered.new.len(), answered.last_hole(8)), (3, Some(12)));
+        assert!(answered.skips_beyond(8, 12) && !answered.skips_beyond(8, 13));
         assert!(matches!(
             read(&[(9, "ab"), (10, "c")], 8),
             Err(Fault::Damaged(_))

@@ -14,6 +14,7 @@ use super::groups::{self, Pass};
 use super::leader::Reports;
 use super::source::{SourceClient, SourceError};
 use super::status::{MaySee, lag_of};
+use super::survey::{Patterns, Survey};
 use crate::cluster::message::mirror::{Committed, MirrorAnswer, MirrorRequest};
 use crate::reconcile::settings_of;
 
@@ -23,6 +24,8 @@ pub(super) struct Checking<'a> {
     pub image: &'a MetadataImage,
     pub mirror: &'a Mirror,
     pub topics: &'a [(&'a TopicImage, &'a Mirrored)],
+    /// The patterns that have chosen them.
+    pub patterns: &'a Patterns,
     pub may_see: MaySee<'a>,
 }
 
@@ -122,10 +125,45 @@ impl Checking<'_> {
                 Err(error) => Some(format!("at the source: {}", super::source::explain(&error))),
             });
         }
+        self.compare_topics(&source, check).await?;
+        self.compare_groups(&source, reports, check).await?;
+        super::access::compare(&source, self.image.security(), check).await;
+        Ok(())
+    }
+
+    /// Names the topics of the source that the cut-over would leave out, or take with old settings.
+    async fn compare_topics(
+        &self,
+        source: &SourceClient,
+        check: &mut CutoverCheck,
+    ) -> Result<(), SourceError> {
+        let survey = Survey::of_changes(self.handle, source, self.mirror).await?;
+        let is_meant =
+            |name: &str| self.patterns.has(name) && (self.may_see)(Resource::topic(name));
+        for topic in survey.topics.iter().filter(|it| is_meant(&it.name)) {
+            check.refusals.push(format!(
+                "{} is new at the source, or has changed there: try again in 30 s, when the mirror has followed",
+                topic.name
+            ));
+        }
+        for (name, reason) in survey.refused.iter().filter(|(name, _)| is_meant(name)) {
+            check
+                .notes
+                .push(format!("{name} is not mirrored: {reason}"));
+        }
+        Ok(())
+    }
+
+    async fn compare_groups(
+        &self,
+        source: &SourceClient,
+        reports: &Reports,
+        check: &mut CutoverCheck,
+    ) -> Result<(), SourceError> {
         let ids: Vec<_> = self.topics.iter().map(|(topic, _)| topic.id).collect();
-        let listed = groups::list(&source, self.mirror).await?;
+        let listed = groups::list(source, self.mirror).await?;
         let results: BTreeMap<_, _> =
-            groups::copy(self.handle, &source, (&listed, reports), Pass::Check(&ids)).await?;
+            groups::copy(self.handle, source, (&listed, reports), Pass::Check(&ids)).await?;
         for group in listed
             .iter()
             .filter(|it| (self.may_see)(Resource::group(&it.group)))
@@ -137,13 +175,16 @@ impl Checking<'_> {
                     "the group {name} runs at the source: stop it first, or it reads records again"
                 ));
             }
-            if result == Some(&Committed::Ahead) {
-                check.notes.push(format!(
+            check.notes.extend(match result {
+                Some(Committed::Ahead) => Some(format!(
                     "the group {name} is ahead here, and keeps those offsets"
-                ));
-            }
+                )),
+                Some(Committed::Runs) => Some(format!(
+                    "the group {name} has members here, so it does not get the offsets of the source"
+                )),
+                _ => None,
+            });
         }
-        super::access::compare(&source, self.image.security(), check).await;
         Ok(())
     }
 

@@ -127,11 +127,16 @@ impl Handle {
         loop {
             let (image, mirror) = self.turn(next).await;
             let looking = async {
-                if !mirror.is_finished && !mirror.is_paused {
-                    self.follow_topics(&self.client(&mut kept, &mirror).await?, &mirror)
-                        .await?;
+                let watched = self.watched(&image);
+                if mirror.is_paused || (mirror.is_finished && watched.is_empty()) {
+                    kept = None;
+                    return Ok(());
                 }
-                self.find_late_records(&mut kept, &image, &mirror).await
+                let source = self.client(&mut kept, &mirror).await?;
+                let followed = self.follow_topics(&source, &mirror).await;
+                self.find_late_records(&source, &watched)
+                    .await
+                    .and(followed)
             };
             let result = looking.await;
             let error = self.error_of(result, &mut kept);
@@ -150,43 +155,35 @@ impl Handle {
         source: &SourceClient,
         mirror: &Mirror,
     ) -> Result<(), SourceError> {
-        let mut survey = Survey::of(self, source, &mirror.plan, None).await?;
-        let errors = survey.keep_changes(self, mirror);
+        let survey = Survey::of_changes(self, source, mirror).await?;
         survey
             .apply(self)
             .await
             .map_err(|error| SourceError::Unavailable(error.message))?;
-        survey.refused.extend(
-            errors
-                .into_iter()
-                .map(|(name, error)| (name, error.message)),
-        );
         self.note(|it| it.skipped = survey.refused);
         Ok(())
+    }
+
+    /// Returns the topics whose cut-over is recent, by name.
+    fn watched<'a>(&'a self, image: &'a MetadataImage) -> BTreeMap<String, &'a Mirrored> {
+        let now_ms = self.state().now_ms();
+        let is_watched = |it: &Mirrored| matches!(it.state, MirrorState::Done { at_ms } if now_ms - at_ms < WATCH_MS);
+        let topics = image.topics_of_mirror(&self.name);
+        topics
+            .filter(|(_, it)| is_watched(it))
+            .map(|(topic, it)| (topic.name.to_string(), it))
+            .collect()
     }
 
     /// Looks for records that producers have written to the source after the cut-over.
     async fn find_late_records(
         &self,
-        kept: &mut Option<SourceClient>,
-        image: &MetadataImage,
-        mirror: &Mirror,
+        source: &SourceClient,
+        watched: &BTreeMap<String, &Mirrored>,
     ) -> Result<(), SourceError> {
-        let now_ms = self.state().now_ms();
-        let is_watched = |it: &Mirrored| matches!(it.state, MirrorState::Done { at_ms } if now_ms - at_ms < WATCH_MS);
-        let watched = image
-            .topics_of_mirror(&self.name)
-            .filter(|(_, it)| is_watched(it) && !mirror.is_paused);
-        let watched: BTreeMap<_, _> = watched
-            .map(|(topic, it)| (topic.name.to_string(), it))
-            .collect();
         if watched.is_empty() {
-            *kept = kept
-                .take()
-                .filter(|_| !mirror.is_finished && !mirror.is_paused);
             return Ok(());
         }
-        let source = self.client(kept, mirror).await?;
         let topics = source
             .topics(Some(&Vec::from_iter(watched.keys().cloned())))
             .await?;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use dlog_client::{Connection, PartitionInfo};
 use dlog_metadata::MetadataImage;
-use dlog_metadata::mirror::Mirror;
+use dlog_metadata::mirror::{Mirror, Mirrored};
+use dlog_storage::planted::{Fault, is_planted};
 use kafka_protocol::ResponseError;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -58,6 +59,8 @@ struct Copier {
     busy_brokers: BTreeSet<i32>,
     connections: BTreeMap<i32, Connection>,
     known: Option<Known>,
+    /// Whether a round has failed. The next request for metadata then connects again, and so reads a changed file.
+    must_reconnect: bool,
     /// The earliest time of the next request for metadata; `None` during one.
     next_metadata: Option<Instant>,
     missing_since: BTreeMap<PartitionKey, Instant>,
@@ -75,6 +78,7 @@ pub(super) async fn run(handle: Handle) {
         busy_brokers: BTreeSet::new(),
         connections: BTreeMap::new(),
         known: None,
+        must_reconnect: false,
         next_metadata: Some(Instant::now()),
         missing_since: BTreeMap::new(),
         paid_until: Instant::now(),
@@ -109,6 +113,10 @@ pub(super) async fn run(handle: Handle) {
     }
 }
 
+fn needs_lanes(topic: &Mirrored) -> bool {
+    topic.state.is_fetching() || is_planted(Fault::AppendAfterCutover)
+}
+
 /// Each node that serves gets the same part of a rate.
 fn share_of(rate: u64, image: &MetadataImage) -> u64 {
     let nodes = image.brokers().filter(|it| image.is_active(it.node_id));
@@ -123,7 +131,7 @@ impl Copier {
         let is_running = self.handle.mirror(image).is_some_and(|it| !it.is_paused);
         let topics = image
             .topics_of_mirror(name)
-            .filter(|(_, it)| is_running && it.state.is_fetching());
+            .filter(|(_, it)| is_running && needs_lanes(it));
         for (topic, mirrored) in topics {
             let hosted = all.state.partitions.topic_by_id(topic.id);
             let partitions = hosted.iter().flat_map(|it| it.partitions());
@@ -185,8 +193,10 @@ impl Copier {
             .into_iter()
             .filter_map(|id| Some(image.topic_by_id(id)?.name.to_string()))
             .collect();
+        let must_reconnect = std::mem::take(&mut self.must_reconnect);
+        let kept = self.known.as_ref().filter(|_| !must_reconnect);
         let (source, all, mirror) = (
-            self.known.as_ref().map(|it| it.source.clone()),
+            kept.map(|it| it.source.clone()),
             self.handle.all.clone(),
             mirror.clone(),
         );
@@ -252,6 +262,7 @@ impl Copier {
             let Some(leader) = find_leader(lane, &known.topics, &mut self.missing_since) else {
                 continue;
             };
+            lane.check_epoch(leader.leader_epoch, known.asked_at);
             if !lane.partition.standing().has_enough_in_sync(|_| true) {
                 lane.wait_for(
                     "fewer replicas are in sync here than min.insync.replicas requires".to_owned(),
@@ -302,6 +313,7 @@ impl Copier {
             self.idle.insert(lane.partition.key(), lane);
         }
         if let Some(error) = &done.error {
+            self.must_reconnect = true;
             self.count_error(error);
         }
         self.handle
@@ -321,8 +333,8 @@ impl Copier {
         let is_running = self.handle.mirror(&image).is_some_and(|it| !it.is_paused);
         self.idle.retain(|(topic, index), lane| {
             let is_wanted = image
-                .mirrored(*topic)
-                .is_some_and(|it| it.state.is_fetching() && !it.stopped.contains_key(index));
+                .ever_mirrored(*topic)
+                .is_some_and(|it| needs_lanes(it) && !it.stopped.contains_key(index));
             is_running && is_wanted && lane.is_current()
         });
     }
@@ -336,6 +348,10 @@ fn find_leader<'a>(
 ) -> Option<&'a PartitionInfo> {
     let key = lane.partition.key();
     let found = match topics.get(&*lane.partition.topic) {
+        Some(Ok(topic)) if is_planted(Fault::FollowedRecreatedTopic) => {
+            lane.source_id = topic.id;
+            topic.partition(lane.partition.index)
+        }
         Some(Ok(topic))
             if !lane.source_id.is_nil() && !topic.id.is_nil() && topic.id != lane.source_id =>
         {

@@ -291,10 +291,11 @@ pub(super) async fn close(handle: &Handle) {
         topics.into_iter().partition(|(_, it)| it.ends.is_empty());
     if !unknown.is_empty() {
         let reports = handle.reports().await;
-        for (topic, _) in unknown {
+        for (topic, mirrored) in unknown {
             let highest = reports.of(topic).map(|it| {
-                it.filter(|it| it.is_closing)
-                    .map(|it| it.end.max(it.source_end.unwrap_or(0)))
+                let it = it.filter(|it| it.is_closing)?;
+                let copied = it.end.max(it.source_end.unwrap_or(0));
+                Some(copied.max(mirrored.used_end(it.key.1)))
             });
             if let Some(ends) = highest.collect::<Option<Vec<_>>>() {
                 _ = handle.submit(MirrorStep::StoreEnds(topic.id, ends)).await;

@@ -181,6 +181,13 @@ async fn commit(
 ) -> Result<Committed, GroupError> {
     // After this call the metadata are current, so a deposed controller changes nothing after a cut-over.
     let shard = confirmed_shard_of(state, &wanted.group).await?;
+    let has_members = |groups: &GroupCoordinator| {
+        let progress = groups.progress(&wanted.group, 0);
+        progress.is_some_and(|it| !it.members.is_empty())
+    };
+    if wanted.is_dry_run && shard.read(has_members) {
+        return Ok(Committed::Runs);
+    }
     if wanted.is_share_group {
         return raise_starts(state, &shard, wanted).await;
     }

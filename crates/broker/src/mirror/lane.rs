@@ -1,6 +1,6 @@
 //! The copy of one partition in one leader epoch: what it fetches next, and what an answer does to its log.
 //!
-//! A lane *doubts* its source at its start and after each error, which includes each change of the leader there. It then waits for
+//! A lane *doubts* its source at its start, after each error, and after each change of the leader there. It then waits for
 //! newer metadata, which have the id of the topic, and fetches its last offset again to compare the records.
 
 use std::sync::Arc;
@@ -73,6 +73,8 @@ pub(super) struct Lane {
     log: Arc<Log>,
     /// The time of the last reason for a doubt, until a comparison has ended it.
     pub doubt: Option<Instant>,
+    /// The leader epoch at the source, in the last metadata.
+    source_epoch: Option<i32>,
     /// The source's log start, and the time when it was seen. It is acted on after newer metadata.
     source_start: Option<(i64, Instant)>,
     /// The source has deleted the records before this offset.
@@ -104,6 +106,7 @@ impl Lane {
             source_id,
             slot,
             doubt: Some(now),
+            source_epoch: None,
             source_start: None,
             resume_at: 0,
             before_append: 0,
@@ -139,6 +142,18 @@ impl Lane {
     pub(super) fn check_silence(&mut self, now: Instant) {
         if self.doubt.is_none() && now - self.answered_at > MAX_SILENCE {
             self.doubt = Some(now);
+        }
+    }
+
+    /// Begins a doubt if the source has a new leader epoch. No error shows an election between two fetches. `seen_at` is the time
+    /// of the metadata.
+    pub(super) fn check_epoch(&mut self, epoch: i32, seen_at: Instant) {
+        if self
+            .source_epoch
+            .replace(epoch)
+            .is_some_and(|before| before != epoch)
+        {
+            self.doubt.get_or_insert(seen_at);
         }
     }
 
@@ -276,6 +291,11 @@ impl Lane {
         high_watermark: i64,
     ) -> Result<(), Setback> {
         let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        if answered.skips_beyond(end.max(self.resume_at), high_watermark) {
+            return Err(Setback::Wait(format!(
+                "the source has sent a damaged batch: it begins after the high watermark {high_watermark}"
+            )));
+        }
         if self.doubt.is_some() && self.fetch_offset() < end {
             if answered.is_empty() {
                 // Other partitions have filled the answer, or a new leader has not raised its high watermark yet.

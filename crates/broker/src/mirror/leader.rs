@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dlog_metadata::mirror::MirrorState;
 use dlog_metadata::{MetadataImage, TopicImage};
+use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::patch_base_offset_and_epoch;
 use dlog_storage::{AppendMode, Log, LogConfig, StorageError};
 use parking_lot::Mutex;
@@ -35,7 +36,7 @@ impl Slot {
         match image.mirrored(topic).map(|it| it.state) {
             Some(MirrorState::Copying) => true,
             Some(MirrorState::Draining { attempt }) => self.sealed_for != Some(attempt),
-            _ => false,
+            _ => is_planted(Fault::AppendAfterCutover),
         }
     }
 }
@@ -183,7 +184,7 @@ impl Mirrors {
                 return None;
             }
             slot.sealed_for = Some(attempt);
-            is_safe(&log).then_some((key, epoch))
+            (is_safe(&log) || is_planted(Fault::CutoverBeforeCommit)).then_some((key, epoch))
         };
         ends.iter().filter_map(seal).collect()
     }

@@ -359,6 +359,7 @@ impl Handle {
             image,
             mirror,
             topics: &topics,
+            patterns: &patterns,
             may_see,
         };
         let check = checking.run(request.is_source_lost).await;

@@ -111,6 +111,19 @@ impl Survey {
         Ok(survey)
     }
 
+    /// Returns the topics of a mirror that need a change here. Those that this cluster refuses count as refused.
+    pub(super) async fn of_changes(
+        handle: &Handle,
+        source: &SourceClient,
+        mirror: &Mirror,
+    ) -> Result<Self, SourceError> {
+        let mut survey = Self::of(handle, source, &mirror.plan, None).await?;
+        let errors = survey.keep_changes(handle, mirror).into_iter();
+        let reasons = errors.map(|(name, error)| (name, error.message));
+        survey.refused.extend(reasons);
+        Ok(survey)
+    }
+
     /// Keeps only the topics that need a change here. Returns the errors of those that this cluster refuses.
     pub(super) fn keep_changes(
         &mut self,

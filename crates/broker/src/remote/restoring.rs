@@ -335,6 +335,14 @@ impl Shared {
     async fn restore(self: &Arc<Self>, log: &RestoredLog) -> Result<(), Failed> {
         let _turn = self.turns.acquire().await;
         let (archive, mut copy) = self.source(&log.restore, log.partition.index).await?;
+        if let Some(mirrored) = self
+            .remote
+            .cluster
+            .image()
+            .ever_mirrored(log.partition.topic_id)
+        {
+            copy.used_end = copy.used_end.max(mirrored.used_end(log.partition.index));
+        }
         let end = log.partition.online_log()?.log_end_offset();
         let mut pieces = std::mem::take(&mut copy.pieces);
         pieces.retain(|piece| piece.offsets.end > end);

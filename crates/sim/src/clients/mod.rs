@@ -7,6 +7,7 @@ mod classic;
 mod counter;
 mod erase;
 mod member;
+pub mod mirror;
 mod operate;
 mod produce;
 mod read;
@@ -35,7 +36,7 @@ pub use classic::read_in_group;
 pub use counter::Counter;
 pub use erase::set_and_erase;
 pub use operate::{Machines, Order, operate};
-pub use produce::{Load, produce};
+pub use produce::{Load, produce, produce_once};
 pub use read::{read, read_all};
 pub use recreated::RecreatedTopic;
 pub use share::{ShareGroup, share};
@@ -52,10 +53,10 @@ pub struct Shared {
     /// Number of replicas of new topics.
     pub replicas: i16,
     /// The history.
-    pub recorder: Recorder,
+    pub recorder: Arc<Recorder>,
     /// Whether clients should begin no new work.
     pub is_over: AtomicBool,
-    values: AtomicI64,
+    values: Arc<AtomicI64>,
     random: Mutex<SplitMix>,
     ids: Random,
 }
@@ -66,9 +67,23 @@ impl Shared {
         Arc::new(Self {
             config,
             replicas,
-            recorder: Recorder::default(),
+            recorder: Arc::default(),
             is_over: AtomicBool::new(false),
-            values: AtomicI64::new(1),
+            values: Arc::new(AtomicI64::new(1)),
+            random: Mutex::new(SplitMix(seed)),
+            ids: Random::seeded(!seed),
+        })
+    }
+
+    /// The state of further clients, which add to the same history. They may use another cluster, and end at another time.
+    pub fn fork(&self, config: ClientConfig, replicas: i16) -> Arc<Self> {
+        let seed = self.random.lock().next();
+        Arc::new(Self {
+            config,
+            replicas,
+            recorder: self.recorder.clone(),
+            is_over: AtomicBool::new(false),
+            values: self.values.clone(),
             random: Mutex::new(SplitMix(seed)),
             ids: Random::seeded(!seed),
         })

@@ -149,12 +149,9 @@ async fn node_at(shared: &Shared, client: &Client, machine: IpAddr) -> i32 {
 /// Repeats a question until it is answered. It returns a refusal only if the node does not exist, because all other obstacles are
 /// temporary.
 async fn ask(shared: &Shared, client: &Client, question: &Question) -> Reply {
-    let failed = |error: serde_json::Error| ClientError::Usage(error.to_string());
     shared
         .retry(|| async {
-            let question = serde_json::to_vec(question).map_err(failed)?;
-            let answer = client.call_own(KEY, question.into()).await?;
-            match serde_json::from_slice(&answer).map_err(failed)? {
+            match ask_once(client, question).await? {
                 Reply::Refused { code, message }
                     if code != ResponseError::BrokerIdNotRegistered.code() =>
                 {
@@ -164,4 +161,12 @@ async fn ask(shared: &Shared, client: &Client, question: &Question) -> Reply {
             }
         })
         .await
+}
+
+/// Sends a request of `dlog cluster` or `dlog mirror`.
+pub(super) async fn ask_once(client: &Client, question: &Question) -> Result<Reply, ClientError> {
+    let failed = |error: serde_json::Error| ClientError::Usage(error.to_string());
+    let question = serde_json::to_vec(question).map_err(failed)?;
+    let answer = client.call_own(KEY, question.into()).await?;
+    serde_json::from_slice(&answer).map_err(failed)
 }

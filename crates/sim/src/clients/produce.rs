@@ -35,7 +35,8 @@ pub async fn produce(shared: Arc<Shared>, process: u32, load: Load) {
             continue;
         };
         while !shared.is_over() {
-            if send_some(&shared, process, load, &mut producer)
+            let count = 1 + shared.below(MAX_RECORDS);
+            if send(&shared, process, (load, count), &mut producer)
                 .await
                 .is_err()
             {
@@ -45,6 +46,20 @@ pub async fn produce(shared: Arc<Shared>, process: u32, load: Load) {
             }
             shared.pause(60).await;
         }
+    }
+}
+
+/// Sends one record with a new producer, whose first batch then has the sequence number 0.
+pub async fn produce_once(shared: Arc<Shared>, process: u32, topic: &'static str) {
+    let open =
+        || async { Producer::new(shared.connect().await, topic, ProducerConfig::default()).await };
+    let mut producer = shared.retry(open).await;
+    let load = Load { topic, keys: 0 };
+    if send(&shared, process, (load, 1), &mut producer)
+        .await
+        .is_err()
+    {
+        shared.crash(process);
     }
 }
 
@@ -71,14 +86,14 @@ fn draw(shared: &Shared, process: u32, load: Load, partitions: i32) -> (i32, Opt
     )
 }
 
-async fn send_some(
+async fn send(
     shared: &Shared,
     process: u32,
-    load: Load,
+    (load, count): (Load, u64),
     producer: &mut Producer,
 ) -> Result<(), ClientError> {
     let mut under_way: BTreeMap<i32, Vec<i64>> = BTreeMap::new();
-    for _ in 0..=shared.below(MAX_RECORDS) {
+    for _ in 0..count {
         let (partition, key) = draw(shared, process, load, producer.partitions());
         let value = shared.next_value();
         let mut op = sent(load.topic, partition, value, None);

@@ -1,6 +1,7 @@
 //! One run: servers and clients work while faults happen. Then all faults end, and the run checks everything.
 
 mod lost_disks;
+mod moving;
 mod power_cycle;
 
 use std::cell::Cell;
@@ -17,6 +18,7 @@ use dlog_history::{Event, check};
 use tokio::task::JoinHandle;
 
 use self::lost_disks::LostDisks;
+use self::moving::Moving;
 use crate::clients::secure;
 use crate::clients::{
     self, Counter, Load, Machines, Order, RecreatedTopic, Route, ShareGroup, Shared,
@@ -68,10 +70,27 @@ pub struct Options {
     pub nodes: u8,
     /// Time in which clients work and faults happen, in simulated ms.
     pub work_ms: u64,
-    /// Whether clients log in, and have ACLs and quotas.
-    pub is_secured: bool,
-    /// Whether the servers copy to object storage, lose all disks after the work, and are recovered.
-    pub loses_disks: bool,
+    /// The kind of the run.
+    pub kind: Kind,
+}
+
+/// The kinds of runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Clients work in one cluster.
+    Plain,
+    /// The same, but clients log in, and have ACLs and quotas.
+    Secured,
+    /// The servers copy to object storage, lose all disks after the work, and are recovered.
+    LostDisks,
+    /// A mirror moves topics here from another cluster.
+    Mirror,
+}
+
+impl Options {
+    fn is_secured(&self) -> bool {
+        self.kind == Kind::Secured
+    }
 }
 
 /// The result of a simulation.
@@ -129,6 +148,8 @@ struct World {
     now: SimTime,
     net: SimNet,
     machines: Vec<Machine>,
+    /// The source of a mirror.
+    source: Option<Machine>,
     clients: Process,
     shared: Arc<Shared>,
     /// The share group, with its topic.
@@ -166,7 +187,7 @@ impl World {
         let machines = machines.map(|ip| Machine::new(*ip, cluster, &net, &now, random.next()));
         let mut machines: Vec<_> = machines.collect();
         for machine in &mut machines {
-            machine.is_secured = options.is_secured;
+            machine.is_secured = options.is_secured();
         }
         let addresses = machines.iter().map(|machine| machine.address().to_string());
         let hosts = ips.iter().copied().chain([CLIENTS]).collect();
@@ -174,13 +195,13 @@ impl World {
             timeout: Duration::from_secs(5),
             net: Net::Sim(net.host(CLIENTS)),
             login: options
-                .is_secured
+                .is_secured()
                 .then(|| secure::login(secure::WORKER, options.seed)),
             ..ClientConfig::new(addresses.collect::<Vec<_>>().join(","))
         };
         let replicas = match cluster.len() {
             // The default, so that the topics get more replicas in a larger cluster.
-            0 if options.loses_disks => -1,
+            0 if options.kind == Kind::LostDisks => -1,
             nodes => nodes.max(1) as i16,
         };
         Ok(Self {
@@ -188,6 +209,7 @@ impl World {
             now,
             net,
             machines,
+            source: None,
             clients: Process::begin(0)?,
             shared: Shared::new(config, replicas, random.next()),
             group: ShareGroup::new("sharers", JOBS),
@@ -218,14 +240,15 @@ impl World {
         self.now.store(now_ms, Ordering::Relaxed);
         SHOWN_MS.set(now_ms);
         self.net.advance(now_ms);
-        for machine in &self.machines {
+        let all = || self.machines.iter().chain(&self.source);
+        for machine in all() {
             machine.run_until(now_ms);
         }
         self.clients.run_until(now_ms);
         if let Some(panic) = panics::take() {
             return Err(anyhow!("{panic}"));
         }
-        if let Some(error) = self.machines.iter().find_map(Machine::failure) {
+        if let Some(error) = all().find_map(Machine::failure) {
             return Err(anyhow!("a server does not start: {error}"));
         }
         self.carry_out_orders()?;
@@ -299,9 +322,10 @@ impl World {
     }
 
     fn run(mut self) -> Result<Outcome> {
-        let worked = match self.options.loses_disks {
-            true => LostDisks::new(&mut self).run(),
-            false => self.work(),
+        let worked = match self.options.kind {
+            Kind::Plain | Kind::Secured => self.work(),
+            Kind::LostDisks => LostDisks::new(&mut self).run(),
+            Kind::Mirror => Moving::new(&mut self).run(),
         };
         let failure = worked.err().map(|error| format!("{error:#}"));
         let events = self.shared.recorder.take();
@@ -340,7 +364,11 @@ impl World {
             machine.is_in_use = true;
             machine.start()?;
         }
-        let guest = self.options.is_secured.then(|| self.secure()).transpose()?;
+        let guest = self
+            .options
+            .is_secured()
+            .then(|| self.secure())
+            .transpose()?;
         let setting_up = set_up(self.shared.clone(), self.group.clone());
         let setting_up = self.begin("the first client", setting_up);
         self.finish(&[setting_up], "creating the topics")?;
@@ -382,7 +410,7 @@ impl World {
         self.finish(&last, "reading everything")?;
         watch::compare(&self.machines)?;
         // The quotas of a secured run delay writes on purpose.
-        if self.machines.len() > 1 && !self.options.is_secured {
+        if self.machines.len() > 1 && !self.options.is_secured() {
             self.cycle_power()?;
         }
         Ok(())
@@ -464,6 +492,11 @@ impl World {
 
 /// Creates the permanent topics, and configures the share group.
 async fn set_up(shared: Arc<Shared>, group: Arc<ShareGroup>) {
+    create_topics(&shared).await;
+    group.set_up(&shared).await;
+}
+
+async fn create_topics(shared: &Shared) {
     // Short segments, so that many are sealed during a run.
     let sealed = [("segment.ms", "500")];
     let compacted = [
@@ -483,5 +516,4 @@ async fn set_up(shared: Arc<Shared>, group: Arc<ShareGroup>) {
         let settings: Vec<_> = settings.collect();
         shared.create_topic(topic, partitions, &settings).await;
     }
-    group.set_up(&shared).await;
 }

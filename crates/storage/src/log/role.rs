@@ -10,6 +10,7 @@
 use super::{AppendMode, LogCore, LogEvent, LogPosition};
 use crate::config::FlushPolicy;
 use crate::error::{Result, StorageError};
+use crate::planted::{Fault, is_planted};
 use crate::record::RecordError;
 
 /// The role of a log among the replicas of its partition.
@@ -58,7 +59,7 @@ impl Role {
         };
         let has_right_writer = match mode {
             AppendMode::Leader { .. } => !is_mirrored,
-            AppendMode::Mirror { .. } => is_mirrored,
+            AppendMode::Mirror { .. } => is_mirrored || is_planted(Fault::AppendAfterCutover),
             AppendMode::Follower { .. } => true,
         };
         if has_right_writer && (self == Self::Alone || self == asked) {

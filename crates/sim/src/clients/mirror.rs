@@ -1,0 +1,102 @@
+//! The operator of a mirror. It sends the same requests as `dlog mirror`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_broker::mirror::{Cutover, MirrorQuestion, MirrorReply};
+use dlog_broker::observe::admin::{Question, Reply};
+use dlog_client::{ClientError, Position};
+use dlog_metadata::mirror::{MirrorPlan, MirrorState, Source};
+use kafka_protocol::ResponseError;
+
+use super::operate::ask_once;
+use super::{Shared, produce_once};
+
+/// The name of the mirror.
+pub const MIRROR: &str = "old";
+
+/// Time between two looks at a cut-over.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+async fn ask(target: &Shared, question: MirrorQuestion) -> Result<MirrorReply, ClientError> {
+    match ask_once(&target.connect().await, &Question::Mirror(question)).await? {
+        Reply::Mirror(reply) => Ok(reply),
+        refused => Err(ClientError::Usage(format!("{refused:?}"))),
+    }
+}
+
+/// Creates the mirror, for all topics and groups. Nothing may fail meanwhile.
+pub async fn create(target: Arc<Shared>, source: String, rate: Option<u64>) {
+    let plan = MirrorPlan {
+        source: Source::Address(source),
+        topics: vec![".*".to_owned()],
+        exclude: Vec::new(),
+        groups: vec![".*".to_owned()],
+        rate,
+    };
+    let question = || MirrorQuestion::Create(MIRROR.to_owned(), plan.clone());
+    target.retry(|| ask(&target, question())).await;
+}
+
+/// Begins cut-overs until these topics are done.
+pub async fn cut_over(target: Arc<Shared>, topics: &'static [&str], is_source_lost: bool) {
+    let request = Cutover {
+        name: MIRROR.to_owned(),
+        topics: topics.iter().map(|it| (*it).to_owned()).collect(),
+        is_dry_run: false,
+        is_source_lost,
+    };
+    loop {
+        let status = target.retry(|| ask(&target, MirrorQuestion::Status(None)));
+        let MirrorReply::Status(mirrors) = status.await else {
+            panic!("the answer to a status is none");
+        };
+        let all = mirrors.iter().flat_map(|it| &it.topics);
+        let mut wanted = all.filter(|it| topics.contains(&&*it.name));
+        if wanted.clone().all(|it| it.state.is_done()) {
+            return;
+        }
+        if wanted.any(|it| it.state == MirrorState::Copying) {
+            let answer = ask(&target, MirrorQuestion::Cutover(request.clone())).await;
+            tracing::info!(?answer, "the operator has asked for a cut-over");
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Creates a topic of the source again, and moves its log start beyond `old_end`. If `pauses`, the mirror sees only the result.
+/// `source` must have a history of its own.
+pub async fn replace_topic(
+    (source, target): (Arc<Shared>, Arc<Shared>),
+    (topic, old_end): (&'static str, i64),
+    pauses: bool,
+) {
+    if pauses {
+        let pause = || ask(&target, MirrorQuestion::Pause(MIRROR.to_owned()));
+        target.retry(pause).await;
+    }
+    let client = source.connect().await;
+    let delete = || async {
+        match client.delete_topic(topic).await {
+            // An earlier attempt has deleted it.
+            Err(error)
+                if error.response_error() == Some(ResponseError::UnknownTopicOrPartition) =>
+            {
+                Ok(())
+            }
+            deleted => deleted,
+        }
+    };
+    source.retry(delete).await;
+    source.create_topic(topic, 1, &[]).await;
+    let client = source.connect().await;
+    let ends = || client.offsets(topic, &[0], Position::End, false);
+    while source.retry(ends).await[&0] <= old_end + 1 {
+        produce_once(source.clone(), 1, topic).await;
+    }
+    let start = BTreeMap::from([(0, old_end + 1)]);
+    source.retry(|| client.delete_records(topic, &start)).await;
+    let resume = || ask(&target, MirrorQuestion::Resume(MIRROR.to_owned()));
+    target.retry(resume).await;
+}
