@@ -22,7 +22,7 @@ use clap::{Parser, Subcommand};
 use dlog_test_clients::steps::{self, Steps};
 use dlog_test_clients::{
     backup, chaos, compat, containers, dataset, eos, examples, failover, grpc, kafka, kubernetes,
-    permissions, schemas, security, share, upgrade, watch,
+    mirror, permissions, schemas, security, share, upgrade, watch,
 };
 
 /// Automation of this repository.
@@ -61,6 +61,8 @@ enum Command {
     Backup(backup::BackupOptions),
     /// Brings three nodes of a release to the current version one by one, and back, with real clients, and judges the outcome.
     Upgrade(upgrade::UpgradeOptions),
+    /// Moves clusters of Apache Kafka here with their clients, while brokers on both sides are killed.
+    Mirror(mirror::MirrorOptions),
     /// Measures how long writes wait when a node is killed or falls silent.
     Failover(failover::FailoverOptions),
     /// Runs the programs of docs/CLIENTS.md against an open and a secured node.
@@ -120,6 +122,7 @@ fn main() -> ExitCode {
         Command::Chaos(options) => chaos::run(&mut steps, &options),
         Command::Backup(options) => backup::run(&mut steps, &options),
         Command::Upgrade(options) => upgrade::run(&mut steps, &options),
+        Command::Mirror(options) => mirror::run(&mut steps, &options),
         Command::Failover(options) => failover::run(&mut steps, &options),
         Command::Examples(options) => examples::run(&mut steps, &options),
         Command::Grpc(options) => grpc::run(&mut steps, &options),

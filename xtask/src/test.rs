@@ -16,7 +16,7 @@ use dlog_test_clients::security::{self, SecurityOptions};
 use dlog_test_clients::share::{self, ShareOptions};
 use dlog_test_clients::steps::{Outcome, Steps, cargo};
 use dlog_test_clients::watch::{self, WatchOptions};
-use dlog_test_clients::{backup, containers, failover, kubernetes, upgrade};
+use dlog_test_clients::{backup, containers, failover, kubernetes, mirror, upgrade};
 
 use crate::archive::{self, ArchiveOptions};
 use crate::ui::{self, UiOptions};
@@ -45,7 +45,7 @@ const TIME_LIMIT: &str =
 const HINT: &str = "\
 These tests did not run:
   cargo xtask test --rest   the other clients, short runs with kills, and the console in a browser
-  cargo xtask test --long   everything, with upgrades, backups, containers, Kubernetes and new seeds
+  cargo xtask test --long   everything, with upgrades, mirrors, backups, containers, Kubernetes and new seeds
   cargo xtask lint          format, lints, documents and dependencies";
 
 /// Options of `cargo xtask test`.
@@ -195,6 +195,7 @@ fn long(steps: &mut Steps) {
     ui::run(steps, &parsed("--all"));
     chaos::run(steps, &parsed("--all"));
     upgrade::run(steps, &parsed("--all"));
+    mirror::run(steps, &parsed("--all"));
     failover::run(steps, &parsed(""));
     steps.step("instructions", |root| instructions::run(root, &parsed("")));
     backup::run(steps, &parsed(""));

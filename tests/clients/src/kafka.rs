@@ -2,7 +2,10 @@
 //!
 //! `tests/compat/java/pom.xml` has the versions. Maven resolves them once; the class path is kept
 //! in the target folder for as long as that file does not change. A broker runs in KRaft mode, both
-//! roles in one process, on the loopback address, and ends with the value that owns it.
+//! roles in one process, on the loopback address, and ends with the value that owns it. Only Kafka 2.8 runs with ZooKeeper.
+
+mod cluster;
+mod zookeeper;
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -18,6 +21,8 @@ use clap::Args;
 
 use crate::process::{free_port, is_installed, must, terminate};
 use crate::secured::Secured;
+pub use cluster::KafkaCluster;
+pub use zookeeper::ZooKeeper;
 
 /// How long a broker may take from its start to an open port.
 const START_BOUND: Duration = Duration::from_secs(90);
@@ -29,6 +34,8 @@ pub enum ReleaseLine {
     Newest,
     /// The last of the 3.x releases.
     Three,
+    /// The last of the 2.x releases.
+    Two,
 }
 
 impl ReleaseLine {
@@ -36,6 +43,7 @@ impl ReleaseLine {
         match self {
             Self::Newest => "kafka4",
             Self::Three => "kafka3",
+            Self::Two => "kafka2",
         }
     }
 }
@@ -55,11 +63,22 @@ impl Distribution {
     /// # Errors
     /// When Maven is missing or fails.
     pub fn fetch(root: &Path, line: ReleaseLine) -> Result<Self> {
-        let pom = root.join("tests/compat/java/pom.xml");
+        Self::of_pom(root, "pom.xml", &["-P", line.profile()], line.profile())
+    }
+
+    /// As [`Self::fetch`], for the jars of MirrorMaker 2. They have no broker.
+    ///
+    /// # Errors
+    /// When Maven is missing or fails.
+    pub fn fetch_mirror_maker(root: &Path) -> Result<Self> {
+        Self::of_pom(root, "mirror-maker.xml", &[], "mirror-maker")
+    }
+
+    fn of_pom(root: &Path, pom: &str, options: &[&str], name: &str) -> Result<Self> {
+        let pom = root.join("tests/compat/java").join(pom);
         let folder = root.join("target/compat/kafka");
         fs::create_dir_all(&folder)?;
-        let kept = folder.join(format!("{}.classpath", line.profile()));
-        let class_path = class_path(&pom, &["-P", line.profile()], &kept)?;
+        let class_path = class_path(&pom, options, &folder.join(format!("{name}.classpath")))?;
         let version = class_path
             .split(['/', ':'])
             .find_map(|part| part.strip_prefix("kafka-clients-")?.strip_suffix(".jar"))
@@ -170,6 +189,10 @@ pub struct BrokerOptions {
     pub jvm_arguments: Vec<String>,
     /// Users with passwords of a new cluster, as `kafka-storage format --add-scram` takes them.
     users: Vec<String>,
+    /// The controller's port; 0 takes a free one.
+    controller_port: u16,
+    /// The ZooKeeper of a broker that is no controller.
+    pub zookeeper: Option<SocketAddr>,
 }
 
 impl BrokerOptions {
@@ -183,6 +206,8 @@ impl BrokerOptions {
             java: "java".into(),
             jvm_arguments: Vec::new(),
             users: Vec::new(),
+            controller_port: 0,
+            zookeeper: None,
         }
     }
 
@@ -191,6 +216,16 @@ impl BrokerOptions {
     pub fn with(mut self, name: &str, value: &str) -> Self {
         self.properties.push((name.to_owned(), value.to_owned()));
         self
+    }
+
+    /// Replaces each port 0 by a free one.
+    fn choose_ports(&mut self) -> Result<()> {
+        for port in [&mut self.port, &mut self.controller_port] {
+            if *port == 0 {
+                *port = free_port()?;
+            }
+        }
+        Ok(())
     }
 
     /// Lets clients log in over TLS, and checks their permissions. The broker reaches itself without a login.
@@ -207,8 +242,8 @@ impl BrokerOptions {
             &key_store,
             parts.into_iter().collect::<Result<String, _>>()?,
         )?;
-        self.port = free_port()?;
-        let (own, controller) = (free_port()?, free_port()?);
+        self.choose_ports()?;
+        let (own, controller) = (free_port()?, self.controller_port);
         let clients = format!("SASL_SSL://127.0.0.1:{},OWN://127.0.0.1:{own}", self.port);
         for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
             let (user, password) = (&secured.user, &secured.password);
@@ -225,10 +260,6 @@ impl BrokerOptions {
                 &format!("{clients},CONTROLLER://127.0.0.1:{controller}"),
             )
             .with("advertised.listeners", &clients)
-            .with(
-                "controller.quorum.voters",
-                &format!("1@127.0.0.1:{controller}"),
-            )
             .with(
                 "listener.security.protocol.map",
                 "SASL_SSL:SASL_SSL,OWN:PLAINTEXT,CONTROLLER:PLAINTEXT",
@@ -267,19 +298,14 @@ impl KafkaBroker {
     /// # Errors
     /// When the tools fail, or the broker ends or does not answer in time.
     pub fn start(distribution: &Distribution, options: &BrokerOptions) -> Result<Self> {
-        let port = if options.port == 0 {
-            free_port()?
-        } else {
-            options.port
-        };
-        let controller_port = free_port()?;
+        let mut options = options.clone();
+        options.choose_ports()?;
         fs::create_dir_all(&options.data_dir)?;
         let data_dir = options.data_dir.canonicalize()?;
         let log_dir = data_dir.join("logs");
         let configuration = data_dir.join("server.properties");
-        let text = server_properties(&log_dir, port, controller_port, &options.properties);
-        fs::write(&configuration, text)?;
-        if !log_dir.join("meta.properties").exists() {
+        fs::write(&configuration, server_properties(&log_dir, &options))?;
+        if options.zookeeper.is_none() && !log_dir.join("meta.properties").exists() {
             format_storage(distribution, &configuration, &options.users)?;
         }
         let output = data_dir.join("kafka.out");
@@ -304,7 +330,7 @@ impl KafkaBroker {
             .context("cannot start java")?;
         let mut broker = Self {
             child,
-            address: SocketAddr::from(([127, 0, 0, 1], port)),
+            address: SocketAddr::from(([127, 0, 0, 1], options.port)),
             start_up: Duration::ZERO,
             log_dir,
             output,
@@ -312,47 +338,6 @@ impl KafkaBroker {
         broker.wait_until_ready(started)?;
         broker.start_up = started.elapsed();
         Ok(broker)
-    }
-
-    /// Starts this many brokers as one cluster. All of them are controllers too.
-    ///
-    /// # Errors
-    /// As [`KafkaBroker::start`].
-    pub fn start_cluster(
-        distribution: &Distribution,
-        options: &BrokerOptions,
-        count: usize,
-    ) -> Result<Vec<Self>> {
-        let ports = (0..count).map(|_| Ok((free_port()?, free_port()?)));
-        let ports = ports.collect::<Result<Vec<_>>>()?;
-        let voters = (1..).zip(&ports);
-        let voters = voters.map(|(id, (_, controller))| format!("{id}@127.0.0.1:{controller}"));
-        let voters = voters.collect::<Vec<_>>().join(",");
-        let replicas = count.to_string();
-        // Each waits for a majority of the others before it takes connections.
-        thread::scope(|scope| {
-            let start = |(id, (port, controller)): (u32, &(u16, u16))| {
-                let listeners =
-                    format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}");
-                let mut options = options.clone();
-                options.port = *port;
-                options.data_dir = options.data_dir.join(id.to_string());
-                let options = options
-                    .with("node.id", &id.to_string())
-                    .with("controller.quorum.voters", &voters)
-                    .with("listeners", &listeners)
-                    .with("default.replication.factor", &replicas)
-                    .with("offsets.topic.replication.factor", &replicas)
-                    .with("transaction.state.log.replication.factor", &replicas);
-                scope.spawn(move || Self::start(distribution, &options))
-            };
-            let starting: Vec<_> = (1..).zip(&ports).map(start).collect();
-            let started = starting.into_iter().map(|one| match one.join() {
-                Ok(started) => started,
-                Err(_) => bail!("a start panicked"),
-            });
-            started.collect()
-        })
     }
 
     fn wait_until_ready(&mut self, started: Instant) -> Result<()> {
@@ -401,19 +386,23 @@ impl Drop for KafkaBroker {
     }
 }
 
-fn server_properties(
-    log_dir: &Path,
-    port: u16,
-    controller_port: u16,
-    extra: &[(String, String)],
-) -> String {
+fn server_properties(log_dir: &Path, options: &BrokerOptions) -> String {
+    let (port, controller_port) = (options.port, options.controller_port);
+    let roles = match options.zookeeper {
+        Some(address) => {
+            format!("zookeeper.connect={address}\nlisteners=PLAINTEXT://127.0.0.1:{port}")
+        }
+        None => format!(
+            "process.roles=broker,controller\n\
+             node.id=1\n\
+             controller.quorum.voters=1@127.0.0.1:{controller_port}\n\
+             listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}\n\
+             controller.listener.names=CONTROLLER"
+        ),
+    };
     let mut text = format!(
-        "process.roles=broker,controller\n\
-         node.id=1\n\
-         controller.quorum.voters=1@127.0.0.1:{controller_port}\n\
-         listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}\n\
+        "{roles}\n\
          advertised.listeners=PLAINTEXT://127.0.0.1:{port}\n\
-         controller.listener.names=CONTROLLER\n\
          log.dirs={}\n\
          offsets.topic.replication.factor=1\n\
          transaction.state.log.replication.factor=1\n\
@@ -422,7 +411,7 @@ fn server_properties(
          share.coordinator.state.topic.min.isr=1\n",
         log_dir.display()
     );
-    for (name, value) in extra {
+    for (name, value) in &options.properties {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{name}={value}");
     }
@@ -504,8 +493,8 @@ mod tests {
 
     #[test]
     fn later_properties_win() {
-        let extra = [("log.dirs".to_owned(), "/elsewhere".to_owned())];
-        let text = server_properties(Path::new("/data"), 1, 2, &extra);
+        let options = BrokerOptions::new("/data".into()).with("log.dirs", "/elsewhere");
+        let text = server_properties(Path::new("/data"), &options);
         let last = text.lines().rfind(|line| line.starts_with("log.dirs="));
         assert_eq!(last, Some("log.dirs=/elsewhere"));
     }

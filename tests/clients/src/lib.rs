@@ -13,6 +13,7 @@
 //! * [`chaos`]: a cluster with failures, and real clients that should not notice.
 //! * [`backup`]: copies, backups and recoveries, with real clients and test stores.
 //! * [`upgrade`]: three nodes of a release go to the current version one by one, and back, under load.
+//! * [`mirror`]: clusters of Apache Kafka move here, with their clients.
 //! * [`failover`]: how long writes wait after a node has failed.
 //! * [`examples`]: the programs of the manual in four languages; [`python`]: virtual environments.
 //! * [`grpc`]: the examples of gRPC clients, in Python and Go, while a node is killed.
@@ -26,7 +27,7 @@
 //! * [`kubernetes`]: the Helm chart, on a real kubelet; [`conda`]: programs from conda-forge.
 //! * [`steps`]: the steps of a run, and the summary at its end.
 //!
-//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|failover|grpc|permissions|security|schemas|share|watch|containers|kubernetes` start
+//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|mirror|failover|grpc|permissions|security|schemas|share|watch|containers|kubernetes` start
 //! them. The judges decide only from recorded histories, and have their own tests.
 
 pub mod backup;
@@ -42,6 +43,7 @@ pub mod failover;
 pub mod grpc;
 pub mod kafka;
 pub mod kubernetes;
+pub mod mirror;
 pub mod mount;
 pub mod network;
 pub mod operator;

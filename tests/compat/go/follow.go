@@ -32,7 +32,9 @@ func followWithKafkaGo(bootstrap, topic string) error {
 	}
 	fmt.Println("end")
 	group := fmt.Sprint("kafka-go-", time.Now().UnixNano())
-	reader := kafkago.NewReader(kafkago.ReaderConfig{Brokers: []string{bootstrap}, GroupID: group, Topic: topic, MaxWait: followWait})
+	reader := kafkago.NewReader(kafkago.ReaderConfig{
+		Brokers: []string{bootstrap}, GroupID: group, Topic: topic, MaxWait: followWait, IsolationLevel: kafkago.ReadCommitted,
+	})
 	for {
 		message, err := reader.ReadMessage(context.Background())
 		if err != nil {

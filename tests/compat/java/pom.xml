@@ -1,7 +1,7 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!--
   The Kafka versions that the compatibility matrix and the benchmarks use. Nothing is built with
-  this file: Maven only resolves the class path of one of the profiles (-P kafka4 or -P kafka3).
+  this file: Maven only resolves the class path of one of the profiles, such as -P kafka4.
 -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
@@ -34,6 +34,13 @@
       <id>kafka3</id>
       <properties>
         <kafka.version>3.9.2</kafka.version>
+      </properties>
+    </profile>
+    <!-- The oldest source of a mirror. It still stores old batch formats, and it brings ZooKeeper. -->
+    <profile>
+      <id>kafka2</id>
+      <properties>
+        <kafka.version>2.8.2</kafka.version>
       </properties>
     </profile>
   </profiles>

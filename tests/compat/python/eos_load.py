@@ -2,7 +2,7 @@
 LOADED`. Every fourth transaction is aborted on purpose. Ends after its standard input has ended.
 
 LOADED has a line for each record, `topic partition timestamp key value` between tabs, and a line `commit` or
-`abort` behind those of a transaction."""
+`abort` behind those of a transaction. A second loader continues the file."""
 
 import random
 import sys
@@ -33,8 +33,9 @@ def main():
     chance = random.Random(int(seed))
     # Nothing of a run is old enough to be deleted.
     first = int(time.time() * 1000)
-    number = 0
-    with open(loaded, "w", encoding="utf-8") as kept:
+    with open(loaded, "a+", encoding="utf-8") as kept:
+        kept.seek(0)
+        number = sum(line in ("commit\n", "abort\n") for line in kept)
         while not over.is_set():
             number += 1
             lines = []

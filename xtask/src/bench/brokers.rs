@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use dlog_test_clients::cluster::Cluster;
-use dlog_test_clients::kafka::{BrokerOptions, Distribution, KafkaBroker};
+use dlog_test_clients::kafka::{BrokerOptions, Distribution, KafkaBroker, KafkaCluster};
 use dlog_test_clients::process::must;
 use dlog_test_clients::secured::Secured;
 use dlog_test_clients::server::{Server, ServerOptions};
@@ -54,7 +54,7 @@ enum Process {
     Dlog(Server),
     Kafka(KafkaBroker),
     DlogNodes(Cluster),
-    KafkaNodes(Vec<KafkaBroker>),
+    KafkaNodes(KafkaCluster),
 }
 
 /// A running broker.
@@ -75,7 +75,7 @@ impl Broker {
             Process::Dlog(server) => vec![server.pid()],
             Process::Kafka(broker) => vec![broker.pid()],
             Process::DlogNodes(cluster) => cluster.pids(),
-            Process::KafkaNodes(nodes) => nodes.iter().map(KafkaBroker::pid).collect(),
+            Process::KafkaNodes(cluster) => cluster.pids(),
         }
     }
 
@@ -294,10 +294,8 @@ impl Brokers {
                 if self.nodes > 1 {
                     // The same as dlog's default for three replicas: one node may be missing.
                     options = options.with("min.insync.replicas", "2");
-                    let started = KafkaBroker::start_cluster(distribution, &options, self.nodes)?;
-                    let addresses = started.iter().map(|node| node.address.to_string());
-                    let addresses = addresses.collect::<Vec<_>>().join(",");
-                    (addresses, Process::KafkaNodes(started))
+                    let started = KafkaCluster::start(distribution, &options, self.nodes, None)?;
+                    (started.bootstrap(), Process::KafkaNodes(started))
                 } else {
                     let broker = KafkaBroker::start(distribution, &options)?;
                     (broker.address.to_string(), Process::Kafka(broker))

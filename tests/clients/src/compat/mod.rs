@@ -7,6 +7,7 @@
 //! ours, they also read the gaps of restores (`gaps`).
 
 pub mod clients;
+pub(crate) mod follower;
 mod gaps;
 pub(crate) mod login;
 mod report;

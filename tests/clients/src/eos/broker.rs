@@ -12,14 +12,14 @@ use super::programs::Programs;
 use crate::cluster::Cluster;
 use crate::compat::Against;
 use crate::dataset::server::Server;
-use crate::kafka::{BrokerOptions, Distribution, KafkaBroker};
+use crate::kafka::{BrokerOptions, Distribution, KafkaBroker, KafkaCluster};
 use crate::process::free_port;
 use crate::replicas;
 use crate::server::create_topic;
 
 /// Shorter session timeouts for the consumer protocol, so that a killed member is removed before 45 seconds. Members of the
 /// classic protocol choose their own.
-const QUICK_SESSIONS: [(&str, &str); 4] = [
+pub const QUICK_SESSIONS: [(&str, &str); 4] = [
     ("group.consumer.min.session.timeout.ms", "6000"),
     ("group.consumer.session.timeout.ms", "6000"),
     ("group.consumer.min.heartbeat.interval.ms", "500"),
@@ -34,6 +34,8 @@ pub enum Broker {
     Cluster(Cluster, usize),
     /// Apache Kafka; `None` only during a restart.
     Kafka(Box<BrokerOptions>, Box<Distribution>, Option<KafkaBroker>),
+    /// Several brokers of Apache Kafka, and which one is killed next.
+    KafkaCluster(KafkaCluster, usize),
 }
 
 impl Broker {
@@ -105,6 +107,7 @@ impl Broker {
             Self::Dlog(server) => server.bootstrap(),
             Self::Cluster(cluster, _) => cluster.bootstrap(),
             Self::Kafka(options, ..) => format!("127.0.0.1:{}", options.port),
+            Self::KafkaCluster(cluster, _) => cluster.bootstrap(),
         }
     }
 
@@ -125,6 +128,12 @@ impl Broker {
                 cluster.until_ready()?;
                 Ok(killed.elapsed())
             }
+            Self::KafkaCluster(cluster, next) => {
+                let (killed, node) = (Instant::now(), *next);
+                *next = (node + 1) % cluster.size();
+                cluster.kill_and_restart(node)?;
+                Ok(killed.elapsed())
+            }
             Self::Kafka(options, distribution, running) => {
                 let killed = Instant::now();
                 // Dropped, it is killed.
@@ -143,7 +152,7 @@ impl Broker {
         match self {
             Self::Dlog(server) => server.must_run(),
             Self::Cluster(cluster, _) => cluster.must_run(),
-            Self::Kafka(..) => Ok(()),
+            Self::Kafka(..) | Self::KafkaCluster(..) => Ok(()),
         }
     }
 
@@ -171,6 +180,8 @@ impl Broker {
                 Ok(())
             }
             Self::Kafka(_, _, running) => running.context("Kafka did not start again")?.stop(),
+            // One after the other, the last ones would wait for a majority.
+            Self::KafkaCluster(..) => Ok(()),
         }
     }
 }

@@ -19,6 +19,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::programs::{Library, Programs};
 use crate::compat::login::{self, Environment};
+use crate::operator::Operator;
 use crate::secured::Secured;
 
 /// Exit code of a worker that was fenced by its next instance.
@@ -109,6 +110,15 @@ impl Setting<'_> {
             login::of_client(secured, library.client())
         })
     }
+
+    /// Commands for the same brokers, with the administrator's login if they need one.
+    pub fn operator(&self) -> Operator {
+        Operator {
+            program: self.programs.dlog.clone(),
+            bootstrap: self.bootstrap.clone(),
+            login: self.secured.as_ref().map(Secured::for_java),
+        }
+    }
 }
 
 /// All clients of a run. Dropping it kills them.
@@ -149,6 +159,11 @@ impl<'a> Clients<'a> {
     /// Sets the overriding settings of all clients that start later.
     pub fn give(&mut self, settings: Vec<String>) {
         self.setting.given = settings;
+    }
+
+    /// Sends all clients that start later to another cluster.
+    pub fn move_to(&mut self, bootstrap: String, secured: Secured) {
+        (self.setting.bootstrap, self.setting.secured) = (bootstrap, Some(secured));
     }
 
     /// Starts a client that may be killed.

@@ -10,12 +10,13 @@
 
 pub(crate) mod broker;
 pub(crate) mod clients;
-mod judge;
+pub(crate) mod judge;
 #[cfg(test)]
 mod judge_tests;
+mod outside;
 mod plan;
 pub(crate) mod programs;
-mod run;
+pub(crate) mod run;
 
 use std::path::PathBuf;
 use std::time::Instant;

@@ -4,31 +4,27 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::process::Signal;
 
 use super::EosOptions;
 use super::broker::Broker;
-use super::clients::{
-    CHECK_INTERVAL, CLIENT_TIMEOUT, Clients, Role, Setting, ended, signal, until,
-};
+use super::clients::{CHECK_INTERVAL, CLIENT_TIMEOUT, Clients, Role, Setting, now, until};
 use super::judge::{self, Findings, Inputs};
+use super::outside::{Follower, Loader};
 use super::plan::{self, Failure};
 use super::programs::{Library, Programs};
 
 /// Prefix of all names. Each run has its own broker.
-const PREFIX: &str = "eos";
+pub const PREFIX: &str = "eos";
 /// Instances of each transforming client.
 const INSTANCES: usize = 2;
 /// Topics without the prefix, and their partitions.
-const TOPICS: [(&str, usize); 10] = [
+pub const TOPICS: [(&str, usize); 10] = [
     ("in", 4),
     ("mix", 4),
     ("out-java", 4),
@@ -118,70 +114,112 @@ pub fn run(programs: &Programs, options: &EosOptions, seed: u64, folder: &Path) 
         folder: folder.to_owned(),
         seed,
     });
-    let mut run = Run {
-        broker,
-        clients,
-        folder: folder.to_owned(),
-        summary: Summary {
-            protocol,
-            ..Summary::default()
-        },
-    };
+    let mut run = Run::new(broker, clients);
     let mut loader = run.loader(seed)?;
-    let mut follower = run.follower()?;
+    let follower = run.follower()?;
     run.start_clients()?;
     let executed = run.execute_plan(options, seed);
     // If the loader has ended, no client commits. This error names the cause.
     loader.must_run()?;
     executed?;
-    let inputs = loader.stop(folder)?;
-    run.drain(&inputs, &follower)?;
-    run.clients.stop()?;
-    run.summary.restarts = run.clients.restarts;
-    follower.stop()?;
-    run.judge(&inputs)?;
+    run.finish(loader, follower)?;
     run.broker.stop(&programs.dlog)?;
     // After a failed run, the folder stays for analysis.
     fs::remove_dir_all(folder)?;
     Ok(run.summary)
 }
 
-struct Run<'a> {
-    broker: Broker,
-    clients: Clients<'a>,
+/// The broker and the clients of a run.
+pub struct Run<'a> {
+    /// The broker that the clients use.
+    pub broker: Broker,
+    /// The clients that may be killed.
+    pub clients: Clients<'a>,
     folder: PathBuf,
     summary: Summary,
 }
 
-impl Run<'_> {
-    fn loader(&mut self, seed: u64) -> Result<Loader> {
-        let (process, history) = self.clients.number();
+impl<'a> Run<'a> {
+    /// The broker must have the topics.
+    pub fn new(broker: Broker, clients: Clients<'a>) -> Self {
+        Self {
+            broker,
+            folder: clients.setting().folder.clone(),
+            summary: Summary {
+                protocol: clients.setting().protocol,
+                ..Summary::default()
+            },
+            clients,
+        }
+    }
+
+    /// Waits for all outputs, stops all clients, and judges the run.
+    pub fn finish(&mut self, mut loader: Loader, mut follower: Follower) -> Result<&Summary> {
+        let inputs = loader.stop(&self.folder)?;
+        self.drain(&inputs, &follower)?;
+        self.clients.stop()?;
+        self.summary.restarts = self.clients.restarts;
+        follower.stop()?;
+        self.judge(&inputs)?;
+        Ok(&self.summary)
+    }
+
+    /// A program of librdkafka, with the login of the clients.
+    fn script(&self, name: &str, argument: &str) -> Command {
         let setting = self.clients.setting();
-        let mut command = setting.programs.script("eos_load.py", &setting.bootstrap);
+        let mut command = setting.programs.script(name, argument);
+        command.envs(setting.login(Library::Confluent));
+        command
+    }
+
+    /// Starts a loader. It continues after the inputs of an earlier one.
+    pub fn loader(&mut self, seed: u64) -> Result<Loader> {
+        let (process, history) = self.clients.number();
+        let mut command = self.script("eos_load.py", &self.clients.setting().bootstrap);
         command
             .args([PREFIX, &process.to_string(), &(seed >> 1).to_string()])
             .arg(history)
-            .arg(self.folder.join("loaded"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(File::create(self.folder.join("loader.err"))?);
-        let mut child = command.spawn().context("cannot start the loader")?;
-        let input = child.stdin.take();
-        Ok(Loader { child, input })
+            .arg(self.folder.join("loaded"));
+        Loader::start(&mut command, &self.folder)
     }
 
-    fn follower(&mut self) -> Result<Follower> {
+    /// Starts the reader of all topics.
+    pub fn follower(&mut self) -> Result<Follower> {
         let (process, history) = self.clients.number();
-        let setting = self.clients.setting();
-        let mut command = setting.programs.script("eos_read.py", "follow");
+        let mut command = self.script("eos_read.py", "follow");
         command
-            .args([&setting.bootstrap, &process.to_string()])
+            .args([&self.clients.setting().bootstrap, &process.to_string()])
             .arg(history)
             .args(topic_arguments());
         Follower::start(&mut command, &self.folder)
     }
 
-    fn start_clients(&mut self) -> Result<()> {
+    /// SIGKILL for the broker, or for the next node of a cluster, and a restart.
+    pub fn kill_broker(&mut self) -> Result<()> {
+        self.summary.away.push(self.broker.kill_and_restart()?);
+        self.summary.kills += 1;
+        Ok(())
+    }
+
+    /// Waits until a transformer of each library has committed from now on.
+    pub fn until_transformers_commit(&mut self) -> Result<()> {
+        let since = now();
+        for library in Library::ALL {
+            let places = self.clients.places(|role| role == Role::Transform(library));
+            until(&format!("{} to commit", library.name()), || {
+                self.broker.must_run()?;
+                self.clients.attend()?;
+                thread::sleep(10 * CHECK_INTERVAL);
+                let done = places.iter().map(|at| self.clients.has_done(*at, since));
+                let done = done.collect::<Result<Vec<_>>>()?;
+                Ok(done.contains(&true).then_some(()))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Starts all clients, and waits until each library has committed.
+    pub fn start_clients(&mut self) -> Result<()> {
         self.clients.add(Role::Streams, "s0")?;
         for library in Library::ALL {
             for instance in 0..INSTANCES {
@@ -216,10 +254,7 @@ impl Run<'_> {
         for (time, failure) in plan::plan(seed, span, options.counts(), &all, &zombies) {
             self.wait(begun + time)?;
             match failure {
-                Failure::Broker => {
-                    self.summary.away.push(self.broker.kill_and_restart()?);
-                    self.summary.kills += 1;
-                }
+                Failure::Broker => self.kill_broker()?,
                 Failure::Client(place) => {
                     self.clients.kill(place)?;
                     self.summary.client_kills += 1;
@@ -274,13 +309,11 @@ impl Run<'_> {
     }
 
     /// Waits until clients that have ended have no open transactions, because records after an open transaction cannot be read.
-    fn until_transactions_ended(&self) -> Result<()> {
-        let setting = self.clients.setting();
+    pub fn until_transactions_ended(&self) -> Result<()> {
+        let operator = self.clients.setting().operator();
         let open = ["Ongoing", "PrepareCommit", "PrepareAbort"];
         until("all transactions to end", || {
-            let mut command = Command::new(&setting.programs.dlog);
-            command.args(["transaction", "list", "--json"]);
-            command.args(["--bootstrap", &setting.bootstrap]);
+            let mut command = operator.command("transaction list --json");
             command.args(open.iter().flat_map(|state| ["--state", state]));
             let listed = crate::process::must(&mut command)?;
             Ok(listed.is_empty().then_some(()))
@@ -342,7 +375,7 @@ impl Run<'_> {
         let setting = self.clients.setting();
         let mut groups: Vec<_> = Library::ALL.iter().map(|library| group(*library)).collect();
         groups.push(format!("{PREFIX}-mixers"));
-        let mut command = setting.programs.script("eos_read.py", "read");
+        let mut command = self.script("eos_read.py", "read");
         command
             .args([&setting.bootstrap, &process.to_string()])
             .arg(history)
@@ -354,12 +387,9 @@ impl Run<'_> {
     }
 
     fn read_with_dlog(&self, topic: &str) -> Result<String> {
-        let setting = self.clients.setting();
-        let mut command = Command::new(&setting.programs.dlog);
-        command
-            .args(["consume", &format!("{PREFIX}-{topic}"), "--committed"])
-            .args(["--from", "beginning", "--template", "%p\\t%o\\t%k\\t%v\\n"])
-            .args(["--bootstrap", &setting.bootstrap]);
+        let reading = format!("consume {PREFIX}-{topic} --committed --from beginning");
+        let mut command = self.clients.setting().operator().command(&reading);
+        command.args(["--template", "%p\\t%o\\t%k\\t%v\\n"]);
         let output = command.output().context("cannot start dlog consume")?;
         ensure!(
             output.status.success(),
@@ -414,84 +444,4 @@ fn offsets_of(text: &str, group: &str) -> Result<BTreeMap<u32, i64>> {
         }
     }
     Ok(offsets)
-}
-
-/// The process that writes the inputs; it ends after its standard input.
-struct Loader {
-    child: Child,
-    input: Option<ChildStdin>,
-}
-
-impl Loader {
-    fn must_run(&mut self) -> Result<()> {
-        let ended = self.child.try_wait()?;
-        ensure!(ended.is_none(), "the loader ended by itself ({ended:?})");
-        Ok(())
-    }
-
-    fn stop(&mut self, folder: &Path) -> Result<Inputs> {
-        drop(self.input.take());
-        let status = ended(&mut self.child, "the loader to end")?;
-        ensure!(
-            status.success(),
-            "the loader failed ({status}), see {}",
-            folder.display()
-        );
-        Inputs::parse(&fs::read_to_string(folder.join("loaded"))?, PREFIX)
-    }
-}
-
-impl Drop for Loader {
-    fn drop(&mut self) {
-        // Already ended, or to be ended now.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// The process that reads outputs while they are written, and reports its progress.
-struct Follower {
-    child: Child,
-    counts: Arc<Mutex<BTreeMap<String, usize>>>,
-}
-
-impl Follower {
-    fn start(command: &mut Command, folder: &Path) -> Result<Self> {
-        command.stdin(Stdio::null()).stdout(Stdio::piped());
-        command.stderr(File::create(folder.join("follower.err"))?);
-        let mut child = command.spawn().context("cannot start the follower")?;
-        let output = child.stdout.take().context("the pipe was asked for")?;
-        let counts: Arc<Mutex<BTreeMap<String, usize>>> = Arc::default();
-        let kept = Arc::clone(&counts);
-        thread::spawn(move || {
-            for line in BufReader::new(output).lines().map_while(Result::ok) {
-                if let Ok(counts) = serde_json::from_str(&line) {
-                    *kept.lock().unwrap_or_else(PoisonError::into_inner) = counts;
-                }
-            }
-        });
-        Ok(Self { child, counts })
-    }
-
-    fn counts(&self) -> BTreeMap<String, usize> {
-        self.counts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    }
-
-    fn stop(&mut self) -> Result<()> {
-        signal(&self.child, Signal::TERM)?;
-        let status = ended(&mut self.child, "the follower to end")?;
-        ensure!(status.success(), "the follower failed ({status})");
-        Ok(())
-    }
-}
-
-impl Drop for Follower {
-    fn drop(&mut self) {
-        // Already ended, or to be ended now.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
