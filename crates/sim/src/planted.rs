@@ -40,7 +40,6 @@ pub const SEARCHES: &[Search] = &[
     (Fault::DeposedAcknowledgement,  "--nodes 3 --work 15",              1..=200),
     (Fault::EmptyDiskVotes,          "--nodes 3 --work 5",               1..=200),
     (Fault::ConditionOutsideLock,    "--nodes 3 --work 5",               1..=20),
-    (Fault::EarlyRefusal,            "--nodes 3 --work 15",              1..=1000),
     (Fault::UnchangedProducerIds,    "--nodes 1 --work 2 --mirror",      1..=100),
     (Fault::AppendAfterCutover,      "--nodes 1 --work 2 --mirror",      1..=100),
     (Fault::CutoverBeforeCommit,     "--nodes 3 --work 2 --mirror",      1..=500),

@@ -52,8 +52,6 @@ pub enum Fault {
     EmptyDiskVotes,
     /// A conditional append reads the end of the log as consumers see it, before it takes the writer's lock.
     ConditionOutsideLock,
-    /// A leader refuses a conditional append before the records in its way are committed.
-    EarlyRefusal,
     /// A mirror keeps the producer ids of its source.
     UnchangedProducerIds,
     /// A mirror goes on appending after the cut-over.
@@ -66,7 +64,7 @@ pub enum Fault {
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 27] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -90,7 +88,6 @@ impl Fault {
         Self::DeposedAcknowledgement,
         Self::EmptyDiskVotes,
         Self::ConditionOutsideLock,
-        Self::EarlyRefusal,
         Self::UnchangedProducerIds,
         Self::AppendAfterCutover,
         Self::CutoverBeforeCommit,

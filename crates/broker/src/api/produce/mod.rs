@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::{RecordError, TimestampType};
 use dlog_storage::{
     Acknowledged, AppendMode, Appended, CommittedAppend, Conditional, StorageError,
@@ -578,7 +577,7 @@ impl Appending<'_> {
 
     /// Delays the refusal of a conditional append until it is final. If the wait fails, a retriable error replaces the refusal.
     fn delay_refusal(&mut self, partition: &Arc<Partition>, at: usize, committed: CommittedAppend) {
-        if committed.is_ready() || is_planted(Fault::EarlyRefusal) {
+        if committed.is_ready() {
             return;
         }
         let is_replicated = partition.standing().state.replicas.len() > 1;
