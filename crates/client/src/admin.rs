@@ -329,7 +329,7 @@ impl Client {
             for slot in answer.topics.iter().flat_map(|topic| &topic.partitions) {
                 let what = || format!("delete records of {topic}-{}", slot.partition_index);
                 let is_kept = slot.error_code == ResponseError::PolicyViolation.code();
-                let hint = "its cleanup.policy is compact alone, which deletes by key only";
+                let hint = "its cleanup.policy is compact alone, which deletes by key only; or it belongs to a mirror";
                 ClientError::check(slot.error_code, what, is_kept.then_some(hint))?;
                 first.insert(slot.partition_index, slot.low_watermark);
             }

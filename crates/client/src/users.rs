@@ -47,7 +47,9 @@ impl Client {
 
     async fn described_users(&self, only: Option<&UserName>) -> Result<Vec<UserInfo>> {
         let only = only.map(|user| vec![AskedUser::default().with_name(text(user.as_str()))]);
-        let request = DescribeUserScramCredentialsRequest::default().with_users(only);
+        // An empty list stands for all users. Kafka 4.4 sends no answer when it refuses a request with null.
+        let users = Some(only.unwrap_or_default());
+        let request = DescribeUserScramCredentialsRequest::default().with_users(users);
         let answer = self.call_controller(&request, 0).await?;
         let message = answer.error_message.as_deref();
         ClientError::check(answer.error_code, || "list users".to_owned(), message)?;
