@@ -3,6 +3,7 @@
 //!
 //! [`records`] is the main comparison: writes and reads of records. [`mod@duties`] measures other work of a broker, with
 //! [`compaction`] and [`offsets`] in modules of their own, and [`tls`] the cost of encryption; both take their records from [`load`].
+//! [`mirror`] measures moves from Kafka, beside [`mirror_maker`].
 //! [`brokers`] starts both brokers. [`machine`] describes the machine and keeps the page cache as full as after a long uptime.
 //! [`report`] makes medians and updates the document.
 
@@ -11,6 +12,8 @@ mod compaction;
 mod duties;
 mod load;
 mod machine;
+mod mirror;
+mod mirror_maker;
 mod offsets;
 mod records;
 mod report;
@@ -73,6 +76,9 @@ pub struct BenchOptions {
     /// Measure both brokers with TLS and a login, and without.
     #[arg(long, conflicts_with = "duties")]
     pub tls: bool,
+    /// Measure a mirror from Kafka, beside MirrorMaker 2.
+    #[arg(long, conflicts_with_all = ["duties", "tls"])]
+    pub mirror: bool,
     /// Write the tables into docs/PERFORMANCE.md.
     #[arg(long)]
     pub write: bool,
@@ -117,6 +123,8 @@ pub fn run(root: &Path, options: &BenchOptions) -> Result<()> {
         Ok(())
     } else if options.tls {
         tls::run(root, &folder, &options.programs(root)?, options)
+    } else if options.mirror {
+        mirror::run(root, &folder, options.programs(root)?, options)
     } else if options.duties {
         let brokers = Brokers::new(&folder, options.programs(root)?)?;
         duties(root, &folder, brokers, options)
