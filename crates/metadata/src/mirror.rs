@@ -124,6 +124,13 @@ pub struct Mirrored {
     pub stopped: BTreeMap<i32, String>,
     /// All partitions have the records that the source had at this time, Unix ms. It advances only for compacted topics.
     pub complete_ms: i64,
+    /// The sum of the log ends at `complete_ms`, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_ends: Option<i64>,
+    /// The settings of compaction have changed since `complete_ms`: the least earlier `delete.retention.ms`, and the Unix ms of
+    /// the last change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_retention: Option<(i64, i64)>,
     /// Whether compaction at the source may have removed tombstones before they were copied.
     pub may_lack_tombstones: bool,
     /// The end of each partition at the source, from the cut-over on.
@@ -214,6 +221,8 @@ mod tests {
             state,
             stopped: BTreeMap::new(),
             complete_ms: 0,
+            complete_ends: None,
+            earlier_retention: None,
             may_lack_tombstones: false,
             ends: ends.to_vec(),
             used_ends: Vec::new(),

@@ -245,6 +245,30 @@ fn no_topic_of_the_source_is_left_out_silently() {
     assert_eq!(target.records("new"), ["0/0=n"]);
     source.run("topic create late");
     target.await_status("late is not mirrored: the source has created it after the last cut-over");
+    let second = format!(
+        "mirror create second --from {} --topics late",
+        source.server.kafka
+    );
+    target.run(&second);
+    let is_silent = || {
+        (!target
+            .try_run("mirror status old")
+            .ok()?
+            .contains("late is"))
+        .then_some(())
+    };
+    wait_for("the old mirror to leave the topic alone", is_silent).unwrap();
+}
+
+#[test]
+fn a_pause_ends_a_cut_over() {
+    let (_source, target) = copied();
+    std::thread::scope(|scope| {
+        scope.spawn(|| target.refused("mirror cutover old", "the mirror was paused"));
+        target.await_status("draining");
+        target.run("mirror pause old");
+    });
+    target.await_status("copying");
 }
 
 #[test]

@@ -23,7 +23,11 @@ fn a_topic_has_one_owner_and_a_cluster_is_not_its_own_source() {
     third.run("topic create both");
     third.refused(&create_from(&source), "the topic both exists here");
     assert_eq!(third.run("mirror status"), "");
-    third.run(&format!("{} --exclude both", create_from(&source)));
+    let create = format!("{} --exclude both --topics .*,typo", create_from(&source));
+    let output = third.0.command(&Vec::from_iter(create.split(' ')));
+    let notes = String::from_utf8(output.unwrap().output().unwrap().stderr).unwrap();
+    assert!(notes.contains("typo matches no topic"), "{notes}");
+    third.await_status("other");
 }
 
 #[test]

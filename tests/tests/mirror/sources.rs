@@ -143,6 +143,51 @@ fn a_compacted_topic_keeps_its_offsets_through_two_mirrors() {
     assert_eq!(target.records("t"), source.records("t"));
 }
 
+#[test]
+fn a_slow_copy_of_a_compacted_topic_is_refused_also_if_its_retention_was_raised_meanwhile() {
+    let (source, target) = (Node::start(), Node::start());
+    source.run("topic create t --partitions 1 -c cleanup.policy=compact -c delete.retention.ms=1");
+    let write = || {
+        source
+            .0
+            .run_with(&["produce", "t", "-k", ":"], b"key:value")
+            .unwrap()
+    };
+    write();
+    target.run(&create_from(&source));
+    target.await_records("t", &["0/0=value"]);
+    target.run("mirror pause old");
+    let await_refusal = |text| {
+        let checks = || target.try_run("mirror cutover old --dry-run").err();
+        let is_there = || format!("{:#}", checks()?).contains(text).then_some(());
+        // The shortest retention that counts is as long as one wait.
+        let waits = (0..2).map(|_| retry(text, || anyhow::Context::context(is_there(), text)));
+        assert!(waits.flatten().next().is_some(), "{text}");
+    };
+    await_refusal("t is behind for longer than its delete.retention.ms");
+    write();
+    source.run("topic alter t -c delete.retention.ms=86400000");
+    target.run("mirror resume old");
+    target.await_status("it may have deleted keys");
+    target.refused("mirror cutover old", "dlog mirror restart t");
+    target.run("mirror restart t --yes");
+    retry("the checks", || {
+        target.try_run("mirror cutover old --dry-run")
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_batch_that_exceeds_a_segment_refuses_the_cut_over_and_names_the_way_out() {
+    let (source, target) = (Node::start(), Node::start());
+    source.run("topic create t --partitions 1 -c max.message.bytes=3000000");
+    source.produce("t", &"x".repeat(2_000_000));
+    source.run("topic alter t -c segment.bytes=1048576");
+    target.run(&create_from(&source));
+    target.await_status("raise segment.bytes at the source");
+    target.refused("mirror cutover old --dry-run", "t-0 does not advance");
+}
+
 /// Passes the answers of a broker on. `change` gets each frame with its length.
 fn relay(mut broker: &TcpStream, mut client: &TcpStream, change: fn(&mut [u8])) -> io::Result<()> {
     loop {

@@ -35,7 +35,7 @@ pub enum MirrorStep {
     Create(Box<Mirror>),
     /// Delete it.
     Delete,
-    /// Pause it.
+    /// Pause it, and end a cut-over that waits for the source.
     Pause,
     /// Resume it, and let its stopped partitions try again.
     Resume,
@@ -51,6 +51,8 @@ pub enum MirrorStep {
         topic: Uuid,
         /// See [`Mirrored::complete_ms`].
         complete_ms: i64,
+        /// See [`Mirrored::complete_ends`].
+        complete_ends: Option<i64>,
         /// See [`Mirrored::may_lack_tombstones`].
         may_lack_tombstones: bool,
     },
@@ -198,7 +200,7 @@ impl Planning<'_> {
         Ok(match step {
             MirrorStep::Create(_) => Vec::new(),
             MirrorStep::Delete => self.delete()?,
-            MirrorStep::Pause => self.change(|it| it.is_paused = true),
+            MirrorStep::Pause => self.pause(),
             MirrorStep::Resume => [
                 self.change(|it| it.is_paused = false),
                 self.change_topics(|_, it| it.stopped.clear()),
@@ -214,9 +216,14 @@ impl Planning<'_> {
             MirrorStep::Complete {
                 topic,
                 complete_ms,
+                complete_ends,
                 may_lack_tombstones,
             } => self.change_topic(*topic, |it| {
-                it.complete_ms = it.complete_ms.max(*complete_ms);
+                if *complete_ms > it.complete_ms {
+                    (it.complete_ms, it.complete_ends) = (*complete_ms, *complete_ends);
+                    it.earlier_retention
+                        .take_if(|(_, changed_ms)| *changed_ms < *complete_ms);
+                }
                 it.may_lack_tombstones |= may_lack_tombstones;
             }),
             MirrorStep::Drain(attempt, topics) => self.drain(*attempt, topics)?,
@@ -273,6 +280,21 @@ impl Planning<'_> {
         changed.flatten().collect()
     }
 
+    fn pause(&self) -> Vec<MetadataRecord> {
+        let ended = self.change_topics(|_, it| {
+            if matches!(it.state, MirrorState::Draining { .. }) {
+                it.state = MirrorState::Copying;
+            }
+        });
+        let paused = self.change(|it| {
+            it.is_paused = true;
+            if !ended.is_empty() {
+                it.failure = Some("the mirror was paused".to_owned());
+            }
+        });
+        [ended, paused].concat()
+    }
+
     fn delete(&self) -> Records {
         if let Some((topic, _)) = self.topics().find(|(_, it)| !it.state.is_done()) {
             return Err(refusal(format!(
@@ -323,20 +345,7 @@ impl Planning<'_> {
             };
         };
         let Some(own) = self.own(topic.id) else {
-            if self.mirror.deleted.contains(&source.name)
-                || self.topics().any(|(own, _)| own.id == topic.id)
-            {
-                return Ok(Vec::new());
-            }
-            let owner = image
-                .mirrored(topic.id)
-                .map(|it| format!(" in the mirror {}", it.mirror));
-            let message = format!(
-                "the topic {} exists here{}: delete it, or leave it out with --exclude",
-                topic.name,
-                owner.unwrap_or_default()
-            );
-            return Err(TopicError::new(ResponseError::TopicAlreadyExists, message));
+            return self.check_foreign(topic).map(|()| Vec::new());
         };
         let is_same = own.source_id == source.source_id || own.source_id.is_nil();
         if !is_same
@@ -351,6 +360,14 @@ impl Planning<'_> {
             .iter()
             .map(|(name, value)| (&**name, &**value));
         let mut records = settings_of(topic, settings);
+        if let Some(old_ms) = replaced_retention(topic, source) {
+            records.extend(self.change_topic(topic.id, |it| {
+                let least_ms = it
+                    .earlier_retention
+                    .map_or(old_ms, |(ms, _)| ms.min(old_ms));
+                it.earlier_retention = Some((least_ms, source.seen_ms));
+            }));
+        }
         if usize::try_from(source.partitions).is_ok_and(|count| count > topic.partitions.len()) {
             records.push(
                 self.planner
@@ -358,6 +375,27 @@ impl Planning<'_> {
             );
         }
         Ok(records)
+    }
+
+    /// Fails if a topic here, which the mirror does not copy, keeps out the source's topic of the same name.
+    fn check_foreign(&self, topic: &TopicImage) -> Result<(), TopicError> {
+        let image = self.planner.image;
+        let owner = image.ever_mirrored(topic.id).map(|it| &it.mirror);
+        let is_meant = owner.is_some()
+            || self.mirror.is_finished
+            || self.mirror.deleted.contains(&*topic.name);
+        let message = match image.mirror(self.name) {
+            Some(_) if is_meant => return Ok(()),
+            Some(_) => "another topic of this name exists here".to_owned(),
+            None => format!(
+                "the topic {} exists here{}: leave it out with --exclude, or delete it if its records are not needed",
+                topic.name,
+                owner
+                    .map(|it| format!(" in the mirror {it}"))
+                    .unwrap_or_default()
+            ),
+        };
+        Err(TopicError::new(ResponseError::TopicAlreadyExists, message))
     }
 
     fn create(&self, source: &SourceTopic) -> Records {
@@ -374,6 +412,8 @@ impl Planning<'_> {
             state: MirrorState::Copying,
             stopped: BTreeMap::new(),
             complete_ms: source.seen_ms,
+            complete_ends: None,
+            earlier_retention: None,
             may_lack_tombstones: false,
             ends: Vec::new(),
             used_ends: Vec::new(),
@@ -473,6 +513,15 @@ impl Planning<'_> {
         records.extend(changes.into_records());
         Ok(records)
     }
+}
+
+/// Returns the `delete.retention.ms` of a compacted topic, if the source has changed it or the cleanup policy.
+fn replaced_retention(topic: &TopicImage, source: &SourceTopic) -> Option<i64> {
+    let [policy, retention] = ["cleanup.policy", "delete.retention.ms"];
+    let has_changed = |name| topic.configs.get(name) != source.configs.get(name);
+    let is_compacted = topic.configs.get(policy)?.contains("compact");
+    let old_ms = topic.configs.get(retention)?.parse().ok()?;
+    (is_compacted && (has_changed(policy) || has_changed(retention))).then_some(old_ms)
 }
 
 /// Returns the records for those of these settings that the topic lacks.

@@ -45,7 +45,8 @@ pub(super) async fn compare(source: &SourceClient, own: &SecurityImage, check: &
                         .is_some_and(|it| it.contains_key(&name)) => {}
                 Ok((entity, value)) => check.missing.quotas.push((entity, name, value)),
                 Err(reason) => check.notes.push(format!(
-                    "a quota of the source has no counterpart here: {reason}"
+                    "a quota of the source for {} has no counterpart here: {reason}",
+                    name_of(&target)
                 )),
             }
         }
@@ -73,6 +74,14 @@ fn compare_acl(listed: &ListedAcl, own: &SecurityImage, check: &mut CutoverCheck
             listed.principal, listed.name
         )),
     }
+}
+
+fn name_of(target: &QuotaTarget) -> String {
+    let part = |(kind, name): (&String, &Option<String>)| match name {
+        Some(name) => format!("the {kind} {name}"),
+        None => format!("any {kind}"),
+    };
+    Vec::from_iter(target.iter().map(|it| part((&it.0, &it.1)))).join(" with ")
 }
 
 fn quota_of(target: &QuotaTarget, name: &str, value: f64) -> Result<(QuotaEntity, String), String> {

@@ -8,15 +8,16 @@ use dlog_security::acl::Resource;
 use dlog_view::mirrors::CutoverCheck;
 use uuid::Uuid;
 
-use super::Handle;
-use super::control::may_lack_tombstones;
 use super::groups::{self, Pass};
 use super::leader::Reports;
 use super::source::{SourceClient, SourceError};
-use super::status::{MaySee, lag_of};
+use super::status::{MaySee, lag_of, skipped_line};
 use super::survey::{Patterns, Survey};
+use super::{Handle, tombstones};
 use crate::cluster::message::mirror::{Committed, MirrorAnswer, MirrorRequest};
 use crate::reconcile::settings_of;
+
+const NO_GROUPS: &str = "the source shows no group with offsets in these topics: if it has some, check --groups, and the right DESCRIBE on them";
 
 /// The checks of some topics.
 pub(super) struct Checking<'a> {
@@ -96,15 +97,13 @@ impl Checking<'_> {
                 "{name}-{index} lacks a leader or a replica here: see `dlog cluster status`"
             ));
         }
-        if may_lack_tombstones(
-            mirrored,
-            &settings_of(state, self.image, topic).log,
-            state.now_ms(),
-        ) {
-            findings.push(format!(
-                "{name} was behind for longer than its delete.retention.ms, so it may have deleted keys: run `dlog mirror restart {name}`"
-            ));
+        let problems = reports.of(topic).flatten();
+        let mut problems = problems.filter_map(|it| Some((it.key.1, it.problem.as_ref()?)));
+        if let Some((index, reason)) = problems.find(|it| !mirrored.stopped.contains_key(&it.0)) {
+            findings.push(format!("{name}-{index} does not advance: {reason}"));
         }
+        let log = settings_of(state, self.image, topic).log;
+        findings.extend(tombstones::doubt(name, mirrored, &log, state.now_ms()));
         findings
     }
 
@@ -147,9 +146,12 @@ impl Checking<'_> {
             ));
         }
         for (name, reason) in survey.refused.iter().filter(|(name, _)| is_meant(name)) {
+            check.notes.push(skipped_line(self.image, name, reason));
+        }
+        for name in self.mirror.deleted.iter().filter(|name| is_meant(name)) {
             check
                 .notes
-                .push(format!("{name} is not mirrored: {reason}"));
+                .push(format!("{name} is not mirrored: it was deleted here"));
         }
         Ok(())
     }
@@ -164,6 +166,9 @@ impl Checking<'_> {
         let listed = groups::list(source, self.mirror).await?;
         let results: BTreeMap<_, _> =
             groups::copy(self.handle, source, (&listed, reports), Pass::Check(&ids)).await?;
+        if results.is_empty() {
+            check.notes.push(NO_GROUPS.to_owned());
+        }
         for group in listed
             .iter()
             .filter(|it| (self.may_see)(Resource::group(&it.group)))

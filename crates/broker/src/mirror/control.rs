@@ -12,9 +12,9 @@ use super::groups::{self, Pass};
 use super::leader::Reports;
 use super::source::{Mark, SourceClient, SourceError};
 use super::survey::Survey;
+use super::tombstones::{self, Reached};
 use super::{Handle, cutover, status};
 use crate::cluster::message::mirror::{Committed, Findings};
-use crate::cluster::mirror::MirrorStep;
 use crate::reconcile::settings_of;
 
 /// The time between two looks at the metadata of this cluster.
@@ -25,12 +25,6 @@ const TOPICS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The time after a cut-over in which the source is watched for late records, in ms.
 const WATCH_MS: i64 = 24 * 3_600_000;
-
-/// The most time between two notes of the progress of a compacted topic, in ms.
-const NOTE_INTERVAL_MS: i64 = 3_600_000;
-
-/// A shorter `delete.retention.ms` counts as this time. No copy could prove that it keeps up with less.
-const MIN_TOMBSTONE_MS: i64 = 60_000;
 
 /// Runs until the mirror is deleted.
 pub(super) async fn run(handle: Handle) {
@@ -253,35 +247,20 @@ impl Handle {
             .filter(|(_, it)| it.state.is_fetching());
         let steps = copying.filter_map(|(topic, mirrored)| {
             let log = settings_of(self.state(), image, topic).log;
-            let complete_ms = reports.of(topic).map(|it| it?.complete_ms).min()??;
-            let (passed_ms, allowed_ms) = (
-                complete_ms - mirrored.complete_ms,
-                log.delete_retention_ms.max(MIN_TOMBSTONE_MS),
-            );
-            (log.cleanup.compact && passed_ms > NOTE_INTERVAL_MS.min(allowed_ms / 4)).then_some(
-                MirrorStep::Complete {
-                    topic: topic.id,
-                    complete_ms,
-                    may_lack_tombstones: passed_ms > allowed_ms,
-                },
-            )
+            let reached = Reached {
+                complete_ms: reports.of(topic).map(|it| it?.complete_ms).min()??,
+                ends: reports
+                    .of(topic)
+                    .flatten()
+                    .fold(0, |sum, it| it.end.wrapping_add(sum)),
+            };
+            tombstones::note((topic.id, mirrored), &log, reached, self.state().now_ms())
         });
         for step in steps.collect::<Vec<_>>() {
             // The next round tries again.
             _ = self.submit(step).await;
         }
     }
-}
-
-/// Whether compaction at the source may have removed tombstones of a topic before they were copied.
-pub(super) fn may_lack_tombstones(
-    mirrored: &Mirrored,
-    log: &dlog_storage::LogConfig,
-    now_ms: i64,
-) -> bool {
-    let allowed_ms = log.delete_retention_ms.max(MIN_TOMBSTONE_MS);
-    log.cleanup.compact
-        && (mirrored.may_lack_tombstones || now_ms - mirrored.complete_ms > allowed_ms)
 }
 
 /// Fails if a coordinator has failed.

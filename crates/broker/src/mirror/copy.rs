@@ -37,6 +37,9 @@ const MAX_MISSING: Duration = Duration::from_secs(30);
 /// Size limit of an answer.
 const MAX_FETCH_BYTES: u64 = 16 << 20;
 
+/// A rate is split into this many answers a second. A large append delays the producers of other topics.
+const BURSTS_PER_SECOND: u64 = 16;
+
 const MAX_WAIT: Duration = Duration::from_millis(500);
 
 /// The metadata of the source.
@@ -289,8 +292,9 @@ impl Copier {
                 connection: self.connections.remove(&broker),
                 lanes: lanes.collect(),
                 confirmed_at: known.asked_at,
-                max_bytes: rate.map_or(MAX_FETCH_BYTES, |rate| (rate / 4).clamp(1, MAX_FETCH_BYTES))
-                    as i32,
+                max_bytes: rate.map_or(MAX_FETCH_BYTES, |rate| {
+                    (rate / BURSTS_PER_SECOND).clamp(1, MAX_FETCH_BYTES)
+                }) as i32,
                 // A lane that is held back must not wait for the idle ones.
                 max_wait: if held_back.contains(&broker) {
                     SHORT_TICK
@@ -321,7 +325,10 @@ impl Copier {
             .metrics
             .count_bytes(&self.handle.name, done.bytes);
         if let Some(rate) = rate {
-            self.paid_until = self.paid_until.max(Instant::now())
+            // The time of the round counts, up to that of one burst.
+            let now = Instant::now();
+            let burst = Duration::from_secs_f64(1.0 / BURSTS_PER_SECOND as f64);
+            self.paid_until = self.paid_until.max(now.checked_sub(burst).unwrap_or(now))
                 + Duration::from_secs_f64(done.bytes as f64 / rate as f64);
         }
         // A pause or a cut-over must find no lane that has gone from round to round since.

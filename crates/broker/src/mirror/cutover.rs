@@ -173,7 +173,7 @@ impl Draining<'_> {
             .collect();
         match ids.is_empty() {
             true => reason.clone(),
-            false => format!("{reason}; its newest producer ids are {}", ids.join(", ")),
+            false => format!("{reason}; the ids of its last writers: {}", ids.join(", ")),
         }
     }
 }
@@ -263,7 +263,7 @@ async fn ask_leaders(
     let of_topic = |(topic, _): &(&TopicImage, &Mirrored)| {
         let reached = (0..).take(topic.partitions.len()).map(|index| {
             let found = epochs.get(&(topic.id, index)).copied().zip(ends.get(&(topic.id, index)).copied());
-            found.ok_or_else(|| format!("{}-{index} has not committed all records of the source, or has an open transaction", topic.name))
+            found.ok_or_else(|| format!("{}-{index} has not committed all records of the source: wait until `dlog mirror status` shows no lag", topic.name))
         });
         Ok((topic.id, reached.collect::<Result<_, String>>()?))
     };

@@ -25,6 +25,9 @@ const MAX_SILENCE: Duration = Duration::from_secs(30);
 /// The pause after an error that does not end by itself.
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
+/// The pause after an error that only new settings of the source end. Each attempt fetches the same large batch.
+const SETTINGS_PAUSE: Duration = Duration::from_secs(15);
+
 /// The answer of the source for one partition.
 pub(super) enum Outcome {
     Records {
@@ -48,6 +51,8 @@ pub(super) enum Outcome {
 enum Setback {
     /// It tries again later.
     Wait(String),
+    /// It tries again much later.
+    WaitForSettings(String),
     /// It needs an operator.
     Stop(String),
 }
@@ -60,7 +65,12 @@ impl From<Fault> for Setback {
 
 impl From<StorageError> for Setback {
     fn from(error: StorageError) -> Self {
-        Self::Wait(error.to_string())
+        match error {
+            StorageError::TooLarge { .. } => {
+                Self::WaitForSettings(format!("{error}: raise segment.bytes at the source"))
+            }
+            _ => Self::Wait(error.to_string()),
+        }
     }
 }
 
@@ -256,6 +266,10 @@ impl Lane {
         match step(self, &mut slot) {
             Ok(()) => {}
             Err(Setback::Wait(reason)) => self.set_back(&mut slot, reason),
+            Err(Setback::WaitForSettings(reason)) => {
+                self.set_back(&mut slot, reason);
+                self.paused_until = Instant::now() + SETTINGS_PAUSE;
+            }
             Err(Setback::Stop(reason)) => self.stop = Some(reason),
         }
         slot.agrees_in = (self.doubt.is_none() && self.stop.is_none()).then_some(self.epoch);

@@ -3,7 +3,7 @@
 //! * `source`: the connections to the source. `survey`: its topics and settings.
 //! * `copy`: the task of each node. It sends the fetches of `round`. `lane` applies an answer to one log, and `batches` reads it.
 //! * `leader`: what a leader reports, and its steps of a cut-over. `groups`: the copy of group offsets.
-//! * `control`: the task of the controller's node. `cutover`: its part in a cut-over.
+//! * `control`: the task of the controller's node. `cutover`: its part in a cut-over. `tombstones`: whether a copy was too slow.
 //! * `operator`: the requests of `dlog mirror`. `check` and `access` precede a cut-over. `status` and `metrics` show the progress.
 //!
 //! Invariants:
@@ -27,6 +27,7 @@ mod round;
 mod source;
 mod status;
 mod survey;
+mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

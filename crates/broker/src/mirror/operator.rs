@@ -189,13 +189,10 @@ impl Mirrors {
                 "the source shows no topic that matches: check --topics, and the right DESCRIBE on the topics there",
             ));
         }
+        let lines = describe_new(&survey, &mirror.plan.topics)?;
         handle.submit(MirrorStep::Create(Box::new(mirror))).await?;
         survey.apply(&handle).await?;
-        Ok(survey
-            .notes
-            .iter()
-            .map(|(topic, note)| format!("{topic}: {note}"))
-            .collect())
+        Ok(lines)
     }
 
     /// Lets each node reach the source, because each may lead a partition. Returns the cluster id of the source.
@@ -288,6 +285,19 @@ impl Mirrors {
         }
         Ok(lines)
     }
+}
+
+/// Returns the notes of a new mirror. Kafka hides a topic without an error, so a pattern without a topic gets one.
+fn describe_new(survey: &Survey, patterns: &[String]) -> Result<Vec<String>, TopicError> {
+    let names = survey.topics.iter().map(|it| &*it.name);
+    let used = Patterns::new(patterns).map_err(invalid)?.used_by(names);
+    let unused = patterns.iter().zip(used).filter(|(_, is_used)| !is_used);
+    let unused = unused.map(|(pattern, _)| {
+        format!("{pattern} matches no topic yet: check it, and the right DESCRIBE at the source")
+    });
+    let notes = survey.notes.iter();
+    let notes = notes.map(|(topic, note)| format!("{topic}: {note}"));
+    Ok(unused.chain(notes).collect())
 }
 
 fn check_plan(image: &MetadataImage, name: &str, plan: &MirrorPlan) -> Result<(), TopicError> {

@@ -69,7 +69,7 @@ pub(crate) fn allowlist(
 
 /// Returns the text of an error. It has no bytes of an invalid answer, because the address may be that of another service.
 pub(super) fn explain(error: &ClientError) -> String {
-    match error {
+    let text = match error {
         ClientError::Malformed { address, .. } | ClientError::Disconnected { address, .. } => {
             format!(
                 "{address} has ended the connection or sent an invalid answer: check its address, TLS and login"
@@ -77,7 +77,9 @@ pub(super) fn explain(error: &ClientError) -> String {
         }
         ClientError::Unreachable { address, reason } => format!("cannot reach {address}: {reason}"),
         _ => error.to_string(),
-    }
+    };
+    // The advice of the client is for a command's own connection.
+    text.replace("with --command-config", "in a file for --source")
 }
 
 pub(super) fn topic_name(name: &str) -> TopicName {

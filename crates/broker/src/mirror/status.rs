@@ -5,8 +5,8 @@ use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::acl::Resource;
 use dlog_view::mirrors::{MirrorStatus, TopicStatus};
 
-use super::Handle;
 use super::leader::Reports;
+use super::{Handle, tombstones};
 use crate::cluster::message::mirror::Progress;
 
 /// Whether the caller has DESCRIBE on a topic or a group.
@@ -17,6 +17,14 @@ pub(super) fn lag_of<'a>(partitions: impl Iterator<Item = Option<&'a Progress>>)
     partitions
         .map(|it| Some((it?.source_end? - it?.committed).max(0)))
         .try_fold(0_i64, |sum, lag| Some(sum.saturating_add(lag?)))
+}
+
+/// Returns the line for a topic of the source that the mirror has refused.
+pub(super) fn skipped_line(image: &MetadataImage, name: &str, reason: &str) -> String {
+    match image.topic(name).and_then(|it| image.mirrored(it.id)) {
+        Some(_) => format!("{name} no longer follows the source: {reason}"),
+        None => format!("{name} is not mirrored: {reason}"),
+    }
 }
 
 pub(super) fn of(
@@ -43,7 +51,7 @@ pub(super) fn of(
         .skipped
         .iter()
         .filter(|(name, _)| may_see(Resource::topic(name)));
-    let skipped = skipped.map(|(name, reason)| format!("{name} is not mirrored: {reason}"));
+    let skipped = skipped.map(|(name, reason)| skipped_line(image, name, reason));
     let mut problems: Vec<_> = [
         findings.topics_error.clone(),
         findings.offsets_error.clone(),
@@ -53,6 +61,11 @@ pub(super) fn of(
     .collect();
     problems.dedup();
     problems.extend(skipped);
+    problems.extend(
+        topics.iter().filter_map(|it| {
+            tombstones::lost(&it.name, image.mirrored(image.topic(&it.name)?.id)?)
+        }),
+    );
     let is_copying = image
         .topics_of_mirror(&handle.name)
         .any(|(_, it)| it.state.is_fetching());

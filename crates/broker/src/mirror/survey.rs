@@ -35,8 +35,14 @@ pub(super) struct Patterns(RegexSet);
 impl Patterns {
     pub(super) fn new(patterns: &[String]) -> Result<Self, String> {
         // Each one alone first, so that an error shows the user's text, and no bracket reaches beyond it.
-        let invalid =
-            |error: regex::Error| format!("a pattern is not a regular expression: {error}");
+        let invalid = |error: regex::Error| {
+            let text = error.to_string();
+            // One of its lines only points at the fault.
+            let lines = text.lines().map(str::trim);
+            let lines = lines.filter(|it| !it.trim_matches('^').is_empty());
+            let reason = Vec::from_iter(lines).join(" ");
+            format!("a pattern is not a regular expression, and a comma ends each one: {reason}")
+        };
         RegexSet::new(patterns).map_err(invalid)?;
         let whole = patterns.iter().map(|pattern| format!("^(?:{pattern})$"));
         RegexSet::new(whole).map(Self).map_err(invalid)
@@ -44,6 +50,15 @@ impl Patterns {
 
     pub(super) fn has(&self, name: &str) -> bool {
         self.0.is_match(name)
+    }
+
+    /// Returns for each pattern whether one of these names matches it.
+    pub(super) fn used_by<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<bool> {
+        let mut used = vec![false; self.0.len()];
+        for place in names.flat_map(|name| self.0.matches(name)) {
+            used[place] = true;
+        }
+        used
     }
 }
 

@@ -58,7 +58,7 @@ enum Action {
         /// The mirror; all without it.
         name: Option<String>,
     },
-    /// Send no more requests to the source.
+    /// Send no more requests to the source. That also ends a cut-over that waits for the source.
     Pause {
         /// The mirror.
         name: String,
@@ -268,7 +268,9 @@ impl Session {
         };
         self.ask_with_notes(question(true)).await?;
         confirm(
-            &format!("Delete the records of {topic} here? Records that the source lacks are lost."),
+            &format!(
+                "Delete the records of {topic} here? Records that the source lacks are lost, and groups get the offsets of the source again."
+            ),
             yes,
         )?;
         self.ask(question(false)).await?;
@@ -296,8 +298,13 @@ impl Session {
             .chain(&check.refusals)
             .for_each(|line| note(line));
         if let count @ 1.. = check.missing.count() {
+            let hint = if is_dry_run {
+                ""
+            } else {
+                "; --dry-run prints their commands"
+            };
             note(&format!(
-                "this cluster lacks {count} of the users, ACLs and quotas of the source; --dry-run prints their commands"
+                "this cluster lacks {count} of the users, ACLs and quotas of the source{hint}"
             ));
         }
         if self.prints_json {
@@ -349,6 +356,7 @@ impl Session {
             adopted.context(
                 "the topics were cut over, but the registry is not ready: run `dlog schema adopt`",
             )?;
+            note("the built-in registry has adopted _schemas");
         }
         self.report("cut over", &topics)
     }

@@ -48,8 +48,13 @@ fn print_mirror(mirror: &MirrorStatus) -> io::Result<()> {
             let partitions: Vec<_> = partitions.iter().map(i32::to_string).collect();
             write_line!(
                 out,
-                "{word}: {}, partitions {}: {reason}",
+                "{word}: {}, {} {}: {reason}",
                 topic.name,
+                if partitions.len() == 1 {
+                    "partition"
+                } else {
+                    "partitions"
+                },
                 partitions.join(" ")
             )?;
         }
