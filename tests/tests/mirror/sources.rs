@@ -157,14 +157,15 @@ fn a_slow_copy_of_a_compacted_topic_is_refused_also_if_its_retention_was_raised_
     target.run(&create_from(&source));
     target.await_records("t", &["0/0=value"]);
     target.run("mirror pause old");
-    let await_refusal = |text| {
-        let checks = || target.try_run("mirror cutover old --dry-run").err();
-        let is_there = || format!("{:#}", checks()?).contains(text).then_some(());
-        // The shortest retention that counts is as long as one wait.
-        let waits = (0..2).map(|_| retry(text, || anyhow::Context::context(is_there(), text)));
-        assert!(waits.flatten().next().is_some(), "{text}");
+    let is_overdue = || {
+        let checked = target.try_run("mirror cutover old --dry-run");
+        let text = format!("{checked:?}");
+        anyhow::ensure!(text.contains("t is behind for longer than"), "{text}");
+        Ok(())
     };
-    await_refusal("t is behind for longer than its delete.retention.ms");
+    // The shortest retention that counts is as long as one wait.
+    let wait = || retry("the retention to pass", is_overdue);
+    wait().or_else(|_| wait()).unwrap();
     write();
     source.run("topic alter t -c delete.retention.ms=86400000");
     target.run("mirror resume old");

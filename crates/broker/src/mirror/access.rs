@@ -81,7 +81,7 @@ fn name_of(target: &QuotaTarget) -> String {
         Some(name) => format!("the {kind} {name}"),
         None => format!("any {kind}"),
     };
-    Vec::from_iter(target.iter().map(|it| part((&it.0, &it.1)))).join(" with ")
+    Vec::from_iter(target.iter().map(part)).join(" with ")
 }
 
 fn quota_of(target: &QuotaTarget, name: &str, value: f64) -> Result<(QuotaEntity, String), String> {
