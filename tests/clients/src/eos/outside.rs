@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
@@ -14,10 +14,11 @@ use rustix::process::Signal;
 use super::clients::{ended, signal};
 use super::judge::Inputs;
 use super::run::PREFIX;
+use crate::process::Guarded;
 
 /// The process that writes the inputs; it ends after its standard input.
 pub struct Loader {
-    child: Child,
+    child: Guarded,
     input: Option<ChildStdin>,
 }
 
@@ -25,7 +26,7 @@ impl Loader {
     pub(super) fn start(command: &mut Command, folder: &Path) -> Result<Self> {
         command.stdin(Stdio::piped()).stdout(Stdio::null());
         command.stderr(File::create(folder.join("loader.err"))?);
-        let mut child = command.spawn().context("cannot start the loader")?;
+        let mut child = Guarded(command.spawn().context("cannot start the loader")?);
         let input = child.stdin.take();
         Ok(Self { child, input })
     }
@@ -50,17 +51,9 @@ impl Loader {
     }
 }
 
-impl Drop for Loader {
-    fn drop(&mut self) {
-        // Already ended, or to be ended now.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// The process that reads outputs while they are written, and reports its progress.
 pub struct Follower {
-    child: Child,
+    child: Guarded,
     counts: Arc<Mutex<BTreeMap<String, usize>>>,
 }
 
@@ -68,7 +61,7 @@ impl Follower {
     pub(super) fn start(command: &mut Command, folder: &Path) -> Result<Self> {
         command.stdin(Stdio::null()).stdout(Stdio::piped());
         command.stderr(File::create(folder.join("follower.err"))?);
-        let mut child = command.spawn().context("cannot start the follower")?;
+        let mut child = Guarded(command.spawn().context("cannot start the follower")?);
         let output = child.stdout.take().context("the pipe was asked for")?;
         let counts: Arc<Mutex<BTreeMap<String, usize>>> = Arc::default();
         let kept = Arc::clone(&counts);
@@ -94,13 +87,5 @@ impl Follower {
         let status = ended(&mut self.child, "the follower to end")?;
         ensure!(status.success(), "the follower failed ({status})");
         Ok(())
-    }
-}
-
-impl Drop for Follower {
-    fn drop(&mut self) {
-        // Already ended, or to be ended now.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

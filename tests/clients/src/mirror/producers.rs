@@ -41,7 +41,7 @@ pub(super) fn run(programs: &Programs, folder: &Path) -> Result<()> {
     until_status(target, &format!("late: {TOPIC} has got 1 offset"))?;
     retry("the event", || {
         let log = pair.node.log()?;
-        ensure!(log.contains("late"), "{log}");
+        ensure!(log.contains("mirror_late_records"), "{log}");
         Ok(())
     })?;
     let numbers = target.numbers(TOPIC)?;
