@@ -1,6 +1,7 @@
 """kafka-python."""
 
 import logging
+from concurrent.futures import ThreadPoolExecutor
 
 import connection
 from dataset import Record
@@ -139,6 +140,13 @@ class KafkaPython(Adapter):
         consumer.partitions_for_topic(topic)
         consumer.subscribe([topic])
         return Reader(consumer, topic)
+
+    def read_members(self, members, timeout_s):
+        # Version 3.0.12 drops a join that ends between two polls, and joins again. Members that one thread
+        # polls in turn can do that for ever, because the join of one ends during the poll of the other.
+        with ThreadPoolExecutor(len(members)) as threads:
+            found = threads.map(lambda member: member.read(5 * timeout_s), members)
+            return [record for records in found for record in records]
 
     def transactional(self, identity):
         return Transactional(self.connection, identity)

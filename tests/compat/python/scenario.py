@@ -72,6 +72,10 @@ class Adapter:
         small_batches, unlimited (no size limit of the client's own), short (give up after seconds)."""
         raise NotImplementedError
 
+    def read_members(self, members, timeout_s):
+        """Polls each member of a group once; returns all records."""
+        return [record for member in members for record in member.read(timeout_s)]
+
     def reader(self, topic, partitions, offset, reset="earliest", wait_ms=500, committed=None):
         """Something with read(timeout_s) -> records, position(partition), close(); `committed` chooses what is
         shown of transactions."""
@@ -499,14 +503,14 @@ class GroupScenario:
 
     def await_sizes(self, expected):
         def assigned():
-            for member in self.members:
-                self.read(member)
+            self.read(*self.members)
             return self.sizes() == expected
 
         until(assigned, lambda: f"partitions per member: {self.sizes()}, expected {expected}")
 
-    def read(self, member):
-        self.seen.update((record.partition, record.offset) for record in member.read(0.1))
+    def read(self, *members):
+        records = self.adapter.read_members(members, 0.1)
+        self.seen.update((record.partition, record.offset) for record in records)
 
     def sizes(self):
         return [len(member.assignment()) for member in self.members]
