@@ -17,6 +17,9 @@ use crate::connection::Connection;
 use crate::error::{ClientError, Result};
 use crate::fetcher::Fetcher;
 
+/// The timestamp with which ListOffsets asks for the first offset on the disk of the leader.
+const EARLIEST_LOCAL: i64 = -4;
+
 /// Offsets by partition.
 pub(crate) type Offsets = BTreeMap<i32, i64>;
 /// Connections to the leaders, by address, each with the partitions to request from it.
@@ -315,6 +318,18 @@ impl Client {
         (known, failed)
     }
 
+    /// Whether a record is in tiered storage. A broker may send nothing while it downloads such a record, so an empty answer does
+    /// not mean that there is none. While the leader cannot tell, the result is `true`.
+    pub async fn may_be_offloaded(&self, topic: &str, partition: i32, offset: i64) -> bool {
+        match self
+            .list_offsets(topic, &[partition], EARLIEST_LOCAL, false)
+            .await
+        {
+            Ok(starts) => starts.values().any(|start| offset < *start),
+            Err(error) => error.is_retriable(),
+        }
+    }
+
     /// Requests offsets from the leaders. Repeats the request, for at most [`Client::timeout`], while a broker answers that it
     /// does not lead the partition: the leader may have just changed.
     pub(crate) async fn list_offsets(
@@ -371,7 +386,8 @@ impl Client {
                 .with_replica_id(BrokerId(-1))
                 .with_isolation_level(i8::from(committed))
                 .with_topics(vec![asked]);
-            let answer = connection.call(&request, 7).await?;
+            let version = if timestamp == EARLIEST_LOCAL { 8 } else { 7 };
+            let answer = connection.call(&request, version).await?;
             for slot in answer.topics.iter().flat_map(|topic| &topic.partitions) {
                 let what = || format!("offsets of {topic}-{}", slot.partition_index);
                 ClientError::check(slot.error_code, what, None)?;

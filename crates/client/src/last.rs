@@ -157,7 +157,8 @@ impl Client {
                 }
                 // Compaction may have removed the last records before the end. The broker then has nothing more to send.
                 let is_over = !has_records && !fetched.has_moved() && fetched.end >= end;
-                if fetched.next_offset() >= end || is_over {
+                let next = fetched.next_offset();
+                if next >= end || (is_over && !self.may_be_offloaded(topic, at.1, next).await) {
                     fetcher.stop(&at);
                 }
             }

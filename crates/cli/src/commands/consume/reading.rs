@@ -380,6 +380,9 @@ impl Reading<'_> {
             }
             let mut polled = self.fetcher.poll().await;
             self.note_progress(&polled);
+            if self.idle_polls > 0 && self.waits_for_download().await {
+                self.idle_polls = 0;
+            }
             let mut failed = None;
             for (partition, error) in std::mem::take(&mut polled.failed) {
                 if !self.known.contains(&partition) {
@@ -449,6 +452,16 @@ impl Reading<'_> {
             true => self.idle_polls + 1,
             false => 0,
         };
+    }
+
+    /// Whether the next record of a partition is in tiered storage.
+    async fn waits_for_download(&self) -> bool {
+        for ((topic, partition), next) in self.fetcher.positions() {
+            if self.client.may_be_offloaded(topic, *partition, next).await {
+                return true;
+            }
+        }
+        false
     }
 
     /// Stops reading finished partitions. Returns false if none is left.
