@@ -7,7 +7,7 @@
 //! recovery_point <offset>
 //! segment <base offset of the segment that holds it>
 //! position <byte position in that segment>
-//! log_start <first offset that may be read>
+//! log_start <first offset that may be read from the disk>
 //! snapshot <offset of the producer snapshot that belongs to it, -1 when there were no producers>
 //! clean <1 after an orderly close, else 0>
 //! holes_before <offsets before this may be missing: compaction removed them>
@@ -16,6 +16,7 @@
 //! manifest <1 when the manifest lists all segments before that one>
 //! deleted_before <compaction removed tombstones or end markers before this offset>
 //! stream <16 hex digits: the id of the log's entries in the journal; the line is missing if it has none>
+//! offloaded <the log start, if it is before that offset> <the largest timestamp in between>
 //! crc <CRC32C of all above, 8 hex digits>
 //! ```
 //!
@@ -35,7 +36,7 @@
 //! truncation writes a checkpoint with `truncating 1` before it removes the first byte, and one with
 //! `truncating 0` before anything is appended; the log start is raised durably before anything below it is
 //! removed; `holes_before` and `deleted_before` are raised durably before compaction replaces a segment. Files of older
-//! versions lack up to six of the last lines, and older versions ignore them.
+//! versions lack up to seven of the last lines, and older versions ignore them.
 
 use std::fmt::Write;
 use std::io::IoSlice;
@@ -58,7 +59,7 @@ pub struct Checkpoint {
     pub segment: i64,
     /// Byte position of the recovery point in that segment.
     pub position: u64,
-    /// First offset that may be read.
+    /// First offset that may be read from the disk: the local start.
     pub log_start: i64,
     /// Offset of the producer snapshot that belongs to this checkpoint; `None` when there were no
     /// producers.
@@ -77,6 +78,24 @@ pub struct Checkpoint {
     /// Compaction removed tombstones or end markers before this offset. A replica with only older records could not learn from
     /// this log which keys were deleted and which transactions ended. Never above `holes_before`.
     pub deleted_before: i64,
+    /// The records before `log_start` that still belong to the log.
+    pub offloaded: Option<Offloaded>,
+}
+
+/// The oldest records of a log, which its owner keeps elsewhere.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offloaded {
+    /// The first offset: the log start.
+    pub start: i64,
+    /// No record has a larger timestamp, in Unix ms.
+    pub max_timestamp_ms: i64,
+}
+
+impl Checkpoint {
+    /// The log start.
+    pub(crate) fn first_offset(&self) -> i64 {
+        self.offloaded.map_or(self.log_start, |it| it.start)
+    }
 }
 
 impl Default for Checkpoint {
@@ -95,6 +114,7 @@ impl Default for Checkpoint {
             // An empty manifest lists all segments of a new log.
             has_manifest: true,
             deleted_before: 0,
+            offloaded: None,
         }
     }
 }
@@ -219,6 +239,7 @@ fn encode(checkpoint: &Checkpoint, stream: Option<u64>) -> String {
         truncating,
         has_manifest,
         deleted_before,
+        offloaded,
     } = checkpoint;
     let snapshot = snapshot.unwrap_or(-1);
     let mut text = format!(
@@ -230,6 +251,10 @@ fn encode(checkpoint: &Checkpoint, stream: Option<u64>) -> String {
     if let Some(stream) = stream {
         // Writing to a String cannot fail.
         let _ = writeln!(text, "stream {stream:016x}");
+    }
+    if let Some(offloaded) = offloaded {
+        let (start, max_ms) = (offloaded.start, offloaded.max_timestamp_ms);
+        let _ = writeln!(text, "offloaded {start} {max_ms}");
     }
     with_checksum(text)
 }
@@ -262,7 +287,7 @@ fn decode(bytes: &[u8]) -> Option<(Checkpoint, Option<u64>)> {
             .parse::<i64>()
             .ok()
     };
-    let checkpoint = Checkpoint {
+    let mut checkpoint = Checkpoint {
         recovery_point: field("recovery_point")?,
         segment: field("segment")?,
         position: u64::try_from(field("position")?).ok()?,
@@ -274,11 +299,20 @@ fn decode(bytes: &[u8]) -> Option<(Checkpoint, Option<u64>)> {
         truncating: field("truncating") == Some(1),
         has_manifest: field("manifest") == Some(1),
         deleted_before: field("deleted_before").unwrap_or(0),
+        offloaded: None,
     };
-    let stream = match lines.next().and_then(|line| line.strip_prefix("stream ")) {
-        Some(digits) => Some(u64::from_str_radix(digits, 16).ok()?),
-        None => None,
-    };
+    let mut stream = None;
+    for line in lines {
+        if let Some(digits) = line.strip_prefix("stream ") {
+            stream = Some(u64::from_str_radix(digits, 16).ok()?);
+        } else if let Some(numbers) = line.strip_prefix("offloaded ") {
+            let (start, max_ms) = numbers.split_once(' ')?;
+            checkpoint.offloaded = Some(Offloaded {
+                start: start.parse().ok()?,
+                max_timestamp_ms: max_ms.parse().ok()?,
+            });
+        }
+    }
     // If there are bytes before the recovery point, they contain at least the segment's first offset.
     let least = checkpoint
         .segment
@@ -304,6 +338,10 @@ mod tests {
             truncating: true,
             has_manifest: true,
             deleted_before: 6,
+            offloaded: Some(Offloaded {
+                start: 1,
+                max_timestamp_ms: 8,
+            }),
         };
         let text = encode(&checkpoint, Some(0x51d));
         let whole = Some((checkpoint, Some(0x51d)));

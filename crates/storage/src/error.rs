@@ -158,6 +158,11 @@ impl StorageError {
         }
     }
 
+    /// Whether the offset of a read lies between the log start and the local start.
+    pub fn is_offloaded(&self) -> bool {
+        matches!(self, Self::Record(RecordError::Offloaded { .. }))
+    }
+
     /// Whether the disk or quota is full. The operation can be tried again when there is space.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Io { source, .. }

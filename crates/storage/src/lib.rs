@@ -61,9 +61,10 @@ pub use journal::{
 };
 pub use log::{
     Acknowledged, AppendMode, Appended, BatchSpan, Clock, Committed, CommittedAppend, Conditional,
-    Cut, History, Listener, Log, LogCore, LogEnv, LogEvent, LogSlice, NewRecord, NoteFirstFlush,
-    ReadLimit, Records, RecoveryReport, RetentionReport, Role, SharedByLogs, SliceBytes,
-    TimestampOffset, Truncation, UnpackedTimes, lock_dir, system_time_ms,
+    Cut, History, Listener, LocalRetention, Log, LogCore, LogEnv, LogEvent, LogSlice, NewRecord,
+    NoteFirstFlush, OffloadedPrefix, OffloadedSegment, Overdue, ReadLimit, Records, RecoveryReport,
+    RetentionReport, Role, SharedByLogs, SliceBytes, TimestampOffset, Truncation, UnpackedTimes,
+    lock_dir, system_time_ms,
 };
 pub use producer_state::{EndMarker, OpenTransaction, ProducerSummary, VerificationGuard};
 pub use salvage::{Kept, SalvageFile, SalvagedPiece, SoundBatches};

@@ -19,6 +19,7 @@ mod leadership;
 mod log;
 mod manifest;
 mod mend;
+mod offloading;
 mod power_loss;
 mod races;
 mod record_golden;

@@ -62,7 +62,7 @@ impl LogCore {
     pub fn cleanable(&self, now_ms: i64) -> Result<Cleanable> {
         let config = self.config.load();
         let segments = self.segments.load();
-        let (log_start, compacted_before) = (self.log_start_offset(), self.compacted_before());
+        let (log_start, compacted_before) = (self.local_start_offset(), self.compacted_before());
         // Of the segments before it, which may be many, only the size matters.
         let first = segments.containing(compacted_before.max(log_start));
         let views: Vec<_> = segments

@@ -4,7 +4,8 @@
 //! beside this one: `open` (recovery), `append`, `acknowledge`, `read`, `sync` (flush, checkpoint, close),
 //! `trim` (retention, delete-records), `truncate`, `compact`, `transactions` (last stable offset, end markers),
 //! `role` (which leader epoch may append), `commit` (high watermark), `gaps` (long ranges without records),
-//! `journaled` (flushes through a shared journal), `conditional` (appends at an expected offset).
+//! `journaled` (flushes through a shared journal), `conditional` (appends at an expected offset), `offload` (old records that
+//! leave the disk).
 //!
 //! # Locks
 //!
@@ -27,7 +28,7 @@
 //!
 //! Invariants:
 //! - one writer at a time holds [`WriterState`]; readers never take its lock;
-//! - `log_start ≤ durable end ≤ log end`; all bytes before the durable end were synced, in their segment or in the journal;
+//! - `log start ≤ local start ≤ durable end ≤ log end`; all bytes before the durable end were synced, in their segment or in the journal;
 //! - a segment that begins at or before `holes_before` is created only after all earlier ones are durable;
 //! - the segment list is replaced, never changed, so that readers keep a consistent view;
 //! - after a failed sync, or another I/O error after which the files may not hold what memory says, the log
@@ -43,6 +44,7 @@ mod gaps;
 mod history;
 mod journaled;
 mod listing;
+mod offload;
 mod open;
 mod outgoing;
 mod read;
@@ -74,6 +76,7 @@ pub use commit::CommittedAppend;
 pub use conditional::Conditional;
 pub use embedded::NewRecord;
 pub use history::{History, NoteFirstFlush};
+pub use offload::{LocalRetention, OffloadedPrefix, OffloadedSegment, Overdue};
 pub use read::{LogSlice, ReadLimit, Records, SliceBytes, TimestampOffset};
 pub use report::{Cut, RecoveryReport, Truncation};
 pub use role::Role;
@@ -311,6 +314,10 @@ pub struct LogCore {
     writer: Mutex<WriterState>,
     ends: Mutex<LogEnds>,
     log_start: AtomicI64,
+    /// The first offset on the disk.
+    local_start: AtomicI64,
+    /// The largest timestamp before the local start, while records are offloaded.
+    offloaded_max_ms: AtomicI64,
     /// Offsets before this may be missing: compaction removed them, although `cleanup.policy` may no longer
     /// be `compact`.
     holes_before: AtomicI64,
@@ -387,7 +394,7 @@ impl LogCore {
         &self.dir
     }
 
-    /// First offset that can be read.
+    /// First offset of the log. It can be read, unless it is before [`Self::local_start_offset`].
     pub fn log_start_offset(&self) -> i64 {
         self.log_start.load(Ordering::Acquire)
     }

@@ -17,9 +17,9 @@ use super::restore::locate_open_transactions;
 use super::snapshots::{self, Snapshots};
 use super::sync::snapshot_of;
 use super::transactions::position_of;
-use super::truncate;
 use super::{
     Clock, History, Log, LogCore, LogEnds, LogEnv, LogPosition, Role, WriterState, lock_dir,
+    offload, truncate,
 };
 use crate::checkpoint::{self, Checkpoint, Found};
 use crate::compaction::swap;
@@ -137,7 +137,9 @@ impl Log {
                 pending_markers: BTreeMap::new(),
                 commit: None,
             }),
-            log_start: AtomicI64::new(recovered.checkpoint.log_start),
+            log_start: AtomicI64::new(recovered.checkpoint.first_offset()),
+            local_start: AtomicI64::new(recovered.checkpoint.log_start),
+            offloaded_max_ms: AtomicI64::new(offload::max_ms_in(&recovered.checkpoint)),
             holes_before: AtomicI64::new(recovered.checkpoint.holes_before),
             compacted_before: AtomicI64::new(recovered.checkpoint.compacted_before),
             compaction_limit: AtomicI64::new(i64::MAX),
@@ -741,6 +743,10 @@ impl Recovery<'_> {
             deleted_before: stored
                 .map_or(0, |stored| stored.deleted_before)
                 .min(end.offset),
+            offloaded: match stored {
+                Some(stored) => stored.offloaded,
+                None => offload::without_checkpoint(&**self.disk, self.dir, log_start)?,
+            },
         };
         checkpoint::write(&**self.disk, self.dir, &checkpoint)?;
         Ok(checkpoint)

@@ -13,7 +13,7 @@ use crate::config::Format;
 use crate::disk::{DiskFile, read_exact_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::planted::{Fault, is_planted};
-use crate::record::{Batch, BatchBuilder, BatchHeader, Record, v1};
+use crate::record::{Batch, BatchBuilder, BatchHeader, Record, RecordError, v1};
 use crate::segment::{NO_TIMESTAMP, Segment, SegmentList};
 use crate::walk::{Frame, Step};
 
@@ -144,8 +144,8 @@ impl LogCore {
     /// is larger.
     ///
     /// # Errors
-    /// [`StorageError::OffsetOutOfRange`] before the log start or behind the log end, an I/O error,
-    /// or [`StorageError::Damaged`].
+    /// [`StorageError::OffsetOutOfRange`] before the log start or behind the log end, [`RecordError::Offloaded`]
+    /// between the log start and the local start, an I/O error, or [`StorageError::Damaged`].
     pub fn read_range(&self, from: i64, max_bytes: usize, limit: ReadLimit) -> Result<LogSlice> {
         self.retry_if_replaced(|segments| self.range_in(segments, from, max_bytes, limit))
     }
@@ -204,7 +204,7 @@ impl LogCore {
     pub fn size_from(&self, offset: i64) -> Result<u64> {
         self.retry_if_replaced(|segments| {
             let Some((segment, frame)) =
-                self.frame_at(segments, offset.max(self.log_start_offset()))?
+                self.frame_at(segments, offset.max(self.local_start_offset()))?
             else {
                 return Ok(0);
             };
@@ -307,6 +307,18 @@ impl LogCore {
                 end: end.offset,
             });
         }
+        let local_start = self.local_start_offset();
+        if from < local_start {
+            // The log start rises first, so the offset may have been deleted since the check above.
+            if from < self.log_start_offset() {
+                return self.check_range(from);
+            }
+            return Err(RecordError::Offloaded {
+                requested: from,
+                local_start,
+            }
+            .into());
+        }
         Ok(end)
     }
 
@@ -326,7 +338,7 @@ impl LogCore {
         })
     }
 
-    /// The first record whose timestamp is at least `timestamp_ms` (Unix ms). As in Kafka, the end marker of a transaction
+    /// The first record on the disk whose timestamp is at least `timestamp_ms` (Unix ms). As in Kafka, the end marker of a transaction
     /// counts as a record.
     ///
     /// # Errors
@@ -380,7 +392,7 @@ impl LogCore {
         segments: &SegmentList,
         timestamp_ms: i64,
     ) -> Result<Option<TimestampOffset>> {
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         let end = self.high_watermark();
         for segment in segments.iter_from(segments.containing(start)) {
             if segment.max_timestamp()?.timestamp_ms < timestamp_ms {
@@ -403,7 +415,7 @@ impl LogCore {
         Ok(None)
     }
 
-    /// The first record with the largest timestamp between the log start and the high watermark. As in Kafka, the end
+    /// The first record with the largest timestamp between the local start and the high watermark. As in Kafka, the end
     /// marker of a transaction counts as a record.
     ///
     /// # Errors
@@ -419,7 +431,7 @@ impl LogCore {
     }
 
     fn youngest_readable(&self, segments: &SegmentList) -> Result<i64> {
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         let end = self.high_watermark();
         let mut youngest = NO_TIMESTAMP;
         for (segment, next) in segments.pairs_from(segments.containing(start)) {

@@ -148,7 +148,7 @@ impl LogCore {
     /// Waits for other replicas from here on. The writer's lock is held.
     fn replicate(&self, before: Role) {
         let always = self.config.load().flush == FlushPolicy::Always;
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         let segments = self.segments.load();
         let start = LogPosition {
             offset: start,

@@ -39,6 +39,10 @@ impl Snapshots {
         }
     }
 
+    pub(super) fn has(&self, offset: i64) -> bool {
+        self.0.lock().binary_search(&offset).is_ok()
+    }
+
     /// The snapshots at or before `offset`, newest first.
     pub(super) fn up_to(&self, offset: i64) -> Vec<i64> {
         let offsets = self.0.lock();

@@ -395,7 +395,7 @@ impl LogCore {
             recovery_point: end.offset,
             segment: end.segment,
             position: end.position,
-            log_start: self.log_start_offset(),
+            log_start: self.local_start_offset(),
             snapshot,
             clean,
             has_manifest: true,
@@ -429,7 +429,15 @@ impl LogCore {
     ) -> Result<()> {
         let is_last = next.clean || next.truncating;
         let stream = if is_last { None } else { self.stored_stream() };
-        self.store_checkpoint(current, next, stream)
+        let was_offloaded = current.offloaded.is_some();
+        if next.offloaded.is_some() && !was_offloaded {
+            self.write_offloaded_mark()?;
+        }
+        self.store_checkpoint(current, next, stream)?;
+        if next.offloaded.is_none() && was_offloaded {
+            self.remove_offloaded_mark();
+        }
+        Ok(())
     }
 
     pub(super) fn snapshot_path(&self, offset: i64) -> std::path::PathBuf {

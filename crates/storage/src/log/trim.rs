@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
 
-use super::{LogCore, LogEvent, Role};
-use crate::checkpoint::Checkpoint;
+use super::{LogCore, LogEvent, OffloadedSegment, Role};
+use crate::checkpoint::{Checkpoint, Offloaded};
 use crate::config::LogConfig;
 use crate::error::{Result, StorageError};
 use crate::retention::{Expired, SegmentFacts, expired};
@@ -59,10 +59,23 @@ impl LogCore {
     /// # Errors
     /// An I/O error; what was not removed is tried again by the next run.
     pub fn apply_retention(&self, now_ms: i64) -> Result<RetentionReport> {
+        self.apply_retention_with(&[], now_ms)
+    }
+
+    /// As [`Self::apply_retention`], with the segments in which the owner keeps the offloaded records. If they do not reach the
+    /// local start, the rest counts as one segment.
+    ///
+    /// # Errors
+    /// As [`Self::apply_retention`].
+    pub fn apply_retention_with(
+        &self,
+        offloaded: &[OffloadedSegment],
+        now_ms: i64,
+    ) -> Result<RetentionReport> {
         let is_settled = self.checkpoint_if_idle()?;
         let mut report = match self.role() {
             Role::Follower { .. } => RetentionReport::default(),
-            Role::Alone | Role::Leader { .. } => self.delete_expired(now_ms)?,
+            Role::Alone | Role::Leader { .. } => self.delete_expired(offloaded, now_ms)?,
         };
         if !is_settled {
             report.next_ms = Some(now_ms);
@@ -70,7 +83,11 @@ impl LogCore {
         Ok(report)
     }
 
-    fn delete_expired(&self, now_ms: i64) -> Result<RetentionReport> {
+    fn delete_expired(
+        &self,
+        offloaded: &[OffloadedSegment],
+        now_ms: i64,
+    ) -> Result<RetentionReport> {
         let mut checkpoint = self.checkpoint.lock();
         // Only now: the folder may have been given up while this waited for the lock.
         self.check_open()?;
@@ -81,8 +98,13 @@ impl LogCore {
         if !config.cleanup.delete {
             return Ok(RetentionReport::default());
         }
-        let Expired { mut count, next_ms } =
-            self.expired(&segments, &checkpoint, &config, now_ms)?;
+        let offloaded = self.counted_as_offloaded(offloaded);
+        let Expired { count, next_ms } =
+            self.expired(&offloaded, &segments, &checkpoint, &config, now_ms)?;
+        if let Some(last) = offloaded[..count.min(offloaded.len())].last() {
+            self.offline_on_failed_sync(self.raise_log_start(last.end_offset, &mut checkpoint))?;
+        }
+        let mut count = count.saturating_sub(offloaded.len());
         // Nothing that is not acknowledged goes.
         let acknowledged = self.high_watermark();
         while count > 0 && self.end_of(&segments, count - 1) > acknowledged {
@@ -138,7 +160,7 @@ impl LogCore {
     }
 
     /// First offset behind segment `i`.
-    fn end_of(&self, segments: &SegmentList, i: usize) -> i64 {
+    pub(super) fn end_of(&self, segments: &SegmentList, i: usize) -> i64 {
         segments
             .get(i + 1)
             .map_or_else(|| self.log_end_offset(), |next| next.base_offset())
@@ -146,7 +168,7 @@ impl LogCore {
 
     /// Rolls the active segment over if it is the last of `segments` and still ends at `checked_end`;
     /// returns the offset before which all records are in sealed segments of those.
-    fn roll_if_end(
+    pub(super) fn roll_if_end(
         &self,
         config: &LogConfig,
         segments: &SegmentList,
@@ -175,20 +197,37 @@ impl LogCore {
             // Or a power loss could leave an end that lies before the start.
             self.flush()?;
         }
+        let local_start = self.local_start_offset().max(offset);
+        let offloaded = checkpoint.offloaded.filter(|_| offset < local_start);
+        let offloaded = offloaded.map(|it| Offloaded {
+            start: offset,
+            ..it
+        });
+        self.move_starts(local_start, offloaded, checkpoint)
+    }
+
+    /// Raises the local start, the log start or both, and removes the segments before the local start.
+    pub(super) fn move_starts(
+        &self,
+        offset: i64,
+        offloaded: Option<Offloaded>,
+        checkpoint: &mut Checkpoint,
+    ) -> Result<RetentionReport> {
         let recovery_segment = checkpoint.segment;
         let next = Checkpoint {
             log_start: offset,
+            offloaded,
             clean: false,
-            ..**checkpoint
+            ..*checkpoint
         };
         self.write_checkpoint(checkpoint, next)?;
-        self.log_start.fetch_max(offset, Ordering::AcqRel);
-        // A transaction that began below it holds readers back no longer than here.
+        self.publish_starts(&next);
+        // A transaction that began below the log start holds readers back no longer than here.
         self.tell(LogEvent::HighWatermark(self.high_watermark()));
         let gone: Vec<Arc<Segment>> = {
             // The writer's lock keeps the list from being replaced by a roll meanwhile.
             let mut writer = self.writer.lock();
-            writer.epochs.truncate_from_start(offset);
+            writer.epochs.truncate_from_start(next.first_offset());
             writer.epochs_changed = true;
             let segments = self.segments.load();
             let keep = segments
@@ -217,9 +256,10 @@ impl LogCore {
     }
 
     /// The segments that retention deletes. This opens no segment: the manifest has the facts about sealed segments, and
-    /// the writer those about the active one.
-    fn expired(
+    /// the writer those about the active one. The offloaded segments come first.
+    pub(super) fn expired(
         &self,
+        offloaded: &[OffloadedSegment],
         segments: &SegmentList,
         checkpoint: &Checkpoint,
         config: &LogConfig,
@@ -246,7 +286,16 @@ impl LogCore {
                 is_active,
             })
         });
-        let found = expired(facts, segments.bytes(), config, now_ms)?;
+        let earlier = offloaded.iter().map(|segment| {
+            Ok(SegmentFacts {
+                size_bytes: segment.size_bytes,
+                max_timestamp_ms: Some(segment.max_timestamp_ms).filter(|ms| *ms > NO_TIMESTAMP),
+                is_active: false,
+            })
+        });
+        let earlier_bytes: u64 = offloaded.iter().map(|it| it.size_bytes).sum();
+        let total_bytes = earlier_bytes + segments.bytes();
+        let found = expired(earlier.chain(facts), total_bytes, config, now_ms)?;
         self.tidy_manifest(checkpoint, was_learned);
         Ok(found)
     }

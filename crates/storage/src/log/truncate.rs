@@ -26,15 +26,15 @@ use super::snapshots;
 use super::sync::SHORTAGE_PAUSE;
 use super::transactions::{aborted_of, position_of};
 use super::{LogCore, LogEvent, LogPosition, WriterState};
-use crate::checkpoint::{self, Checkpoint};
+use crate::checkpoint::{self, Checkpoint, Offloaded};
 use crate::disk::{self, DirEntry, Disk, OpenMode, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
 use crate::index::{AbortedTransaction, facts_with};
 use crate::journal::{JournalFault, is_planted};
-use crate::leader_epoch::{self, LeaderEpochs};
+use crate::leader_epoch;
 use crate::manifest::Manifest;
 use crate::producer_state::{AbortedFacts, ProducerStates, Snapshot};
-use crate::replay;
+use crate::replay::{self, Replay};
 use crate::segment::{
     IndexBuilder, IndexPace, Segment, SegmentList, log_file_name, parse_base_offset,
     remove_if_there, remove_index_files, remove_segment_files,
@@ -59,13 +59,13 @@ impl LogCore {
     /// is inside a batch, the whole batch is removed, as in Kafka. Returns the new log end offset.
     ///
     /// # Errors
-    /// [`StorageError::OffsetOutOfRange`] below the log start, [`StorageError::Damaged`] when what stays
+    /// [`StorageError::OffsetOutOfRange`] below the local start, [`StorageError::Damaged`] when what stays
     /// cannot be read, or an I/O error; the log is as it was, unless it went offline.
     pub fn truncate_to(&self, offset: i64) -> Result<i64> {
         let mut checkpoint = self.checkpoint.lock();
         // Checked under the lock, because the log may have been abandoned while this waited for it.
         self.check_open()?;
-        let (start, end) = (self.log_start_offset(), self.log_end_offset());
+        let (start, end) = (self.local_start_offset(), self.log_end_offset());
         if offset >= end {
             return Ok(end);
         }
@@ -98,7 +98,18 @@ impl LogCore {
                 end: self.log_end_offset(),
             });
         }
-        self.offline_on_failed_sync(self.reset_at(offset, &mut checkpoint))?;
+        self.reset(offset, None, &mut checkpoint)
+    }
+
+    /// Begins the log again at an offset. `earlier` describes the offloaded records before it; their leader epochs and the producer
+    /// snapshot are on the disk already.
+    pub(super) fn reset(
+        &self,
+        offset: i64,
+        earlier: Option<(Offloaded, Replay)>,
+        checkpoint: &mut Checkpoint,
+    ) -> Result<()> {
+        self.offline_on_failed_sync(self.reset_at(offset, earlier, checkpoint))?;
         self.wake_all_waiters();
         self.tell(LogEvent::HighWatermark(self.high_watermark()));
         Ok(())
@@ -127,6 +138,7 @@ impl LogCore {
             clean: false,
             truncating: true,
             has_manifest: true,
+            offloaded: checkpoint.offloaded,
         };
         let stream = self.stored_stream();
         self.write_checkpoint(checkpoint, decided)?;
@@ -165,7 +177,7 @@ impl LogCore {
         })
     }
 
-    fn producers_before(
+    pub(super) fn producers_before(
         &self,
         segments: &SegmentList,
         last: usize,
@@ -242,6 +254,7 @@ impl LogCore {
     /// Lets readers see the shorter log, and moves the writer to its end.
     fn publish_target(&self, writer: &mut WriterState, target: TruncationTarget) {
         let TruncationTarget { end, segment, .. } = target;
+        self.local_start.fetch_min(end.offset, Ordering::AcqRel);
         self.log_start.fetch_min(end.offset, Ordering::AcqRel);
         self.holes_before.fetch_min(end.offset, Ordering::AcqRel);
         self.compacted_before
@@ -252,7 +265,7 @@ impl LogCore {
         let segments = self.segments.load();
         let last = segments.containing(end.segment);
         // Step 3 also removes the segments before the last one if the log starts in that.
-        let starts_here = end.segment <= self.log_start_offset();
+        let starts_here = end.segment <= self.local_start_offset();
         let first = if starts_here { last } else { 0 };
         let next = segments
             .with(last + 1..segments.len(), [])
@@ -265,7 +278,13 @@ impl LogCore {
         writer.go_on_at(end, segment, pace, target.producers);
     }
 
-    fn reset_at(&self, offset: i64, checkpoint: &mut Checkpoint) -> Result<()> {
+    fn reset_at(
+        &self,
+        offset: i64,
+        earlier: Option<(Offloaded, Replay)>,
+        checkpoint: &mut Checkpoint,
+    ) -> Result<()> {
+        let (offloaded, state) = earlier.unzip();
         let _flushing = self.flushing.lock();
         self.withdraw_stream();
         self.check_online()?;
@@ -273,6 +292,8 @@ impl LogCore {
             recovery_point: offset,
             segment: offset,
             log_start: offset,
+            snapshot: offloaded.map(|_| offset),
+            offloaded,
             truncating: true,
             has_manifest: true,
             ..Checkpoint::default()
@@ -282,7 +303,7 @@ impl LogCore {
         *self.manifest.lock() = Manifest::empty();
         let mut writer = self.writer.lock();
         let before = self.segments.load_full();
-        if let Err(error) = self.publish_empty(&mut writer, offset) {
+        if let Err(error) = self.publish_empty(&mut writer, &decided, state.unwrap_or_default()) {
             // Step 2 is done, so the next open finishes the truncation.
             self.go_offline(&error);
             return Err(error);
@@ -290,8 +311,13 @@ impl LogCore {
         self.finish_truncation(checkpoint, &before)
     }
 
-    fn publish_empty(&self, writer: &mut WriterState, offset: i64) -> Result<()> {
-        let config = self.config.load();
+    fn publish_empty(
+        &self,
+        writer: &mut WriterState,
+        decided: &Checkpoint,
+        state: Replay,
+    ) -> Result<()> {
+        let (config, offset) = (self.config.load(), decided.log_start);
         let (format, interval) = (config.format, config.index_interval_bytes);
         let segment =
             self.insist(|| Segment::create(&self.env.disk, &self.dir, offset, format, interval))?;
@@ -307,13 +333,14 @@ impl LogCore {
         self.deleted_before.store(0, Ordering::Release);
         // Every pending append fails, since its record is gone, even if the log starts again at a higher
         // offset.
-        self.ends.lock().truncate(end, 0, None);
-        self.log_start.store(offset, Ordering::Release);
+        let first_open = state.producers.first_open().map(position_of);
+        self.ends.lock().truncate(end, 0, first_open);
+        self.publish_starts(decided);
         self.segments
             .store(Arc::new(SegmentList::new(vec![segment.clone()])));
-        writer.epochs = LeaderEpochs::default();
+        writer.epochs = state.epochs;
         let pace = IndexPace::new(interval);
-        writer.go_on_at(end, segment, pace, ProducerStates::default());
+        writer.go_on_at(end, segment, pace, state.producers);
         Ok(())
     }
 
@@ -448,7 +475,7 @@ fn finish(
     file.sync_data().context("sync", &path)?;
     // New frames will follow, and the old index would point into the middle of them.
     remove_index_files(disk, &path)?;
-    if decided.recovery_point <= decided.log_start {
+    if decided.recovery_point <= decided.first_offset() {
         // An empty log has no epochs, but the file may still list one that began earlier.
         remove_if_there(disk, &leader_epoch::path(dir))?;
     }

@@ -154,6 +154,16 @@ pub enum RecordError {
         /// The offset that its first record would have got.
         log_end: i64,
     },
+    /// The offset belongs to the log, but its record is no longer on the disk.
+    #[error(
+        "offset {requested} is offloaded: the disk has the records from offset {local_start} on"
+    )]
+    Offloaded {
+        /// The offset asked for.
+        requested: i64,
+        /// The first offset on the disk.
+        local_start: i64,
+    },
 }
 
 /// The kind of an error. A broker maps each kind to one protocol error code.
@@ -182,6 +192,7 @@ impl RecordError {
                 | Self::FencedLeaderEpoch { .. }
                 | Self::NotLeader { .. }
                 | Self::UnexpectedOffset { .. }
+                | Self::Offloaded { .. }
         )
     }
 
@@ -203,7 +214,8 @@ impl RecordError {
             | Self::DuplicateSequence { .. }
             | Self::FencedLeaderEpoch { .. }
             | Self::NotLeader { .. }
-            | Self::UnexpectedOffset { .. } => Fault::Invalid,
+            | Self::UnexpectedOffset { .. }
+            | Self::Offloaded { .. } => Fault::Invalid,
             Self::BadTimestamp { .. } => Fault::Timestamp,
             Self::UnsupportedMagic(_) => Fault::Unsupported,
             Self::UnknownCompression(_) | Self::UnknownCompressionName(_) => Fault::Compression,

@@ -1,0 +1,362 @@
+//! Offloading: the oldest records leave the disk, and still belong to the log. The owner keeps them elsewhere, and decides when.
+//!
+//! The *local start* is the first offset on the disk. The log keeps the leader epochs of the records before it, their largest
+//! timestamp, and a producer snapshot at the local start.
+//!
+//! Invariant: while records are offloaded, the local start is the base offset of the first segment.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use super::{LogCore, LogPosition, RetentionReport};
+use crate::checkpoint::{Checkpoint, Offloaded};
+use crate::config::{CleanupPolicy, LogConfig};
+use crate::disk::{Disk, OpenMode, replace_file_named};
+use crate::error::{IoContext, Result, StorageError};
+use crate::leader_epoch::LeaderEpochs;
+use crate::producer_state::{self, Snapshot};
+use crate::replay::Replay;
+use crate::segment::{NO_TIMESTAMP, SegmentList};
+
+/// An empty file that exists while records are offloaded. A log without its checkpoint would otherwise take them for deleted.
+const MARK: &str = "offloaded";
+
+/// The limits for the records on the disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LocalRetention {
+    /// Age of the youngest record from which a segment should leave the disk, in ms.
+    pub ms: Option<i64>,
+    /// Size of the newest segments, which stay.
+    pub bytes: Option<u64>,
+}
+
+/// The segments that are past the local retention.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Overdue {
+    /// The offset after them; 0 if there are none.
+    pub end: i64,
+    /// Their size.
+    pub bytes: u64,
+    /// The time at which the next segment is overdue, in Unix ms.
+    pub next_ms: Option<i64>,
+}
+
+/// Consecutive records that the owner keeps elsewhere. Retention deletes them together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffloadedSegment {
+    /// The first offset.
+    pub base_offset: i64,
+    /// The offset after the last record.
+    pub end_offset: i64,
+    /// Their size.
+    pub size_bytes: u64,
+    /// Their largest timestamp, in Unix ms.
+    pub max_timestamp_ms: i64,
+}
+
+/// All that a log knows of its offloaded records. With it, another replica begins at the same local start.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OffloadedPrefix {
+    /// The log start.
+    pub log_start: i64,
+    /// The local start.
+    pub local_start: i64,
+    /// No offloaded record has a larger timestamp, in Unix ms.
+    pub max_timestamp_ms: i64,
+    /// The leader epochs, each with its first offset.
+    pub epochs: Vec<(i32, i64)>,
+    /// The producer snapshot at the local start, as its file has it. Empty if there are no producers.
+    pub producers: Vec<u8>,
+}
+
+pub(super) fn max_ms_in(checkpoint: &Checkpoint) -> i64 {
+    let offloaded = checkpoint.offloaded;
+    offloaded.map_or(NO_TIMESTAMP, |it| it.max_timestamp_ms)
+}
+
+/// The offloaded records of a log that has lost its checkpoint. They begin at offset 0, and never expire together: the owner knows
+/// which of them it still has.
+pub(super) fn without_checkpoint(
+    disk: &dyn Disk,
+    dir: &Path,
+    local_start: i64,
+) -> Result<Option<Offloaded>> {
+    let path = dir.join(MARK);
+    match disk.open(&path, OpenMode::Read) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        opened => opened.context("open", &path)?,
+    };
+    Ok((local_start > 0).then_some(Offloaded {
+        start: 0,
+        max_timestamp_ms: i64::MAX,
+    }))
+}
+
+impl LogCore {
+    /// First offset on the disk. It is the log start, unless records are offloaded.
+    pub fn local_start_offset(&self) -> i64 {
+        self.local_start.load(Ordering::Acquire)
+    }
+
+    /// Whether records lie between the log start and the local start.
+    pub fn has_offloaded(&self) -> bool {
+        // In this order, because the log start rises first.
+        self.local_start_offset() > self.log_start_offset()
+    }
+
+    /// A timestamp that no offloaded record exceeds, in Unix ms. `None` if there are no such records.
+    pub fn offloaded_max_timestamp(&self) -> Option<i64> {
+        self.has_offloaded()
+            .then(|| self.offloaded_max_ms.load(Ordering::Acquire))
+    }
+
+    /// The base offset of the active segment.
+    pub fn sealed_end(&self) -> i64 {
+        self.segments.load().last().base_offset()
+    }
+
+    /// The oldest segments that are past the local retention.
+    ///
+    /// # Errors
+    /// An I/O error or [`StorageError::Damaged`].
+    pub fn overdue(&self, retention: LocalRetention, now_ms: i64) -> Result<Overdue> {
+        let checkpoint = self.checkpoint.lock();
+        self.check_open()?;
+        let config = LogConfig {
+            retention_ms: retention.ms,
+            retention_bytes: retention.bytes,
+            cleanup: CleanupPolicy::default(),
+            ..LogConfig::default()
+        };
+        // Taken first: later appends were not checked.
+        let (checked_end, segments) = (self.log_end_offset(), self.segments.load_full());
+        let expired = self.expired(&[], &segments, &checkpoint, &config, now_ms)?;
+        let overdue = segments.iter().take(expired.count);
+        Ok(Overdue {
+            end: (expired.count.checked_sub(1))
+                .map_or(0, |last| self.end_of(&segments, last).min(checked_end)),
+            bytes: overdue.map(|segment| segment.size()).sum(),
+            next_ms: expired.next_ms,
+        })
+    }
+
+    /// The local start after [`Self::offload_before`] with this offset.
+    pub fn offloadable_end(&self, offset: i64) -> i64 {
+        let offset = offset.min(self.high_watermark());
+        let segments = self.segments.load();
+        let end = match offset == self.log_end_offset() {
+            true => offset,
+            false => segments[segments.containing(offset)].base_offset(),
+        };
+        end.max(self.local_start_offset())
+    }
+
+    /// Removes the segments that end at or before an offset from the disk, and keeps the log start. That includes the active
+    /// segment. *The caller must have their records elsewhere, with the outcomes of their transactions.*
+    ///
+    /// # Errors
+    /// An I/O error or [`StorageError::Damaged`]; the segments stay then.
+    pub fn offload_before(&self, offset: i64) -> Result<RetentionReport> {
+        let (truncations, end) = (self.truncations(), self.offloadable_end(offset));
+        if end <= self.local_start_offset() {
+            return Ok(RetentionReport::default());
+        }
+        if end > self.sealed_end() {
+            self.roll_if_end(&self.config.load_full(), &self.segments.load_full(), end)?;
+        }
+        if self.checkpoint.lock().segment < end {
+            // Neither a recovery nor the replay of the journal may need the segments.
+            self.checkpoint()?;
+        }
+        let mut checkpoint = self.checkpoint.lock();
+        self.check_open()?;
+        let segments = self.segments.load_full();
+        let kept = segments.containing(end.min(checkpoint.segment));
+        let local_start = segments[kept].base_offset();
+        if self.truncations() != truncations || local_start <= self.local_start_offset() {
+            return Ok(RetentionReport::default());
+        }
+        let mut max_timestamp_ms = max_ms_in(&checkpoint);
+        for segment in segments.iter().take(kept) {
+            max_timestamp_ms = max_timestamp_ms.max(segment.max_timestamp()?.timestamp_ms);
+        }
+        if !self.snapshots.has(local_start) {
+            let snapshot = self.snapshot_at_base(&segments, kept, &checkpoint)?;
+            self.offline_on_failed_sync(self.store_snapshot_at(local_start, &snapshot))?;
+        }
+        let offloaded = Offloaded {
+            start: self.log_start_offset(),
+            max_timestamp_ms,
+        };
+        let moved = self.move_starts(local_start, Some(offloaded), &mut checkpoint);
+        self.offline_on_failed_sync(moved)
+    }
+
+    /// The state of the offloaded records; `None` if there are none.
+    ///
+    /// # Errors
+    /// An I/O error or [`StorageError::Damaged`].
+    pub fn offloaded_prefix(&self) -> Result<Option<OffloadedPrefix>> {
+        let checkpoint = self.checkpoint.lock();
+        self.check_open()?;
+        let Some(offloaded) = checkpoint.offloaded else {
+            return Ok(None);
+        };
+        let snapshot = self.snapshot_at_base(&self.segments.load_full(), 0, &checkpoint)?;
+        let mut epochs = self.leader_epochs();
+        epochs.retain(|(_, offset)| *offset < checkpoint.log_start);
+        Ok(Some(OffloadedPrefix {
+            log_start: offloaded.start,
+            local_start: checkpoint.log_start,
+            max_timestamp_ms: offloaded.max_timestamp_ms,
+            epochs,
+            producers: snapshot.encode(),
+        }))
+    }
+
+    /// Removes all records, and begins the log again after offloaded ones. A crash leaves the old log, an empty one at the log
+    /// start, or the new one.
+    ///
+    /// # Errors
+    /// [`StorageError::InvalidConfig`] if the prefix is not valid, and as [`Self::reset_to`].
+    pub fn reset_after(&self, prefix: &OffloadedPrefix) -> Result<()> {
+        let state = prefix.state()?;
+        let mut checkpoint = self.checkpoint.lock();
+        self.check_open()?;
+        // An empty log ignores epochs and snapshots behind its end. So the two files count only with the last checkpoint.
+        self.reset(prefix.log_start, None, &mut checkpoint)?;
+        let snapshot = Snapshot {
+            states: state.producers.clone(),
+            ..Snapshot::default()
+        };
+        let path = self.snapshot_path(prefix.local_start);
+        let stored = (state.epochs.store(&*self.env.disk, &self.dir))
+            .and_then(|()| replace_file_named(&*self.env.disk, &path, &snapshot.encode()));
+        self.offline_on_failed_sync(stored)?;
+        let offloaded = Offloaded {
+            start: prefix.log_start,
+            max_timestamp_ms: prefix.max_timestamp_ms,
+        };
+        self.reset(
+            prefix.local_start,
+            Some((offloaded, state)),
+            &mut checkpoint,
+        )?;
+        self.snapshots.note(prefix.local_start);
+        Ok(())
+    }
+
+    /// The segments that retention counts between the log start and the local start. Each has at least one byte, so that the limit
+    /// of the size passes it.
+    pub(super) fn counted_as_offloaded(&self, known: &[OffloadedSegment]) -> Vec<OffloadedSegment> {
+        let Some(max_ms) = self.offloaded_max_timestamp() else {
+            return Vec::new();
+        };
+        let (start, local_start) = (self.log_start_offset(), self.local_start_offset());
+        let within = known.iter().filter_map(|segment| {
+            let base_offset = segment.base_offset.max(start);
+            let end_offset = segment.end_offset.min(local_start);
+            (base_offset < end_offset).then(|| OffloadedSegment {
+                base_offset,
+                end_offset,
+                size_bytes: segment.bytes_of(base_offset, end_offset).max(1),
+                max_timestamp_ms: segment.max_timestamp_ms.min(max_ms),
+            })
+        });
+        let mut counted: Vec<_> = within.collect();
+        let end = counted.last().map_or(start, |last| last.end_offset);
+        counted.extend((end < local_start).then_some(OffloadedSegment {
+            base_offset: end,
+            end_offset: local_start,
+            size_bytes: 1,
+            max_timestamp_ms: max_ms,
+        }));
+        counted
+    }
+
+    /// Gives the starts of a stored checkpoint to readers. The log start comes first, so deleted records never seem offloaded.
+    pub(super) fn publish_starts(&self, stored: &Checkpoint) {
+        // The log starts again at a lower offset.
+        self.local_start
+            .fetch_min(stored.log_start, Ordering::AcqRel);
+        self.offloaded_max_ms
+            .store(max_ms_in(stored), Ordering::Release);
+        self.log_start
+            .store(stored.first_offset(), Ordering::Release);
+        self.local_start.store(stored.log_start, Ordering::Release);
+    }
+
+    pub(super) fn write_offloaded_mark(&self) -> Result<()> {
+        replace_file_named(&*self.env.disk, &self.dir.join(MARK), &[])
+    }
+
+    pub(super) fn remove_offloaded_mark(&self) {
+        // A mark that stays has an effect only after the loss of the checkpoint, and loses nothing.
+        let _ = self.env.disk.remove_file(&self.dir.join(MARK));
+    }
+
+    /// The producers at the base offset of a segment.
+    fn snapshot_at_base(
+        &self,
+        segments: &SegmentList,
+        at: usize,
+        checkpoint: &Checkpoint,
+    ) -> Result<Snapshot> {
+        let base_offset = segments[at].base_offset();
+        let base = LogPosition {
+            offset: base_offset,
+            segment: base_offset,
+            position: 0,
+        };
+        Ok(Snapshot {
+            states: self.producers_before(segments, at, base, checkpoint)?,
+            ..Snapshot::default()
+        })
+    }
+
+    fn store_snapshot_at(&self, offset: i64, snapshot: &Snapshot) -> Result<()> {
+        let path = self.snapshot_path(offset);
+        replace_file_named(&*self.env.disk, &path, &snapshot.encode())?;
+        self.snapshots.note(offset);
+        Ok(())
+    }
+}
+
+impl OffloadedSegment {
+    /// The estimated size of the records from one of its offsets to another.
+    pub fn bytes_of(&self, from: i64, to: i64) -> u64 {
+        let (from, to) = (from.max(self.base_offset), to.min(self.end_offset));
+        let all = self.end_offset.abs_diff(self.base_offset).max(1);
+        let part = u128::from(to.max(from).abs_diff(from));
+        // The quotient is at most the size.
+        (u128::from(self.size_bytes) * part / u128::from(all)) as u64
+    }
+}
+
+impl OffloadedPrefix {
+    /// The leader epochs and the producers at the local start.
+    fn state(&self) -> Result<Replay> {
+        let invalid = |reason: &str| StorageError::InvalidConfig {
+            name: "offloaded records",
+            reason: reason.to_owned(),
+        };
+        if !(0..self.local_start).contains(&self.log_start) {
+            return Err(invalid("the log start is not before the local start"));
+        }
+        let snapshot = match &self.producers[..] {
+            [] => Some(Snapshot::default()),
+            bytes => producer_state::decode(bytes),
+        };
+        let snapshot = snapshot.ok_or_else(|| invalid("the producer snapshot is damaged"))?;
+        let mut epochs = LeaderEpochs::default();
+        for (epoch, offset) in &self.epochs {
+            epochs.note(*epoch, *offset);
+        }
+        epochs.truncate_from_start(self.log_start);
+        epochs.truncate_from_end(self.local_start);
+        Ok(Replay {
+            producers: snapshot.states,
+            epochs,
+        })
+    }
+}
