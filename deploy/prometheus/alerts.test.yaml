@@ -437,3 +437,37 @@ tests:
             exp_annotations:
               summary: The source of the mirror old has got 3 records after the cut-over
               runbook: docs/ALERTS.md#dlogmirrorlaterecords
+
+  - interval: 1m
+    input_series:
+      - series: dlog_tiered_halted_partitions{job="dlog", instance="a"}
+        values: 0x10 2x80
+      - series: dlog_tiered_lost_segments{job="dlog", instance="a"}
+        values: 0x10 2x80
+      - series: dlog_tiered_overdue_bytes{job="dlog", instance="a"}
+        values: 0x10 2x80
+    alert_rule_test:
+      - { eval_time: 5m, alertname: DlogTieredHalted }
+      - { eval_time: 5m, alertname: DlogTieredSegmentsLost }
+      - { eval_time: 60m, alertname: DlogTieredOverdue }
+      - eval_time: 80m
+        alertname: DlogTieredHalted
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dlog, instance: a }
+            exp_annotations:
+              summary: a has 2 halted partitions
+              runbook: docs/ALERTS.md#dlogtieredhalted
+      - eval_time: 80m
+        alertname: DlogTieredSegmentsLost
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dlog, instance: a }
+            exp_annotations:
+              summary: a has lost 2 segments with offloaded records
+              runbook: docs/ALERTS.md#dlogtieredsegmentslost
+      - eval_time: 80m
+        alertname: DlogTieredOverdue
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, instance: a }
+            exp_annotations:
+              summary: a cannot offload 2B
+              runbook: docs/ALERTS.md#dlogtieredoverdue

@@ -245,6 +245,30 @@ groups:
           summary: "{{ $labels.instance }} copies nothing to object storage, and other nodes do"
           runbook: docs/ALERTS.md#dlogcopiesoff
 
+  - name: dlog-tiered-storage
+    rules:
+      - alert: DlogTieredHalted
+        expr: dlog_tiered_halted_partitions > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} halted partitions"
+          runbook: docs/ALERTS.md#dlogtieredhalted
+
+      - alert: DlogTieredSegmentsLost
+        expr: dlog_tiered_lost_segments > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has lost {{ $value }} segments with offloaded records"
+          runbook: docs/ALERTS.md#dlogtieredsegmentslost
+
+      - alert: DlogTieredOverdue
+        expr: dlog_tiered_overdue_bytes > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot offload {{ $value | humanize1024 }}B"
+          runbook: docs/ALERTS.md#dlogtieredoverdue
+
   - name: dlog-mirrors
     rules:
       - alert: DlogMirrorBehind

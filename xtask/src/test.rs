@@ -204,6 +204,7 @@ fn long(steps: &mut Steps) {
     for arguments in [
         "--minutes 15",
         "--minutes 10 --lost-disks --work 5",
+        "--minutes 10 --tiered --work 5",
         "--minutes 5 --mirror --work 5",
         "--all-planted",
     ] {

@@ -89,6 +89,12 @@ impl Archive {
         names::check_part(&new.name)?;
         partitions.sort_by_key(|copy| copy.id);
         let size_bytes = partitions.iter().map(PartitionCopy::size_bytes).sum();
+        let has_released = partitions.iter().any(PartitionCopy::has_released);
+        // A copy has all its objects, also those with the name of another cluster.
+        let borrows = new.kind != BackupKind::Copy
+            && (partitions.iter().flat_map(|copy| &copy.pieces))
+                .any(|piece| names::cluster_of(&piece.object) != self.names.cluster())
+            && has_released;
         let parts = self.write_parts(&new, partitions).await?;
         let body = encode_image(image)?;
         let NewBackup {
@@ -110,6 +116,8 @@ impl Archive {
             expires_ms,
             is_atomic,
             lacking_partitions,
+            has_released,
+            borrows,
             topics,
             size_bytes,
             parts,
@@ -298,6 +306,13 @@ impl Archive {
                 .into_keys()
                 .map(str::to_owned)
                 .collect();
+            if backup.has_released {
+                let lenders: BTreeSet<_> = unnamed.iter().map(|it| names::cluster_of(it)).collect();
+                for lender in lenders {
+                    let lender = Self::new(self.store.clone(), lender)?;
+                    lender.check_not_lending().await?;
+                }
+            }
             for other in others {
                 let Some(other) = other.backup? else { continue };
                 let partitions = self.read_partitions(&other).await?;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
 use dlog_remote::{
-    BackupKind, DeletedMark, LastBatch, PartitionCopy, PartitionId, Periods, Piece, Tail, join,
-    names,
+    BackupKind, LastBatch, PartitionCopy, PartitionId, Periods, Piece, Tail, join, names,
 };
+use dlog_storage::planted::{Fault, is_planted};
 use uuid::Uuid;
 
 use crate::archive::{Archive, all};
@@ -102,8 +102,20 @@ pub async fn backups(archive: &Archive, owner: &impl Owner) -> Result<()> {
     Ok(())
 }
 
+/// The topics that [`topics`] has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FoundTopics {
+    /// The deleted topics that the metadata remember until they have a mark, and that have one now.
+    pub marked: Vec<Uuid>,
+    /// The ids and names of tiered topics that the metadata do not know. They stay.
+    pub unknown: Vec<(Uuid, String)>,
+}
+
 /// Marks topics that the metadata no longer have, and deletes those whose mark is old enough. `noticed` keeps the times of the
 /// marks between calls.
+///
+/// The metadata also lack a topic after they were rolled back. So a topic with released segments gets a mark only if the metadata
+/// remember its deletion.
 ///
 /// # Errors
 /// When the store fails.
@@ -111,45 +123,46 @@ pub async fn topics(
     archive: &Archive,
     owner: &impl Owner,
     noticed: &mut BTreeMap<Uuid, i64>,
-) -> Result<()> {
+) -> Result<FoundTopics> {
     let stored = archive.store.folders(&archive.names.topics()).await?;
     let (image, _) = owner.newest_metadata().await?;
+    let unmarked: BTreeSet<Uuid> = image.tiering().unmarked().collect();
     let ids = stored.iter().filter_map(|id| id.parse().ok());
-    let deleted: BTreeSet<Uuid> = ids.filter(|id| image.topic_by_id(*id).is_none()).collect();
+    let mut deleted: BTreeSet<Uuid> = ids.filter(|id| image.topic_by_id(*id).is_none()).collect();
+    deleted.extend(&unmarked);
     noticed.retain(|id, _| deleted.contains(id));
+    let mut found = FoundTopics::default();
     for id in deleted {
-        let name = archive.names.deleted(id);
+        let is_known = noticed.contains_key(&id) || unmarked.contains(&id);
+        if !is_known
+            && !is_planted(Fault::UnknownTopicDeleted)
+            && let Some(manifests) = archive.unmarked_tiered(id).await?
+        {
+            let name = manifests
+                .first()
+                .map(|(_, it)| it.origin.topic.name.clone());
+            found.unknown.push((id, name.unwrap_or_default()));
+            continue;
+        }
         let noticed_ms = match noticed.get(&id) {
             Some(ms) => *ms,
-            None => match archive
-                .put_first(
-                    &name,
-                    Vec::new(),
-                    DeletedMark {
-                        noticed_ms: owner.now_ms(),
-                    },
-                )
-                .await
-            {
+            None => match archive.mark_deleted(id, owner.now_ms()).await {
                 // The next round writes it again.
                 Err(error) if error.is_damage() => {
-                    archive.store.delete(&name).await?;
+                    archive.store.delete(&archive.names.deleted(id)).await?;
                     continue;
                 }
-                mark => *noticed.entry(id).or_insert(mark?.noticed_ms),
+                marked_ms => *noticed.entry(id).or_insert(marked_ms?),
             },
         };
+        found.marked.extend(unmarked.get(&id));
+        let until_ms = owner.now_ms() - owner.periods().delete_delay_ms;
         let is_needed = image.restores().any(|(_, restore)| restore.topic == id);
-        if owner.now_ms() - noticed_ms >= owner.periods().delete_delay_ms && !is_needed {
-            delete_topic(
-                archive,
-                id,
-                owner.now_ms() - owner.periods().delete_delay_ms,
-            )
-            .await?;
+        if noticed_ms <= until_ms && !is_needed {
+            delete_topic(archive, id, until_ms).await?;
         }
     }
-    Ok(())
+    Ok(found)
 }
 
 /// The manifests go first, so that none names a missing segment. The mark goes last, so that an interrupted deletion goes on.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dlog_metadata::MetadataImage;
 use dlog_objects::{Listed, Store};
-use dlog_remote::Tail;
+use dlog_remote::{Backup, Tail};
 
 use crate::archive::{Archive, all};
 use crate::error::{Error, Result};
@@ -233,10 +233,28 @@ pub async fn check_owner(archive: &Archive, own: &MetadataImage) -> Result<()> {
     )))
 }
 
+/// The cluster that was recovered from one, and those that were recovered from it in turn. The number counts the partitions whose
+/// loss these recoveries have accepted.
+async fn successors(archive: &Archive) -> Result<(Vec<Archive>, usize)> {
+    let (mut next, mut successors, mut lacking) =
+        (archive.recovered_mark().await?, Vec::<Archive>::new(), 0);
+    while let Some(mark) = next.filter(|mark| {
+        successors
+            .iter()
+            .all(|it| it.names.cluster() != mark.cluster)
+    }) {
+        let successor = Archive::new(archive.store.clone(), &mark.cluster)?;
+        next = successor.recovered_mark().await?;
+        lacking += mark.lacking_partitions;
+        successors.push(successor);
+    }
+    Ok((successors, lacking))
+}
+
 /// The objects of a cluster that [`delete`] removes. The mark of a recovery stays, so that old nodes never serve again.
 ///
 /// # Errors
-/// When the cluster is alive, or the store fails. With `needs_successor`, also when the cluster that was recovered from it has no
+/// When the cluster is alive, another one borrows its segments, or the store fails. With `needs_successor`, also when the cluster that was recovered from it has no
 /// backup here: it may still be restoring. The same holds if it was recovered with a loss, whose records may be here.
 pub async fn deletable(
     archive: &Archive,
@@ -249,11 +267,20 @@ pub async fn deletable(
             "the cluster {id} has just written to the store: stop its nodes, or remove their dlog.remote.url, and wait for two minutes"
         )));
     }
-    if let Some(mark) = archive.recovered_mark().await?.filter(|_| needs_successor) {
-        let (new, lacking) = (mark.cluster, mark.lacking_partitions);
-        let successor = Archive::new(archive.store.clone(), &new)?;
-        let backups = successor.list_backups().await?.backups;
-        if backups.iter().all(|backup| backup.lacking_partitions > 0) {
+    archive.check_not_lending().await?;
+    let (successors, lacking) = successors(archive).await?;
+    let mut has_whole_backup = false;
+    for successor in &successors {
+        has_whole_backup |= successor
+            .list_backups()
+            .await?
+            .backups
+            .iter()
+            .any(Backup::is_whole);
+    }
+    if let Some(new) = successors.last().filter(|_| needs_successor) {
+        let new = new.names.cluster();
+        if !has_whole_backup {
             return Err(Error::Refused(format!(
                 "the cluster {new} was recovered from {id}, and has no backup with all its records in this store: wait until `dlog backup list` shows one. If its backups are elsewhere, or it is not needed, add --without-successor"
             )));
@@ -264,8 +291,19 @@ pub async fn deletable(
             )));
         }
     }
+    for successor in &successors {
+        successor.check_no_backup_borrows(now_ms).await?;
+    }
     let mut objects = archive.store.list(id).await?;
     objects.retain(|one| one.name != archive.names.recovered());
+    let manifests = archive.with_lost(&objects).await?;
+    let holding = manifests.values().find(|it| !it.held().is_empty());
+    if let Some(manifest) = holding.filter(|_| needs_successor) {
+        return Err(Error::Refused(format!(
+            "the topic {} of {id} has held segments, which no recovery has taken. If they are not needed, add --without-successor",
+            manifest.origin.topic.name
+        )));
+    }
     if objects.is_empty() {
         return Err(Error::NotFound(format!(
             "{} has no cluster {id}",

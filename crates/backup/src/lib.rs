@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `archive` | reads and writes single objects of a cluster ([`Archive`]) |
 //! | `manifests` | changes the manifest of a partition ([`OpenManifest`]) |
+//! | [`segments`] | makes remote segments with an index, and reads their footers |
+//! | [`tiering`] | the id of the store, the borrowers of a cluster, and the objects from which a manifest is rebuilt |
 //! | `backups` | writes, reads, lists, copies and deletes backups |
 //! | `newest` | the newest state of partitions, from manifests and tails |
 //! | [`losses`] | the partitions whose newest state lacks records |
@@ -32,7 +34,9 @@ mod manifests;
 mod newest;
 pub mod recovered_metadata;
 pub mod recovery;
+pub mod segments;
 pub mod streams;
+pub mod tiering;
 pub mod topic;
 mod transactions;
 pub mod verify;

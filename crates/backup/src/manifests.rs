@@ -57,7 +57,7 @@ impl Archive {
             Ok((manifest, _)) => manifest,
             Err(reason @ FormatError::Newer(_)) => return Err(self.unusable(&name)(reason)),
             Err(reason) => {
-                tracing::warn!(event = "remote_copy_damaged", object = self.store.url_of(&name), %reason, "a manifest cannot be read: its partition is copied again");
+                tracing::warn!(event = "remote_copy_damaged", object = self.store.url_of(&name), %reason, "a manifest cannot be read: its partition is copied again, unless it is tiered");
                 Manifest::default()
             }
         };
@@ -76,7 +76,7 @@ impl OpenManifest {
         self.size_bytes
     }
 
-    /// Makes a remote segment of batches. It takes as long as their checksum.
+    /// Makes a remote segment without an index, which is never released. It takes as long as their checksum.
     pub fn seal_segment(
         id: PartitionId,
         offsets: Range<i64>,
@@ -90,6 +90,7 @@ impl OpenManifest {
                 id,
                 offsets,
                 crc32c,
+                index: None,
             },
         );
         let content = Content {
@@ -97,6 +98,7 @@ impl OpenManifest {
             batch_bytes,
             crc32c,
             last,
+            summary: None,
         };
         (object.into(), content)
     }

@@ -58,6 +58,7 @@ pub(crate) fn piece_of(
         object_bytes: tail.size_bytes,
         bytes: entry.bytes.clone(),
         crc32c: entry.crc32c,
+        released: None,
     })
 }
 

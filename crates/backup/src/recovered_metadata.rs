@@ -42,6 +42,11 @@ pub fn is_recovered(topic: &str) -> bool {
     ![TRANSACTION_TOPIC, PROBE_TOPIC].contains(&topic)
 }
 
+/// Whether the cluster itself owns the topic.
+pub fn is_internal(topic: &str) -> bool {
+    COORDINATOR_TOPICS.contains(&topic) || !is_recovered(topic)
+}
+
 /// Whether a topic with these settings of its own is not copied.
 pub fn is_left_out(configs: &BTreeMap<String, String>) -> bool {
     let value = configs.get("dlog.remote.copy");
@@ -219,6 +224,8 @@ fn is_kept(record: &MetadataRecord) -> bool {
         | MetadataRecord::RestoreChanged { .. }
         | MetadataRecord::MirrorChanged { .. }
         | MetadataRecord::MirroredChanged { .. }
+        // The new cluster gets a store id of its own.
+        | MetadataRecord::TieringChanged { .. }
         | MetadataRecord::ProducerIdsAllocated { .. } => false,
     }
 }

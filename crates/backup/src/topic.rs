@@ -1,8 +1,7 @@
 //! The plan for the restore of one topic into a running cluster.
 
 use dlog_metadata::MetadataImage;
-use dlog_objects::Listed;
-use dlog_remote::{Manifest, PartitionCopy, PartitionId, TopicFacts, names};
+use dlog_remote::{PartitionCopy, PartitionId, TopicFacts};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -223,22 +222,20 @@ async fn name_in(archive: &Archive, ids: &[PartitionId]) -> Result<Option<String
     Ok(None)
 }
 
-/// The newest lost manifest of each partition of an existing topic.
+/// The next lost manifest of each partition of an existing topic.
 async fn lost(archive: &Archive, image: &MetadataImage, name: &str) -> Result<Manifests> {
     let topic = image
         .topic(name)
         .ok_or_else(|| nothing_of(name, &Source::Lost))?;
-    let mut objects: Vec<Listed> = archive.store.list(&archive.names.topic(topic.id)).await?;
-    objects.retain(|one| names::last_part(&one.name).starts_with(names::LOST));
-    objects.sort_by_key(|one| one.written_ms);
+    let objects = archive.store.list(&archive.names.topic(topic.id)).await?;
     let mut manifests = Manifests::new();
-    for object in &objects {
-        if let (Some(id), Some((manifest, _))) = (
-            names::parse_partition(&object.name),
-            archive.read::<Manifest>(&object.name).await?,
-        ) {
-            manifests.insert(id, manifest);
-        }
+    for (id, current) in archive.with_lost(&objects).await? {
+        manifests.extend(
+            archive
+                .next_lost(id, &current)
+                .await?
+                .map(|lost| (id, lost)),
+        );
     }
     Ok(manifests)
 }

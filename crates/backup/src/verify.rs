@@ -286,7 +286,10 @@ impl Archive {
     }
 
     /// Reads a whole object, and compares its footer and these pieces of it with their checksums. There is at least one piece.
-    pub(crate) async fn read_checked(&self, name: &str, pieces: &[&Piece]) -> Result<Bytes> {
+    ///
+    /// # Errors
+    /// When it is missing or damaged, or the store fails.
+    pub async fn read_checked(&self, name: &str, pieces: &[&Piece]) -> Result<Bytes> {
         // One more byte shows an object that has grown.
         let bytes = self
             .read_bytes(name, 0..pieces[0].object_bytes.saturating_add(1))

@@ -125,6 +125,7 @@ fn record_error_code(error: &RecordError) -> ResponseError {
         RecordError::FencedLeaderEpoch { .. } | RecordError::NotLeader { .. } => {
             ResponseError::NotLeaderOrFollower
         }
+        RecordError::Offloaded { .. } => ResponseError::KafkaStorageError,
         _ => ResponseError::CorruptMessage,
     }
 }

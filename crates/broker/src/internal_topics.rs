@@ -36,7 +36,7 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 
 /// Whether the topic is the server's own: clients that list topics leave it out.
 pub fn is_internal(name: &str) -> bool {
-    ALL.contains(&name) || name == PROBE_TOPIC
+    dlog_backup::recovered_metadata::is_internal(name)
 }
 
 /// Whether a caller may not write to the topic. Nodes may write to internal topics, and clients may not. While ACLs are not

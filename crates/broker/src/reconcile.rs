@@ -216,7 +216,10 @@ pub(crate) fn apply_role(
     let is_new = partition.log().is_ok_and(|log| log.role() == Role::Alone);
     let before = partition.standing().clone();
     // These metadata are at least as new as the registration of this node, which ended its earlier leaderships.
-    let part = ReplicaRole::of(node, now, None);
+    let part = match ReplicaRole::of(node, now, None) {
+        ReplicaRole::Lead if must_compare(image, partition, now.leader_epoch) => ReplicaRole::Wait,
+        part => part,
+    };
     let has_part = before.part == part && before.state == *now;
     if !is_new && has_part && before.min_insync == min_insync {
         return;
@@ -260,6 +263,12 @@ pub(crate) fn apply_role(
         partition.changed();
         notify_coordinator(state, partition);
     }
+}
+
+/// Whether a leader that may be stale has to compare its log with the manifest before it serves.
+fn must_compare(image: &MetadataImage, partition: &Partition, epoch: i32) -> bool {
+    image.tiering().is_stale(partition.key())
+        && (partition.log()).is_ok_and(|log| log.role() != Role::Leader { epoch })
 }
 
 /// Counts elections and ISR changes of a partition that this node leads.
@@ -369,5 +378,8 @@ pub(crate) fn apply_settings(state: &HostState, name: &str) {
             partition.changed();
         }
     }
-    hosted.settings.store(Arc::new(settings));
+    let tiering = settings.tiering;
+    if hosted.settings.swap(Arc::new(settings)).tiering != tiering {
+        hosted.partitions().iter().for_each(|it| it.changed());
+    }
 }

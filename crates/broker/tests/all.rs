@@ -38,6 +38,7 @@ mod server;
 mod share_as_kafka;
 mod share_groups;
 mod throttled_replicas;
+mod tiering;
 mod tokens;
 mod topics_power_loss;
 mod transactional;

@@ -20,9 +20,9 @@ use crate::common::{Server, batch, builder, now_ms, until};
 use crate::copies::{SEGMENTS, TOPIC, log_of, with_records, write};
 
 /// The type of a broker in requests about settings.
-const BROKER: i8 = 4;
+pub const BROKER: i8 = 4;
 
-fn request(source: Source, new_name: &str) -> RestoreRequest {
+pub fn request(source: Source, new_name: &str) -> RestoreRequest {
     RestoreRequest {
         topic: "t".to_owned(),
         source,
@@ -32,13 +32,13 @@ fn request(source: Source, new_name: &str) -> RestoreRequest {
     }
 }
 
-async fn backup(server: &Server, name: &str) {
+pub async fn backup(server: &Server, name: &str) {
     task(server, StoreTask::CreateBackup(name.to_owned()))
         .await
         .unwrap();
 }
 
-async fn delete_topic(server: &Server) {
+pub async fn delete_topic(server: &Server) {
     let state = server.broker.state();
     let id = state.image().topic("t").unwrap().id;
     state
@@ -399,7 +399,7 @@ async fn a_missing_manifest_is_named_by_a_verification_and_by_the_plan() {
     assert_eq!(prepare(archive, None).await.unwrap().losses.len(), 1);
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+pub fn copy_folder(from: &Path, to: &Path) {
     let copied = std::process::Command::new("cp")
         .arg("-aT")
         .args([from, to])

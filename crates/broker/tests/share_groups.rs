@@ -560,3 +560,33 @@ async fn no_member_acquires_the_offsets_of_an_empty_batch() {
     let got = member.fetch(10, &[(0, 9, ACCEPT)]).await;
     assert_eq!(ranges(&got), [(offset, offset, 1)]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_acquire_offloaded_records_except_aborted_ones() {
+    let server = crate::tiering::bucket().start().await;
+    let mut client = server.client().await;
+    let topic = client.topic("jobs").await;
+    client
+        .alter(
+            crate::copies::TOPIC,
+            "jobs",
+            "remote.storage.enable",
+            "true",
+        )
+        .await;
+    assert_eq!(initialize(&mut client, topic, 0, 0).await, 0);
+    set(&mut client, "share.isolation.level", "read_committed").await;
+    transaction(&server, 7, 0, "aborted", false);
+    client.produce("jobs", 0, batch(&["offloaded"])).await;
+    crate::tiering::offload(&server, "jobs").await;
+    client.produce("jobs", 0, batch(&["local"])).await;
+
+    let (mut member, mut acquired) = (Member::join(&server, "a", topic).await, Vec::new());
+    while acquired.last() != Some(&3) {
+        let id = member.send(30_000, 10, &[]).await;
+        let got = ranges(&member.receive(id).await);
+        assert_ne!(got, []);
+        acquired.extend(got.into_iter().flat_map(|(first, last, _)| first..=last));
+    }
+    assert_eq!(acquired, [1, 2, 3]);
+}

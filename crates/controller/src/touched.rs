@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dlog_metadata::tiering::TieringChange;
 use dlog_metadata::{ConfigResource, MetadataImage, MetadataRecord};
 use uuid::Uuid;
 
@@ -46,6 +47,11 @@ impl Touched {
             | MetadataRecord::BrokerLeaving { .. }
             | MetadataRecord::BrokerRemoved { .. } => self.brokers = true,
             MetadataRecord::CredentialRemoved { .. } => self.users = true,
+            MetadataRecord::TieringChanged {
+                change: TieringChange::Compared(partitions),
+            } => self
+                .topics
+                .extend(partitions.iter().map(|(topic, _)| topic)),
             MetadataRecord::CredentialSet { .. }
             | MetadataRecord::LoginSecretSet { .. }
             | MetadataRecord::AclAdded { .. }
@@ -56,6 +62,7 @@ impl Touched {
             | MetadataRecord::RestoreChanged { .. }
             | MetadataRecord::MirrorChanged { .. }
             | MetadataRecord::MirroredChanged { .. }
+            | MetadataRecord::TieringChanged { .. }
             | MetadataRecord::DeletedTopicForgotten { .. }
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::LevelRaised { .. }

@@ -17,6 +17,7 @@ use crate::record::{
 };
 use crate::restore::Restore;
 use crate::security::SecurityImage;
+use crate::tiering::Tiering;
 
 /// Result of a metadata operation.
 pub type Result<T, E = MetadataError> = std::result::Result<T, E>;
@@ -107,6 +108,11 @@ pub struct TopicImage {
 }
 
 impl TopicImage {
+    /// Whether it has `remote.storage.enable=true`.
+    pub fn is_tiered(&self) -> bool {
+        crate::configs::topic::is_tiered(&self.configs)
+    }
+
     /// The partition with this index.
     pub fn partition(&self, index: i32) -> Option<&PartitionImage> {
         self.partitions.get(usize::try_from(index).ok()?)
@@ -181,6 +187,7 @@ pub struct MetadataImage {
     mirrors: RedBlackTreeMapSync<String, Mirror>,
     /// The topics of all mirrors.
     mirrored: RedBlackTreeMapSync<Uuid, Mirrored>,
+    tiering: Tiering,
 }
 
 /// The name of a topic in metrics, where `a.b` and `a_b` are equal. `None` if no other name can collide with it.
@@ -377,6 +384,11 @@ impl MetadataImage {
         self.mirrored.get(&topic_id)
     }
 
+    /// The state of tiered storage.
+    pub fn tiering(&self) -> &Tiering {
+        &self.tiering
+    }
+
     /// The registered brokers that cannot read a version of the encoding.
     pub fn readers_below(&self, version: u32) -> Vec<i32> {
         let older = self.brokers().filter(|broker| broker.reads < version);
@@ -525,6 +537,10 @@ impl MetadataImage {
             MetadataRecord::MirroredChanged { topic_id, mirrored } => {
                 self.change_mirrored(*topic_id, mirrored.as_deref())
             }
+            MetadataRecord::TieringChanged { change } => {
+                self.tiering.apply(change);
+                Ok(())
+            }
             of_security => {
                 self.security.apply(of_security);
                 Ok(())
@@ -596,6 +612,7 @@ impl MetadataImage {
             mirror.deleted.insert(topic.name.to_string());
         }
         self.mirrored.remove_mut(&id);
+        self.tiering.topic_deleted(id);
         self.topics.remove_mut(&topic.name);
         let replicas = topic.partitions.iter().flat_map(|one| &one.replicas);
         let nodes = replicas.copied().collect();

@@ -8,6 +8,7 @@
 //! * [`restore`]: the source of a topic that is restored from object storage.
 //! * [`schemas_topic`]: the topic of the schema registry.
 //! * [`security`]: users, ACLs and quotas.
+//! * [`tiering`]: the state that protects the offloaded records of tiered topics.
 //! * [`snapshot`]: an image as a file, so that old parts of the log can be deleted.
 //! * [`checksum`]: finds nodes whose images differ.
 //! * [`before_raft`]: reads the metadata of releases without controllers.
@@ -29,6 +30,7 @@ pub mod schemas_topic;
 pub mod security;
 pub mod session_keys;
 pub mod snapshot;
+pub mod tiering;
 
 pub use image::{BrokerImage, MetadataError, MetadataImage, PartitionImage, TopicImage};
 pub use record::{BrokerLife, ConfigResource, Endpoint, MetadataRecord};

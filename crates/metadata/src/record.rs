@@ -19,9 +19,10 @@ use uuid::Uuid;
 use crate::image::MetadataError;
 use crate::mirror::{Mirror, Mirrored};
 use crate::restore::Restore;
+use crate::tiering::TieringChange;
 
 /// Newest version of the encoding that this release can read.
-pub const ENCODING_VERSION: u32 = 8;
+pub const ENCODING_VERSION: u32 = 9;
 
 /// The newest version to which [`LevelRaised`](MetadataRecord::LevelRaised) raises a cluster. Records of [`SECURITY_VERSION`] do
 /// without, so that a cluster that has none of them can go back to an older release.
@@ -43,6 +44,9 @@ pub const SCHEMA_CHECK_VERSION: u32 = 7;
 
 /// The first version of the encoding with mirrors. The rule of [`SECURITY_VERSION`] applies to it, too.
 pub const MIRROR_VERSION: u32 = 8;
+
+/// The first version of the encoding with tiered storage. The rule of [`SECURITY_VERSION`] applies to it, too.
+pub const TIERING_VERSION: u32 = 9;
 
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -279,6 +283,11 @@ pub enum MetadataRecord {
         /// Its state; `None` after the deletion of the mirror.
         mirrored: Option<Box<Mirrored>>,
     },
+    /// The state of tiered storage changed.
+    TieringChanged {
+        /// The change.
+        change: TieringChange,
+    },
 }
 
 impl MetadataRecord {
@@ -295,6 +304,7 @@ impl MetadataRecord {
             | Self::QuotaChanged { .. } => SECURITY_VERSION,
             Self::RestoreChanged { .. } => RESTORE_VERSION,
             Self::MirrorChanged { .. } | Self::MirroredChanged { .. } => MIRROR_VERSION,
+            Self::TieringChanged { .. } => TIERING_VERSION,
             Self::BrokerLifeChanged { .. }
             | Self::BrokerLeaving { .. }
             | Self::BrokerRemoved { .. }

@@ -329,6 +329,7 @@ pub fn changes(image: &MetadataImage) -> impl Iterator<Item = Vec<MetadataRecord
         .chain(topics)
         .chain(restores)
         .chain(mirrors)
+        .chain(image.tiering().records())
         .chain(of_brokers)
         .chain(of_groups)
         .chain(of_subscriptions)

@@ -9,9 +9,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::manifest::{Manifest, RemoteSegment};
-use crate::names::Names;
-use crate::object::{Footer, Kind};
+use crate::index::Summary;
+use crate::manifest::{Content, EpochStart, LastBatch, Manifest, RemoteSegment};
+use crate::names::{self, Names};
+use crate::object::{Footer, Kind, version_with};
+use crate::released::Release;
 
 /// A partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -41,9 +43,70 @@ pub struct Piece {
     pub crc32c: u32,
     /// The offsets that count. The bytes may have batches before and after them.
     pub offsets: Range<i64>,
+    /// The further fields of a released segment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub released: Option<Box<ReleasedPiece>>,
+}
+
+/// The fields with which another manifest can list a released segment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleasedPiece {
+    /// Its last batch.
+    pub last: LastBatch,
+    /// The facts from its index.
+    pub summary: Summary,
+    /// Its release, without a lender: the piece has the whole name of the object.
+    pub release: Release,
 }
 
 impl Piece {
+    /// The batches of a listed segment.
+    pub fn of_segment(
+        names: &Names,
+        id: PartitionId,
+        segment: &RemoteSegment,
+        release: Option<&Release>,
+    ) -> Self {
+        let lender = release.and_then(|it| it.lender.as_deref());
+        let released = release.map(|release| ReleasedPiece {
+            last: segment.content.last,
+            summary: segment.content.summary.unwrap_or_default(),
+            release: Release {
+                lender: None,
+                ..release.clone()
+            },
+        });
+        Self {
+            object: names.segment_of(lender, id, segment.name).into(),
+            object_bytes: segment.content.size_bytes,
+            bytes: 0..segment.content.batch_bytes,
+            crc32c: segment.content.crc32c,
+            offsets: segment.offsets(),
+            released: released.map(Box::new),
+        }
+    }
+
+    /// The entry with which another cluster borrows this piece. `None` if it is no released segment.
+    pub fn borrowed(&self) -> Option<(RemoteSegment, Release)> {
+        let released = self.released.as_deref()?;
+        let segment = RemoteSegment {
+            name: names::parse_segment(names::last_part(&self.object))?,
+            end_offset: self.offsets.end,
+            content: Content {
+                size_bytes: self.object_bytes,
+                batch_bytes: self.bytes.end,
+                crc32c: self.crc32c,
+                last: released.last,
+                summary: Some(released.summary),
+            },
+        };
+        let release = Release {
+            lender: Some(names::cluster_of(&self.object).into()),
+            ..released.release.clone()
+        };
+        Some((segment, release))
+    }
+
     /// The size of the batches.
     pub fn size_bytes(&self) -> u64 {
         self.bytes.end.saturating_sub(self.bytes.start)
@@ -71,18 +134,18 @@ pub struct PartitionCopy {
     /// Whether the backup knows that this copy lacks records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_records: bool,
+    /// The leader epochs, if pieces are released.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub epochs: Vec<EpochStart>,
 }
 
 impl PartitionCopy {
     /// The records in the segments of a manifest.
     pub fn of_manifest(names: &Names, id: PartitionId, manifest: &Manifest) -> Self {
-        let piece = |segment: &RemoteSegment| Piece {
-            object: names.segment(id, segment.name).into(),
-            object_bytes: segment.content.size_bytes,
-            bytes: 0..segment.content.batch_bytes,
-            crc32c: segment.content.crc32c,
-            offsets: segment.name.base_offset..segment.end_offset,
-        };
+        let piece = |segment, release| Piece::of_segment(names, id, segment, release);
+        let released = manifest.released().filter(|it| !it.release.is_forgotten);
+        let released = released.map(|it| piece(it.segment, Some(it.release)));
+        let later = manifest.unreleased().iter().map(|it| piece(it, None));
         let origin = &manifest.origin;
         Self {
             id,
@@ -91,9 +154,36 @@ impl PartitionCopy {
             leader_epoch: manifest.leader_epoch(),
             holes_before: origin.holes_before,
             deleted_before: origin.deleted_before,
-            pieces: manifest.segments().iter().map(piece).collect(),
+            pieces: released.chain(later).collect(),
             lacks_records: false,
+            epochs: match manifest.has_released() {
+                true => origin.epochs.clone(),
+                false => Vec::new(),
+            },
         }
+    }
+
+    /// The first pieces, which a restore can list in its manifest instead of appending them. They are released, and the restore
+    /// gets the markers of all their transactions. A restore with `until_ms` ends before the first later batch.
+    pub fn attachable(&self, until_ms: Option<i64>) -> &[Piece] {
+        let is_early = |piece: &&Piece| {
+            let released = piece.released.as_deref();
+            released.is_some_and(|it| until_ms.is_none_or(|ms| it.summary.max_timestamp_ms <= ms))
+        };
+        let early = &self.pieces[..self.pieces.iter().take_while(is_early).count()];
+        let end = match (until_ms, early.last()) {
+            (Some(_), Some(last)) => last.offsets.end,
+            _ => self.offsets.end,
+        };
+        let releases = early.iter().filter_map(|piece| piece.released.as_deref());
+        &early[..releases
+            .take_while(|it| it.release.decided_at <= end)
+            .count()]
+    }
+
+    /// Whether a piece is a released segment.
+    pub fn has_released(&self) -> bool {
+        self.pieces.iter().any(|piece| piece.released.is_some())
     }
 
     /// Leaves out the records from an offset on.
@@ -155,6 +245,12 @@ pub struct Backup {
     /// Number of partitions that lack records, because they had no leader or the store had lost an object.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub lacking_partitions: usize,
+    /// Whether it names released segments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_released: bool,
+    /// Whether it names segments of a cluster that its own was recovered from.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub borrows: bool,
     /// Its number of topics.
     pub topics: usize,
     /// The size of all batches.
@@ -171,6 +267,11 @@ fn is_zero(count: &usize) -> bool {
 }
 
 impl Backup {
+    /// Whether it has all records, and needs no other cluster's objects.
+    pub fn is_whole(&self) -> bool {
+        self.lacking_partitions == 0 && !self.borrows
+    }
+
     /// The part that has a partition, if any part has it.
     pub fn part_of(&self, id: PartitionId) -> Option<&PartEntry> {
         self.parts
@@ -209,12 +310,31 @@ pub struct RecoveredMark {
     pub lacking_partitions: usize,
 }
 
+/// The id of the store that has the offloaded records of a cluster. Its metadata have the same id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreMark {
+    /// A random id.
+    pub id: Uuid,
+}
+
+impl Footer for StoreMark {
+    const KIND: Kind = Kind::StoreId;
+}
+
 impl Footer for Backup {
     const KIND: Kind = Kind::Backup;
+
+    fn version(&self) -> u16 {
+        version_with(self.has_released)
+    }
 }
 
 impl Footer for BackupPart {
     const KIND: Kind = Kind::BackupPart;
+
+    fn version(&self) -> u16 {
+        version_with(self.partitions.iter().any(PartitionCopy::has_released))
+    }
 }
 
 impl Footer for MetadataFooter {

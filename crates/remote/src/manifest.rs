@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::backup::PartitionId;
-use crate::object::{Footer, Kind};
+use crate::index::{SegmentIndex, Summary};
+use crate::object::{Footer, Kind, version_with};
+use crate::released::Release;
 
 /// The name of a remote segment within its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -39,6 +41,9 @@ pub struct Content {
     pub crc32c: u32,
     /// The last batch.
     pub last: LastBatch,
+    /// The facts from its index. Segments of older releases have no index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Summary>,
 }
 
 /// A remote segment, as the manifest lists it.
@@ -54,6 +59,28 @@ pub struct RemoteSegment {
     pub content: Content,
 }
 
+impl RemoteSegment {
+    /// The entry for offsets that have no object. Its name has a nil id.
+    pub fn without_object(offsets: Range<i64>, summary: Summary) -> Self {
+        Self {
+            name: SegmentName {
+                base_offset: offsets.start,
+                change: Uuid::nil(),
+            },
+            end_offset: offsets.end,
+            content: Content {
+                summary: Some(summary),
+                ..Content::default()
+            },
+        }
+    }
+
+    /// The offsets that count.
+    pub fn offsets(&self) -> Range<i64> {
+        self.name.base_offset..self.end_offset
+    }
+}
+
 /// The footer of a remote segment. With it, a segment can be identified and checked without a manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentFooter {
@@ -64,6 +91,9 @@ pub struct SegmentFooter {
     pub offsets: Range<i64>,
     /// Checksum of the batches.
     pub crc32c: u32,
+    /// Its index. Older releases write none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<SegmentIndex>,
 }
 
 impl Footer for SegmentFooter {
@@ -163,12 +193,22 @@ pub struct Manifest {
     pub origin: Origin,
     log_start: i64,
     segments: Vec<RemoteSegment>,
+    /// The releases of the first segments, in the same order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) released: Vec<Release>,
+    /// The released segments that a log has contradicted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    held: Vec<RemoteSegment>,
     #[serde(with = "as_pairs")]
     garbage: BTreeMap<SegmentName, Garbage>,
 }
 
 impl Footer for Manifest {
     const KIND: Kind = Kind::Manifest;
+
+    fn version(&self) -> u16 {
+        version_with(self.has_released() || !self.held.is_empty())
+    }
 }
 
 impl Manifest {
@@ -208,10 +248,33 @@ impl Manifest {
         }
     }
 
-    /// Makes all segments garbage. The next one begins at this offset.
+    /// Makes all segments garbage, except that released ones are held. The next one begins at this offset.
     pub fn restart_at(&mut self, offset: i64, now_ms: i64) {
+        self.hold_released_after(i64::MIN);
         self.retire(0..self.segments.len(), now_ms);
         self.log_start = offset;
+    }
+
+    /// Forgets all objects, for a repair that lists them again.
+    pub fn clear(&mut self, log_start: i64) {
+        *self = Self {
+            leader_epoch: self.leader_epoch,
+            change: self.change,
+            log_start,
+            ..Self::default()
+        };
+    }
+
+    /// The entry of a segment that this change uploads.
+    pub fn new_segment(&self, offsets: Range<i64>, content: Content) -> RemoteSegment {
+        RemoteSegment {
+            name: SegmentName {
+                base_offset: offsets.start,
+                change: self.change,
+            },
+            end_offset: offsets.end,
+            content,
+        }
     }
 
     /// The id of the last change.
@@ -277,8 +340,13 @@ impl Manifest {
     }
 
     /// Lowers the remote end to the offset at which the leader's log diverges. Later segments become garbage, and a segment that
-    /// contains the offset counts only up to it.
+    /// contains the offset counts only up to it. Those of them that are released are held.
     pub fn truncate(&mut self, offset: i64, now_ms: i64) {
+        self.hold_released_after(offset);
+        // The markers from here on are gone, and the releases keep the outcomes of their transactions.
+        for release in &mut self.released {
+            release.decided_at = release.decided_at.min(offset);
+        }
         let kept = match offset > self.log_start {
             true => self
                 .segments
@@ -292,6 +360,115 @@ impl Manifest {
         }
     }
 
+    /// Lists segments in place of those with their offsets. They are named for this change, and must be uploaded before this
+    /// manifest is written. They may begin before the log start, which then falls. Those that replace released segments need
+    /// their releases. A segment in which they begin counts only up to there.
+    ///
+    /// # Errors
+    /// [`NotContiguous`], if they have gaps, do not end with a listed segment, or would change the released end.
+    pub fn replace(
+        &mut self,
+        new: Vec<(RemoteSegment, Option<Release>)>,
+        now_ms: i64,
+    ) -> Result<(), NotContiguous> {
+        let (segments, releases): (Vec<_>, Vec<_>) = new.into_iter().unzip();
+        let Some((first, last)) = segments.first().zip(segments.last()) else {
+            return Ok(());
+        };
+        let offsets = first.name.base_offset..last.end_offset;
+        let kept = match offsets.start > self.log_start {
+            true => (self.segments).partition_point(|one| one.name.base_offset < offsets.start),
+            false => 0,
+        };
+        let after = (self.segments).partition_point(|one| one.end_offset <= offsets.end);
+        let released_end = self.released_end();
+        let fits = |(one, release): (&RemoteSegment, &Option<Release>)| match release {
+            Some(_) => one.end_offset <= released_end,
+            None => one.name.base_offset >= released_end || !self.has_released(),
+        };
+        let is_valid = segments.is_sorted_by(|a, b| a.end_offset == b.name.base_offset)
+            && self.segments[..after].last().map(|one| one.end_offset) == Some(offsets.end)
+            && segments.iter().zip(&releases).all(fits);
+        if !is_valid {
+            return Err(NotContiguous {
+                offsets,
+                remote_end: self.remote_end(),
+            });
+        }
+        self.retire(kept..after, now_ms);
+        if let Some(before) = self.segments[..kept].last_mut() {
+            before.end_offset = offsets.start;
+        }
+        let place = kept.min(self.released.len());
+        self.released
+            .splice(place..place, releases.into_iter().flatten());
+        self.segments.splice(kept..kept, segments);
+        self.log_start = self.log_start.min(offsets.start);
+        Ok(())
+    }
+
+    /// Lists a segment at the remote end under its own name: a borrowed one, a copy, or one that a repair has found.
+    ///
+    /// # Errors
+    /// [`NotContiguous`], also if a listed segment is not released. The first segment may begin before the log start.
+    pub fn attach(
+        &mut self,
+        segment: RemoteSegment,
+        release: Option<Release>,
+    ) -> Result<(), NotContiguous> {
+        let remote_end = self.remote_end();
+        let continues = match self.segments.is_empty() {
+            true => segment.offsets().contains(&remote_end),
+            false => segment.name.base_offset == remote_end && remote_end < segment.end_offset,
+        };
+        if !continues || (release.is_some() && self.released.len() < self.segments.len()) {
+            return Err(NotContiguous {
+                offsets: segment.offsets(),
+                remote_end,
+            });
+        }
+        self.segments.push(segment);
+        self.released.extend(release);
+        Ok(())
+    }
+
+    /// The held segments.
+    pub fn held(&self) -> &[RemoteSegment] {
+        &self.held
+    }
+
+    /// Keeps a segment of this cluster until an operator gives it up.
+    pub fn hold(&mut self, segment: RemoteSegment) {
+        if self.held.iter().all(|one| one.name != segment.name) {
+            self.held.push(segment);
+        }
+    }
+
+    /// The held segments that a lost manifest describes.
+    pub fn held_in(&self, lost: &Self) -> Vec<RemoteSegment> {
+        let names: BTreeSet<_> = lost.segments.iter().map(|one| one.name).collect();
+        let described = self.held.iter().filter(|one| names.contains(&one.name));
+        described.copied().collect()
+    }
+
+    /// Gives up some held segments. They become garbage, unless they are also listed.
+    pub fn give_up_held(&mut self, is_chosen: impl Fn(&RemoteSegment) -> bool, now_ms: i64) {
+        let given_up: Vec<_> = self.held.extract_if(.., |one| is_chosen(one)).collect();
+        let objects = given_up.iter();
+        self.retire_orphans(
+            objects.map(|one| (one.name, one.content.size_bytes, now_ms)),
+            now_ms,
+            0,
+        );
+    }
+
+    fn hold_released_after(&mut self, offset: i64) {
+        let own = self.released().filter(|it| it.has_own_object());
+        let later = own.map(|it| *it.segment);
+        let later: Vec<_> = later.filter(|one| one.end_offset > offset).collect();
+        later.into_iter().for_each(|one| self.hold(one));
+    }
+
     /// Lists the orphans among the objects of the partition as garbage. Each object comes with its size and the time of its
     /// upload. Younger ones than `age_ms` may belong to a change that is under way.
     pub fn retire_orphans(
@@ -300,7 +477,9 @@ impl Manifest {
         now_ms: i64,
         age_ms: i64,
     ) {
-        let listed: BTreeSet<_> = self.segments.iter().map(|one| one.name).collect();
+        let listed: BTreeSet<_> = (self.segments.iter().chain(&self.held))
+            .map(|one| one.name)
+            .collect();
         for (name, size_bytes, uploaded_ms) in objects {
             if now_ms.saturating_sub(uploaded_ms) >= age_ms && !listed.contains(&name) {
                 self.garbage.entry(name).or_insert(Garbage {
@@ -326,13 +505,19 @@ impl Manifest {
     }
 
     fn retire(&mut self, places: Range<usize>, now_ms: i64) {
-        let retired = self.segments.drain(places);
-        let garbage = |size_bytes| Garbage {
-            since_ms: now_ms,
-            size_bytes,
-        };
-        self.garbage
-            .extend(retired.map(|one| (one.name, garbage(one.content.size_bytes))));
+        let count = self.released.len();
+        let mut releases = (self.released).drain(places.start.min(count)..places.end.min(count));
+        let held: BTreeSet<_> = self.held.iter().map(|one| one.name).collect();
+        for one in self.segments.drain(places) {
+            let is_borrowed = releases.next().is_some_and(|it| it.lender.is_some());
+            if !is_borrowed && !held.contains(&one.name) {
+                let garbage = Garbage {
+                    since_ms: now_ms,
+                    size_bytes: one.content.size_bytes,
+                };
+                self.garbage.insert(one.name, garbage);
+            }
+        }
     }
 }
 
@@ -402,6 +587,81 @@ mod tests {
                 .append(offsets.end..50, Content::default())
                 .unwrap();
             assert!(!manifest.garbage.contains_key(&name));
+        }
+    }
+
+    /// As [`three_segments`], with the first two released.
+    fn two_released() -> Manifest {
+        let mut manifest = three_segments();
+        manifest.released = vec![Release::default(); 2];
+        manifest
+    }
+
+    fn held(manifest: &Manifest) -> Vec<i64> {
+        let held = manifest.held().iter();
+        held.map(|one| one.name.base_offset).collect()
+    }
+
+    #[test]
+    fn a_released_segment_becomes_garbage_only_below_the_log_start() {
+        let mut manifest = two_released();
+        manifest.restart_at(50, 0);
+        assert_eq!(summary(&manifest), (50..50, vec![20]));
+        assert_eq!((held(&manifest), manifest.version()), (vec![0, 10], 2));
+
+        let mut manifest = two_released();
+        manifest.truncate(15, 0);
+        assert_eq!((held(&manifest), manifest.released_end()), (vec![10], 15));
+        manifest.raise_log_start(15, 0);
+        assert_eq!(summary(&manifest), (15..15, vec![0, 20]));
+        manifest.give_up_held(|it| it.offsets() == (10..20), 0);
+        assert_eq!(summary(&manifest), (15..15, vec![0, 10, 20]));
+        assert_eq!(manifest.version(), 1);
+    }
+
+    #[test]
+    fn a_borrowed_segment_is_neither_garbage_nor_held() {
+        let mut manifest = two_released();
+        manifest.released[0].lender = Some("old".into());
+        manifest.restart_at(50, 0);
+        assert_eq!(
+            (held(&manifest), summary(&manifest).1),
+            (vec![10], vec![20])
+        );
+    }
+
+    #[test]
+    fn a_replacement_keeps_the_offsets_and_the_released_end() {
+        let new = |base_offset, end_offset, is_released: bool| {
+            let segment = RemoteSegment {
+                name: SegmentName {
+                    base_offset,
+                    change: Uuid::max(),
+                },
+                end_offset,
+                content: Content::default(),
+            };
+            (segment, is_released.then(Release::default))
+        };
+        for (segments, expected) in [
+            (
+                vec![new(10, 14, true), new(14, 20, true)],
+                Some((3..30, vec![10])),
+            ),
+            (vec![new(15, 20, true)], Some((3..30, vec![]))),
+            (vec![new(1, 20, true)], Some((1..30, vec![0, 10]))),
+            (vec![new(20, 30, false)], Some((3..30, vec![20]))),
+            (vec![new(10, 20, false)], None),
+            (vec![new(10, 30, true)], None),
+            (vec![new(10, 19, true)], None),
+            (vec![new(10, 13, true), new(14, 20, true)], None),
+        ] {
+            let mut manifest = two_released();
+            let replaced = manifest.replace(segments, 0).ok();
+            assert_eq!(replaced.map(|()| summary(&manifest)), expected);
+            assert_eq!(manifest.released_end(), 20);
+            let segments = manifest.segments();
+            assert!(segments.is_sorted_by(|a, b| a.end_offset == b.name.base_offset));
         }
     }
 

@@ -46,6 +46,11 @@ pub fn last_part(name: &str) -> &str {
     name.rsplit('/').next().unwrap_or(name)
 }
 
+/// The id of the cluster that has an object.
+pub fn cluster_of(name: &str) -> &str {
+    name.split('/').next().unwrap_or(name)
+}
+
 /// The segment with this last part of its name.
 pub fn parse_segment(last_part: &str) -> Option<SegmentName> {
     let (offset, change) = last_part.split_once('-')?;
@@ -170,6 +175,19 @@ impl Names {
     /// The mark of a cluster that was recovered elsewhere.
     pub fn recovered(&self) -> String {
         format!("{}/recovered", self.0)
+    }
+
+    /// The object with the id of the store.
+    pub fn store_id(&self) -> String {
+        format!("{}/store", self.0)
+    }
+
+    /// A remote segment of this cluster, or of the one that lends it.
+    pub fn segment_of(&self, lender: Option<&str>, id: PartitionId, name: SegmentName) -> String {
+        match lender {
+            Some(lender) => Self(lender.to_owned()).segment(id, name),
+            None => self.segment(id, name),
+        }
     }
 
     /// The object of a check. `id` is random.

@@ -16,7 +16,12 @@ use serde::de::DeserializeOwned;
 pub const TRAILER_BYTES: usize = 16;
 
 /// The newest version of all formats.
-const VERSION: u16 = 1;
+const VERSION: u16 = 2;
+
+/// Returns the version of a manifest or backup. Older releases would drop the fields of released segments, so they must refuse them.
+pub(crate) fn version_with(has_released: bool) -> u16 {
+    if has_released { VERSION } else { 1 }
+}
 
 const MAGIC: &[u8; 4] = b"dlog";
 
@@ -42,12 +47,19 @@ pub enum Kind {
     Deleted = 7,
     /// The mark of a cluster that was recovered elsewhere.
     Recovered = 8,
+    /// The id of the store.
+    StoreId = 9,
 }
 
 /// The footer of one kind of object.
 pub trait Footer: Serialize + DeserializeOwned {
     /// The kind.
     const KIND: Kind;
+
+    /// The oldest version of the format whose readers may use this footer.
+    fn version(&self) -> u16 {
+        1
+    }
 }
 
 /// An object that cannot be read.
@@ -78,7 +90,7 @@ pub fn seal<F: Footer>(mut body: Vec<u8>, footer: &F) -> Vec<u8> {
     end.extend(len.to_be_bytes());
     end.extend(crc32c::crc32c(&end).to_be_bytes());
     end.extend((F::KIND as u16).to_be_bytes());
-    end.extend(VERSION.to_be_bytes());
+    end.extend(footer.version().to_be_bytes());
     end.extend(MAGIC);
     body.reserve_exact(end.len());
     body.extend(end);
@@ -192,7 +204,7 @@ mod tests {
     fn a_newer_version_is_refused_by_name() {
         let mut bytes = seal(Vec::new(), &DeletedMark { noticed_ms: 7 });
         let at = bytes.len() - MAGIC.len() - 1;
-        bytes[at] = 2;
-        assert_eq!(open::<DeletedMark>(&bytes), Err(FormatError::Newer(2)));
+        bytes[at] = 3;
+        assert_eq!(open::<DeletedMark>(&bytes), Err(FormatError::Newer(3)));
     }
 }

@@ -193,6 +193,7 @@ mod tests {
             bytes: 0..0,
             crc32c: 0,
             offsets,
+            released: None,
         };
         join(
             &mut copy,

@@ -3,7 +3,8 @@
 
 use dlog_remote::object::{self, Footer};
 use dlog_remote::{
-    Backup, BackupPart, DeletedMark, Manifest, MetadataFooter, RecoveredMark, SegmentFooter, Tail,
+    Backup, BackupPart, DeletedMark, Manifest, MetadataFooter, RecoveredMark, SegmentFooter,
+    StoreMark, Tail,
 };
 use serde_json::Value;
 
@@ -70,4 +71,37 @@ fn the_fields_about_losses_keep_their_form() {
         "deleted_before":0,"pieces":[],"lacks_records":true}]}"#,
     );
     check::<RecoveredMark>(8, r#"{"cluster":"c","lacking_partitions":1}"#);
+}
+
+#[test]
+fn the_fields_of_tiered_storage_keep_their_form() {
+    check::<SegmentFooter>(
+        1,
+        r#"{"topic":ID,"partition":1,"offsets":{"start":2,"end":3},"crc32c":4,"index":{"chunks":[{"end_offset":3,"end":70,
+        "max_timestamp_ms":5,"crc32c":4}],"aborted":[{"last_offset":2,"first_offset":0,"producer_id":6}],
+        "previous":{"epoch":1,"crc32c":7},"last":{"epoch":1,"crc32c":8},"max_timestamp_ms":5,"leaves_open":true,"gaps":[1,2]}}"#,
+    );
+    check::<Manifest>(
+        2,
+        r#"{"leader_epoch":1,"change":ID,"topic":{"name":"t","partitions":2,"replicas":3,"configs":{}},
+        "epochs":[{"epoch":1,"offset":0}],"log_end":9,"lineage":7,"holes_before":0,"compacted_before":0,
+        "deleted_before":0,"copied_whole_ms":4,"log_start":5,"segments":[{"base_offset":5,"change":ID,"end_offset":9,
+        "size_bytes":200,"batch_bytes":100,"crc32c":6,"last":{"epoch":1,"crc32c":8},"summary":{"max_timestamp_ms":5}}],
+        "released":[{"decided_at":12,"aborted_later":[{"last_offset":11,"first_offset":6,"producer_id":6}],"lender":"c",
+        "is_forgotten":true}],"held":[{"base_offset":9,"change":ID,"end_offset":10,"size_bytes":200,"batch_bytes":100,"crc32c":6,
+        "last":{"epoch":1,"crc32c":8}}],"garbage":[]}"#,
+    );
+    check::<Backup>(
+        5,
+        r#"{"id":ID,"name":"b","kind":"automatic","created_ms":1,"expires_ms":2,"is_atomic":true,"topics":3,"size_bytes":4,
+        "parts":[],"crc32c":5,"has_released":true,"borrows":true}"#,
+    );
+    check::<BackupPart>(
+        6,
+        r#"{"partitions":[{"topic":ID,"partition":1,"offsets":{"start":2,"end":3},"used_end":4,"leader_epoch":5,"holes_before":0,
+        "deleted_before":0,"epochs":[{"epoch":1,"offset":0}],"pieces":[{"object":"o","object_bytes":9,"bytes":{"start":0,"end":5},
+        "crc32c":1,"offsets":{"start":2,"end":3},"released":{"last":{"epoch":1,"crc32c":8},"summary":{"max_timestamp_ms":5},
+        "release":{"decided_at":3}}}]}]}"#,
+    );
+    check::<StoreMark>(9, r#"{"id":ID}"#);
 }

@@ -59,6 +59,8 @@ pub enum Fault {
     LostDisks,
     /// The source of a mirror is killed or loses its power, and starts again after this time.
     SourceDown(u64),
+    /// An accident with this name threatens offloaded records.
+    Accident(&'static str),
 }
 
 /// Largest error of a time of day, in ms. It is below an hour, because servers refuse timestamps that are further ahead.
@@ -258,6 +260,7 @@ impl FaultInjector {
             | Fault::Leaves
             | Fault::Store(_)
             | Fault::LostDisks
+            | Fault::Accident(_)
             | Fault::SourceDown(_) => return,
             Fault::Kill(lasts_ms) => {
                 machine.kill();

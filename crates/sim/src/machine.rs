@@ -328,6 +328,18 @@ impl Machine {
         self.disk_number
     }
 
+    /// Kills the process, and takes a snapshot of the disk.
+    pub fn snapshot(&mut self) -> SimDisk {
+        self.kill();
+        self.disk.process_kill()
+    }
+
+    /// Replaces the disk with a snapshot.
+    pub fn roll_back(&mut self, snapshot: SimDisk) {
+        self.kill();
+        self.disk = snapshot;
+    }
+
     /// Whether a backup of the disk exists.
     pub fn has_backup(&self) -> bool {
         self.backup.is_some()

@@ -55,7 +55,7 @@ struct Arguments {
     planted: Option<String>,
     /// Search for each planted fault in its range of seeds, and fail if one is not found. With --planted: only for that fault.
     #[cfg(feature = "planted")]
-    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "nodes", "work", "secure", "lost_disks", "mirror", "history", "trace"])]
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "nodes", "work", "secure", "lost_disks", "mirror", "tiered", "history", "trace"])]
     all_planted: bool,
 }
 
@@ -71,6 +71,9 @@ struct KindArguments {
     /// Let the clients work in another cluster first, whose topics a mirror moves here.
     #[arg(long)]
     mirror: bool,
+    /// Let old records leave the disks. After the work comes an accident that could lose their only copy.
+    #[arg(long)]
+    tiered: bool,
 }
 
 impl KindArguments {
@@ -82,6 +85,7 @@ impl KindArguments {
                 lost_disks: true, ..
             } => (Kind::LostDisks, Some("--lost-disks")),
             Self { mirror: true, .. } => (Kind::Mirror, Some("--mirror")),
+            Self { tiered: true, .. } => (Kind::Tiered, Some("--tiered")),
             _ => (Kind::Plain, None),
         }
     }

@@ -44,6 +44,16 @@ pub const SEARCHES: &[Search] = &[
     (Fault::AppendAfterCutover,      "--nodes 1 --work 2 --mirror",      1..=100),
     (Fault::CutoverBeforeCommit,     "--nodes 3 --work 2 --mirror",      1..=500),
     (Fault::FollowedRecreatedTopic,  "--nodes 1 --work 2 --mirror",      1..=100),
+    (Fault::DeletionBeforeRelease,   "--nodes 1 --work 3 --tiered",      1..=20),
+    (Fault::UndecidedRelease,        "--nodes 1 --work 5 --tiered",      1..=100),
+    (Fault::EarlyManifestStart,      "--nodes 3 --work 1 --tiered",      1..=20),
+    (Fault::WholeCopyOfReleased,     "--nodes 1 --work 1 --tiered",      1..=200),
+    (Fault::MissingManifestIsEmpty,  "--nodes 1 --work 1 --tiered",      1..=100),
+    (Fault::OffloadingWithoutCheck,  "--nodes 1 --work 1 --tiered",      1..=200),
+    (Fault::UnmarkedStaleLeader,     "--nodes 3 --work 1 --tiered",      1..=100),
+    (Fault::UnheldSegments,          "--nodes 1 --work 1 --tiered",      1..=100),
+    (Fault::UnknownTopicDeleted,     "--nodes 1 --work 1 --tiered",      1..=100),
+    (Fault::UncheckedStoreId,        "--nodes 1 --work 1 --tiered",      1..=100),
 ];
 
 /// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a

@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 use self::commits::{Commits, PartitionKey};
 use crate::machine::Machine;
+use crate::run::ARCHIVE;
 
 /// Number of metadata states that are kept, to check nodes that apply their entries later.
 const MAX_STATES: usize = 5_000;
@@ -187,7 +188,8 @@ fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
             if partition.is_moving() {
                 return Some(format!("{}-{index} is being reassigned", topic.name));
             }
-            if partition.isr.len() < nodes.min(REPLICAS) {
+            let wanted = if *topic.name == *ARCHIVE { 2 } else { REPLICAS };
+            if partition.isr.len() < nodes.min(wanted) {
                 return Some(format!(
                     "{}-{index} has only {:?} in sync of {:?}, led by {:?}",
                     topic.name, partition.isr, partition.replicas, partition.leader
@@ -217,7 +219,7 @@ pub fn compare(machines: &[Machine]) -> Result<()> {
             let one = records(first, &topic.name, index).with_context(|| name.clone())?;
             for other in holders {
                 let two = records(other, &topic.name, index).with_context(|| name.clone())?;
-                // Compare only common offsets, because each replica is compacted on its own.
+                // Compare only common offsets, because each replica compacts and offloads on its own.
                 let mut both = one.iter().filter_map(|(at, one)| Some((one, two.get(at)?)));
                 let differs = both.find(|(one, two)| one != two);
                 ensure!(
@@ -226,6 +228,7 @@ pub fn compare(machines: &[Machine]) -> Result<()> {
                 );
                 let is_whole = topic.configs.contains_key("cleanup.policy")
                     || topic.name.starts_with("__")
+                    || topic.is_tiered()
                     || one.len() == two.len();
                 ensure!(
                     is_whole,
@@ -239,12 +242,12 @@ pub fn compare(machines: &[Machine]) -> Result<()> {
     Ok(())
 }
 
-/// The committed records, by offset.
+/// The committed records on the disk, by offset.
 pub fn records(server: &BrokerState, topic: &str, index: i32) -> Result<BTreeMap<i64, Record>> {
     let partition = server.partitions.partition(topic, index);
     let partition = partition.context("the partition does not exist")?;
     let log = partition.online_log()?;
-    let records = log.read(log.log_start_offset())?;
+    let records = log.read(log.local_start_offset())?;
     let records = records.map(|record| record.map(|record| (record.offset, record)));
     Ok(records.collect::<Result<_, _>>()?)
 }

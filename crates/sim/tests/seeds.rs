@@ -76,6 +76,23 @@ fn the_same_seed_gives_the_same_move_from_another_cluster() {
 }
 
 #[test]
+fn the_same_seed_gives_the_same_run_with_tiered_topics() {
+    is_repeated("3", &["--tiered"]);
+}
+
+/// Four seeds in a row have all accidents.
+#[test]
+fn no_accident_loses_offloaded_records() {
+    for (nodes, seeds) in [("1", "4"), ("3", "1")] {
+        let mut command = simulation();
+        command.args([
+            "--tiered", "--work", "2", "--seed", "4", "--nodes", nodes, "--seeds", seeds,
+        ]);
+        assert!(command.status().unwrap().success());
+    }
+}
+
+#[test]
 fn a_single_server_is_recovered_after_the_loss_of_its_disk() {
     survives_lost_disks("21", "1", "7");
 }

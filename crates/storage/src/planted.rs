@@ -60,11 +60,31 @@ pub enum Fault {
     CutoverBeforeCommit,
     /// A mirror takes a topic that the source has created again for the old one, and follows its log start.
     FollowedRecreatedTopic,
+    /// A leader offloads records that are committed, whether they are released or not.
+    DeletionBeforeRelease,
+    /// A leader releases a segment with an open transaction.
+    UndecidedRelease,
+    /// A manifest follows the log start before the followers know it.
+    EarlyManifestStart,
+    /// A leader that finds a segment missing copies its local records again, and retires all released segments.
+    WholeCopyOfReleased,
+    /// A leader with offloaded records takes a missing manifest for an empty one.
+    MissingManifestIsEmpty,
+    /// A leader offloads records without reading the footers of their segments.
+    OffloadingWithoutCheck,
+    /// The leader from an unclean election serves without comparing the manifest.
+    UnmarkedStaleLeader,
+    /// Released segments that a log contradicts become garbage.
+    UnheldSegments,
+    /// Cleaning deletes a tiered topic that the metadata do not know.
+    UnknownTopicDeleted,
+    /// A leader offloads records although its store lacks the id of the cluster.
+    UncheckedStoreId,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 37] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -92,6 +112,16 @@ impl Fault {
         Self::AppendAfterCutover,
         Self::CutoverBeforeCommit,
         Self::FollowedRecreatedTopic,
+        Self::DeletionBeforeRelease,
+        Self::UndecidedRelease,
+        Self::EarlyManifestStart,
+        Self::WholeCopyOfReleased,
+        Self::MissingManifestIsEmpty,
+        Self::OffloadingWithoutCheck,
+        Self::UnmarkedStaleLeader,
+        Self::UnheldSegments,
+        Self::UnknownTopicDeleted,
+        Self::UncheckedStoreId,
     ];
 }
 

@@ -50,6 +50,12 @@ pub struct Ahead {
     /// Number of offsets after the position that lie in gaps of recoveries, if there are any. Earlier releases do not send it.
     #[serde(rename = "g", default, skip_serializing_if = "Option::is_none")]
     pub gaps: Option<i64>,
+    /// The local start, if records are offloaded. Earlier releases do not send it.
+    #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
+    pub local_start: Option<i64>,
+    /// The part of `bytes` that is offloaded, if the leader has read its manifest. Earlier releases do not send it.
+    #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
+    pub offloaded_bytes: Option<u64>,
 }
 
 impl Ahead {

@@ -58,7 +58,7 @@ pub struct TopicFigures {
     pub bytes_in: u64,
     /// Bytes sent to clients.
     pub bytes_out: u64,
-    /// Size of the partitions that the node leads.
+    /// Size of the partitions that the node leads, with their offloaded records.
     pub led_bytes: u64,
     /// Offsets between the start and the high watermark of these partitions.
     pub led_offsets: u64,
@@ -67,6 +67,20 @@ pub struct TopicFigures {
     pub led_with_records: usize,
     /// Size of all replicas on the node.
     pub replica_bytes: u64,
+    /// Number of led partitions that cannot trust their manifest. Earlier releases do not report it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub halted: u32,
+    /// Number of led partitions that have lost offloaded records. Earlier releases do not report it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub with_losses: u32,
+}
+
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 /// A group, as its coordinator knows it.

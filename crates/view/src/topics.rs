@@ -38,6 +38,10 @@ pub struct Health {
     pub under_replicated: usize,
     /// Moving to other replicas.
     pub moving: usize,
+    /// Tiered, and without a manifest that their leader trusts.
+    pub halted: usize,
+    /// With offloaded records whose segments are missing or damaged.
+    pub with_losses: usize,
 }
 
 /// The part of a topic on one node.
@@ -64,9 +68,16 @@ pub struct Size {
 
 impl TopicSummary {
     pub(crate) fn new(topic: &Arc<TopicImage>, facts: &Facts<'_>, readings: &Readings) -> Self {
-        let (health, nodes) = count(topic, facts);
+        let (mut health, nodes) = count(topic, facts);
         let leaders = nodes.iter().filter(|(_, share)| share.leads > 0);
         let leaders: Vec<i32> = leaders.map(|(node, _)| *node).collect();
+        for figures in leaders
+            .iter()
+            .filter_map(|at| readings.reading(*at)?.topic(topic.id))
+        {
+            health.halted += figures.halted as usize;
+            health.with_losses += figures.with_losses as usize;
+        }
         let old = leaders.iter().filter_map(|at| readings.old_since_ms(*at));
         Self {
             topic: topic.clone(),

@@ -4,8 +4,11 @@
 
 mod forward;
 
+use std::sync::Arc;
+
 use dlog_security::acl::Operation;
-use dlog_storage::TimestampOffset;
+use dlog_storage::{Log, TimestampOffset};
+use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{
@@ -17,7 +20,7 @@ use super::fetch::DEBUGGING_REPLICA;
 use super::parts::named_once;
 use crate::context::Context;
 use crate::error::storage_error_code;
-use crate::partitions::{ServedBy, TopicRef};
+use crate::partitions::{Partition, ServedBy, TopicRef};
 use crate::state::BrokerState;
 
 const READ_COMMITTED: i8 = 1;
@@ -97,8 +100,84 @@ pub async fn handle(ctx: &Context, request: ListOffsetsRequest) -> ListOffsetsRe
     } else {
         (answer(ctx, &request), request)
     };
+    if on_disk {
+        look_in_store(ctx, &request, &mut response).await;
+    }
     forward::ask_leaders(ctx, &request, &mut response).await;
     response
+}
+
+/// Corrects the results of lookups by time in partitions with offloaded records. It comes after the lookups on the disk, so it also
+/// covers the records that were offloaded during those.
+async fn look_in_store(
+    ctx: &Context,
+    request: &ListOffsetsRequest,
+    response: &mut ListOffsetsResponse,
+) {
+    let mut lookups = Vec::new();
+    for (topic, answered) in request.topics.iter().zip(&mut response.topics) {
+        let Some(hosted) = ctx.state.partitions.topic(&topic.name) else {
+            continue;
+        };
+        let once = named_once(&topic.partitions, |asked| asked.partition_index);
+        for ((asked, _), slot) in once.zip(&mut answered.partitions) {
+            let partition = hosted.partition(asked.partition_index);
+            let partition = partition.filter(|it| it.log().is_ok_and(|log| log.has_offloaded()));
+            let is_by_time = asked.timestamp >= 0 || asked.timestamp == MAX_TIMESTAMP;
+            if let Some(partition) = partition.filter(|_| is_by_time && slot.error_code == 0) {
+                lookups.push(look_up(ctx, partition.clone(), asked.timestamp, slot));
+            }
+        }
+    }
+    join_all(lookups).await;
+}
+
+/// `slot` has the result of the disk. An offloaded record comes first.
+async fn look_up(
+    ctx: &Context,
+    partition: Arc<Partition>,
+    timestamp: i64,
+    slot: &mut ListOffsetsPartitionResponse,
+) {
+    let remote = &ctx.state.remote;
+    let found = match timestamp {
+        MAX_TIMESTAMP => remote.youngest_offloaded(&partition, slot.timestamp).await,
+        _ => remote.offloaded_at(&partition, timestamp).await,
+    };
+    match found {
+        Ok(None) => {}
+        Ok(Some(found)) => {
+            (slot.timestamp, slot.offset) = (found.timestamp_ms, found.offset);
+            slot.leader_epoch = if ctx.version >= 4 {
+                found.leader_epoch
+            } else {
+                -1
+            };
+        }
+        Err(error) => {
+            slot.error_code = error.code();
+            (slot.timestamp, slot.offset, slot.leader_epoch) = (-1, -1, -1);
+        }
+    }
+}
+
+/// The answer to one of the two questions about the store. Kafka's last copied offset is the last released one here.
+fn find_tiered(
+    state: &BrokerState,
+    partition: &Partition,
+    log: &Log,
+    timestamp: i64,
+) -> Option<i64> {
+    let released_end = state.remote.released_end(partition);
+    match (timestamp, released_end) {
+        (LATEST_TIERED, end) => Some(end? - 1),
+        // As in Kafka, a disk without records has nothing to upload.
+        _ if log.local_start_offset() == log.log_end_offset() => None,
+        (_, Some(end)) => Some(end.max(log.log_start_offset())),
+        // The leader has not read the manifest yet.
+        (_, None) if log.has_offloaded() => None,
+        (_, None) => Some(log.log_start_offset()),
+    }
 }
 
 fn answer(ctx: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
@@ -143,15 +222,18 @@ fn find(
     asked: &ListOffsetsPartition,
 ) -> Result<Found, ResponseError> {
     let named = TopicRef::Name(topic);
-    let (_, partition) = state.find_partition(named, asked.partition_index)?;
+    let (hosted, partition) = state.find_partition(named, asked.partition_index)?;
     partition.check_readable(asked.current_leader_epoch, end.served_by())?;
     if version < since(asked.timestamp) {
         return Err(ResponseError::UnsupportedVersion);
     }
     let log = partition.log()?;
-    let epoch_at = |offset| {
-        log.epoch_at(offset)
-            .unwrap_or_else(|| partition.leader_epoch())
+    let at = |offset| Found {
+        timestamp: -1,
+        offset,
+        epoch: log
+            .epoch_at(offset)
+            .unwrap_or_else(|| partition.leader_epoch()),
     };
     let storage = |error| {
         tracing::warn!(event = "fetch_failed", topic = %topic.0, partition = asked.partition_index, %error, "offsets cannot be listed");
@@ -184,17 +266,15 @@ fn find(
             offset: end,
             epoch: partition.leader_epoch(),
         }),
-        EARLIEST | EARLIEST_LOCAL => {
-            let offset = log.log_start_offset();
-            Ok(Found {
-                timestamp: -1,
-                offset,
-                epoch: epoch_at(offset),
-            })
-        }
+        EARLIEST => Ok(at(log.log_start_offset())),
+        EARLIEST_LOCAL => Ok(at(log.local_start_offset())),
         MAX_TIMESTAMP => found(log.max_timestamp().map_err(storage)?),
-        // There is no tiered storage.
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOTHING),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD if !hosted.settings.load().tiering.is_tiered() => {
+            Ok(NOTHING)
+        }
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+            Ok(find_tiered(state, &partition, log, asked.timestamp).map_or(NOTHING, at))
+        }
         timestamp if timestamp >= 0 => {
             let at_time = log.offset_for_timestamp(timestamp);
             found(at_time.map_err(storage)?)

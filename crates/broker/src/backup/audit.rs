@@ -3,7 +3,9 @@
 use dlog_backup::topic::Source;
 
 use super::tasks::{StoreResult, StoreTask};
+use super::tiered::MendRequest;
 use crate::cluster::audit::{self, Effect, Subject};
+use crate::cluster::message::remote::Mend;
 use crate::request_id;
 use crate::topics::TopicError;
 
@@ -13,7 +15,13 @@ pub(super) fn of_store_task(
     task: &StoreTask,
 ) -> impl FnOnce(&Result<StoreResult, TopicError>) + use<> {
     let change = match task {
-        StoreTask::Status | StoreTask::ListBackups | StoreTask::TailEnds => None,
+        StoreTask::Status
+        | StoreTask::ListBackups
+        | StoreTask::TailEnds
+        | StoreTask::Sizes(_)
+        | StoreTask::UnknownTopic(_, false) => None,
+        StoreTask::Mend(request) => mending(request),
+        StoreTask::UnknownTopic(id, true) => Some(format!("gave up the unknown topic {id}")),
         StoreTask::Check => Some("checked the store with test objects".to_owned()),
         StoreTask::CreateBackup(name) => Some(format!("created the backup {name}")),
         StoreTask::DeleteBackup(name) => Some(format!("deleted the backup {name}")),
@@ -35,4 +43,23 @@ pub(super) fn of_store_task(
             audit::log(&caller, Subject::Store, &change, effect);
         }
     }
+}
+
+fn mending(request: &MendRequest) -> Option<String> {
+    let place = match request.partition {
+        Some(index) => format!("partition {index} of the topic {}", request.topic),
+        None => format!("the topic {}", request.topic),
+    };
+    let (kind, offsets) = match &request.task {
+        Mend::Inspect => return None,
+        Mend::Repair | Mend::RepairWithChecksums => {
+            return Some(format!("asked for the repair of {place}"));
+        }
+        Mend::ForgetLost(offsets) => ("lost", offsets),
+        Mend::ForgetHeld(offsets) => ("held", offsets),
+    };
+    let offsets =
+        (offsets.iter()).map(|it| format!("{} to {}", it.start, it.end.saturating_sub(1)));
+    let offsets = audit::listed(offsets);
+    Some(format!("gave up the {kind} offsets {offsets} of {place}"))
 }

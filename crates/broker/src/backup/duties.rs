@@ -13,11 +13,16 @@ use uuid::Uuid;
 
 use super::make::{is_recovering, make};
 use super::{Backups, applied_metadata, write_metadata};
+use crate::cluster::Command;
+use crate::cluster::tiering::TieringStep;
 use crate::coordinator::CoordinatorState;
 use crate::remote::{Session, periods, sleep_ms};
 
 /// The names of the problems of the controller.
-const WORKS: [&str; 3] = ["metadata", "backup", "cleaning"];
+const WORKS: [&str; 4] = ["metadata", "backup", "cleaning", UNKNOWN_TOPICS];
+
+/// The name of the problem with tiered topics that the metadata do not know.
+pub(super) const UNKNOWN_TOPICS: &str = "unknown topics";
 
 /// Number of writes of the metadata after which old ones are deleted.
 const WRITES_PER_CLEANING: u32 = 10;
@@ -169,10 +174,10 @@ impl Duties<'_> {
         }
         let mut backups = self.session.background.list_backups().await?.backups;
         let interval_ms = state.settings().remote.dlog_backup_interval_ms;
-        // A backup that lacks records is soon followed by another one.
+        // A backup that lacks or borrows records is soon followed by another one.
         let due_ms = |newest: Option<&Backup>| match newest {
             _ if interval_ms == 0 => i64::MAX,
-            Some(newest) if newest.lacking_partitions > 0 => {
+            Some(newest) if !newest.is_whole() => {
                 newest.created_ms + interval_ms.min(periods.max_age_ms)
             }
             Some(newest) => newest.created_ms.saturating_add(interval_ms),
@@ -199,7 +204,7 @@ impl Duties<'_> {
                 let results = [
                     clean::backups(archive, self).await,
                     clean::tails(archive, self).await,
-                    clean::topics(archive, self, &mut noticed).await,
+                    self.clean_topics(&mut noticed).await,
                     clean::metadata(archive, self).await,
                 ];
                 self.state
@@ -208,6 +213,21 @@ impl Duties<'_> {
             }
             self.pause(self.periods().max_age_ms).await;
         }
+    }
+
+    async fn clean_topics(&self, noticed: &mut BTreeMap<Uuid, i64>) -> Result<(), Error> {
+        let found = clean::topics(&self.session.background, self, noticed).await?;
+        let unknown = found.unknown.first().map(|(id, name)| {
+            let (id, count) = (id.simple(), found.unknown.len());
+            format!("the store has {count} tiered topics that the metadata do not know, for example {name}. They stay: restore them with `dlog topic restore {name}`, and give them up with `dlog remote forget {id}`")
+        });
+        self.state.remote.report(UNKNOWN_TOPICS, unknown);
+        if !found.marked.is_empty() {
+            let marked = Command::Tiering(TieringStep::Marked(found.marked));
+            let submitted = self.state.cluster.submit(marked).await;
+            submitted.map_err(|error| Error::Refused(error.to_string()))?;
+        }
+        Ok(())
     }
 }
 

@@ -3,7 +3,7 @@
 //! * `make`: the steps of a backup, on the node that was asked for it; `steps`: the part of each node in them.
 //! * `duties`: the controller writes the metadata, makes automatic backups, and cleans the store.
 //! * `tasks`: the requests of `dlog remote`, `dlog backup` and `dlog topic restore`; `status`: the state of all nodes; `audit`: their lines
-//!   in the audit log.
+//!   in the audit log; `tiered`: those of them for tiered topics.
 //!
 //! [`crate::remote`] copies the records. A backup only names their copies.
 
@@ -13,6 +13,7 @@ mod make;
 mod status;
 mod steps;
 mod tasks;
+mod tiered;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ pub use self::status::{CopiesStatus, RestoringTopic};
 pub(crate) use self::steps::answer_node;
 pub(crate) use self::tasks::work_on;
 pub use self::tasks::{RestoreRequest, Restoring, StoreResult, StoreTask};
+pub use self::tiered::MendRequest;
 use crate::cluster::message::remote::{RemoteAnswer, RemoteRequest};
 use crate::cluster::{PeerAnswer, PeerRequest, Purpose};
 use crate::coordinator::CoordinatorState;

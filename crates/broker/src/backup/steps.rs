@@ -67,6 +67,15 @@ pub(crate) async fn answer_node(
             let session = state.remote.session();
             RemoteAnswer::Noted(session.inspect(|session| session.repair(&ids)).is_some())
         }
+        RemoteRequest::StoreId => RemoteAnswer::StoreId(state.remote.read_store_id().await),
+        RemoteRequest::Offloaded(id, epoch) => {
+            let key = (id.topic, id.partition);
+            RemoteAnswer::Offloaded(state.replication.offloaded_state(key, epoch).await)
+        }
+        RemoteRequest::Mend(id, task) => {
+            RemoteAnswer::Mended(Box::pin(state.remote.mend(id, task)).await)
+        }
+        RemoteRequest::Sizes(topic) => RemoteAnswer::Sizes(state.remote.sizes(topic)),
         RemoteRequest::Status => RemoteAnswer::Status(state.remote.status(state)),
         RemoteRequest::Check => RemoteAnswer::Checked(match session(state) {
             Ok(session) => session.check(&state.remote).await,

@@ -4,6 +4,7 @@
 //! *A task that is begun again with the same id, also on another node, changes nothing more.*
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,8 +22,9 @@ use tokio::sync::SetOnce;
 use uuid::Uuid;
 
 use super::status::{CopiesStatus, status, tail_ends};
+use super::tiered::{self, MendRequest};
 use super::{Backups, ask_all, audit, make, session};
-use crate::cluster::message::remote::{RemoteAnswer, RemoteRequest};
+use crate::cluster::message::remote::{Mended, RemoteAnswer, RemoteRequest, TieredPartition};
 use crate::cluster::plan::TopicError;
 use crate::cluster::restore::{RestoreStep, check_new_topic};
 use crate::cluster::{Command, Purpose};
@@ -56,6 +58,12 @@ pub enum StoreTask {
     RestoreTopic(RestoreRequest),
     /// Return the offsets up to which the store has confirmed the records of each partition.
     TailEnds,
+    /// Return the local and offloaded sizes of the partitions of the topic with this name.
+    Sizes(String),
+    /// Have leaders inspect, repair or give up the released segments of a topic.
+    Mend(MendRequest),
+    /// Return the offsets of the tiered topic with this id, which the metadata do not know. With `true`, also mark it as deleted.
+    UnknownTopic(Uuid, bool),
 }
 
 /// The choices for the restore of a topic.
@@ -91,6 +99,12 @@ pub enum StoreResult {
     Restoring(Restoring),
     /// Of `TailEnds`, for each node; `None` if it did not answer.
     TailEnds(Vec<(i32, Option<Vec<TailEnd>>)>),
+    /// Of `Sizes`, for the partitions whose leaders have answered.
+    Sizes(Vec<TieredPartition>),
+    /// Of `Mend`, for each partition.
+    Mended(Vec<(i32, Result<Mended, String>)>),
+    /// Of `UnknownTopic`: its name, and the offsets of its partitions.
+    UnknownTopic(String, Vec<(i32, Range<i64>)>),
 }
 
 /// A restore that has begun.
@@ -113,10 +127,15 @@ impl StoreTask {
     /// right that also changes ACLs.
     pub fn operation(&self) -> Operation {
         match self {
-            Self::Status | Self::ListBackups | Self::TailEnds => Operation::Describe,
-            Self::Check | Self::CreateBackup(_) | Self::DeleteBackup(_) | Self::RestoreTopic(_) => {
-                Operation::Alter
+            Self::Status | Self::ListBackups | Self::TailEnds | Self::Sizes(_) => {
+                Operation::Describe
             }
+            Self::Check
+            | Self::CreateBackup(_)
+            | Self::DeleteBackup(_)
+            | Self::RestoreTopic(_)
+            | Self::Mend(_)
+            | Self::UnknownTopic(..) => Operation::Alter,
         }
     }
 }
@@ -225,6 +244,9 @@ async fn run(
             StoreResult::Checked(checked.collect())
         }
         StoreTask::TailEnds => StoreResult::TailEnds(tail_ends(state).await),
+        StoreTask::Sizes(topic) => StoreResult::Sizes(tiered::sizes(state, &topic).await?),
+        StoreTask::Mend(request) => StoreResult::Mended(tiered::mend(state, request).await?),
+        StoreTask::UnknownTopic(id, forgets) => tiered::unknown_topic(state, id, forgets).await?,
         StoreTask::ListBackups => {
             StoreResult::Backups(session(state)?.background.list_backups().await?)
         }
@@ -301,6 +323,8 @@ async fn restore_topic(
     let mut found = topic::find(archive, &image, &name, &source).await?;
     found.facts.name.clone_from(&new_name);
     found.facts.configs.extend(configs);
+    let settings: Vec<_> = found.facts.configs.clone().into_iter().collect();
+    let image = state.image_for(&settings, false).await?;
     check_new_topic(&state.cluster.planner(&image), &found.facts)?;
 
     let size_bytes = found.partitions.iter().map(PartitionCopy::size_bytes).sum();

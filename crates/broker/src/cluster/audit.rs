@@ -6,6 +6,7 @@
 use std::fmt::Display;
 
 use dlog_metadata::MetadataImage;
+use dlog_metadata::configs::topic;
 use dlog_metadata::record::ConfigResource;
 use dlog_security::Caller;
 use kafka_protocol::ResponseError;
@@ -149,6 +150,20 @@ fn resource_text(resource: &ConfigResource) -> String {
     }
 }
 
+fn ends_tiering(
+    image: &MetadataImage,
+    resource: &ConfigResource,
+    changes: &[(String, Option<String>)],
+) -> bool {
+    let ends = |(name, value): &(String, Option<String>)| {
+        name == topic::TopicValues::remote_storage_enable.name
+            && !value
+                .as_ref()
+                .is_some_and(|it| topic::asks_for_tiering(name, it))
+    };
+    image.configs(resource).is_some_and(topic::is_tiered) && changes.iter().any(ends)
+}
+
 /// The texts for a command: one for each result, if its answer is [`Answer::Each`].
 fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
     vec![match command {
@@ -166,7 +181,11 @@ fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
             resource, changes, ..
         } => {
             let names = listed(changes.iter().map(|(name, _)| name));
-            format!("changed {names} of {}", resource_text(resource))
+            let effect = match ends_tiering(image, resource, changes) {
+                true => ", which switches tiered storage off and deletes the offloaded records",
+                false => "",
+            };
+            format!("changed {names} of {}{effect}", resource_text(resource))
         }
         Command::Reassign { partitions, .. } => {
             let moves = partitions.iter().map(|(name, replicas)| {

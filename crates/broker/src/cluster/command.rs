@@ -24,6 +24,7 @@ use super::mirror::MirrorChange;
 use super::moves::{Each, Election, PartitionName};
 use super::plan::{NewTopic, Planner, SecurityChange, TopicError, check_reader};
 use super::restore::RestoreStep;
+use super::tiering::{TieringStep, mark_stale};
 use crate::partitions::TopicSettings;
 use crate::runs::Runs;
 
@@ -155,6 +156,8 @@ pub enum Command {
     Restore(RestoreStep),
     /// Create or change a mirror.
     Mirror(MirrorChange),
+    /// Change the state of tiered storage.
+    Tiering(TieringStep),
     /// Begin a leader epoch above that in a partition's manifest, which is from before the metadata were rolled back.
     RaiseLeaderEpoch {
         /// Id of the topic, and index in it.
@@ -327,10 +330,7 @@ impl Command {
             Self::Elect {
                 election,
                 partitions,
-            } => {
-                let (records, names, each) = planner.elect(*election, partitions.as_deref());
-                Ok((records, Answer::Elected(names, each)))
-            }
+            } => Ok(elect(planner, *election, partitions.as_deref())),
             Self::Rebalance => step_plan(planner.rebalance()),
             Self::EmptyLeaving => step_plan(planner.empty_leaving()),
             Self::Leave { node, is_leaving } => leave(planner, *node, *is_leaving),
@@ -348,6 +348,7 @@ impl Command {
             Self::ChangeSecurity(change) => done(change.plan(planner)?),
             Self::Restore(step) => done(step.plan(planner)?),
             Self::Mirror(change) => done(change.plan(planner)?),
+            Self::Tiering(step) => done(step.plan(image)?),
             Self::RaiseLeaderEpoch { partition, above } => {
                 done(raise_leader_epoch(image, *partition, *above))
             }
@@ -372,6 +373,18 @@ fn create(planner: &Planner<'_>, ids: &[Uuid], new: &NewTopic) -> Plan {
     }
     let id = ids.last().copied().unwrap_or_default();
     Ok((planner.create(new, id)?, Answer::Created(id)))
+}
+
+fn elect(
+    planner: &Planner<'_>,
+    election: Election,
+    partitions: Option<&[PartitionName]>,
+) -> (Vec<MetadataRecord>, Answer) {
+    let (mut records, names, each) = planner.elect(election, partitions);
+    mark_stale(planner.image, &mut records, |_, before, after| {
+        after.leader.is_some_and(|it| !before.isr.contains(&it))
+    });
+    (records, Answer::Elected(names, each))
 }
 
 /// The plan of a command that works in steps: there may be more to do, or it is done.
@@ -520,10 +533,19 @@ fn register(planner: &Planner<'_>, new: &Registration) -> Plan {
     };
     let last_directory = known.and_then(|known| known.directory_id);
     let had_other_disk = new.replaces.is_some() && new.replaces != last_directory;
-    let (partitions, lossy) = match lost {
+    let (mut partitions, lossy) = match lost {
         LostData::RolledBack if had_other_disk => elections::return_disk(image, new.node_id),
         _ => elections::restart(image, new.node_id, lost, relaxed, &min_insync),
     };
+    mark_stale(image, &mut partitions, |topic, _, after| {
+        let has_lost = match lost {
+            LostData::Nothing => false,
+            // The only replica has flushed all that it has copied.
+            LostData::Unflushed => relaxed(topic) && after.replicas.len() > 1,
+            LostData::Everything | LostData::RolledBack => true,
+        };
+        has_lost && after.leader == Some(new.node_id)
+    });
     let epoch = image.last_broker_epoch() + 1;
     let mut records = vec![MetadataRecord::BrokerRegistered {
         node_id: new.node_id,

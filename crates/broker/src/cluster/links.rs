@@ -41,6 +41,12 @@ pub enum Purpose {
     Figures,
     /// How far leaders have copied their partitions to object storage.
     Copies,
+    /// The state of offloaded records, for a new replica.
+    Offloaded,
+    /// The id of the store. The answer waits for the store.
+    StoreId,
+    /// Repairs of manifests, which may take minutes.
+    Repairs,
     /// The steps of backups. Commits wait for some of them.
     Backups,
     /// The figures for the console's snapshot. Their time limit is short, so no other request may come before them.

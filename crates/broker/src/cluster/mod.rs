@@ -45,6 +45,7 @@ mod read_index;
 pub(crate) mod removal;
 pub(crate) mod restore;
 pub(crate) mod supervisor;
+pub mod tiering;
 
 use std::collections::BTreeSet;
 use std::io;

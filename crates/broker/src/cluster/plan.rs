@@ -5,6 +5,7 @@
 mod readers;
 mod request;
 mod security;
+mod tiering;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use crate::settings::CurrentSettings;
 pub(crate) use readers::{check_reader, check_readers};
 pub use request::{NewTopic, TopicError, check_name};
 pub use security::{CredentialChange, QuotaChange, SecurityChange};
+pub(crate) use tiering::NO_STORE;
 
 /// The name that the metadata has as a topic.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -93,6 +95,7 @@ impl Planner<'_> {
                 value: Some(value.clone()),
             });
         }
+        self.check_tiering(&new.name, None, &new.configs.iter().cloned().collect())?;
         Ok(records)
     }
 
@@ -473,16 +476,14 @@ impl Planner<'_> {
         Ok(records)
     }
 
-    /// Checks the settings of a group or subscription as they would be after the changes.
+    /// Checks the settings of a resource as they would be after the changes.
     fn check_together(
         &self,
         resource: &ConfigResource,
         changes: &[(String, Option<String>)],
     ) -> Result<(), TopicError> {
-        match resource {
-            ConfigResource::Topic(_) => return Ok(()),
-            ConfigResource::Broker(_) => return self.check_group_defaults(changes),
-            ConfigResource::Group(_) | ConfigResource::ClientMetrics(_) => {}
+        if let ConfigResource::Broker(_) = resource {
+            return self.check_group_defaults(changes);
         }
         let mut after = self.image.configs(resource).cloned().unwrap_or_default();
         for (name, value) in changes {
@@ -492,6 +493,9 @@ impl Planner<'_> {
             };
         }
         match resource {
+            ConfigResource::Topic(name) => {
+                self.check_tiering(name, self.image.configs(resource), &after)?;
+            }
             ConfigResource::Group(id) => {
                 GroupSettings::new(self.image, id, self.node_id, &self.settings.given)
                     .check(&after)?;

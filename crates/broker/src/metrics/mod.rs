@@ -30,7 +30,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use compaction::CompactionMetrics;
-use histogram::LatencyHistogram;
+pub(crate) use histogram::LatencyHistogram;
 use requests::Requests;
 use topics::Topics;
 

@@ -168,7 +168,7 @@ impl Lane {
     }
 
     pub(super) fn fetch_offset(&self) -> i64 {
-        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        let (start, end) = (self.log.local_start_offset(), self.log.log_end_offset());
         match self.doubt {
             Some(_) if start < end && self.resume_at < end => end - 1,
             _ => end.max(self.resume_at),

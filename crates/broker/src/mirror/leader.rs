@@ -211,7 +211,7 @@ impl Mirrors {
 
 /// The estimate by size takes all offsets for equally large.
 fn expired_in(log: &Log, config: &LogConfig, now_ms: i64) -> i64 {
-    let (start, size) = (log.log_start_offset(), log.size_bytes());
+    let (start, size) = (log.local_start_offset(), log.size_bytes());
     let by_time = config
         .retention_ms
         .and_then(|ms| log.about_offset_at(now_ms.saturating_sub(ms).max(0)).ok());

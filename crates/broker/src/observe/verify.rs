@@ -55,7 +55,7 @@ fn read(log: &Log, piece: &RecordRange) -> Result<Sum, StorageError> {
         Some(to) => (to, ReadLimit::End),
         None => (i64::MAX, ReadLimit::Acknowledged),
     };
-    let from = piece.from.max(log.log_start_offset());
+    let from = piece.from.max(log.local_start_offset());
     let mut sum = Sum {
         from,
         to: from,

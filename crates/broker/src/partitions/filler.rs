@@ -18,8 +18,9 @@ pub(crate) struct Filler<'a> {
 impl<'a> Filler<'a> {
     pub(crate) fn new(log: &'a Log, append: Append<'a>, now_ms: i64) -> Result<Self, StorageError> {
         // A later timestamp would keep the last segment from expiring.
-        let newest = log.max_timestamp()?;
-        let timestamp_ms = newest.map_or(now_ms, |found| found.timestamp_ms);
+        let newest_ms = log.max_timestamp()?.map(|found| found.timestamp_ms);
+        let offloaded_ms = log.offloaded_max_timestamp().map(|ms| ms.min(now_ms));
+        let timestamp_ms = newest_ms.or(offloaded_ms).unwrap_or(now_ms);
         Ok(Self {
             log,
             append,

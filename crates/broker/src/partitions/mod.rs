@@ -35,6 +35,6 @@ pub use partition::Partition;
 pub use registry::{HostedTopic, Partitions, TopicLock, TopicLocks};
 pub(crate) use role::NextStep;
 pub use role::{PartitionAlerts, ServedBy, Standing, Uncommitted};
-pub use settings::{AppendCondition, TopicSettings};
+pub use settings::{AppendCondition, Tiering, TopicSettings};
 pub use upstream::{CopyError, FetcherMessage, Held, ReporterMessage, Upstream};
 pub use waiting::{WaitList, Waiting};

@@ -33,7 +33,7 @@ pub struct Partition {
     /// Its role among the replicas.
     pub(super) roles: Roles,
     waiters: WaitList,
-    /// The log start offset at the last notification of the followers.
+    /// The sum of log start and local start at the last notification of the followers.
     notified_start: AtomicI64,
     /// The marks of the periodic tasks whose agenda has this partition.
     marks: AtomicU8,
@@ -252,10 +252,14 @@ impl Partition {
         }
     }
 
-    /// Notifies followers of a new log start offset, so that they delete the same records even if nothing is appended
+    /// Notifies followers of a new log start or local start, so that they delete the same records even if nothing is appended
     /// any more.
     fn notify_start(&self) {
-        let start = self.log.get().map_or(0, |log| log.log_start_offset());
+        let starts = |log: &Arc<Log>| {
+            log.log_start_offset()
+                .wrapping_add(log.local_start_offset())
+        };
+        let start = self.log.get().map_or(0, starts);
         if self.notified_start.load(Ordering::Relaxed) != start {
             self.notified_start.store(start, Ordering::Relaxed);
             self.roles.followers.wake(self.key());

@@ -395,6 +395,19 @@ impl Partition {
         }))
     }
 
+    /// As [`Self::while_following`], for a leader's log. `None` when the epoch is over.
+    pub(crate) fn while_leading<T>(
+        &self,
+        epoch: i32,
+        act: impl FnOnce(&Log) -> Result<T, StorageError>,
+    ) -> Result<Option<T>, StorageError> {
+        let _changing = self.roles.changing.lock();
+        let log = self.online_log()?;
+        (log.role() == Role::Leader { epoch })
+            .then(|| act(log))
+            .transpose()
+    }
+
     /// Runs a step of the leader's state, and advances the high watermark accordingly. `None` when this node does not
     /// lead with followers.
     fn with_leadership<T>(&self, act: impl FnOnce(&mut Leadership) -> T) -> Option<T> {

@@ -9,7 +9,7 @@ use dlog_metadata::configs::{ConfigSource, StaticConfigs, resolve_topic};
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::schemas_topic::{SchemaCheck, SchemaChecks};
 use dlog_storage::record::{Compression, TimestampType};
-use dlog_storage::{CleanupPolicy, LogConfig};
+use dlog_storage::{CleanupPolicy, LocalRetention, LogConfig};
 
 use crate::settings::{CurrentSettings, flush_policy};
 
@@ -22,6 +22,51 @@ pub enum AppendCondition {
     Optional,
     /// Each batch has the header.
     Required,
+}
+
+/// The use of tiered storage by a topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Tiering {
+    /// The topic is not tiered. Records that are offloaded all the same stay readable.
+    #[default]
+    Off,
+    /// The topic is not tiered, and its leaders delete the offloaded records.
+    Deleting,
+    /// The topic is tiered, and no further records leave the disks.
+    Paused,
+    /// Records past these limits leave the disks.
+    On(LocalRetention),
+}
+
+impl Tiering {
+    fn of(topic: &TopicValues) -> Self {
+        let or_total = |local: i64, total: i64| if local == -2 { total } else { local };
+        match topic.remote_storage_enable {
+            false if topic.remote_log_delete_on_disable => Self::Deleting,
+            false => Self::Off,
+            true if topic.remote_log_copy_disable => Self::Paused,
+            true => Self::On(LocalRetention {
+                ms: Some(or_total(topic.local_retention_ms, topic.retention_ms))
+                    .filter(|ms| *ms >= 0),
+                bytes: or_total(topic.local_retention_bytes, topic.retention_bytes)
+                    .try_into()
+                    .ok(),
+            }),
+        }
+    }
+
+    /// Whether the topic has `remote.storage.enable=true`.
+    pub fn is_tiered(self) -> bool {
+        matches!(self, Self::Paused | Self::On(_))
+    }
+
+    /// The limits of the disks, if records may leave them.
+    pub fn local_retention(self) -> Option<LocalRetention> {
+        match self {
+            Self::On(retention) => Some(retention),
+            Self::Off | Self::Deleting | Self::Paused => None,
+        }
+    }
 }
 
 /// The resolved settings of a topic.
@@ -45,6 +90,8 @@ pub struct TopicSettings {
     pub min_insync_replicas: i32,
     /// Whether the records are copied to object storage, if there is a store.
     pub is_copied: bool,
+    /// Whether old records leave the disks.
+    pub tiering: Tiering,
     /// Whether batches name the offset that they must get.
     pub condition: AppendCondition,
     /// The checks of keys and values against the schema registry.
@@ -120,7 +167,8 @@ impl TopicSettings {
             timestamp_before_max_ms: topic.message_timestamp_before_max_ms,
             timestamp_after_max_ms: topic.message_timestamp_after_max_ms,
             min_insync_replicas: topic.min_insync_replicas,
-            is_copied: topic.dlog_remote_copy,
+            is_copied: topic.dlog_remote_copy || topic.remote_storage_enable,
+            tiering: Tiering::of(&topic),
             condition: match topic.dlog_append_condition.as_str() {
                 "optional" => AppendCondition::Optional,
                 "required" => AppendCondition::Required,
@@ -149,7 +197,8 @@ fn log_config(topic: &TopicValues, server: &BrokerValues) -> LogConfig {
         retention_bytes: u64::try_from(topic.retention_bytes).ok(),
         cleanup: CleanupPolicy {
             delete: has_policy("delete"),
-            compact: has_policy("compact"),
+            // The default of the server may have changed since the topic was tiered.
+            compact: has_policy("compact") && !topic.remote_storage_enable,
         },
         delete_retention_ms: topic.delete_retention_ms,
         min_compaction_lag_ms: topic.min_compaction_lag_ms,

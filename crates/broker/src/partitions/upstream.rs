@@ -45,6 +45,9 @@ pub enum CopyError {
     /// The disk is too full.
     #[error("the disk is full: {} bytes are free, and {} are reserved", .0.free_bytes, .0.reserve_bytes)]
     DiskFull(Refused),
+    /// The leader has not described its offloaded records.
+    #[error("the leader has offloaded the next records, and has not sent their state: {0}")]
+    Offloaded(String),
     /// The log refuses.
     #[error(transparent)]
     Storage(#[from] StorageError),

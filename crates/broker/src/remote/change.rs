@@ -1,20 +1,20 @@
 //! One change of a manifest: deletes due garbage, uploads the segments that are due, and then writes the manifest.
+//! In a tiered partition it also replaces and releases segments, and offloads local ones afterwards.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use dlog_backup::OpenManifest;
 use dlog_objects::Store;
 use dlog_remote::{
-    EpochStart, LastBatch, Limits, Manifest, Observed, SegmentName, Wanted, names, needs_whole_copy,
+    EpochStart, Limits, Manifest, Observed, Progress, SegmentName, Wanted, names, needs_whole_copy,
 };
 use dlog_storage::planted::{Fault, is_planted};
 use futures_util::future::join_all;
-use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::led::{Led, Listed};
-use super::{Failed, Remote, Session, around, read};
+use super::upload::Added;
+use super::{Failed, Remote, Session, around, read, replace};
 
 /// Largest number of segments that one change deletes.
 const MAX_DELETIONS: usize = 2 * Store::MAX_PARALLEL;
@@ -22,23 +22,12 @@ const MAX_DELETIONS: usize = 2 * Store::MAX_PARALLEL;
 /// On average one daily round of so many lists the objects of its partition.
 const ROUNDS_PER_LIST: u8 = 7;
 
-/// Room for the footer of a segment, so that adding it copies nothing.
-const FOOTER_ROOM_BYTES: usize = 512;
-
 /// A change that is under way.
 pub(super) struct Change<'a> {
     pub(super) remote: &'a Arc<Remote>,
     pub(super) session: &'a Session,
     pub(super) led: &'a Arc<Led>,
-    limits: Limits,
-}
-
-/// The segments that a change has added.
-#[derive(Default)]
-struct Added {
-    count: u64,
-    has_full_one: bool,
-    has_backlog: bool,
+    pub(super) limits: Limits,
 }
 
 /// Brings the manifest of a partition up to date. Nothing is written if it is.
@@ -47,12 +36,8 @@ pub(super) async fn run(
     session: &Session,
     led: &Arc<Led>,
 ) -> Result<(), Failed> {
-    let change = Change {
-        remote,
-        session,
-        led,
-        limits: session.limits(remote),
-    };
+    let change = Change::new(remote, session, led);
+    let _changing = led.changing.lock().await;
     let began_ms = remote.node.monotonic_ms();
     let (known, inspects, is_round) = {
         let mut known = led.state.lock();
@@ -65,11 +50,7 @@ pub(super) async fn run(
     };
     let mut open = match known.filter(|_| !is_round) {
         Some(open) => open,
-        None => {
-            let (open, tail_end) = change.load().await?;
-            change.publish(&open, tail_end).await?;
-            open
-        }
+        None => change.reload().await?,
     };
     if is_round {
         led.state.lock().round_ms = began_ms + around(&remote.node, change.limits.periods.day_ms());
@@ -77,7 +58,9 @@ pub(super) async fn run(
     let deleted = change.delete_garbage(&open).await;
     let lists = is_round
         && open.stored().exists()
-        && (inspects || remote.node.random.bytes::<1>()[0].is_multiple_of(ROUNDS_PER_LIST));
+        && (inspects
+            || !led.state.lock().broken.is_empty()
+            || remote.node.random.bytes::<1>()[0].is_multiple_of(ROUNDS_PER_LIST));
     let objects = if lists {
         Some(change.list_objects(open.stored()).await?)
     } else {
@@ -100,26 +83,63 @@ pub(super) async fn run(
         false => change.stop_copying(&mut open, is_tidied).await?,
     }
     open.writer.abandon();
+    change.offload(open.stored()).await?;
+    if led.is_copied {
+        change.take_over_some(&mut open).await?;
+    }
     led.state.lock().open = Some(open);
     Ok(())
 }
 
 /// Writes the state of the log into a draft. `end` is the offset up to which the log could be copied.
 pub(super) fn describe(led: &Led, draft: &mut Manifest, end: i64) {
-    let epochs = led.log.leader_epochs().into_iter();
-    draft.origin.epochs = epochs
-        .map(|(epoch, offset)| EpochStart { epoch, offset })
-        .collect();
+    let epochs = led.log.leader_epochs();
+    // A log that has lost the file of its epochs can rebuild only those of its local records.
+    let first = epochs.first().copied().unwrap_or((i32::MAX, i64::MAX));
+    let lacks_first = led.log.has_offloaded() && first.1 > led.log.log_start_offset();
+    let is_earlier = |it: &EpochStart| it.epoch < first.0 && it.offset < first.1;
+    let stored = &mut draft.origin.epochs;
+    stored.retain(|it| lacks_first && is_earlier(it));
+    stored.extend((epochs.into_iter()).map(|(epoch, offset)| EpochStart { epoch, offset }));
     draft.origin.topic = led.state.lock().topic.clone();
     draft.origin.log_end = end;
     draft.origin.holes_before = read::facts(&led.log).holes_before;
 }
 
-fn draft(open: &mut OpenManifest) -> Result<&mut Manifest, Failed> {
+pub(super) fn draft(open: &mut OpenManifest) -> Result<&mut Manifest, Failed> {
     open.writer.draft_mut().ok_or(Failed::Changed)
 }
 
-impl Change<'_> {
+impl<'a> Change<'a> {
+    pub(super) fn new(remote: &'a Arc<Remote>, session: &'a Session, led: &'a Arc<Led>) -> Self {
+        Self {
+            remote,
+            session,
+            led,
+            limits: session.limits(remote),
+        }
+    }
+
+    /// Reads the manifest, compares it with the log, and makes it known.
+    pub(super) async fn reload(&self) -> Result<OpenManifest, Failed> {
+        let (open, tail_end) = self.load().await?;
+        self.publish(&open, tail_end).await?;
+        Ok(open)
+    }
+
+    /// The log start that a manifest may follow. A follower that has not deleted released records yet may lead next, and then
+    /// needs their segments. So stopped followers count, too.
+    fn agreed_start(&self, stored: &Manifest, start: i64) -> i64 {
+        let is_agreed = !stored.has_released()
+            || self.led.partition.is_deleted_by_followers(start, |_| true)
+            || is_planted(Fault::EarlyManifestStart);
+        // A follower's log has no leadership, and would agree to anything.
+        match is_agreed && self.led.check_leads().is_ok() {
+            true => start,
+            false => stored.log_start().min(start),
+        }
+    }
+
     pub(super) fn store_ms(&self) -> i64 {
         self.session.now_ms(&self.remote.node)
     }
@@ -135,7 +155,11 @@ impl Change<'_> {
         let (appended_at_end, listed) = (appended_at_end.await?, Listed::new(manifest));
         {
             let mut led = self.led.state.lock();
-            led.listed = Some(listed);
+            (led.listed, led.is_halted) = (Some(listed), false);
+            if !led.broken.is_empty() {
+                let needed = replace::needed(manifest).map(|(it, _)| it.name);
+                led.broken = needed.filter(|it| led.broken.contains(it)).collect();
+            }
             if self.led.is_copied {
                 led.progress
                     .note_manifest(manifest, open.size_bytes(), tail_end, appended_at_end);
@@ -181,7 +205,7 @@ impl Change<'_> {
     }
 
     /// Lists the segments in the store, with their sizes and times. Also finds missing ones, and deletes old lost manifests.
-    async fn list_objects(
+    pub(super) async fn list_objects(
         &self,
         manifest: &Manifest,
     ) -> Result<Vec<(SegmentName, u64, i64)>, Failed> {
@@ -198,6 +222,8 @@ impl Change<'_> {
             );
             let is_old =
                 self.store_ms() - object.written_ms >= self.limits.periods.backup_life_ms();
+            // Only the lost manifests describe the held segments.
+            let is_old = is_old && manifest.held().is_empty();
             if name.starts_with(names::LOST) && is_old && self.session.may_delete(self.remote) {
                 self.remote
                     .note("garbage", archive.store.delete(&object.name).await);
@@ -209,7 +235,9 @@ impl Change<'_> {
                 .binary_search_by_key(&(name, size_bytes), |one| (one.0, one.1))
                 .is_ok()
         };
-        if let Some(missing) = manifest
+        if manifest.has_released() && !is_planted(Fault::WholeCopyOfReleased) {
+            self.find_broken(manifest, is_there).await?;
+        } else if let Some(missing) = manifest
             .segments()
             .iter()
             .find(|one| !is_there(one.name, one.content.size_bytes))
@@ -223,12 +251,18 @@ impl Change<'_> {
         Ok(segments)
     }
 
-    /// Makes all copies of a topic garbage, because its settings no longer ask for them.
+    /// Makes all copies of a topic garbage, because its settings no longer ask for them. Released segments stay until the log start
+    /// passes them: a follower may have offloaded their records.
     async fn stop_copying(&self, open: &mut OpenManifest, is_tidied: bool) -> Result<(), Failed> {
+        let start = self.agreed_start(open.stored(), self.led.log.log_start_offset());
+        let (listed, now_ms) = (open.stored().segments().len(), self.store_ms());
         let draft = draft(open)?;
-        if is_tidied || draft.origin.lineage != 0 || !draft.segments().is_empty() {
-            let end = self.led.log.log_end_offset();
-            draft.restart_at(end, self.store_ms());
+        draft.raise_log_start(start, now_ms);
+        match draft.has_released() {
+            true => draft.truncate(draft.released_end(), now_ms),
+            false => draft.restart_at(self.led.log.log_end_offset(), now_ms),
+        }
+        if is_tidied || draft.origin.lineage != 0 || draft.segments().len() != listed {
             draft.origin.lineage = 0;
             describe(self.led, draft, 0);
             open.commit(&self.session.archive).await?;
@@ -255,34 +289,26 @@ impl Change<'_> {
         };
         let stored = open.stored();
         let is_whole = is_flagged || needs_whole_copy(stored, &facts, &self.limits, now_ms);
-        let is_outdated =
-            stored.log_start() < log.start || (stored.exists() && stored.origin.topic != topic);
-        let added = match (
-            is_whole,
-            progress.wanted_segments(&self.limits, self.remote.node.monotonic_ms()),
-        ) {
-            (true, _) => self.copy_whole(open).await?,
-            (false, wanted) => {
-                draft(open)?.raise_log_start(log.start, now_ms);
-                self.add_segments(open, log.end, wanted, true).await?
-            }
+        let start = self.agreed_start(stored, log.start);
+        let mut is_changed = is_tidied
+            || is_whole
+            || stored.log_start() < start
+            || (stored.exists() && stored.origin.topic != topic);
+        draft(open)?.raise_log_start(start, now_ms);
+        let added = if is_whole {
+            self.copy_whole(open).await?
+        } else {
+            let draft = draft(open)?;
+            is_changed |= self.replace_some(draft, &log, false).await?;
+            let wanted = progress.wanted_segments(&self.limits, self.remote.node.monotonic_ms());
+            let added = self.add_segments(draft, log.end, wanted, true).await?;
+            is_changed |= self.release(draft).await?;
+            added
         };
-        if !(is_tidied || is_whole || is_outdated || added.count > 0 || progress.needs_claim()) {
+        if !(is_changed || added.count > 0 || progress.needs_claim()) {
             return Ok(());
         }
-        let draft = draft(open)?;
-        let mut tail_end = progress
-            .marks()
-            .filter(|marks| marks.lineage != 0)
-            .map(|marks| marks.tail_end);
-        if tail_end.is_none() && progress.may_begin_lineage(draft.remote_end()) {
-            draft.origin.lineage = u32::from_le_bytes(self.remote.node.random.bytes()).max(1);
-            tail_end = Some(draft.remote_end());
-        }
-        describe(led, draft, log.end);
-        led.check_leads()?;
-        open.commit(&self.session.archive).await?;
-        self.publish(open, tail_end).await?;
+        self.commit(open, &progress, log.end).await?;
         let mut known = led.state.lock();
         known.needs_whole_copy &= !is_whole;
         if added.count > 0 {
@@ -293,8 +319,30 @@ impl Change<'_> {
         Ok(())
     }
 
+    /// Writes the draft with the state of the log, which could be copied up to `end`.
+    pub(super) async fn commit(
+        &self,
+        open: &mut OpenManifest,
+        progress: &Progress,
+        end: i64,
+    ) -> Result<(), Failed> {
+        let (led, draft) = (self.led, draft(open)?);
+        let mut tail_end = progress
+            .marks()
+            .filter(|marks| marks.lineage != 0)
+            .map(|marks| marks.tail_end);
+        if tail_end.is_none() && progress.may_begin_lineage(draft.remote_end()) {
+            draft.origin.lineage = u32::from_le_bytes(self.remote.node.random.bytes()).max(1);
+            tail_end = Some(draft.remote_end());
+        }
+        describe(led, draft, end);
+        led.check_leads()?;
+        open.commit(&self.session.archive).await?;
+        self.publish(open, tail_end).await
+    }
+
     /// Replaces all segments in one change. Compaction pauses meanwhile: otherwise a tombstone could disappear after its value
-    /// was copied.
+    /// was copied. Released segments get replacements that are released, too, and those with offloaded records stay.
     async fn copy_whole(&self, open: &mut OpenManifest) -> Result<Added, Failed> {
         let _paused = self.remote.pause_compaction(&self.led.partition);
         let Observed { start, end, .. } = self.led.observe(self.remote.node.monotonic_ms());
@@ -305,13 +353,22 @@ impl Change<'_> {
         }
         // Without earlier copies and without compaction, each part of the log is of use at once.
         let is_at_once = !stored.segments().is_empty() || facts.has_passed(start);
-        draft(open)?.restart_at(start, now_ms);
+        let draft = draft(open)?;
+        if is_planted(Fault::WholeCopyOfReleased) {
+            draft.clear(self.led.log.local_start_offset());
+        } else if draft.has_released() {
+            let local = self.led.log.local_start_offset()..draft.released_end();
+            self.replace(draft, local.clone()).await?;
+            draft.truncate(local.end, now_ms);
+        } else {
+            draft.restart_at(start, now_ms);
+        }
         let wanted = is_at_once.then_some(Wanted {
             most: u64::MAX,
             takes_rest: true,
         });
-        let added = self.add_segments(open, end, wanted, false).await?;
-        let (facts, origin) = (read::facts(&self.led.log), &mut draft(open)?.origin);
+        let added = self.add_segments(draft, end, wanted, false).await?;
+        let (facts, origin) = (read::facts(&self.led.log), &mut draft.origin);
         if is_at_once && facts.has_passed(end) && !is_planted(Fault::CompactionDuringCopy) {
             return Err(Failed::Changed);
         }
@@ -322,96 +379,5 @@ impl Change<'_> {
         };
         (origin.deleted_before, origin.copied_whole_ms) = (facts.deleted_before, now_ms);
         Ok(added)
-    }
-
-    /// Uploads segments from the remote end of the draft to `end`, and lists them there. `continues` says that they follow
-    /// segments of earlier changes.
-    async fn add_segments(
-        &self,
-        open: &mut OpenManifest,
-        end: i64,
-        wanted: Option<Wanted>,
-        continues: bool,
-    ) -> Result<Added, Failed> {
-        let (mut added, mut uploads) = (Added::default(), JoinSet::new());
-        let Some(wanted) = wanted else {
-            return Ok(added);
-        };
-        let (archive, segment_bytes) = (&self.session.archive, self.limits.segment_bytes);
-        loop {
-            let (from, log) = (draft(open)?.remote_end(), self.led.log.clone());
-            let waiting = self
-                .session
-                .read(self.remote, move || {
-                    Ok(read::size_bytes(&log, &(from..end))?)
-                })
-                .await?;
-            let is_full = waiting >= segment_bytes;
-            added.has_backlog = is_full;
-            if from >= end || added.count == wanted.most || !(is_full || wanted.takes_rest) {
-                break;
-            }
-            let room = self.session.reserve(waiting.min(segment_bytes)).await?;
-            while let Some(ended) = uploads.try_join_next() {
-                ended.map_err(|_| Failed::Changed)??;
-            }
-            let is_first = draft(open)?.segments().is_empty();
-            let Some((offsets, bytes, content)) = self
-                .read_segment(from..end, waiting, is_first, continues)
-                .await?
-            else {
-                break;
-            };
-            let (archive, name) = (
-                archive.clone(),
-                open.add_segment(archive, offsets, content)?,
-            );
-            uploads.spawn(async move {
-                let _room = room;
-                let uploaded = archive.put_once(&name, bytes).await;
-                if is_planted(Fault::UnconfirmedSegment) {
-                    return Ok(());
-                }
-                uploaded
-            });
-            added.count += 1;
-            added.has_full_one |= is_full;
-        }
-        while let Some(ended) = uploads.join_next().await {
-            ended.map_err(|_| Failed::Changed)??;
-        }
-        Ok(added)
-    }
-
-    /// Reads the next segment. `None` if these offsets have no batch.
-    async fn read_segment(
-        &self,
-        offsets: Range<i64>,
-        waiting: u64,
-        is_first: bool,
-        continues: bool,
-    ) -> Result<Option<(Range<i64>, bytes::Bytes, dlog_remote::Content)>, Failed> {
-        let (led, max_bytes) = (self.led.clone(), self.limits.segment_bytes as usize);
-        let read = self.session.read(self.remote, move || {
-            let mut bytes = Vec::with_capacity(max_bytes.min(waiting as usize) + FOOTER_ROOM_BYTES);
-            let (from, mut first_offset, mut last) =
-                (offsets.start, i64::MAX, LastBatch::default());
-            let end = read::batches(&led, offsets, max_bytes, &mut bytes, |header, _| {
-                (first_offset, last) = (
-                    first_offset.min(header.base_offset),
-                    read::last_batch(header),
-                );
-            })?;
-            // Messages of the original format may have become a batch that begins in the segment before.
-            if continues
-                && ((first_offset < from && !is_first) || read::facts(&led.log).has_passed(from))
-            {
-                led.state.lock().needs_whole_copy = true;
-                return Err(Failed::Changed);
-            }
-            let (object, content) = OpenManifest::seal_segment(led.id(), from..end, bytes, last);
-            Ok((from < end).then_some((from..end, object, content)))
-        });
-        read.await
     }
 }

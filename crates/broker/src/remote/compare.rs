@@ -1,9 +1,10 @@
-//! Reads the manifest of a led partition, and makes it agree with the log.
+//! Reads the manifest of a led partition, and makes it agree with the log. A tiered partition halts if it cannot trust it.
 
 use std::sync::Arc;
 
 use dlog_backup::{Error, OpenManifest};
 use dlog_remote::{Agreement, Fenced, Manifest, object};
+use dlog_storage::planted::{Fault, is_planted};
 
 use super::change::{self, Change};
 use super::{Failed, read};
@@ -22,6 +23,7 @@ impl Change<'_> {
             Err(Error::Fenced(Fenced(epoch))) => return Err(self.fenced(epoch).await),
             open => open?,
         };
+        self.check_trust(&mut open).await?;
         if !led.is_copied {
             return Ok((open, None));
         }
@@ -44,6 +46,59 @@ impl Change<'_> {
             self.give_up_lost(&mut open, agreement).await?;
         }
         Ok((open, agreement.tail_end))
+    }
+
+    /// Halts a tiered partition whose manifest may lack released segments. A change would take those for orphans, and delete them.
+    async fn check_trust(&self, open: &mut OpenManifest) -> Result<(), Failed> {
+        let (archive, led, log) = (&self.session.archive, self.led, &self.led.log);
+        if !led.tiering().is_tiered() && !log.has_offloaded() {
+            return Ok(());
+        }
+        self.session.check_store_id(self.remote).await?;
+        let halted = |state: &str| {
+            let (url, topic) = (
+                archive.store.url_of(&archive.names.manifest(led.id())),
+                &led.partition.topic,
+            );
+            Err(Failed::Halted(format!(
+                "{url} {state}. Put it back, or run `dlog remote repair {topic}`"
+            )))
+        };
+        if !open.stored().exists() {
+            let is_new = !log.has_offloaded() && !archive.has_segments(led.id()).await?;
+            if !is_new && !is_planted(Fault::MissingManifestIsEmpty) {
+                return halted("is missing or damaged");
+            }
+            // From now on, segments without a manifest are never those of an unfinished first change.
+            let draft = open.writer.begin(self.remote.node.random.uuid());
+            draft.raise_log_start(log.local_start_offset(), self.store_ms());
+            change::describe(led, draft, 0);
+            open.commit(archive).await?;
+        }
+        self.skip_deleted(open.stored().log_start()).await?;
+        if log.has_offloaded() && log.local_start_offset() > open.stored().released_end() {
+            return halted("lacks offloaded records, so it may be an older version");
+        }
+        Ok(())
+    }
+
+    /// Raises the log start over offloaded offsets before the start of the manifest. An earlier leader has deleted them, and this
+    /// replica was out of sync then. *Local records always stay.*
+    async fn skip_deleted(&self, manifest_start: i64) -> Result<(), Failed> {
+        let (led, from) = (self.led.clone(), self.led.log.log_start_offset());
+        let to = manifest_start.min(led.log.local_start_offset());
+        if to <= from {
+            return Ok(());
+        }
+        let skip = move || {
+            let deleted = led
+                .partition
+                .while_leading(led.epoch, |log| log.delete_records_before(to));
+            deleted?.ok_or(Failed::Changed)?;
+            tracing::info!(topic = %led.partition.topic, partition = led.partition.index, from, to, "an earlier leader has deleted offloaded records: the log start follows");
+            Ok(())
+        };
+        self.session.read(self.remote, skip).await
     }
 
     /// Usually this node is deposed, and learns that in a moment. But after metadata were rolled back, the manifest has an epoch
@@ -74,16 +129,29 @@ impl Change<'_> {
     ) -> Result<(), Failed> {
         let (archive, led, now_ms) = (&self.session.archive, self.led, self.store_ms());
         let mut lost = Manifest::clone(open.stored());
-        lost.raise_log_start(agreement.common_end.unwrap_or(0), now_ms);
+        // Offloaded records cannot be compared, and no log could replace them.
+        let offloaded_end = led
+            .log
+            .has_offloaded()
+            .then(|| led.log.local_start_offset());
+        let common_end = agreement.common_end.max(offloaded_end);
+        lost.raise_log_start(common_end.unwrap_or(0), now_ms);
         let name = archive.names.lost(led.id(), led.epoch, lost.change());
         archive
             .put_once(&name, object::seal(Vec::new(), &lost).into())
             .await?;
 
         let draft = open.writer.begin(self.remote.node.random.uuid());
-        match agreement.common_end {
+        if lost.has_released() {
+            // The lost manifest stays as long as its released segments, and needs its later ones, too.
+            lost.unreleased().iter().for_each(|it| draft.hold(*it));
+        }
+        match common_end {
             Some(end) => draft.truncate(end, now_ms),
             None => draft.restart_at(led.log.log_start_offset(), now_ms),
+        }
+        if is_planted(Fault::UnheldSegments) {
+            draft.give_up_held(|_| true, now_ms);
         }
         draft.origin.lineage = 0;
         change::describe(led, draft, draft.remote_end());

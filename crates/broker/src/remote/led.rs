@@ -1,18 +1,22 @@
 //! The copies of one partition that this node leads, in one leader epoch.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use dlog_backup::OpenManifest;
 use dlog_remote::{
-    Limits, Manifest, Observed, PartitionCopy, PartitionId, Progress, TailEnd, TopicFacts,
+    Decided, Limits, Manifest, Observed, PartitionCopy, PartitionId, Progress, SegmentName,
+    TailEnd, TopicFacts,
 };
-use dlog_storage::{Log, Role};
+use dlog_storage::{Log, Overdue, Role};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
+use super::retention::Offloaded;
 use super::{Failed, Remote, Session, around, periods};
 use crate::cluster::message::remote::{CopyState, NodeCopies, NotedEnd};
-use crate::partitions::Partition;
+use crate::partitions::{Partition, Tiering};
 
 /// A led partition.
 pub(super) struct Led {
@@ -21,6 +25,8 @@ pub(super) struct Led {
     pub(super) epoch: i32,
     /// Whether its topic is copied. Otherwise earlier copies become garbage.
     pub(super) is_copied: bool,
+    /// Held by a change, and by the task of an operator.
+    pub(super) changing: tokio::sync::Mutex<()>,
     pub(super) state: Mutex<LedState>,
 }
 
@@ -47,6 +53,15 @@ pub(super) struct LedState {
     pub(super) needs_inspection: bool,
     /// The number of changes that have failed in a row, and the last reason.
     pub(super) failure: Option<(u32, String)>,
+    pub(super) tiering: Tiering,
+    /// Whether the partition cannot trust its manifest. `failure` has the reason.
+    pub(super) is_halted: bool,
+    /// The local segments that are past the local retention, as of the last look.
+    pub(super) overdue: Overdue,
+    /// The offsets for which a segment with an open transaction waits.
+    pub(super) decided: Decided,
+    /// The listed segments that are missing or damaged, once some are released.
+    pub(super) broken: BTreeSet<SegmentName>,
 }
 
 /// A manifest with the figures that are asked for often.
@@ -54,12 +69,20 @@ pub(super) struct Listed {
     pub(super) manifest: Arc<Manifest>,
     size_bytes: u64,
     garbage_bytes: u64,
+    pub(super) borrowed_bytes: u64,
+    /// The end of the last segment whose records were given up.
+    pub(super) forgotten_end: i64,
     oldest_garbage_ms: Option<i64>,
 }
 
 impl Listed {
     pub(super) fn new(manifest: &Manifest) -> Self {
+        let (forgotten, needed): (Vec<_>, Vec<_>) =
+            manifest.released().partition(|it| it.release.is_forgotten);
+        let borrowed = needed.iter().filter(|it| it.release.lender.is_some());
         Self {
+            borrowed_bytes: borrowed.map(|it| it.segment.content.size_bytes).sum(),
+            forgotten_end: forgotten.last().map_or(0, |last| last.segment.end_offset),
             size_bytes: manifest.size_bytes(),
             garbage_bytes: manifest.garbage_bytes(),
             oldest_garbage_ms: manifest.oldest_garbage_ms(),
@@ -74,7 +97,7 @@ impl Led {
         remote: &Remote,
         partition: &Arc<Partition>,
         topic: Arc<TopicFacts>,
-        is_copied: bool,
+        (is_copied, tiering): (bool, Tiering),
     ) -> Option<Self> {
         let log = partition.log().ok()?.clone();
         let Role::Leader { epoch } = log.role() else {
@@ -94,12 +117,18 @@ impl Led {
             needs_whole_copy: false,
             needs_inspection: false,
             failure: None,
+            tiering,
+            is_halted: false,
+            overdue: Overdue::default(),
+            decided: Decided::default(),
+            broken: BTreeSet::new(),
         };
         Some(Self {
             partition: partition.clone(),
             log,
             epoch,
             is_copied,
+            changing: tokio::sync::Mutex::default(),
             state: Mutex::new(led),
         })
     }
@@ -114,6 +143,15 @@ impl Led {
             true => Ok(()),
             false => Err(Failed::Changed),
         }
+    }
+
+    /// The last manifest that is known to agree with the log.
+    pub(super) fn manifest(&self) -> Option<Arc<Manifest>> {
+        Some(self.state.lock().listed.as_ref()?.manifest.clone())
+    }
+
+    pub(super) fn tiering(&self) -> Tiering {
+        self.state.lock().tiering
     }
 
     /// Gives the state of the log to the progress, and returns it.
@@ -149,6 +187,7 @@ impl Led {
         let has_other_topic = listed.manifest.exists() && listed.manifest.origin.topic != led.topic;
         now_ms >= led.round_ms
             || led.needs_inspection
+            || self.has_work_for_tiering(&led, listed)
             || garbage.is_some_and(|(since_ms, store_ms)| store_ms - since_ms >= delay_ms)
             || (self.is_copied
                 && (led.needs_whole_copy || has_other_topic || led.progress.is_due(limits, now_ms)))
@@ -168,6 +207,19 @@ impl Led {
         Some((end, marks.tail_end > marks.remote_end))
     }
 
+    /// The offloaded offsets whose segments are missing or damaged.
+    pub(super) fn lost(&self, known: &LedState) -> Vec<Range<i64>> {
+        let Some(listed) = known.listed.as_ref().filter(|_| !known.broken.is_empty()) else {
+            return Vec::new();
+        };
+        let (start, local_start) = (self.log.log_start_offset(), self.log.local_start_offset());
+        let broken = listed.manifest.released().map(|it| it.segment);
+        let broken = broken.filter(|it| known.broken.contains(&it.name));
+        let offsets =
+            broken.map(|it| it.name.base_offset.max(start)..it.end_offset.min(local_start));
+        offsets.filter(|offsets| !offsets.is_empty()).collect()
+    }
+
     pub(super) fn add_to(&self, status: &mut NodeCopies, now_ms: i64) {
         let led = self.state.lock();
         status.partitions += usize::from(self.is_copied);
@@ -175,6 +227,18 @@ impl Led {
         if let Some(listed) = &led.listed {
             status.size_bytes += listed.size_bytes;
             status.garbage_bytes += listed.garbage_bytes;
+        }
+        let Some(tiered) = &mut status.tiered else {
+            return;
+        };
+        tiered.overdue_bytes += led.overdue.bytes;
+        tiered.halted_partitions += usize::from(led.is_halted);
+        if let Some(listed) = &led.listed {
+            let offloaded = Offloaded::new(listed.manifest.clone(), &self.log);
+            tiered.offloaded_bytes += offloaded.size_bytes();
+            tiered.borrowed_bytes += listed.borrowed_bytes;
+            tiered.lost_segments += self.lost(&led).len();
+            tiered.held_segments += listed.manifest.held().len();
         }
     }
 }
@@ -210,12 +274,9 @@ impl Session {
 
     /// The copy of a partition up to the end that a backup has noted. The missing segments are requested.
     pub(crate) fn copy_until(&self, noted: &NotedEnd) -> CopyState {
-        let led = self
-            .led
-            .lock()
-            .get(&(noted.id.topic, noted.id.partition))
-            .cloned();
-        let Some(led) = led.filter(|led| led.check_leads().is_ok()) else {
+        let led = self.led((noted.id.topic, noted.id.partition));
+        // A halted partition must not stop the backups of all others.
+        let Some(led) = led.filter(|led| !led.state.lock().is_halted) else {
             return CopyState::NotLed;
         };
         let (log, start) = (&led.log, led.log.log_start_offset());

@@ -8,26 +8,43 @@
 //!
 //! * `session`: the use of one store, from its check until the settings change.
 //! * `scan`: finds the led partitions, and starts their changes; `led`: the state of one of them.
-//! * `change`: one change of a manifest; `compare`: the first look at a manifest; `read`: batches from a log.
+//! * `change`: one change of a manifest; `compare`: the first look at a manifest; `read`: batches from a log;
+//!   `upload`: segments from these batches.
 //! * `tails`: writes tails. `marks`: how far partitions are copied, on leaders and followers; compaction stops there.
 //! * `complete`: the time until which the store has all records.
-//! * `restoring`: restores partitions; `restored_log`: the appends to one of them.
+//! * `restoring`: restores partitions; `restored_log`: the appends to one of them; `attach`: its released segments.
+//!
+//! These modules are for tiered storage:
+//!
+//! * `store_id`: makes sure that all nodes have the same store. `stale`: compares the log of a doubtful leader before it serves.
+//! * `replace`: uploads segments again; `release`: releases segments, and offloads local ones; `retention`: finds the due ones.
+//! * `reader`: reads offloaded records. `mend`: repairs a manifest, and gives up lost records.
 //!
 //! `dlog-remote` makes the decisions, and `dlog-backup` reads and writes the objects.
 //!
 //! *No worker thread, lock or acknowledgement waits for the store. Only committed and flushed records are copied.*
 
+mod attach;
 mod change;
 mod compare;
 mod complete;
 mod led;
 mod marks;
+mod mend;
+mod pace;
 mod read;
+mod reader;
+mod release;
+mod replace;
 mod restored_log;
 mod restoring;
+mod retention;
 mod scan;
 mod session;
+mod stale;
+mod store_id;
 mod tails;
+mod upload;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,6 +57,7 @@ use dlog_storage::StorageError;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce, watch};
 
+pub(crate) use self::reader::{OffloadedRead, ReadRequest};
 pub(crate) use self::session::Session;
 use crate::cluster::Cluster;
 use crate::cluster::message::remote::NodeCopies;
@@ -66,6 +84,9 @@ pub(crate) enum Failed {
     /// The next attempt begins from the new state.
     #[error("the log or its leader has changed meanwhile")]
     Changed,
+    /// The manifest of a tiered partition cannot be trusted. The text has the way out.
+    #[error("{0}")]
+    Halted(String),
     #[error("{0}")]
     Other(String),
 }
@@ -73,6 +94,12 @@ pub(crate) enum Failed {
 impl From<dlog_objects::StoreError> for Failed {
     fn from(error: dlog_objects::StoreError) -> Self {
         Self::Store(error.into())
+    }
+}
+
+impl From<dlog_remote::NotContiguous> for Failed {
+    fn from(error: dlog_remote::NotContiguous) -> Self {
+        Self::Other(error.to_string())
     }
 }
 
@@ -258,12 +285,17 @@ impl Remote {
             ..NodeCopies::default()
         };
         status.problems.dedup();
+        status.tiered = (self.cluster.image().tiering().store_id()).map(|_| Default::default());
         if let Some(session) = self.session() {
             status.url = Some(session.archive.store.url().to_owned());
             status.counts = session.archive.store.counts();
             for led in session.all_led() {
                 led.add_to(&mut status, node.monotonic_ms());
             }
+        } else if let Some(tiered) = &mut status.tiered {
+            tiered.halted_partitions = self.led_with_offloaded();
+            let count = tiered.halted_partitions;
+            status.problems.extend((count > 0).then(|| format!("the offloaded records of {count} partitions cannot be read without their dlog.remote.url")));
         }
         status
     }
@@ -276,29 +308,39 @@ pub(crate) async fn run(remote: Arc<Remote>) {
         () = remote.node.stopping.cancelled() => {}
         () = follow_settings(&remote) => {}
         () = restoring::run(&remote) => {}
+        () = stale::run(&remote) => {}
     }
     remote.session.send_replace(None);
 }
 
 /// The settings for which a session lasts.
-fn session_settings(remote: &Remote) -> Option<(Location, u64)> {
+fn session_settings(remote: &Remote) -> Option<(Location, u64, u32)> {
     let settings = &remote.node.settings().remote;
     // The settings were checked when they were given.
     let location = location(settings)
         .ok()
         .flatten()
         .filter(|_| !settings.dlog_read_only)?;
-    Some((location, settings.dlog_remote_copy_buffer_bytes))
+    Some((
+        location,
+        settings.dlog_remote_copy_buffer_bytes,
+        settings.dlog_remote_read_buffer_bytes,
+    ))
 }
 
 async fn follow_settings(remote: &Arc<Remote>) {
     loop {
         let settings = session_settings(remote);
-        let session = settings.as_ref().and_then(|(location, buffer_bytes)| {
-            remote
-                .note(session::WORK, Session::new(remote, location, *buffer_bytes))
-                .map(Arc::new)
-        });
+        let session = settings
+            .as_ref()
+            .and_then(|(location, buffer_bytes, read_bytes)| {
+                remote
+                    .note(
+                        session::WORK,
+                        Session::new(remote, location, *buffer_bytes, *read_bytes),
+                    )
+                    .map(Arc::new)
+            });
         remote.session.send_replace(session.clone());
         let changed = async {
             while session_settings(remote) == settings {

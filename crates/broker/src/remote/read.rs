@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use dlog_remote::{LastBatch, LogFacts, RemoteSegment};
+use dlog_backup::segments::{aborted_of, last_batch};
+use dlog_remote::{Aborted, LogFacts, RemoteSegment};
 use dlog_storage::disk::read_exact_at;
 use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::{BatchHeader, RecordError};
@@ -27,11 +28,20 @@ pub(super) fn facts(log: &Log) -> LogFacts {
     }
 }
 
-/// The mark by which a later leader recognises a batch.
-pub(super) fn last_batch(header: &BatchHeader) -> LastBatch {
-    LastBatch {
-        epoch: header.partition_leader_epoch,
-        crc32c: header.crc,
+/// The aborted transactions with records or markers among these offsets, as far as their markers are before `markers_end`. Later
+/// markers may not be committed, and get other offsets.
+pub(super) fn aborted(
+    log: &Log,
+    offsets: &Range<i64>,
+    markers_end: i64,
+) -> Result<Vec<Aborted>, Failed> {
+    let all = log.aborted_transactions(offsets.start, offsets.end)?;
+    let committed = all.iter().filter(|it| it.last_offset < markers_end);
+    let aborted = committed.map(aborted_of).collect();
+    // The list lacks the transactions of segments that were deleted meanwhile.
+    match offsets.start < log.local_start_offset() {
+        true => Err(Failed::Changed),
+        false => Ok(aborted),
     }
 }
 
@@ -46,8 +56,11 @@ pub(super) fn size_bytes(log: &Log, offsets: &Range<i64>) -> Result<u64, Storage
 pub(super) fn has_last_batch(log: &Log, segment: &RemoteSegment) -> Result<bool, Failed> {
     let (offset, last) = (segment.end_offset - 1, segment.content.last);
     // Messages of the original format have no epoch, and become other batches with each read.
-    if offset < log.log_start_offset() || last.epoch < 0 {
+    if offset < log.local_start_offset() || last.epoch < 0 {
         return Ok(offset < log.log_end_offset());
+    }
+    if offset >= log.log_end_offset() {
+        return Ok(false);
     }
     if offset < log.holes_before() {
         return Ok(log.epoch_at(offset).is_none_or(|epoch| epoch == last.epoch));
@@ -92,6 +105,7 @@ pub(super) fn batches(
         let (mut at, room) = (out.len(), max_bytes.saturating_sub(out.len()));
         let slice = match log.read_range(next, room, ReadLimit::Acknowledged) {
             Err(StorageError::OffsetOutOfRange { .. }) => return Err(Failed::Changed),
+            Err(error) if error.is_offloaded() => return Err(Failed::Changed),
             slice => slice?,
         };
         if slice.is_empty()

@@ -38,23 +38,11 @@ impl RestoredLog {
         piece: &Piece,
         bytes: Result<Bytes, Error>,
     ) -> Result<(u64, bool), Failed> {
-        let (bytes, batches) = match bytes
-            .and_then(|bytes| Ok((bytes.clone(), archive.open_piece(piece, bytes)?)))
-        {
-            Err(error)
-                if error.is_damage()
-                    && remote
-                        .node
-                        .settings()
-                        .remote
-                        .dlog_remote_restore_skip_damaged =>
-            {
-                let (topic, partition) = (&self.partition.topic, self.partition.index);
-                tracing::error!(event = "records_may_be_missing", %topic, partition, from = piece.offsets.start, to = piece.offsets.end, %error, "the restore goes on without these records");
-                return Ok((0, true));
-            }
-            opened => opened?,
-        };
+        let (bytes, batches) =
+            match bytes.and_then(|bytes| Ok((bytes.clone(), archive.open_piece(piece, bytes)?))) {
+                Err(error) if self.skips(remote, piece, &error) => return Ok((0, true)),
+                opened => opened?,
+            };
         let from = self
             .partition
             .online_log()?
@@ -93,6 +81,21 @@ impl RestoredLog {
             self.append(log, bytes.clone())
         })?;
         Ok((bytes.len() as u64, first_late.is_none()))
+    }
+
+    /// Whether the restore goes on without a piece that cannot be read. If so, this logs the loss.
+    pub(super) fn skips(&self, remote: &Remote, piece: &Piece, error: &Error) -> bool {
+        let skips = error.is_damage()
+            && remote
+                .node
+                .settings()
+                .remote
+                .dlog_remote_restore_skip_damaged;
+        if skips {
+            let (topic, partition) = (&self.partition.topic, self.partition.index);
+            tracing::error!(event = "records_may_be_missing", %topic, partition, from = piece.offsets.start, to = piece.offsets.end, %error, "the restore goes on without these records");
+        }
+        skips
     }
 
     /// Ends the log, and makes it durable.
@@ -147,11 +150,16 @@ fn with_other_producers(batches: &[Batch]) -> Result<Bytes, StorageError> {
         let begin = bytes.len();
         bytes.extend_from_slice(batch.bytes());
         if batch.header().has_producer_id() {
-            let id = batch.header().producer_id.wrapping_add(PRODUCER_ID_SHIFT);
-            patch_producer_id(&mut bytes[begin..], id & i64::MAX)?;
+            let id = other_producer_id(batch.header().producer_id);
+            patch_producer_id(&mut bytes[begin..], id)?;
         }
     }
     Ok(bytes.into())
+}
+
+/// The id that a producer has in a restored topic.
+pub(super) fn other_producer_id(id: i64) -> i64 {
+    id.wrapping_add(PRODUCER_ID_SHIFT) & i64::MAX
 }
 
 /// Moves an empty log to its first offset.

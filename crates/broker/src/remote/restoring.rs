@@ -51,6 +51,10 @@ impl Restores {
     pub(super) fn restored_bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
+
+    pub(super) fn add(&self, bytes: u64) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
 }
 
 /// A piece, the task that downloads it, and its room in the buffer.
@@ -77,8 +81,10 @@ impl<T: Clone> Cache<T> {
 }
 
 /// The state that the restores of all partitions share, for one value of `dlog.remote.options`.
-struct Shared {
-    remote: Arc<Remote>,
+pub(super) struct Shared {
+    pub(super) remote: Arc<Remote>,
+    /// Held while a partition gives the store its id.
+    pub(super) beginning: tokio::sync::Mutex<()>,
     options: String,
     turns: Semaphore,
     buffer: Arc<Semaphore>,
@@ -119,6 +125,7 @@ async fn restore_all(remote: &Arc<Remote>) {
         .dlog_remote_restore_buffer_bytes;
     let shared = Arc::new(Shared {
         remote: remote.clone(),
+        beginning: tokio::sync::Mutex::default(),
         options: remote.node.settings().remote.dlog_remote_options.clone(),
         turns: Semaphore::new(PARALLEL_PARTITIONS),
         buffer: Arc::new(Semaphore::new(buffer_bytes as usize)),
@@ -343,6 +350,7 @@ impl Shared {
         {
             copy.used_end = copy.used_end.max(mirrored.used_end(log.partition.index));
         }
+        self.attach(log, &archive, &copy).await?;
         let end = log.partition.online_log()?.log_end_offset();
         let mut pieces = std::mem::take(&mut copy.pieces);
         pieces.retain(|piece| piece.offsets.end > end);
@@ -365,10 +373,7 @@ impl Shared {
                 log.append_piece(&remote, &archive, &copy, &piece, bytes)
             });
             let (size_bytes, wants_more) = appended.await?;
-            self.remote
-                .restores
-                .bytes
-                .fetch_add(size_bytes, Ordering::Relaxed);
+            self.remote.restores.add(size_bytes);
             if !wants_more {
                 break;
             }
@@ -386,6 +391,13 @@ impl Shared {
         .await
     }
 
+    /// Waits for room in the buffer.
+    pub(super) async fn reserve(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Failed> {
+        let permits = bytes.min(self.buffer_bytes.into()) as u32;
+        let room = self.buffer.clone().acquire_many_owned(permits).await;
+        room.map_err(|_| Failed::Changed)
+    }
+
     /// Starts the downloads in their order, each when there is room for it. So the oldest piece never waits for a later one.
     async fn download_all(
         self: Arc<Self>,
@@ -397,8 +409,7 @@ impl Shared {
             let Ok(place) = downloads.reserve().await else {
                 return;
             };
-            let permits = piece.size_bytes().min(self.buffer_bytes.into()) as u32;
-            let Ok(room) = self.buffer.clone().acquire_many_owned(permits).await else {
+            let Ok(room) = self.reserve(piece.size_bytes()).await else {
                 return;
             };
             let (mut download, shared, archive, own) =

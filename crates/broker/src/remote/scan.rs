@@ -10,7 +10,7 @@ use dlog_remote::TopicFacts;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use super::led::Led;
+use super::led::{Led, LedState};
 use super::{Failed, Remote, Session, change, periods, retry_ms, sleep_ms};
 use crate::partitions::HostedTopic;
 
@@ -38,6 +38,7 @@ pub(super) async fn run(remote: &Arc<Remote>, session: &Arc<Session>) {
             }
         }
         report_failures(remote, &all_led);
+        report_losses(remote, &all_led);
         sleep_ms(limits.periods.tick_ms()).await;
     }
 }
@@ -50,6 +51,11 @@ fn observe(led: &Led, now_ms: i64, flush_ms: i64) {
         known.flushed_ms = now_ms;
         led.log.request_flush();
     }
+    if known.tiering.local_retention().is_some() {
+        // Only remote segments are released, and tails are not.
+        let end = led.log.sealed_end().max(known.overdue.end);
+        known.progress.need(end);
+    }
 }
 
 /// Brings the led partitions of the session in line with those of the node.
@@ -61,7 +67,8 @@ fn find_led(remote: &Remote, session: &Session, topics: &mut Topics) -> Vec<Arc<
         let Some(facts) = facts(&image, topic, &mut known_topics, topics) else {
             continue;
         };
-        let is_copied = topic.settings.load().is_copied;
+        let settings = topic.settings.load();
+        let (is_copied, tiering) = (settings.is_copied, settings.tiering);
         for partition in topic
             .partitions()
             .iter()
@@ -72,10 +79,13 @@ fn find_led(remote: &Remote, session: &Session, topics: &mut Topics) -> Vec<Arc<
                     && (led.epoch, led.is_copied) == (partition.leader_epoch(), is_copied)
             };
             let led = match before.get(&partition.key()).is_some_and(is_same) {
-                true => before
-                    .remove(&partition.key())
-                    .inspect(|led| led.state.lock().topic = facts.clone()),
-                false => Led::new(remote, partition, facts.clone(), is_copied).map(Arc::new),
+                true => before.remove(&partition.key()).inspect(|led| {
+                    let mut known = led.state.lock();
+                    (known.topic, known.tiering) = (facts.clone(), tiering);
+                }),
+                false => {
+                    Led::new(remote, partition, facts.clone(), (is_copied, tiering)).map(Arc::new)
+                }
             };
             now.extend(led.map(|led| (partition.key(), led)));
         }
@@ -120,6 +130,12 @@ async fn run_change(remote: Arc<Remote>, session: Arc<Session>, led: Arc<Led>) {
         Ok(()) => known.failure = None,
         Err(Failed::Changed) => {}
         Err(error) => {
+            if let Failed::Halted(reason) = &error {
+                known.listed = None;
+                if !std::mem::replace(&mut known.is_halted, true) {
+                    tracing::error!(event = "remote_partition_halted", topic = %led.partition.topic, partition = led.partition.index, "{reason}");
+                }
+            }
             let failures = known
                 .failure
                 .as_ref()
@@ -133,29 +149,61 @@ async fn run_change(remote: Arc<Remote>, session: Arc<Session>, led: Arc<Led>) {
 
 /// One problem stands for all partitions. A single failure is none: the next attempt follows within seconds.
 fn report_failures(remote: &Remote, all_led: &[Arc<Led>]) {
-    let mut failing = all_led.iter().filter(|led| {
-        led.state
-            .lock()
-            .failure
-            .as_ref()
-            .is_some_and(|(count, _)| *count > 1)
-    });
-    let problem = failing.next().map(|led| {
-        let reason = led
-            .state
-            .lock()
-            .failure
-            .clone()
-            .map(|(_, reason)| reason)
-            .unwrap_or_default();
-        let others = match failing.count() {
-            0 => String::new(),
-            count => format!(" and {count} other partitions"),
-        };
-        format!(
-            "{}-{}{others} cannot be copied: {reason}",
-            led.partition.topic, led.partition.index
-        )
-    });
-    remote.report("segments", problem);
+    let failure = |is_halted: bool| {
+        move |_: &Led, known: &LedState| {
+            let (count, reason) = known.failure.as_ref()?;
+            (known.is_halted == is_halted && (is_halted || *count > 1)).then(|| reason.clone())
+        }
+    };
+    remote.report(
+        "segments",
+        problem(all_led, "cannot be copied", failure(false)),
+    );
+    remote.report(
+        "halted",
+        problem(
+            all_led,
+            "cannot trust the manifest, and halted",
+            failure(true),
+        ),
+    );
+}
+
+fn report_losses(remote: &Remote, all_led: &[Arc<Led>]) {
+    let lost = |led: &Led, known: &LedState| {
+        let (offsets, topic) = (led.lost(known).into_iter().next()?, &led.partition.topic);
+        Some(format!(
+            "the object with the offsets {} to {} is missing or damaged. Put it back and run `dlog remote repair {topic}`, or let readers pass with `dlog remote forget {topic}`",
+            offsets.start,
+            offsets.end - 1
+        ))
+    };
+    let held = |led: &Led, known: &LedState| {
+        let (manifest, topic) = (&known.listed.as_ref()?.manifest, &led.partition.topic);
+        (!manifest.held().is_empty()).then(|| format!(
+            "the store has the only copy. Read them with `dlog topic restore {topic} --lost --as NAME`, and give them up with `dlog remote forget {topic} --held`"
+        ))
+    };
+    remote.report("lost", problem(all_led, "lost offloaded records", lost));
+    remote.report(
+        "held",
+        problem(all_led, "had released records that its log lacks", held),
+    );
+}
+
+/// The sentence for all partitions that have a reason. It has the first one.
+fn problem(
+    all_led: &[Arc<Led>],
+    predicate: &str,
+    reason: impl Fn(&Led, &LedState) -> Option<String>,
+) -> Option<String> {
+    let mut affected =
+        (all_led.iter()).filter_map(|led| Some((led, reason(led, &led.state.lock())?)));
+    let (led, reason) = affected.next()?;
+    let others = match affected.count() {
+        0 => String::new(),
+        count => format!(" and {count} other partitions"),
+    };
+    let (topic, index) = (&led.partition.topic, led.partition.index);
+    Some(format!("{topic}-{index}{others} {predicate}: {reason}"))
 }

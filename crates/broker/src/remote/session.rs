@@ -14,7 +14,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::complete::Completeness;
 use super::led::Led;
-use super::{Failed, Remote, blocking, marks, periods, retry_ms, scan, sleep_ms, tails};
+use super::pace::Pace;
+use super::reader::Reader;
+use super::{Failed, Remote, blocking, marks, periods, retry_ms, scan, sleep_ms, store_id, tails};
 use crate::node::NodeState;
 use crate::partitions::PartitionKey;
 
@@ -36,6 +38,12 @@ pub(crate) struct Session {
     pub(super) prompt: Archive,
     /// For the controller's work and for operators.
     pub(crate) background: Archive,
+    /// Reads offloaded records.
+    pub(crate) reader: Arc<Reader>,
+    /// The last time at which the store had the id of the metadata, by the monotonic clock.
+    pub(super) store_id_seen_ms: tokio::sync::Mutex<Option<i64>>,
+    /// Limits the uploads of tiered topics.
+    pub(super) uploaded: Pace,
     /// A random number in the names of the tails.
     pub(super) run: u64,
     /// The number of the next tail.
@@ -66,6 +74,7 @@ impl Session {
         remote: &Remote,
         location: &Location,
         buffer_bytes: u64,
+        read_bytes: u32,
     ) -> Result<Self, dlog_backup::Error> {
         let archive = Archive::new(
             remote.cluster.stores.open(location),
@@ -79,6 +88,9 @@ impl Session {
             location: location.clone(),
             prompt: lane(),
             background: lane(),
+            reader: Arc::new(Reader::new(remote.node.clone(), lane(), read_bytes)),
+            store_id_seen_ms: tokio::sync::Mutex::default(),
+            uploaded: Pace::default(),
             archive,
             run: u64::from_le_bytes(remote.node.random.bytes()),
             next_tail: AtomicU64::new(0),
@@ -104,6 +116,7 @@ impl Session {
             () = scan::run(remote, self) => {}
             () = tails::run(remote, self) => {}
             () = marks::send(remote, self) => {}
+            () = store_id::begin_after_recovery(remote) => {}
         }
     }
 
@@ -156,6 +169,12 @@ impl Session {
             periods: periods(&remote.node),
             segment_bytes: MAX_SEGMENT_BYTES.min(self.buffer_bytes / 2),
         }
+    }
+
+    /// The copies of a partition that this node leads now.
+    pub(super) fn led(&self, key: PartitionKey) -> Option<Arc<Led>> {
+        let led = self.led.lock().get(&key).cloned();
+        led.filter(|led| led.check_leads().is_ok())
     }
 
     pub(super) fn all_led(&self) -> Vec<Arc<Led>> {

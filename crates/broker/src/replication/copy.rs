@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use dlog_replication::truncation_offset;
 use dlog_storage::record::{Batch, BatchHeader, RecordError};
-use dlog_storage::{AppendMode, Log, StorageError};
+use dlog_storage::{AppendMode, Log, OffloadedPrefix, StorageError};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 
@@ -20,6 +20,8 @@ pub(super) enum Step {
     Append(Bytes),
     /// Something that waits for the disk.
     Disk(DiskStep),
+    /// The leader has offloaded the next records. The log begins again after them, when the leader has described them.
+    AskForOffloaded,
 }
 
 /// A change of the log that waits for the disk.
@@ -30,6 +32,8 @@ pub(super) enum DiskStep {
     Truncate((i32, i64)),
     /// The records here are useless: the leader's log begins at this offset.
     BeginAt(i64),
+    /// The leader has offloaded the records that follow those here.
+    BeginAfter(OffloadedPrefix),
     /// Append records that may not directly follow the last one here.
     Append(Unlinked),
 }
@@ -61,6 +65,7 @@ pub(super) fn read(log: &Log, is_first: bool, data: &mut PartitionData) -> Resul
         Some(ResponseError::OffsetOutOfRange) if has_nothing_left(log, data.log_start_offset) => {
             return Ok(Step::Disk(DiskStep::BeginAt(data.log_start_offset)));
         }
+        Some(ResponseError::OffsetMovedToTieredStorage) => return Ok(Step::AskForOffloaded),
         Some(error) => return Err(CopyError::Leader(error)),
         None => {}
     }
@@ -71,7 +76,7 @@ pub(super) fn read(log: &Log, is_first: bool, data: &mut PartitionData) -> Resul
     }
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     let compacted = Compacted::read(data);
-    if is_first && start < end && end < compacted.deleted_before {
+    if is_first && log.local_start_offset() < end && end < compacted.deleted_before {
         // Otherwise keys that were deleted while this replica was away would reappear.
         return Ok(Step::Disk(DiskStep::BeginAt(data.log_start_offset)));
     }
@@ -156,6 +161,10 @@ impl DiskStep {
                 partition.while_following(epoch, |log| log.reset_to(start))?;
                 tracing::info!(%topic, partition = index, start, "the log was reset: the leader has deleted or compacted the records that follow");
             }
+            Self::BeginAfter(prefix) => {
+                partition.while_following(epoch, |log| log.reset_after(&prefix))?;
+                tracing::info!(%topic, partition = index, start = prefix.local_start, "the log was reset: the leader has offloaded the records that follow");
+            }
             Self::Append(unlinked) => {
                 let compacted = unlinked.compacted;
                 partition.while_following(epoch, |log| {
@@ -180,7 +189,9 @@ impl DiskStep {
 fn truncate(log: &Log, diverging: (i32, i64)) -> Result<(i64, i64), StorageError> {
     let end = log.log_end_offset();
     let to = truncation_offset(diverging, end, |epoch| log.end_offset_for_epoch(epoch));
-    if to < log.log_start_offset() {
+    if to < log.local_start_offset() {
+        // The log start must not rise: as a leader, this replica would delete the offloaded records before it.
+        let to = to.min(log.log_start_offset());
         log.reset_to(to)?;
         return Ok((end, to));
     }

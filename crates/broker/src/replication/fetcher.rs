@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use dlog_client::{ClientError, Connection};
 use dlog_replication::NodeId;
+use dlog_storage::Log;
 use dlog_storage::planted::{Fault, is_planted};
 use kafka_protocol::messages::fetch_request::{
     FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::copy::{self, DiskStep, Step};
-use super::{Replication, Side};
+use super::{Replication, Side, offloaded};
 use crate::cluster::Traffic;
 use crate::partitions::{CopyError, FetcherMessage, Partition, PartitionKey, Upstream};
 
@@ -67,8 +68,8 @@ struct CopiedPartition {
     agrees: bool,
     activity: Activity,
     pause: Duration,
-    /// Records before this offset are being deleted.
-    starts_at: i64,
+    /// Records before the first offset are being deleted, and those before the second one offloaded.
+    starts_at: (i64, i64),
 }
 
 /// Fetches from one leader.
@@ -195,7 +196,7 @@ impl Fetcher {
                     agrees: false,
                     activity: Activity::Fetch,
                     pause: FIRST_RETRY_PAUSE,
-                    starts_at: 0,
+                    starts_at: (0, 0),
                 };
                 self.copied.insert(key, copied);
                 self.fetch_again(key);
@@ -214,7 +215,7 @@ impl Fetcher {
             }
             FetcherMessage::NotDeleted(key) => {
                 if let Some(copied) = self.copied.get_mut(&key) {
-                    copied.starts_at = 0;
+                    copied.starts_at = (0, 0);
                 }
             }
         }
@@ -499,7 +500,8 @@ impl Fetcher {
         }
         let records = match step {
             Step::Append(records) => records,
-            Step::Disk(step) => return self.begin(key, step),
+            Step::Disk(step) => return self.begin(key, Some(step)),
+            Step::AskForOffloaded => return self.begin(key, None),
         };
         let bytes = records.len();
         if bytes > 0 {
@@ -513,29 +515,49 @@ impl Fetcher {
             return;
         };
         copied.pause = FIRST_RETRY_PAUSE;
-        let committed = log.advance_high_watermark(data.high_watermark);
-        let start = data.log_start_offset;
-        if start > log.log_start_offset().max(copied.starts_at)
-            && committed.is_ok_and(|committed| committed >= start)
-        {
-            copied.starts_at = start;
-            let upstream = self.upstream.clone();
-            self.replication.node.spawn_blocking(move || {
-                let deleted = partition.while_following(epoch, |log| log.delete_records_before(start));
-                match deleted {
-                    // A request may wait at the leader until followers have deleted these records.
-                    Ok(_) => partition.report(),
-                    Err(error) => {
-                        tracing::debug!(topic = %partition.topic, partition = partition.index, %error, "records that the leader has deleted cannot be deleted here");
-                        upstream.order(FetcherMessage::NotDeleted(key));
-                    }
-                }
-            });
+        if let Ok(committed) = log.advance_high_watermark(data.high_watermark) {
+            let starts = (
+                data.log_start_offset,
+                offloaded::local_start_in(&data).unwrap_or(0),
+            );
+            self.follow_starts(key, log, starts, committed);
         }
     }
 
-    /// Begins something that waits for the disk. The partition is not fetched until it is done.
-    fn begin(&mut self, key: PartitionKey, step: DiskStep) {
+    /// Deletes and offloads the records that the leader has, as far as they are committed here.
+    fn follow_starts(&mut self, key: PartitionKey, log: &Log, leader: (i64, i64), committed: i64) {
+        let Some(copied) = self.copied.get_mut(&key) else {
+            return;
+        };
+        let due = |offset: i64, own: i64| (own < offset && offset <= committed).then_some(offset);
+        let (deleted, offloaded) = copied.starts_at;
+        let start = due(leader.0, log.log_start_offset().max(deleted));
+        let local_start = due(leader.1, log.local_start_offset().max(offloaded));
+        if start.or(local_start).is_none() {
+            return;
+        }
+        copied.starts_at = (start.unwrap_or(deleted), local_start.unwrap_or(offloaded));
+        let (partition, epoch) = (copied.partition.clone(), copied.epoch);
+        let upstream = self.upstream.clone();
+        self.replication.node.spawn_blocking(move || {
+            let deleted = partition.while_following(epoch, |log| {
+                start.map(|start| log.delete_records_before(start)).transpose()?;
+                local_start.map(|start| log.offload_before(start)).transpose()
+            });
+            match deleted {
+                // A request may wait at the leader until followers have deleted these records.
+                Ok(_) => partition.report(),
+                Err(error) => {
+                    tracing::debug!(topic = %partition.topic, partition = partition.index, %error, "records that the leader has deleted cannot be deleted here");
+                    upstream.order(FetcherMessage::NotDeleted(key));
+                }
+            }
+        });
+    }
+
+    /// Begins something that waits for the disk. Without a step, the log begins after the leader's offloaded records. The partition
+    /// is not fetched until it is done.
+    fn begin(&mut self, key: PartitionKey, step: Option<DiskStep>) {
         let Some(copied) = self.copied.get_mut(&key) else {
             return;
         };
@@ -543,9 +565,23 @@ impl Fetcher {
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
         self.leave_out(key);
         let (replication, upstream) = (self.replication.clone(), self.upstream.clone());
-        self.replication.node.spawn_blocking(move || {
-            let done = step.run(&replication, &partition, epoch);
-            upstream.order(FetcherMessage::Done(key, epoch, done));
+        let (asking, asked) = (replication.clone(), partition.clone());
+        let node = replication.node.clone();
+        let run = move |step: Result<DiskStep, CopyError>| {
+            node.spawn_blocking(move || {
+                let done = step.and_then(|step| step.run(&replication, &partition, epoch));
+                upstream.order(FetcherMessage::Done(key, epoch, done));
+            });
+        };
+        if let Some(step) = step {
+            return run(Ok(step));
+        }
+        let leader = self.leader();
+        self.replication.node.runtime.spawn(async move {
+            let prefix = asking.ask_for_offloaded(leader, &asked, epoch);
+            if let Some(prefix) = asking.node.stopping.run_until_cancelled(prefix).await {
+                run(prefix.map(DiskStep::BeginAfter));
+            }
         });
     }
 }

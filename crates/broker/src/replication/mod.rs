@@ -13,6 +13,7 @@
 //! * `upstream`: the tasks for one leader.
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
 //! * `lagging`: announces the followers that lag and must stay in the ISR.
+//! * `offloaded`: lets a follower begin at the local start of its leader.
 //! * `throttled`: the replicas to which the throttles apply.
 //!
 //! [`crate::partitions`] has the role of each partition, and `dlog-replication` the decisions.
@@ -25,6 +26,7 @@ mod copy;
 mod fetcher;
 mod isr;
 mod lagging;
+mod offloaded;
 mod throttled;
 mod upstream;
 
@@ -45,6 +47,7 @@ use crate::partitions::{
 };
 use crate::throttle::Throttle;
 pub(crate) use compacted::Compacted;
+pub(crate) use offloaded::LOCAL_START_TAG;
 pub(crate) use throttled::Side;
 use throttled::ThrottledReplicas;
 

@@ -11,6 +11,8 @@ use kafka_protocol::ResponseError;
 use super::{SharePart, ShareRefusal};
 use crate::coordinator::CoordinatorState;
 use crate::error::storage_error_code;
+use crate::partitions::Partition;
+use crate::remote::{OffloadedRead, ReadRequest, Remote};
 
 /// Maximum number of consecutive reads that find only finished records, before other tasks get their turn.
 const MAX_TRIES: usize = 32;
@@ -83,10 +85,11 @@ impl SharePart {
         let Some(from) = self.next_offset(state, log) else {
             return Ok(0);
         };
-        let slice = log.read_range(from, take.max_bytes, limit_of(take));
-        slice
-            .map(|slice| slice.len())
-            .map_err(|error| storage_error_code(&error).into())
+        match log.read_range(from, take.max_bytes, limit_of(take)) {
+            Ok(slice) => Ok(slice.len()),
+            Err(error) if error.is_offloaded() => Ok(take.max_bytes),
+            Err(error) => Err(storage_error_code(&error).into()),
+        }
     }
 
     /// Acquires records.
@@ -103,7 +106,7 @@ impl SharePart {
             let Some(from) = self.next_offset(state, log) else {
                 return Ok(AcquireResult::Nothing);
             };
-            let Some(read) = read(log, from, take)? else {
+            let Some(read) = read(&state.remote, self.partition(), from, take)? else {
                 return Ok(AcquireResult::Nothing);
             };
             let spans: Vec<Span> = read.spans.iter().map(span_of).collect();
@@ -155,9 +158,27 @@ fn limit_of(take: &RecordRequest) -> ReadLimit {
     }
 }
 
-fn read(log: &Log, from: i64, take: &RecordRequest) -> Result<Option<ReadBatches>, ShareRefusal> {
-    let slice = match log.read_range(from, take.max_bytes, limit_of(take)) {
-        Ok(slice) => slice,
+fn read(
+    remote: &Remote,
+    partition: &Arc<Partition>,
+    from: i64,
+    take: &RecordRequest,
+) -> Result<Option<ReadBatches>, ShareRefusal> {
+    let log = partition.log()?;
+    let (slice, offloaded) = match log.read_range(from, take.max_bytes, limit_of(take)) {
+        Ok(slice) => (slice, None),
+        Err(error) if error.is_offloaded() => {
+            let request = ReadRequest {
+                offset: from,
+                max_bytes: take.max_bytes,
+                is_first: true,
+            };
+            match remote.read_offloaded(partition, request)? {
+                OffloadedRead::Records(read) => (read.records, Some(read.aborted)),
+                OffloadedRead::Loading => return Ok(None),
+                OffloadedRead::Local(from) => return read(remote, partition, from, take),
+            }
+        }
         // The log was cut meanwhile. The next attempt takes that into account.
         Err(dlog_storage::StorageError::OffsetOutOfRange { .. }) => return Ok(None),
         Err(error) => return Err(storage_error_code(&error).into()),
@@ -174,11 +195,17 @@ fn read(log: &Log, from: i64, take: &RecordRequest) -> Result<Option<ReadBatches
     let Some(last) = spans.last() else {
         return Ok(None);
     };
-    let ended = if take.committed_only {
-        let ended = log.aborted_transactions(from, last.header.next_offset());
-        ended.map_err(|error| ShareRefusal::from(storage_error_code(&error)))?
-    } else {
-        Vec::new()
+    let ended = match (take.committed_only, offloaded) {
+        (false, _) => Vec::new(),
+        (true, Some(ended)) => ended,
+        (true, None) => {
+            let ended = log.aborted_transactions(from, last.header.next_offset());
+            // Records that were offloaded meanwhile have left that list.
+            if from < log.local_start_offset() {
+                return Ok(None);
+            }
+            ended.map_err(|error| ShareRefusal::from(storage_error_code(&error)))?
+        }
     };
     let aborted = undelivered_spans(&spans, &ended);
     Ok(Some(ReadBatches {

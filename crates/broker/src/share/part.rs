@@ -154,7 +154,10 @@ impl SharePart {
                 };
                 let found = state.spawn_blocking(looking).await;
                 let found = found.map_err(|_| ResponseError::UnknownServerError)?;
-                found.map_err(|error| ShareRefusal::from(storage_error_code(&error)))?
+                let local =
+                    found.map_err(|error| ShareRefusal::from(storage_error_code(&error)))?;
+                let offloaded = state.remote.offloaded_at(&self.partition, from_ms).await?;
+                offloaded.map_or(local, |found| found.offset)
             }
         };
         let write = StateWrite {

@@ -216,7 +216,7 @@ fn visit(state: &HostState, partition: &Partition, log: &Log, now_ms: i64) -> Op
     // The longest time is "never".
     let kept_ms = idle_ms.saturating_add(1);
     let producer_ms = oldest_ms.map(|oldest_ms| oldest_ms.saturating_add(kept_ms));
-    let segment_ms = match log.apply_retention(now_ms) {
+    let segment_ms = match state.remote.apply_retention(partition, log, now_ms) {
         Ok(report) => {
             if report.segments > 0 {
                 tracing::info!(topic = %partition.topic, partition = partition.index, segments = report.segments, bytes = report.bytes, "old segments deleted");

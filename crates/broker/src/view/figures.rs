@@ -41,7 +41,7 @@ pub(super) fn counters_here(state: &BrokerState) -> Figures {
         started_ms,
         uptime_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         produce_latency: state.metrics.requests.latency(ApiKey::Produce).buckets(),
-        topics: topics.iter().map(|topic| counters(topic)).collect(),
+        topics: topics.iter().map(|topic| counters(state, topic)).collect(),
         ..Figures::default()
     }
 }
@@ -85,7 +85,7 @@ fn disk(state: &BrokerState) -> Option<Disk> {
     })
 }
 
-fn counters(topic: &HostedTopic) -> TopicFigures {
+fn counters(state: &BrokerState, topic: &HostedTopic) -> TopicFigures {
     let mut figures = TopicFigures {
         id: topic.id,
         records_in: topic.metrics.messages_in.get(),
@@ -102,6 +102,9 @@ fn counters(topic: &HostedTopic) -> TopicFigures {
             figures.led_bytes += bytes;
             figures.led_offsets += u64::try_from(offsets).unwrap_or(0);
             figures.led_with_records += usize::from(offsets > 0);
+            if topic.settings.load().tiering.is_tiered() {
+                state.remote.add_to_figures(partition, &mut figures);
+            }
         }
     }
     figures

@@ -72,8 +72,12 @@ pub(super) fn here(
         let partition = topic.as_ref()?.partition(*index).filter(|it| it.leads())?;
         let log = partition.log().ok()?;
         let mut last = UnpackedTimes::default();
+        let offloaded = state.remote.offloaded(partition);
+        // An estimate, so that a page sends no request to the store.
+        let in_store = |time_ms| offloaded.as_ref()?.about_offset_at(time_ms);
         let look_up = |time_ms| match began.elapsed() < LOOKUP_TIME {
             false => None,
+            true if in_store(time_ms).is_some() => in_store(time_ms),
             // Both ends are exact, and so is the sum of the buckets.
             true if [times_ms.first(), times_ms.last()].contains(&Some(&time_ms)) => {
                 let found = log.offset_for_timestamp(time_ms).ok()?;

@@ -224,16 +224,32 @@ impl Client {
 
     /// Changes one setting of a topic (2) or of this server (4).
     pub async fn alter(&mut self, kind: i8, resource: &str, name: &str, value: &str) {
-        let config = AlterableConfig::default()
-            .with_name(text(name))
-            .with_value(Some(text(value)));
+        let altered = self.try_alter(kind, resource, &[(name, value)]).await;
+        assert_eq!(altered, Ok(()), "{name}={value}");
+    }
+
+    /// Changes several settings at once. The error has the code and the message of a refusal.
+    pub async fn try_alter(
+        &mut self,
+        kind: i8,
+        resource: &str,
+        settings: &[(&str, &str)],
+    ) -> Result<(), (i16, String)> {
+        let configs = settings.iter().map(|(name, value)| {
+            AlterableConfig::default()
+                .with_name(text(name))
+                .with_value(Some(text(value)))
+        });
         let resource = AlterConfigsResource::default()
             .with_resource_type(kind)
             .with_resource_name(text(resource))
-            .with_configs(vec![config]);
+            .with_configs(configs.collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let response = self.call(1, &request).await;
-        assert_eq!(response.responses[0].error_code, 0, "{name}={value}");
+        let answer = self.call(1, &request).await.responses.remove(0);
+        match answer.error_code {
+            0 => Ok(()),
+            code => Err((code, answer.error_message.unwrap_or_default().to_string())),
+        }
     }
 
     pub async fn produce(&mut self, topic: &str, partition: i32, batch: Bytes) -> Produced {

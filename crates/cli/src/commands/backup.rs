@@ -173,23 +173,24 @@ fn as_json(backup: &Backup) -> Value {
         expires_ms,
         is_atomic,
         lacking_partitions,
+        borrows,
         topics,
         size_bytes,
         ..
     } = backup;
     json!({
         "name": name, "kind": kind, "created_ms": created_ms, "expires_ms": expires_ms,
-        "is_atomic": is_atomic, "lacking_partitions": lacking_partitions,
+        "is_atomic": is_atomic, "lacking_partitions": lacking_partitions, "borrows": borrows,
         "topics": topics, "size_bytes": size_bytes,
     })
 }
 
-/// A sentence about the records that a backup lacks, if there are any.
+/// A sentence about the records that a backup lacks or borrows, if there are any.
 pub(super) fn lack(backup: &Backup) -> Option<String> {
     let (name, count) = (&backup.name, backup.lacking_partitions);
     (count > 0).then(|| format!(
         "the backup {name} lacks records of {count} partitions: they had no leader, or `dlog backup verify {name}` names their lost objects"
-    ))
+    )).or_else(|| backup.borrows.then(|| format!("the backup {name} needs segments of the cluster that this one was recovered from")))
 }
 
 fn print_done(remote: &RemoteArgs, what: &str, backup: &Backup) -> Result<()> {

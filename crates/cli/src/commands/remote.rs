@@ -1,6 +1,7 @@
 //! `dlog remote`: the copies of a cluster in object storage.
 
 pub(super) mod access;
+mod mend;
 mod status;
 
 use std::io::{self, Write};
@@ -46,6 +47,27 @@ enum StoreCommand {
         #[arg(long)]
         quick: bool,
     },
+    /// Build the manifests of the halted partitions of a tiered topic again, and look for lost segments. Exit code 1 if a partition
+    /// fails or has lost records.
+    Repair {
+        #[command(flatten)]
+        topic: mend::TopicArgs,
+        /// Download and check all segments. Without it, only those whose records are still on the disks are read.
+        #[arg(long)]
+        checksums: bool,
+    },
+    /// Give up the lost records of a tiered topic, so that readers pass them. With the id of a tiered topic that the metadata do not
+    /// know, give up that topic. It lists the offsets and asks first.
+    Forget {
+        #[command(flatten)]
+        topic: mend::TopicArgs,
+        /// Give up the held segments instead: those that the log has contradicted.
+        #[arg(long)]
+        held: bool,
+        /// Do not ask.
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Delete all copies and backups of the cluster that --cluster names. It must have stopped.
     Delete {
         #[command(flatten)]
@@ -73,6 +95,12 @@ pub fn run(arguments: StoreArgs) -> Result<ExitCode> {
                     verify::running_cluster(&archive, &ends, depth(quick), progress.report()).await;
                 drop(progress);
                 print_verified(&remote, &verified?, quick)
+            }
+            StoreCommand::Repair { topic, checksums } => {
+                mend::repair(&remote, &topic, checksums).await
+            }
+            StoreCommand::Forget { topic, held, yes } => {
+                mend::forget(&remote, &topic, held, yes).await
             }
             StoreCommand::Delete {
                 place,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 mod restore;
+mod tiered;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -461,6 +462,7 @@ async fn describe(remote: &RemoteArgs, client: &Client, name: &str, all: bool) -
     let led: Vec<i32> = led.map(|partition| partition.index).collect();
     let at = |position| client.known_offsets(name, &led, position, false);
     let ((first, _), (next, _)) = (at(Position::Beginning).await, at(Position::End).await);
+    let sizes = tiered::sizes(client, name, &settings).await;
     let shown: Vec<_> = settings
         .iter()
         .filter(|setting| all || setting.is_set)
@@ -473,7 +475,7 @@ async fn describe(remote: &RemoteArgs, client: &Client, name: &str, all: bool) -
         return connection::print_json(&json!({
             "topic": topic.name,
             "id": topic.id,
-            "partitions": partitions_json(&topic, &first, &next),
+            "partitions": tiered::with_sizes(partitions_json(&topic, &first, &next), &sizes),
             "configs": configs,
         }));
     }
@@ -493,12 +495,16 @@ async fn describe(remote: &RemoteArgs, client: &Client, name: &str, all: bool) -
         };
         write_line!(
             out,
-            "  partition {}  leader {leader}  replicas {:?}  in sync {:?}  offsets {} to {}",
+            "  partition {}  leader {leader}  replicas {:?}  in sync {:?}  offsets {} to {}{}",
             partition.index,
             partition.replicas,
             partition.in_sync,
             shown_offset(&first, partition.index),
-            shown_offset(&next, partition.index)
+            shown_offset(&next, partition.index),
+            sizes
+                .get(&partition.index)
+                .map(tiered::shown)
+                .unwrap_or_default()
         )?;
     }
     for setting in shown {

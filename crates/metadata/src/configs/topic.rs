@@ -9,7 +9,7 @@ use super::{
     Check, ConfigDef, ConfigKind, Section, Served, StaticConfigs, Update, resolve_topic, split_list,
 };
 use crate::image::{Configs, MetadataImage};
-use crate::record::{CONDITION_VERSION, SCHEMA_CHECK_VERSION};
+use crate::record::{CONDITION_VERSION, SCHEMA_CHECK_VERSION, TIERING_VERSION};
 use crate::schemas_topic::SchemaCheck;
 
 /// A row of the table. `synonym` is the broker setting that gives the default.
@@ -65,6 +65,18 @@ pub fn asks_for_conditions(name: &str, value: &str) -> bool {
     name == TopicValues::dlog_append_condition.name && value.trim() != "off"
 }
 
+/// Whether this setting makes a topic tiered.
+pub fn asks_for_tiering(name: &str, value: &str) -> bool {
+    name == TopicValues::remote_storage_enable.name && value.trim().eq_ignore_ascii_case("true")
+}
+
+/// Whether a topic with these settings of its own is tiered.
+pub fn is_tiered(own: &Configs) -> bool {
+    let name = TopicValues::remote_storage_enable.name;
+    own.get(name)
+        .is_some_and(|value| asks_for_tiering(name, value))
+}
+
 /// Returns the version that all leaders must read, if older ones would ignore this setting of a topic.
 pub fn needed_version(name: &str, value: &str) -> Option<u32> {
     let checks = [
@@ -73,6 +85,9 @@ pub fn needed_version(name: &str, value: &str) -> Option<u32> {
     ];
     if checks.contains(&name) && SchemaCheck::named(value) != SchemaCheck::Off {
         return Some(SCHEMA_CHECK_VERSION);
+    }
+    if asks_for_tiering(name, value) {
+        return Some(TIERING_VERSION);
     }
     asks_for_conditions(name, value).then_some(CONDITION_VERSION)
 }
@@ -153,6 +168,12 @@ settings! {
     /// throttled replicas, the rate applies to all topics.
     leader_replication_throttled_replicas: Vec<String> = ("leader.replication.throttled.replicas", Some(""), By(throttled_replicas), None);
 
+    /// Bytes of a tiered partition that stay on the disks; -1 is no limit, and -2 follows retention.bytes.
+    local_retention_bytes: i64 = ("local.retention.bytes", Some("-2"), AtLeast(-2), Some("log.local.retention.bytes"));
+
+    /// Time that the records of a tiered topic stay on the disks, in ms; -1 is no limit, and -2 follows retention.ms.
+    local_retention_ms: i64 = ("local.retention.ms", Some("-2"), AtLeast(-2), Some("log.local.retention.ms"));
+
     /// Age at which records are compacted regardless of the share of new bytes, in ms. The active segment is rolled by
     /// then, at the next append.
     max_compaction_lag_ms: i64 = ("max.compaction.lag.ms", Some("9223372036854775807"), AtLeast(1), Some("log.cleaner.max.compaction.lag.ms"));
@@ -182,6 +203,17 @@ settings! {
     /// Replicas that must have a record before acks=all is answered. Unless it is set, partitions with at least three
     /// replicas need 2.
     min_insync_replicas: i32 = ("min.insync.replicas", Some("1"), AtLeast(1), Some("min.insync.replicas"));
+
+    /// Whether no further records of a tiered topic leave the disks. Offloaded records stay readable, and copies for backups
+    /// continue.
+    remote_log_copy_disable: bool = ("remote.log.copy.disable", Some("false"), Any, None);
+
+    /// Whether the offloaded records are deleted when remote.storage.enable is no longer true. That change needs this setting.
+    remote_log_delete_on_disable: bool = ("remote.log.delete.on.disable", Some("false"), Any, None);
+
+    /// Whether the topic is tiered: records past local.retention.ms or local.retention.bytes leave the disks, and are read from the
+    /// store of `dlog.remote.url`.
+    remote_storage_enable: bool = ("remote.storage.enable", Some("false"), Any, None);
 
     /// Bytes kept per partition before the oldest segments are deleted; -1 is no limit.
     retention_bytes: i64 = ("retention.bytes", Some("-1"), AtLeast(-1), Some("log.retention.bytes"));
@@ -216,26 +248,6 @@ static UNSERVED: &[ConfigDef] = &[
         ),
     ),
     unserved(
-        ("local.retention.bytes", Long),
-        "-2",
-        AtLeast(-2),
-        Some("log.local.retention.bytes"),
-        (
-            "Bytes of a tiered partition kept on local disks; -2 follows retention.bytes.",
-            "there is no tiered storage",
-        ),
-    ),
-    unserved(
-        ("local.retention.ms", Long),
-        "-2",
-        AtLeast(-2),
-        Some("log.local.retention.ms"),
-        (
-            "Time that records of a tiered partition are kept on local disks, in ms; -2 follows retention.ms.",
-            "there is no tiered storage",
-        ),
-    ),
-    unserved(
         ("preallocate", Boolean),
         "false",
         Any,
@@ -252,7 +264,7 @@ static UNSERVED: &[ConfigDef] = &[
         None,
         (
             "Bytes of a tiered partition that may wait for being copied to remote storage; -1 is no limit.",
-            "there is no tiered storage",
+            "copies also serve backups, so they never wait",
         ),
     ),
     unserved(
@@ -262,37 +274,7 @@ static UNSERVED: &[ConfigDef] = &[
         None,
         (
             "Time that a sealed segment of a tiered topic may wait for being copied, in ms.",
-            "there is no tiered storage",
-        ),
-    ),
-    unserved(
-        ("remote.log.copy.disable", Boolean),
-        "false",
-        Any,
-        None,
-        (
-            "Whether a tiered topic stops copying segments to remote storage.",
-            "there is no tiered storage",
-        ),
-    ),
-    unserved(
-        ("remote.log.delete.on.disable", Boolean),
-        "false",
-        Any,
-        None,
-        (
-            "Whether switching tiered storage off deletes the remote segments.",
-            "there is no tiered storage",
-        ),
-    ),
-    unserved(
-        ("remote.storage.enable", Boolean),
-        "false",
-        By(not_yet_tiered),
-        None,
-        (
-            "Whether sealed segments are copied to remote storage.",
-            "there is no tiered storage",
+            "copies also serve backups, so they never wait",
         ),
     ),
     unserved(
@@ -319,13 +301,6 @@ fn flush_policy(value: &str) -> Result<(), String> {
         return Ok(());
     }
     value.parse::<dlog_storage::FlushPolicy>().map(|_| ())
-}
-
-fn not_yet_tiered(value: &str) -> Result<(), String> {
-    match value {
-        "false" => Ok(()),
-        _ => Err("Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.".to_owned()),
-    }
 }
 
 fn no_share_groups(value: &str) -> Result<(), String> {

@@ -14,6 +14,7 @@ mod read;
 pub mod recreated;
 pub mod secure;
 mod share;
+pub mod tiered;
 mod transaction;
 mod transform;
 

@@ -1,9 +1,11 @@
 //! The store that all machines share. The seed determines its intervals and its faults.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::Result;
+use bytes::Bytes;
 use dlog_backup::Archive;
 use dlog_env::{SplitMix, Stores};
 use dlog_objects::{SimFaults, SimObjects, Store};
@@ -34,15 +36,41 @@ impl Bucket {
     /// Longest time of a request with its answer, in ms. A node may misjudge the clock of the store by this much.
     pub const MAX_LATENCY_MS: u64 = 300;
 
+    /// Time after which the servers of a run with tiered topics delete garbage, in ms.
+    pub const SHORT_DELAY_MS: u64 = 16_000;
+
     /// An empty store without faults.
     pub fn new(seed: u64, now: &SimTime) -> Arc<Self> {
+        // With the short delay garbage is deleted within a run, and compaction does not wait for long.
+        Arc::new(Self::with_delays(
+            seed,
+            now,
+            [Self::SHORT_DELAY_MS, 600_000],
+        ))
+    }
+
+    /// The same, for servers that look at their retention often.
+    pub fn for_tiering(seed: u64, now: &SimTime) -> Arc<Self> {
+        let mut bucket = Self::with_delays(seed, now, [Self::SHORT_DELAY_MS; 2]);
+        // The timestamps of the clients are small numbers.
+        let further = [
+            ("log.retention.check.interval.ms", "100"),
+            ("log.retention.ms", "-1"),
+            ("producer.id.expiration.ms", "9223372036854775807"),
+        ];
+        bucket
+            .settings
+            .extend(further.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        Arc::new(bucket)
+    }
+
+    fn with_delays(seed: u64, now: &SimTime, delays_ms: [u64; 2]) -> Self {
         let mut random = SplitMix(seed);
         let mut one_of = |values: [u64; 2]| values[random.below(2) as usize];
         let periods = Periods {
             tail_ms: TAIL_MS as i64,
             max_age_ms: one_of([1_000, 10_000]) as i64,
-            // With the short delay garbage is deleted within a run, and compaction does not wait for long.
-            delete_delay_ms: one_of([16_000, 600_000]) as i64,
+            delete_delay_ms: one_of(delays_ms) as i64,
         };
         let settings = [
             ("dlog.remote.url", URL.to_owned()),
@@ -69,14 +97,14 @@ impl Bucket {
         let objects = SimObjects::new(random.next(), Arc::new(clock));
         // The servers assume that no write takes longer than this period, which is a day by default.
         objects.limit_delay(periods.day_ms() as u64 - 2 * Self::MAX_LATENCY_MS);
-        Arc::new(Self {
+        Self {
             objects,
             now: now.clone(),
             settings: settings
                 .map(|(name, value)| (name.to_owned(), value))
                 .into(),
             faults: Mutex::default(),
-        })
+        }
     }
 
     /// The time of the store, in Unix ms. It is always correct.
@@ -95,6 +123,26 @@ impl Bucket {
             Store::new(URL, self.objects.clone()),
             cluster,
         )?)
+    }
+
+    /// All objects, by their names.
+    pub fn objects(&self) -> BTreeMap<String, Bytes> {
+        self.objects.objects()
+    }
+
+    /// Deletes an object, as another program could.
+    pub fn delete(&self, name: &str) {
+        self.objects.tamper(name, None);
+    }
+
+    /// Replaces all objects, and returns the old ones.
+    pub fn exchange(&self, new: BTreeMap<String, Bytes>) -> BTreeMap<String, Bytes> {
+        let old = self.objects();
+        old.keys().for_each(|name| self.delete(name));
+        for (name, bytes) in new {
+            self.objects.tamper(&name, Some(bytes));
+        }
+        old
     }
 
     /// Replaces the faults.

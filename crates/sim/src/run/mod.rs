@@ -1,8 +1,10 @@
 //! One run: servers and clients work while faults happen. Then all faults end, and the run checks everything.
 
+mod accidents;
 mod lost_disks;
 mod moving;
 mod power_cycle;
+mod tiered;
 
 use std::cell::Cell;
 use std::fmt;
@@ -19,6 +21,7 @@ use tokio::task::JoinHandle;
 
 use self::lost_disks::LostDisks;
 use self::moving::Moving;
+use self::tiered::Tiered;
 use crate::clients::secure;
 use crate::clients::{
     self, Counter, Load, Machines, Order, RecreatedTopic, Route, ShareGroup, Shared,
@@ -46,6 +49,8 @@ pub const INPUT: &str = "numbers";
 pub const OUTPUT: &str = "outputs";
 /// The topic that is deleted and created again and again.
 pub const RECREATED: &str = "mortal";
+/// The tiered topic of an accident. It has at most two replicas.
+pub const ARCHIVE: &str = "archive";
 /// A compacted topic.
 const TABLE: &str = "table";
 /// The topic of the share group.
@@ -85,6 +90,8 @@ pub enum Kind {
     LostDisks,
     /// A mirror moves topics here from another cluster.
     Mirror,
+    /// Old records leave the disks, and an accident threatens their only copy.
+    Tiered,
 }
 
 impl Options {
@@ -326,6 +333,7 @@ impl World {
             Kind::Plain | Kind::Secured => self.work(),
             Kind::LostDisks => LostDisks::new(&mut self).run(),
             Kind::Mirror => Moving::new(&mut self).run(),
+            Kind::Tiered => Tiered::new(&mut self).run(),
         };
         let failure = worked.err().map(|error| format!("{error:#}"));
         let events = self.shared.recorder.take();
@@ -391,6 +399,20 @@ impl World {
         self.shared.is_over.store(true, Ordering::Relaxed);
         self.finish(&working, "the open work of the clients")?;
         self.heal()?;
+        let mut last = self.begin_last_readers();
+        let checking = counter.check(self.shared.clone());
+        last.push(self.begin("the last reader of the counter", checking));
+        self.finish(&last, "reading everything")?;
+        watch::compare(&self.machines)?;
+        // The quotas of a secured run delay writes on purpose.
+        if self.machines.len() > 1 && !self.options.is_secured() {
+            self.cycle_power()?;
+        }
+        Ok(())
+    }
+
+    /// Starts the clients that read each topic of the work from its beginning to its end.
+    fn begin_last_readers(&self) -> Vec<Task> {
         let last = [
             (91, INPUT, false),
             (92, OUTPUT, true),
@@ -405,15 +427,7 @@ impl World {
         let reading =
             clients::recreated::read_last(self.shared.clone(), 95, self.recreated.clone());
         last.push(self.begin("the last reader of the recreated topic", reading));
-        let checking = counter.check(self.shared.clone());
-        last.push(self.begin("the last reader of the counter", checking));
-        self.finish(&last, "reading everything")?;
-        watch::compare(&self.machines)?;
-        // The quotas of a secured run delay writes on purpose.
-        if self.machines.len() > 1 && !self.options.is_secured() {
-            self.cycle_power()?;
-        }
-        Ok(())
+        last
     }
 
     /// Advances the time until the cluster is healthy.

@@ -99,17 +99,28 @@ pub(super) fn last_empty(
 /// # Errors
 /// When the batch cannot be built, which its fixed size rules out.
 pub(super) fn placeholder(offset: i64, last: &BatchHeader) -> Result<LogSlice, StorageError> {
+    let (epoch, timestamp_ms) = (last.partition_leader_epoch, last.max_timestamp);
+    placeholder_until(offset, last.last_offset(), epoch, timestamp_ms)
+}
+
+/// As [`placeholder`], for offsets without records up to `last_offset`, which has this leader epoch.
+pub(super) fn placeholder_until(
+    offset: i64,
+    last_offset: i64,
+    epoch: i32,
+    timestamp_ms: i64,
+) -> Result<LogSlice, StorageError> {
     let base_offset = (offset - 1).max(0);
     let mut batch = BatchBuilder::new()
         .base_offset(base_offset)
-        .last_offset_delta(i32::try_from(last.last_offset() - base_offset).unwrap_or(i32::MAX))
-        .leader_epoch(last.partition_leader_epoch)
-        .max_timestamp(last.max_timestamp);
+        .last_offset_delta(i32::try_from(last_offset - base_offset).unwrap_or(i32::MAX))
+        .leader_epoch(epoch)
+        .max_timestamp(timestamp_ms);
     // No offset lies before 0. There the batch stays empty, and kafka-go's offset 1 is right.
     if offset > 0 {
         batch = batch.control(true);
         batch.push(
-            last.max_timestamp,
+            timestamp_ms,
             Some(&ControlType::Unknown(-1).to_key()),
             Some(&[0; 6]),
             &[],

@@ -11,7 +11,7 @@ use kafka_protocol::ResponseError;
 use super::read::FetchedPartition;
 use super::wanted::TopicKey;
 use crate::net::reply::{Reply, ReplyPart};
-use crate::replication::Compacted;
+use crate::replication::{Compacted, LOCAL_START_TAG};
 use dlog_protocol::{ProtocolError, RawRequest, put_varint};
 
 /// Versions from this one on contain the endpoints of the leaders that they name.
@@ -139,7 +139,8 @@ impl Pieces {
         let has_holes = looked.compacted.holes_before > 0;
         let count = usize::from(looked.diverging.is_some())
             + usize::from(looked.current_leader.is_some())
-            + usize::from(has_holes);
+            + usize::from(has_holes)
+            + usize::from(looked.local_start.is_some());
         if count == 0 || !self.is_flexible() {
             return self.no_tags();
         }
@@ -163,6 +164,11 @@ impl Pieces {
             self.varint(2 * size_of::<i64>());
             self.buffer.put_i64(looked.compacted.holes_before);
             self.buffer.put_i64(looked.compacted.deleted_before);
+        }
+        if let Some(local_start) = looked.local_start {
+            self.varint(LOCAL_START_TAG as usize);
+            self.varint(size_of::<i64>());
+            self.buffer.put_i64(local_start);
         }
     }
 

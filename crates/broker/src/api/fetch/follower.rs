@@ -148,7 +148,7 @@ impl Session {
                     throttled_until: None,
                     must_send: true,
                     high_watermark: -1,
-                    log_start: -1,
+                    starts: (-1, None),
                 };
                 if let Some(partition) = copied.target.partition() {
                     let (told, tell) = (copied.told.clone(), self.tell.clone());
@@ -255,7 +255,7 @@ impl Session {
 
 impl CopiedPartition {
     fn look(&self, max_bytes: usize, is_first: bool) -> FetchedPartition {
-        self.target.look(max_bytes, is_first, ReadLimit::End)
+        self.target.look(None, max_bytes, is_first, ReadLimit::End)
     }
 
     fn is_in_sync(&self, node: i32) -> bool {
@@ -292,11 +292,11 @@ impl CopiedPartition {
     /// Whether the answer must contain a result. Remembers it as sent.
     fn is_news(&mut self, looked: &FetchedPartition) -> bool {
         let is_wrong = looked.error.is_some() || looked.diverging.is_some();
-        let is_news =
-            self.must_send || is_wrong || looked.len() > 0 || looked.log_start != self.log_start;
+        let starts = (looked.log_start, looked.local_start);
+        let is_news = self.must_send || is_wrong || looked.len() > 0 || starts != self.starts;
         if is_news {
             self.high_watermark = looked.high_watermark;
-            self.log_start = looked.log_start;
+            self.starts = starts;
             // After an error the next result must be sent, so that the follower knows that the error is over.
             self.must_send = is_wrong;
         }

@@ -50,7 +50,7 @@ pub(super) struct CopiedPartition {
     pub(super) must_send: bool,
     /// The offsets that were sent to the follower last.
     pub(super) high_watermark: i64,
-    pub(super) log_start: i64,
+    pub(super) starts: (i64, Option<i64>),
 }
 
 impl FollowerSessions {

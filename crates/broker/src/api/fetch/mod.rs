@@ -28,6 +28,7 @@ use crate::context::Context;
 use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
 use crate::partitions::Waiting;
+use crate::remote::Remote;
 use dlog_metadata::{BrokerImage, Endpoint};
 use dlog_protocol::{ProtocolError, RawRequest};
 use dlog_security::acl::{Operation, Resource};
@@ -128,7 +129,7 @@ fn find_readable(
         targets.extend(partitions.iter().map(|wanted| {
             match &allowed {
                 Ok(()) => Target::find(&ctx.state, wanted)
-                    .read_by(&reader)
+                    .read_by(&reader, &ctx.state.remote)
                     .in_version(ctx.version),
                 Err(denied) => Target::refused(wanted, denied.code),
             }
@@ -199,7 +200,13 @@ async fn evaluate(
     let limits = limits(request, ctx.fetch_allowance());
     plan.waiting().inspect(|waiting| join(waiting, &targets));
     let (mut evaluation, mut targets) = first_look(ctx, targets, limits, waits).await;
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT);
+    let remote = &*ctx.state.remote;
+    let wait_ms = match evaluation.is_loading() {
+        // As in Kafka, this wait replaces that of the client.
+        true => ctx.state.settings().remote.remote_fetch_max_wait_ms,
+        false => request.max_wait_ms,
+    };
+    let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0)).min(MAX_WAIT);
     let has_no_partition = targets.is_empty() && plan.waiting().is_none();
     if evaluation.is_enough(limits) || wait.is_zero() || has_no_partition {
         return evaluation;
@@ -220,14 +227,14 @@ async fn evaluate(
             targets.extend(find_readable(ctx, &ctx.rights(), request, &woken));
         }
         join(waiting, &targets);
-        evaluation = Evaluation::of(&targets, limits);
+        evaluation = Evaluation::of(&targets, limits, remote);
         if evaluation.is_enough(limits) {
             return evaluation;
         }
         let changed = tokio::time::timeout_at(deadline, waiting.changed()).await;
         waits.clients = began.elapsed();
         if changed.is_err() {
-            return Evaluation::of(&targets, limits);
+            return Evaluation::of(&targets, limits, remote);
         }
     }
 }
@@ -241,14 +248,14 @@ async fn first_look(
     waits: &mut Waits,
 ) -> (Evaluation, Vec<Target>) {
     let is_far = targets.iter().any(|target| target.is_far_behind());
-    let look = move || (Evaluation::of(&targets, limits), targets);
+    let look = move |remote: &Remote| (Evaluation::of(&targets, limits, remote), targets);
     if is_far {
         let began = Instant::now();
-        let looked = ctx.blocking(move |_| look()).await;
+        let looked = ctx.blocking(move |state| look(&state.remote)).await;
         waits.disk = began.elapsed();
         looked
     } else {
-        look()
+        look(&ctx.state.remote)
     }
 }
 

@@ -17,6 +17,7 @@ use crate::error::storage_error_code;
 use crate::host::HostState;
 use crate::net::ConnectionInfo;
 use crate::partitions::{HostedTopic, Partition, ServedBy};
+use crate::remote::{OffloadedRead, ReadRequest, Remote};
 use crate::replication::Compacted;
 
 /// A fetch that begins this many records before the end counts as one of old data, whose index may not be in
@@ -81,12 +82,14 @@ impl Target {
     }
 
     /// For a client that may have a nearer replica.
-    pub(super) fn read_by(mut self, reader: &Reader) -> Self {
+    pub(super) fn read_by(mut self, reader: &Reader, remote: &Remote) -> Self {
         self.served_by = reader.served_by;
-        let nearer = self
-            .partition()
-            .and_then(|partition| partition.most_caught_up(&reader.nearer, self.wanted.offset));
-        self.preferred = nearer;
+        let offset = self.wanted.offset;
+        self.preferred = self.partition().and_then(|partition| {
+            let nearer = partition.most_caught_up(&reader.nearer, offset);
+            // A follower may have offloaded each released record.
+            nearer.filter(|_| offset >= remote.released_end(partition).unwrap_or(0))
+        });
         self
     }
 
@@ -119,9 +122,10 @@ impl Target {
     }
 
     /// Reads the partition once. `max_bytes` is what is left of the fetch's limit; with `is_first`, a single
-    /// batch may exceed it.
+    /// batch may exceed it. Followers get no offloaded records, so they need no `remote`.
     pub(super) fn look(
         &self,
+        remote: Option<&Remote>,
         max_bytes: usize,
         is_first: bool,
         up_to: ReadLimit,
@@ -139,10 +143,12 @@ impl Target {
             aborted: (up_to == ReadLimit::Stable).then(Vec::new),
             records: SliceBytes::Empty,
             is_placeholder: false,
+            is_loading: false,
             compacted: Compacted::default(),
+            local_start: None,
             hosted: self.found.as_ref().ok().map(|(topic, _)| topic.clone()),
         };
-        if let Err(error) = self.read(&mut looked, max_bytes, is_first, up_to) {
+        if let Err(error) = self.read(&mut looked, remote, max_bytes, is_first, up_to) {
             looked.error = Some(error);
             looked.aborted = None;
         }
@@ -152,6 +158,7 @@ impl Target {
     fn read(
         &self,
         looked: &mut FetchedPartition,
+        remote: Option<&Remote>,
         max_bytes: usize,
         is_first: bool,
         up_to: ReadLimit,
@@ -164,6 +171,7 @@ impl Target {
         if is_replica {
             // This is sent even if the follower asks for deleted records: it then continues from the log start.
             looked.log_start = log.log_start_offset();
+            looked.local_start = log.has_offloaded().then(|| log.local_start_offset());
             let holes_before = log.holes_before();
             if holes_before > wanted.offset {
                 looked.compacted = Compacted {
@@ -195,26 +203,34 @@ impl Target {
         let limit = wanted.max_bytes.min(max_bytes);
         let read = match is_replica {
             true => read_from(log, wanted.offset, limit, up_to),
-            false => self.read_for_client(log, limit, up_to, &mut looked.is_placeholder),
+            false => self.read_for_client(log, wanted.offset, limit, up_to, looked),
         };
-        let Committed { records: slice, aborted } = read.map_err(|error| {
-            if !matches!(error, StorageError::OffsetOutOfRange { .. } | StorageError::Closed { .. }) {
-                tracing::error!(event = "fetch_failed", topic = %partition.topic, partition = partition.index, offset = wanted.offset, %error, "fetch failed");
-            }
-            if matches!(error, StorageError::Damaged { .. }) {
-                topic.metrics.damaged.inc();
-            }
-            match error {
-                // Another node is about to lead.
-                StorageError::Damaged { .. } if partition.request_replacement() => {
-                    ResponseError::NotLeaderOrFollower
+        let read = match read {
+            Err(error) if error.is_offloaded() => {
+                let remote = remote.ok_or(ResponseError::OffsetMovedToTieredStorage)?;
+                let request = ReadRequest {
+                    offset: wanted.offset,
+                    max_bytes: limit,
+                    is_first,
+                };
+                match remote.read_offloaded(partition, request)? {
+                    OffloadedRead::Records(read) => Ok(read),
+                    OffloadedRead::Loading => {
+                        looked.is_loading = true;
+                        looked.set_offsets(log);
+                        return Ok(());
+                    }
+                    OffloadedRead::Local(from) => {
+                        self.read_for_client(log, from, limit, up_to, looked)
+                    }
                 }
-                // The same answer as Kafka's. Consumers report this error. After a storage error they would retry for ever, and
-                // their users would not know why they stand still.
-                StorageError::Damaged { .. } => ResponseError::CorruptMessage,
-                error => storage_error_code(&error),
             }
-        })?;
+            read => read,
+        };
+        let Committed {
+            records: slice,
+            aborted,
+        } = read.map_err(|error| refusal(topic, partition, wanted.offset, &error))?;
         // Read these offsets after the records. If they were read before, they could be smaller than the
         // records' offsets.
         looked.set_offsets(log);
@@ -227,35 +243,68 @@ impl Target {
         Ok(())
     }
 
-    /// Reads the next records, or else a placeholder for the empty batches before the end.
+    /// Reads the next records on the disk, or else a placeholder for the empty batches before the end. The offsets from the wanted
+    /// one up to `from` have no records.
     fn read_for_client(
         &self,
         log: &Log,
+        from: i64,
         limit: usize,
         up_to: ReadLimit,
-        is_placeholder: &mut bool,
+        looked: &mut FetchedPartition,
     ) -> Result<Committed, StorageError> {
-        let offset = self.wanted.offset;
-        let mut read = read_from(log, offset, limit, up_to)?;
+        let (offset, mut placeholder) = (self.wanted.offset, None);
+        let mut read = read_from(log, from, limit, up_to)?;
         if empty::begins_empty(&read.records)
-            && let Some(last) =
-                empty::last_empty(log, offset, self.last_empty.get().copied(), up_to)?
+            && let Some(last) = empty::last_empty(log, from, self.last_empty.get().copied(), up_to)?
         {
             self.last_empty.get_or_init(|| last);
             read = read_from(log, last.next_offset(), limit, up_to)?;
             if read.records.is_empty() || empty::begins_empty(&read.records) {
-                *is_placeholder = true;
-                let records = empty::placeholder(offset, &last)?;
-                return Ok(Committed {
-                    records,
-                    aborted: Vec::new(),
-                });
+                placeholder = Some(empty::placeholder(offset, &last)?);
             }
+        } else if read.records.is_empty() && offset < from {
+            let epoch = log.epoch_at(from - 1).unwrap_or(-1);
+            placeholder = Some(empty::placeholder_until(offset, from - 1, epoch, 0)?);
+        }
+        if let Some(records) = placeholder {
+            looked.is_placeholder = true;
+            return Ok(Committed {
+                records,
+                aborted: Vec::new(),
+            });
         }
         if self.is_strict {
-            empty::end_before_empty_pair(log, offset, &mut read.records);
+            empty::end_before_empty_pair(log, from, &mut read.records);
         }
         Ok(read)
+    }
+}
+
+/// Logs and counts the failure of a read, and returns the error for the client.
+fn refusal(
+    topic: &HostedTopic,
+    partition: &Arc<Partition>,
+    offset: i64,
+    error: &StorageError,
+) -> ResponseError {
+    let is_usual = matches!(
+        error,
+        StorageError::OffsetOutOfRange { .. } | StorageError::Closed { .. }
+    );
+    if !is_usual && !error.is_offloaded() {
+        tracing::error!(event = "fetch_failed", topic = %partition.topic, partition = partition.index, offset, %error, "fetch failed");
+    }
+    if !matches!(error, StorageError::Damaged { .. }) {
+        return storage_error_code(error);
+    }
+    topic.metrics.damaged.inc();
+    match partition.request_replacement() {
+        // Another node is about to lead.
+        true => ResponseError::NotLeaderOrFollower,
+        // The same answer as Kafka's. Consumers report this error. After a storage error they would retry for ever, and their users
+        // would not know why they stand still.
+        false => ResponseError::CorruptMessage,
     }
 }
 
@@ -298,10 +347,14 @@ pub(super) struct FetchedPartition {
     pub(super) records: SliceBytes,
     /// Whether `records` only stands for offsets without records.
     is_placeholder: bool,
+    /// Whether the records are being downloaded. The end of the download wakes the partition's fetches.
+    is_loading: bool,
     /// The aborted transactions among the records, for readers of committed records.
     pub(super) aborted: Option<Vec<AbortedTransaction>>,
     /// For replicas: what compaction removed ahead of them.
     pub(super) compacted: Compacted,
+    /// For replicas: the local start, if records are offloaded.
+    pub(super) local_start: Option<i64>,
     hosted: Option<Arc<HostedTopic>>,
 }
 
@@ -332,7 +385,7 @@ impl FetchedPartition {
 }
 
 /// The results for all partitions of a fetch.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Evaluation {
     pub(super) results: Vec<FetchedPartition>,
     bytes: usize,
@@ -340,20 +393,19 @@ pub(super) struct Evaluation {
     placeholder_bytes: usize,
     /// Whether a partition has an error or another result that must be sent at once.
     is_urgent: bool,
+    is_loading: bool,
 }
 
 impl Evaluation {
-    pub(super) fn of(targets: &[Target], limits: Limits) -> Self {
+    pub(super) fn of(targets: &[Target], limits: Limits, remote: &Remote) -> Self {
         let mut evaluation = Self {
             results: Vec::with_capacity(targets.len()),
-            bytes: 0,
-            placeholder_bytes: 0,
-            is_urgent: false,
+            ..Self::default()
         };
         for target in targets {
             let left = limits.max_bytes.saturating_sub(evaluation.bytes);
             let is_first = limits.first_batch_is_whole && evaluation.record_bytes() == 0;
-            let looked = target.look(left, is_first, limits.up_to);
+            let looked = target.look(Some(remote), left, is_first, limits.up_to);
             evaluation.bytes += looked.len();
             evaluation.placeholder_bytes += if looked.is_placeholder {
                 looked.len()
@@ -361,6 +413,7 @@ impl Evaluation {
                 0
             };
             evaluation.is_urgent |= looked.is_urgent();
+            evaluation.is_loading |= looked.is_loading;
             evaluation.results.push(looked);
         }
         evaluation
@@ -368,7 +421,13 @@ impl Evaluation {
 
     /// Whether the fetch can be answered now.
     pub(super) fn is_enough(&self, limits: Limits) -> bool {
-        self.is_urgent || self.record_bytes() >= limits.min_bytes
+        let min_bytes = limits.min_bytes.max(self.is_loading.into());
+        self.is_urgent || self.record_bytes() >= min_bytes
+    }
+
+    /// Whether a partition waits for offloaded records.
+    pub(super) fn is_loading(&self) -> bool {
+        self.is_loading
     }
 
     /// Whether a partition has only empty batches before its end.

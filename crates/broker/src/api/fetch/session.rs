@@ -325,18 +325,6 @@ mod tests {
         }
     }
 
-    fn nothing() -> Evaluation {
-        Evaluation::of(
-            &[],
-            super::super::read::Limits {
-                first_batch_is_whole: true,
-                max_bytes: 0,
-                min_bytes: 0,
-                up_to: dlog_storage::ReadLimit::Acknowledged,
-            },
-        )
-    }
-
     fn begin(sessions: &FetchSessions, now_ms: i64) -> i32 {
         let plan = sessions.plan(
             &Principal::Anonymous,
@@ -346,7 +334,9 @@ mod tests {
             &[],
             at(now_ms),
         );
-        sessions.settle(plan.unwrap(), nothing(), now_ms).session_id
+        sessions
+            .settle(plan.unwrap(), Evaluation::default(), now_ms)
+            .session_id
     }
 
     #[test]

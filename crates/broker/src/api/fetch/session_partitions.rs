@@ -137,7 +137,7 @@ mod tests {
 
     fn looked(index: i32, high_watermark: i64, error: Option<ResponseError>) -> FetchedPartition {
         let target = Target::refused(&wanted(index), ResponseError::UnknownTopicId);
-        let mut looked = target.look(0, false, ReadLimit::Acknowledged);
+        let mut looked = target.look(None, 0, false, ReadLimit::Acknowledged);
         (looked.high_watermark, looked.error) = (high_watermark, error);
         looked
     }

@@ -1,5 +1,7 @@
 //! The messages between nodes about copies in object storage. A node answers one that it does not know with `Unavailable`.
 
+use std::ops::Range;
+
 use dlog_objects::{Checked, Counts};
 use dlog_remote::{Marks, PartitionCopy, PartitionId, TailEnd};
 use serde::{Deserialize, Serialize};
@@ -35,6 +37,14 @@ pub enum RemoteRequest {
     TailEnds,
     /// Copy again what the store lacks of those of these partitions that the node leads.
     Repair(Vec<PartitionId>),
+    /// Read the id of the store.
+    StoreId,
+    /// Describe the offloaded records of a partition that the node leads in this epoch.
+    Offloaded(PartitionId, i32),
+    /// Do the task of an operator in a tiered partition that the node leads.
+    Mend(PartitionId, Mend),
+    /// Return the sizes of the led partitions of the topic with this id.
+    Sizes(Uuid),
 }
 
 /// The answer to a [`RemoteRequest`].
@@ -55,6 +65,84 @@ pub enum RemoteAnswer {
     Checked(Checked),
     /// To `TailEnds`.
     TailEnds(Vec<TailEnd>),
+    /// To `StoreId`; the error has the reason why the node cannot read one.
+    StoreId(Result<Uuid, String>),
+    /// To `Offloaded`.
+    Offloaded(Result<OffloadedState, String>),
+    /// To `Mend`.
+    Mended(Result<Mended, String>),
+    /// To `Sizes`.
+    Sizes(Vec<TieredPartition>),
+}
+
+/// The fields of a [`dlog_storage::OffloadedPrefix`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffloadedState {
+    /// The log start and the local start.
+    pub offsets: Range<i64>,
+    /// No offloaded record has a larger timestamp, in Unix ms.
+    pub max_timestamp_ms: i64,
+    /// The leader epochs, each with its first offset.
+    pub epochs: Vec<(i32, i64)>,
+    /// The producer snapshot, in base64.
+    pub producers: String,
+}
+
+/// A task of an operator in a tiered partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mend {
+    /// Find the lost and the held segments.
+    Inspect,
+    /// The same, and rebuild the manifest first if the partition has halted. Also read the segments whose records are still local.
+    Repair,
+    /// As `Repair`, and read all segments.
+    RepairWithChecksums,
+    /// Give up the records with these offsets, as far as they are still lost.
+    ForgetLost(Vec<Range<i64>>),
+    /// Give up the held segments with these offsets.
+    ForgetHeld(Vec<Range<i64>>),
+}
+
+/// The state of a tiered partition after such a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mended {
+    /// Whether its manifest was rebuilt.
+    pub is_rebuilt: bool,
+    /// The offloaded offsets whose objects are missing or damaged.
+    pub lost: Vec<Range<i64>>,
+    /// The offsets of the held segments that a restore of lost records reads now.
+    pub held: Vec<Range<i64>>,
+}
+
+/// The places of the records of a partition, as its leader knows them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TieredPartition {
+    /// Its index.
+    pub partition: i32,
+    /// The first offset on the leader's disk.
+    pub local_start: i64,
+    /// The size of the leader's log.
+    pub local_bytes: u64,
+    /// The size of the offloaded records; `None` until the leader has read the manifest.
+    pub offloaded_bytes: Option<u64>,
+}
+
+/// The figures of the tiered partitions that a node leads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TieredFigures {
+    /// Size of the records that only the store has.
+    pub offloaded_bytes: u64,
+    /// Size of the segments that are objects of another cluster.
+    pub borrowed_bytes: u64,
+    /// Size of the local segments that are past the local retention.
+    pub overdue_bytes: u64,
+    /// Number of halted partitions.
+    pub halted_partitions: usize,
+    /// Number of segments with offloaded records that are missing or damaged.
+    pub lost_segments: usize,
+    /// Number of held segments.
+    pub held_segments: usize,
 }
 
 /// The end of a partition in a backup.
@@ -107,4 +195,7 @@ pub struct NodeCopies {
     pub restored_bytes: u64,
     /// One sentence for each thing that fails, with the way out.
     pub problems: Vec<String>,
+    /// The figures of tiered storage, once the cluster has used it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tiered: Option<TieredFigures>,
 }

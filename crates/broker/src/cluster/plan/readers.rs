@@ -1,7 +1,7 @@
 //! Keeps features of newer releases away from nodes that would misread or ignore them.
 
 use dlog_metadata::configs::topic::needed_version;
-use dlog_metadata::record::{MIRROR_VERSION, RESTORE_VERSION, SECURITY_VERSION};
+use dlog_metadata::record::{MIRROR_VERSION, RESTORE_VERSION, SECURITY_VERSION, TIERING_VERSION};
 use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataImage, TopicImage};
 use kafka_protocol::ResponseError;
@@ -31,7 +31,7 @@ pub(crate) fn check_readers(
 /// Checks that a broker which registers can read the metadata.
 ///
 /// # Errors
-/// When its release does not know users, ACLs and quotas, and there are some; the same for restores, mirrors and newer settings of topics.
+/// When its release does not know users, ACLs and quotas, and there are some; the same for restores, mirrors, tiered storage and newer settings of topics.
 pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), TopicError> {
     if reads < RESTORE_VERSION && image.restores().next().is_some() {
         let message = "the cluster restores topics from object storage, which this release cannot do: start the release of the other nodes";
@@ -39,6 +39,10 @@ pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), Topi
     }
     if reads < MIRROR_VERSION && image.mirrors().next().is_some() {
         let message = "the cluster has a mirror, which this release cannot read: start the release of the other nodes";
+        return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
+    }
+    if reads < TIERING_VERSION && image.tiering().store_id().is_some() {
+        let message = "the cluster has used tiered storage, which this release cannot read: start the release of the other nodes";
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
     let ignored = |topic: &TopicImage| Some((topic.name.clone(), ignored_setting(topic, reads)?));
@@ -80,6 +84,7 @@ mod tests {
     use dlog_metadata::{ConfigResource, MetadataRecord};
 
     use super::*;
+    use crate::cluster::tiering::TieringStep;
     use crate::tests::{apply, registered, topic_records};
 
     #[test]
@@ -87,6 +92,23 @@ mod tests {
         exclude_each_other("dlog.append.condition", "required", CONDITION_VERSION);
         exclude_each_other("dlog.schema.check", "id", SCHEMA_CHECK_VERSION);
         exclude_each_other("dlog.schema.check.key", "payload", SCHEMA_CHECK_VERSION);
+    }
+
+    #[test]
+    fn tiering_waits_for_older_nodes_and_then_keeps_them_out() {
+        let (mut image, mut old) = (MetadataImage::default(), registered(1, None));
+        if let MetadataRecord::BrokerRegistered { reads, .. } = &mut old {
+            *reads = TIERING_VERSION - 1;
+        }
+        apply(&mut image, [old]);
+        let begin = TieringStep::Begin(uuid::Uuid::max());
+        let error = begin.plan(&image).unwrap_err();
+        assert!(error.message.contains("newer release on node 1"), "{error}");
+
+        apply(&mut image, [registered(1, None)]);
+        let records = begin.plan(&image).unwrap();
+        apply(&mut image, records);
+        assert!(check_reader(&image, TIERING_VERSION - 1).is_err());
     }
 
     fn exclude_each_other(name: &str, on: &str, version: u32) {

@@ -127,18 +127,29 @@ fn ahead_of(state: &BrokerState, position: &Position) -> Option<Ahead> {
     }
     let log = partition.log().ok()?;
     let (start, end) = (log.log_start_offset(), log.high_watermark());
+    let offloaded = state.remote.offloaded(partition);
+    let offloaded_bytes = offloaded.as_ref().map(|it| it.size_bytes());
     let mut ahead = Ahead {
         start,
         end,
-        bytes: Some(log.size_bytes()),
+        bytes: Some(log.size_bytes() + offloaded_bytes.unwrap_or(0)),
+        local_start: log.has_offloaded().then(|| log.local_start_offset()),
+        offloaded_bytes,
         high_watermark: Some(end),
         stable: Some(log.last_stable_offset()).filter(|stable| *stable < end),
         ..Ahead::default()
     };
     let first = position.offset.max(start);
     // A fetch reports the error.
-    ahead.gaps = log.offsets_in_gaps(first).ok().filter(|gaps| *gaps > 0);
-    if position.wants_time && first < end {
+    let local_first = first.max(log.local_start_offset());
+    let local_gaps = log.offsets_in_gaps(local_first).unwrap_or(0);
+    let earlier_gaps = offloaded.as_ref().map_or(0, |it| it.offsets_in_gaps(first));
+    ahead.gaps = Some(earlier_gaps + local_gaps).filter(|gaps| *gaps > 0);
+    if position.wants_time && first < local_first {
+        // An estimate, so that a scrape sends no request to the store.
+        ahead.since_ms = offloaded.and_then(|it| it.about_time_at(first));
+        ahead.next = Some(first);
+    } else if position.wants_time && first < end {
         match log.next_record(first) {
             Ok(Some(next)) => {
                 ahead.since_ms = Some(next.timestamp_ms).filter(|ms| *ms > NO_TIMESTAMP);

@@ -89,6 +89,9 @@ pub async fn in_cluster(remote: &RemoteArgs, task: StoreTask) -> Result<StoreRes
     let client = match task {
         StoreTask::Status
         | StoreTask::TailEnds
+        | StoreTask::Sizes(_)
+        | StoreTask::Mend(_)
+        | StoreTask::UnknownTopic(..)
         | StoreTask::CreateBackup(_)
         | StoreTask::RestoreTopic(_) => remote.connect().await?,
         StoreTask::Check | StoreTask::ListBackups | StoreTask::DeleteBackup(_) => {

@@ -92,6 +92,7 @@ fn node_json(node: i32, copies: &NodeCopies) -> Value {
         "garbage_bytes": copies.garbage_bytes,
         "uploaded_bytes": copies.counts.uploaded_bytes,
         "restored_bytes": copies.restored_bytes,
+        "tiered": copies.tiered,
         "requests": Value::Object(requests.into_iter().collect()),
     })
 }
@@ -158,6 +159,7 @@ fn print(status: &CopiesStatus, problems: &[String]) -> io::Result<()> {
                 .collect::<Vec<_>>(),
         )?;
     }
+    print_tiered(status)?;
     for RestoringTopic {
         name,
         partitions,
@@ -178,4 +180,38 @@ fn print(status: &CopiesStatus, problems: &[String]) -> io::Result<()> {
     problems
         .iter()
         .try_for_each(|problem| write_line!(out, "problem: {problem}"))
+}
+
+/// Prints the figures of tiered storage, if the cluster has used it.
+fn print_tiered(status: &CopiesStatus) -> io::Result<()> {
+    let titles = [
+        "node",
+        "offloaded",
+        "borrowed",
+        "overdue",
+        "halted",
+        "lost",
+        "held",
+    ];
+    let mut rows = vec![titles.map(str::to_owned)];
+    for (node, it) in answered(status).filter_map(|(node, copies)| Some((node, copies.tiered?))) {
+        let [offloaded, borrowed, overdue] =
+            [it.offloaded_bytes, it.borrowed_bytes, it.overdue_bytes].map(shown_bytes);
+        let [halted, lost, held] = [it.halted_partitions, it.lost_segments, it.held_segments]
+            .map(|count| count.to_string());
+        rows.push([
+            node.to_string(),
+            offloaded,
+            borrowed,
+            overdue,
+            halted,
+            lost,
+            held,
+        ]);
+    }
+    if rows.len() > 1 {
+        writeln!(io::stdout(), "tiered storage:")?;
+        print_table(&rows)?;
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Copies and backups in object storage. Kafka has none of these settings.
+//! Copies and backups in object storage. Kafka has only the settings of tiered storage.
 
 use super::setting;
 use crate::configs::Check::{Any, AtLeast, Between};
@@ -31,6 +31,9 @@ settings! {
     /// `region`, `account`, `encryption`, `kms_key`, `virtual_hosted`. Without `credentials`, keys come from the environment.
     dlog_remote_options: String = ("dlog.remote.options", Some(""), Any, OnReload);
 
+    /// Bytes of offloaded records that a node keeps in memory for its clients.
+    dlog_remote_read_buffer_bytes: u32 = ("dlog.remote.read.buffer.bytes", Some("134217728"), Between(1 << 20, (1 << 31) - 1), OnReload);
+
     /// Bytes that a node downloads ahead during a restore. Tails that many partitions share take up to half as much again.
     dlog_remote_restore_buffer_bytes: u32 = ("dlog.remote.restore.buffer.bytes", Some("536870912"), Between(1 << 20, (1 << 31) - 1), OnReload);
 
@@ -45,4 +48,13 @@ settings! {
     /// The store to which all topics are copied: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or
     /// `file:///FOLDER`. All nodes need the same value. Clients cannot change it, because the store gets all records.
     dlog_remote_url: Option<String> = ("dlog.remote.url", None, Any, OnReload);
+
+    /// Longest time that a fetch waits for offloaded records, in ms. Their download continues for the next fetch.
+    remote_fetch_max_wait_ms: i32 = ("remote.fetch.max.wait.ms", Some("500"), AtLeast(1), ClusterWide);
+
+    /// Bytes a second with which a node uploads the remote segments of tiered topics.
+    remote_log_manager_copy_max_bytes_per_second: i64 = ("remote.log.manager.copy.max.bytes.per.second", Some("9223372036854775807"), AtLeast(1), ClusterWide);
+
+    /// Bytes a second with which a node downloads offloaded records for its clients.
+    remote_log_manager_fetch_max_bytes_per_second: i64 = ("remote.log.manager.fetch.max.bytes.per.second", Some("9223372036854775807"), AtLeast(1), ClusterWide);
 }

@@ -1,0 +1,263 @@
+//! Uploads listed segments again: broken ones whose records are still local, those without an index, and borrowed ones.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use dlog_backup::segments::copy_released;
+use dlog_backup::{Archive, Error, OpenManifest};
+use dlog_remote::{Manifest, Observed, Piece, Release, RemoteSegment, SegmentName, Wanted};
+
+use super::change::Change;
+use super::led::Led;
+use super::upload::Place;
+use super::{Failed, blocking, read};
+
+/// Largest number of segments that one change replaces. New records wait for their segment meanwhile.
+const MAX_REPLACED: usize = 64;
+
+/// The same limit in full segments, for their size.
+const MAX_REPLACED_FULL: u64 = 8;
+
+/// The source of a replacement.
+enum Source {
+    /// These offsets of the log.
+    Log(Range<i64>),
+    /// A borrowed segment.
+    Lender(Piece),
+}
+
+impl Led {
+    /// Notes that a listed segment is missing or damaged.
+    pub(super) fn note_broken(&self, segment: &RemoteSegment, error: &Error) {
+        if !self.state.lock().broken.insert(segment.name) {
+            return;
+        }
+        let (topic, partition) = (&self.partition.topic, self.partition.index);
+        let (from, to) = (segment.name.base_offset, segment.end_offset);
+        if from < self.log.local_start_offset() && self.log.has_offloaded() {
+            tracing::error!(event = "remote_segment_lost", %topic, partition, from, to, %error, "offloaded records cannot be read. Put the object back, or let readers pass with: dlog remote forget {topic}");
+        } else {
+            tracing::warn!(event = "remote_copy_damaged", %topic, partition, from, to, %error, "a remote segment cannot be read: it is copied again");
+        }
+    }
+}
+
+impl Change<'_> {
+    /// Replaces borrowed segments in a change of its own. So a slow or failing lender does not hold up the records of the log.
+    pub(super) async fn take_over_some(&self, open: &mut OpenManifest) -> Result<(), Failed> {
+        if open
+            .stored()
+            .released()
+            .all(|it| it.release.lender.is_none())
+        {
+            return Ok(());
+        }
+        let log = self.led.observe(self.remote.node.monotonic_ms());
+        let draft = open.writer.begin(self.remote.node.random.uuid());
+        if self.replace_some(draft, &log, true).await? {
+            let progress = self.led.state.lock().progress.clone();
+            self.commit(open, &progress, log.end).await?;
+        }
+        open.writer.abandon();
+        Ok(())
+    }
+
+    /// Replaces the first segments that need it, from their lenders or else from the log. Returns whether the draft has changed.
+    pub(super) async fn replace_some(
+        &self,
+        draft: &mut Manifest,
+        log: &Observed,
+        from_lenders: bool,
+    ) -> Result<bool, Failed> {
+        let mut is_changed = false;
+        for (segment, source) in self.to_replace(draft, log, from_lenders) {
+            is_changed |= match source {
+                Source::Log(offsets) => self.replace(draft, offsets).await.map(|()| true)?,
+                Source::Lender(piece) => self.take_over(draft, &segment, piece).await?,
+            };
+        }
+        Ok(is_changed)
+    }
+
+    fn to_replace(
+        &self,
+        draft: &Manifest,
+        log: &Observed,
+        from_lenders: bool,
+    ) -> Vec<(RemoteSegment, Source)> {
+        let (broken, tiering) = {
+            let known = self.led.state.lock();
+            (known.broken.clone(), known.tiering)
+        };
+        let needs_index = tiering.local_retention().is_some();
+        // Until the manifest follows the log start, the first local batch may begin in the segment before.
+        if draft.log_start() != log.start || !(needs_index || draft.has_released()) {
+            return Vec::new();
+        }
+        let local_start = self.led.log.local_start_offset();
+        let source = |segment: &RemoteSegment, release: Option<&Release>| {
+            let local = segment.name.base_offset.max(local_start)..segment.end_offset;
+            let is_broken =
+                broken.contains(&segment.name) || release.is_some_and(|it| it.is_forgotten);
+            if is_broken || (needs_index && segment.content.summary.is_none()) {
+                return (!local.is_empty() && local.end <= log.end).then_some(Source::Log(local));
+            }
+            let names = &self.session.archive.names;
+            release
+                .filter(|it| it.lender.is_some())
+                .map(|_| Source::Lender(Piece::of_segment(names, self.led.id(), segment, release)))
+        };
+        let released = draft.released().map(|it| (it.segment, Some(it.release)));
+        let all = released.chain(draft.unreleased().iter().map(|it| (it, None)));
+        let due = all.filter_map(|(segment, release)| Some((*segment, source(segment, release)?)));
+        let due = due.filter(|(_, source)| matches!(source, Source::Lender(_)) == from_lenders);
+        let mut room = MAX_REPLACED_FULL * self.limits.segment_bytes;
+        let has_room = |(segment, _): &(RemoteSegment, Source)| {
+            let rest = room.saturating_sub(segment.content.size_bytes);
+            std::mem::replace(&mut room, rest) > 0
+        };
+        due.take(MAX_REPLACED).take_while(has_room).collect()
+    }
+
+    /// Replaces the segments with these offsets by new ones from the log. All of them are released, or none.
+    pub(super) async fn replace(
+        &self,
+        draft: &mut Manifest,
+        offsets: Range<i64>,
+    ) -> Result<(), Failed> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let replaced = draft.released_from(offsets.start);
+        let replaced = replaced.take_while(|it| it.segment.name.base_offset < offsets.end);
+        let decided_at = replaced.map(|it| it.release.decided_at).max();
+        let all = Wanted {
+            most: u64::MAX,
+            takes_rest: true,
+        };
+        let place = Place::Replacing(decided_at.unwrap_or(0));
+        let (segments, _) = self.upload(draft, offsets, all, place).await?;
+        let led = self.led.clone();
+        let new = self.session.read(self.remote, move || {
+            let with_release = |segment: RemoteSegment| {
+                let Some(decided_at) = decided_at else {
+                    return Ok((segment, None));
+                };
+                let aborted = read::aborted(&led.log, &segment.offsets(), decided_at)?;
+                Ok((
+                    segment,
+                    Some(Release::new(segment.end_offset, decided_at, aborted)),
+                ))
+            };
+            segments.into_iter().map(with_release).collect()
+        });
+        Ok(draft.replace(new.await?, self.store_ms())?)
+    }
+
+    /// Replaces a borrowed segment by a copy. Returns `false` if the lender has lost it.
+    async fn take_over(
+        &self,
+        draft: &mut Manifest,
+        segment: &RemoteSegment,
+        piece: Piece,
+    ) -> Result<bool, Failed> {
+        let (archive, id) = (&self.session.archive, self.led.id());
+        self.pace(piece.object_bytes).await;
+        let _room = self.session.reserve(piece.object_bytes).await?;
+        let copied = async {
+            let object = archive
+                .read_bytes(&piece.object, 0..piece.object_bytes)
+                .await?;
+            let unusable = archive.unusable(&piece.object);
+            let copy = move || Ok(copy_released(&object, &piece, id, None).map_err(unusable)?);
+            blocking(&self.remote.node, copy).await
+        };
+        let copied = match copied.await {
+            Err(Failed::Store(error)) if error.is_damage() => {
+                self.led.note_broken(segment, &error);
+                return Ok(false);
+            }
+            copied => copied?,
+        };
+        let new = draft.new_segment(segment.offsets(), copied.content);
+        let name = archive.names.segment(id, new.name);
+        archive.put_once(&name, copied.object).await?;
+        let (start, now_ms) = (draft.log_start(), self.store_ms());
+        draft.replace(vec![(new, Some(copied.release))], now_ms)?;
+        // The copy of the first segment may begin with deleted records.
+        draft.raise_log_start(start, now_ms);
+        Ok(true)
+    }
+
+    /// Finds the listed segments that the store lacks. Those that were broken before are read whole, in case they are back.
+    pub(super) async fn find_broken(
+        &self,
+        manifest: &Manifest,
+        is_there: impl Fn(SegmentName, u64) -> bool,
+    ) -> Result<(), Failed> {
+        let (archive, before) = (&self.session.archive, self.led.state.lock().broken.clone());
+        let mut sound = BTreeSet::new();
+        for (segment, release) in needed(manifest) {
+            let is_borrowed = release.is_some_and(|it| it.lender.is_some());
+            let is_missing = !is_borrowed && !is_there(segment.name, segment.content.size_bytes);
+            if !is_missing && !before.contains(&segment.name) {
+                continue;
+            }
+            let piece = Piece::of_segment(&archive.names, self.led.id(), segment, release);
+            let checked = match is_missing {
+                true => Err(Error::Missing(archive.store.url_of(&piece.object))),
+                false => self.read_whole(archive, piece).await?,
+            };
+            match checked {
+                Ok(()) => drop(sound.insert(segment.name)),
+                Err(error) => self.led.note_broken(segment, &error),
+            }
+        }
+        self.led
+            .state
+            .lock()
+            .broken
+            .retain(|it| !sound.contains(it));
+        Ok(())
+    }
+
+    /// Reads the segments from an offset on, to find the damaged ones. The next change uploads those again whose records are local.
+    pub(super) async fn read_segments(&self, manifest: &Manifest, from: i64) -> Result<(), Failed> {
+        let archive = &self.session.archive;
+        for (segment, release) in needed(manifest) {
+            if segment.end_offset <= from {
+                continue;
+            }
+            let piece = Piece::of_segment(&archive.names, self.led.id(), segment, release);
+            if let Err(error) = self.read_whole(archive, piece).await? {
+                self.led.note_broken(segment, &error);
+                self.led.state.lock().needs_whole_copy |= !manifest.has_released();
+            }
+        }
+        Ok(())
+    }
+
+    /// The inner error says that the object is missing or damaged.
+    async fn read_whole(
+        &self,
+        archive: &Archive,
+        piece: Piece,
+    ) -> Result<Result<(), Error>, Failed> {
+        let _room = self.session.reserve(piece.object_bytes).await?;
+        match archive.read_checked(&piece.object, &[&piece]).await {
+            Err(error) if !error.is_damage() => Err(error.into()),
+            read => Ok(read.map(drop)),
+        }
+    }
+}
+
+/// The listed segments with their releases, except those that an operator has given up.
+pub(super) fn needed(
+    manifest: &Manifest,
+) -> std::vec::IntoIter<(&RemoteSegment, Option<&Release>)> {
+    let released = manifest.released().filter(|it| !it.release.is_forgotten);
+    let released = released.map(|it| (it.segment, Some(it.release)));
+    let later = manifest.unreleased().iter().map(|it| (it, None));
+    // The future of a task cannot hold these closures.
+    released.chain(later).collect::<Vec<_>>().into_iter()
+}

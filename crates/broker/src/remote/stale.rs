@@ -1,0 +1,162 @@
+//! Compares the log of a leader that may be stale with the manifest, before it serves.
+//!
+//! The metadata mark such a partition after an unclean election, and after its last in-sync replica has lost data. A log that ends
+//! or differs before the released end begins again there. So the released records stay in the partition, and keep their offsets.
+
+use std::sync::Arc;
+
+use dlog_backup::Error;
+use dlog_metadata::MetadataImage;
+use dlog_objects::Store;
+use dlog_remote::Manifest;
+use dlog_storage::{Log, OffloadedPrefix, Role};
+use futures_util::future::join_all;
+
+use super::{Failed, Remote, blocking, periods, read, sleep_ms};
+use crate::cluster::Command;
+use crate::cluster::tiering::TieringStep;
+use crate::partitions::{Partition, PartitionKey};
+
+/// The name of the problem.
+const WORK: &str = "stale leaders";
+
+/// Never returns.
+pub(super) async fn run(remote: &Arc<Remote>) {
+    let mut metadata = remote.cluster.controller.watch();
+    loop {
+        let image = metadata.borrow_and_update().image.clone();
+        let waiting = waiting(&image, remote.node.node_id());
+        if !waiting.is_empty() {
+            compare_all(remote, &image, &waiting).await;
+            sleep_ms(periods(&remote.node).tick_ms() / 5).await;
+            continue;
+        }
+        remote.report(WORK, None);
+        if metadata.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// The marked partitions that a node leads, with their leader epochs.
+fn waiting(image: &MetadataImage, node: i32) -> Vec<(PartitionKey, i32)> {
+    let led = image.tiering().stale().filter_map(|(id, index)| {
+        let now = image.topic_by_id(id)?.partition(index)?;
+        (now.leader == Some(node)).then_some(((id, index), now.leader_epoch))
+    });
+    led.collect()
+}
+
+async fn compare_all(remote: &Arc<Remote>, image: &MetadataImage, waiting: &[(PartitionKey, i32)]) {
+    let mut problem = None;
+    for some in waiting.chunks(4 * Store::MAX_PARALLEL) {
+        let comparisons = some
+            .iter()
+            .map(|(key, epoch)| compare(remote, image, *key, *epoch));
+        let results = join_all(comparisons.collect::<Vec<_>>()).await;
+        let mut compared = Vec::new();
+        for (((id, index), epoch), result) in some.iter().copied().zip(results) {
+            let name = image
+                .topic_by_id(id)
+                .map(|topic| topic.name.clone())
+                .unwrap_or_default();
+            match result {
+                Ok(()) => compared.push(((id, index), epoch)),
+                Err(Failed::Changed) => {}
+                Err(error) => {
+                    problem = Some(format!(
+                        "{name}-{index} may lack offloaded records, and serves only after it has read its manifest: {error}"
+                    ));
+                }
+            }
+        }
+        if !compared.is_empty() {
+            // The next round repeats it.
+            let _ = remote
+                .cluster
+                .submit(Command::Tiering(TieringStep::Compared(compared)))
+                .await;
+        }
+    }
+    remote.report(WORK, problem);
+}
+
+async fn compare(
+    remote: &Arc<Remote>,
+    image: &MetadataImage,
+    (id, index): PartitionKey,
+    epoch: i32,
+) -> Result<(), Failed> {
+    let hosted = remote.partitions.topic_by_id(id);
+    let partition = hosted.and_then(|topic| topic.partition(index).cloned());
+    let partition = partition.ok_or(Failed::Changed)?;
+    let role = partition.online_log()?.role();
+    // Switching tiering off is the way out if the store is gone for good.
+    let is_tiered = image.topic_by_id(id).is_some_and(|topic| topic.is_tiered());
+    if role == (Role::Leader { epoch }) || !is_tiered {
+        return Ok(());
+    }
+    if role != (Role::Follower { epoch }) {
+        return Err(Failed::Changed);
+    }
+    let session = remote.session();
+    let session =
+        session.ok_or_else(|| Failed::Other("this node has no dlog.remote.url".to_owned()))?;
+    session.check_store_id(remote).await?;
+    let manifest = match session.prompt.read_manifest((id, index).into()).await {
+        // The partition halts as soon as it serves.
+        Err(error @ Error::Format { .. }) if error.is_damage() => return Ok(()),
+        manifest => manifest?,
+    };
+    blocking(&remote.node, move || adopt(&partition, epoch, &manifest)).await
+}
+
+/// Resets a log that lacks released records.
+fn adopt(partition: &Partition, epoch: i32, manifest: &Manifest) -> Result<(), Failed> {
+    let log = partition.online_log()?;
+    if has_released(log, manifest)? {
+        return Ok(());
+    }
+    let end = log.log_end_offset();
+    let prefix = prefix_of(manifest, log.log_start_offset());
+    partition.while_following(epoch, |log| log.reset_after(&prefix))?;
+    tracing::warn!(event = "stale_log_replaced", topic = %partition.topic, partition = partition.index, end, start = prefix.local_start, "this replica lacked released records, so its log begins again after them");
+    Ok(())
+}
+
+/// Whether a log has all released records, or wins against them.
+fn has_released(log: &Log, manifest: &Manifest) -> Result<bool, Failed> {
+    let released_end = manifest.released_end();
+    // A later leader than the manifest's may have acknowledged records. The released ones that it contradicts are held.
+    let is_newer = log.epoch_at(log.log_end_offset() - 1) > Some(manifest.leader_epoch());
+    if !manifest.has_released() || log.log_start_offset() >= released_end || is_newer {
+        return Ok(true);
+    }
+    for segment in manifest
+        .segments()
+        .iter()
+        .filter(|it| it.end_offset >= released_end)
+    {
+        let (last, epoch) = (segment.content.last, log.epoch_at(segment.end_offset - 1));
+        let has_epoch = last.epoch < 0 || epoch.is_none_or(|epoch| epoch == last.epoch);
+        // A repair lists lost offsets without a checksum.
+        let is_passed = segment.name.change.is_nil() && log.log_end_offset() >= segment.end_offset;
+        if is_passed || (has_epoch && read::has_last_batch(log, segment)?) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The released records of a manifest from an offset on, for a log that begins after them. Their transactions have ended.
+pub(super) fn prefix_of(manifest: &Manifest, start: i64) -> OffloadedPrefix {
+    let timestamps = manifest.released().map(|it| it.summary().max_timestamp_ms);
+    let epochs = manifest.origin.epochs.iter();
+    OffloadedPrefix {
+        log_start: manifest.log_start().max(start),
+        local_start: manifest.released_end(),
+        max_timestamp_ms: timestamps.max().unwrap_or(-1),
+        epochs: epochs.map(|it| (it.epoch, it.offset)).collect(),
+        producers: Vec::new(),
+    }
+}

@@ -1,0 +1,256 @@
+//! Clients read offloaded records.
+
+use dlog_objects::SimFaults;
+use dlog_storage::record::BatchBuilder;
+use kafka_protocol::messages::DeleteRecordsRequest;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+
+use super::*;
+use crate::common::{batch, records};
+use crate::copies::SEGMENTS;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_leave_the_disk_and_stay_readable_after_a_restart() {
+    let bucket = bucket();
+    let (server, mut client) = with_offloaded(&bucket).await;
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+    assert!(log_of(&server, "t").size_bytes() < 11 * 300);
+    assert!(figures(&server).offloaded_bytes > 30 * 200);
+
+    let (_server, mut client) = restart(&bucket, server).await;
+    assert_eq!(read(&mut client, "t", 13).await, numbered(13..40));
+    assert_eq!(listed(&mut client, EARLIEST).await, 0);
+    assert_eq!(listed(&mut client, EARLIEST_LOCAL).await, 30);
+    assert!((29..40).contains(&listed(&mut client, -5).await));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_waits_10_ms_gets_records_from_a_slow_store() {
+    let bucket = bucket().with("remote.fetch.max.wait.ms", "10");
+    let (_server, mut client) = with_offloaded(&bucket).await;
+    bucket.set_faults(SimFaults {
+        latency_ms: 100,
+        ..SimFaults::default()
+    });
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn local_partitions_of_a_fetch_do_not_wait_for_a_store_that_hangs() {
+    let bucket = bucket().with("remote.fetch.max.wait.ms", "600000");
+    let (_server, mut client) = with_offloaded(&bucket).await;
+    client.topic("local").await;
+    write(&mut client, "local", 0..1).await;
+    bucket.set_faults(SimFaults {
+        is_cut: true,
+        ..SimFaults::default()
+    });
+    let mut request = fetch_request("t", Uuid::nil(), 0, 0);
+    request
+        .topics
+        .extend(fetch_request("local", Uuid::nil(), 0, 0).topics);
+    let answer = client.call(12, &request).await;
+    let counts = answer.responses.iter().map(|topic| {
+        let partition = &topic.partitions[0];
+        (
+            partition.error_code,
+            records(partition.records.clone().unwrap_or_default()).len(),
+        )
+    });
+    assert_eq!(counts.collect::<Vec<_>>(), [(0, 0), (0, 1)]);
+
+    write(&mut client, "t", 40..45).await;
+    assert_eq!(read(&mut client, "t", 30).await, numbered(30..45));
+    bucket.set_faults(SimFaults::default());
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..45));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_refuses_gives_an_error_that_clients_retry() {
+    let bucket = bucket().with("remote.fetch.max.wait.ms", "30000");
+    let (_server, mut client) = with_offloaded(&bucket).await;
+    bucket.set_faults(SimFaults {
+        refused_percent: 100,
+        ..SimFaults::default()
+    });
+    let refused = fetch(&mut client, "t", 0).await;
+    assert_eq!(refused.error_code, ResponseError::KafkaStorageError.code());
+    bucket.set_faults(SimFaults::default());
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_exceeds_the_fetch_and_the_memory_of_the_reader_is_sent_whole() {
+    let bucket = bucket()
+        .with("remote.fetch.max.wait.ms", "30000")
+        .with("dlog.remote.read.buffer.bytes", "1048576");
+    let (server, mut client) = with_tiered(&bucket).await;
+    client
+        .alter(TOPIC, "t", "max.message.bytes", "3000000")
+        .await;
+    let large = "x".repeat(2_000_000);
+    for value in ["first", &large, "last"] {
+        client.produce("t", 0, batch(&[value])).await;
+    }
+    offload(&server, "t").await;
+    let mut request = fetch_request("t", Uuid::nil(), 0, 1).with_max_bytes(100);
+    request.topics[0].partitions[0].partition_max_bytes = 100;
+    let mut answer = client.call(12, &request).await;
+    let bytes = answer.responses[0].partitions[0].records.take().unwrap();
+    assert!(records(bytes) == [(1, large)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn aborted_transactions_span_segments_and_the_local_start() {
+    let bucket = bucket();
+    let (server, mut client) = with_tiered(&bucket).await;
+    let log = log_of(&server, "t");
+    for sequence in 0..10 {
+        begin(&log, 1, sequence, "aborted");
+        begin(&log, 2, sequence, "committed");
+    }
+    client.alter(TOPIC, "t", "local.retention.ms", "1").await;
+    until_figures(&server, "overdue bytes", |it| it.overdue_bytes > 0).await;
+    bucket.until_copied(&server).await;
+    assert_eq!(log.local_start_offset(), 0, "the transactions are open");
+    client.alter(TOPIC, "t", "local.retention.ms", "-2").await;
+
+    // The markers are younger than the local retention, and in a later segment.
+    client.alter(TOPIC, "t", "segment.ms", "1").await;
+    let mut young = BatchBuilder::new();
+    young
+        .push(now_ms() + 1_800_000, None, Some(b"young"), &[])
+        .unwrap();
+    assert_eq!(
+        client.produce("t", 0, young.build().unwrap()).await.error,
+        0
+    );
+    end(&log, 1, false);
+    end(&log, 2, true);
+    client.alter(TOPIC, "t", "local.retention.ms", "1").await;
+    until("the local start", || log.local_start_offset() == 20).await;
+
+    let (_server, mut client) = restart(&bucket, server).await;
+    for from in 0..=20 {
+        let mut expected = vec!["committed"; 10 - from as usize / 2];
+        expected.push("young");
+        assert_eq!(values(read(&mut client, "t", from).await), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lookups_by_time_find_offloaded_records_whose_timestamps_do_not_ascend() {
+    let bucket = bucket();
+    let (server, mut client) = with_tiered(&bucket).await;
+    let first_ms = now_ms() - 100_000;
+    let times: Vec<i64> = (0..50).map(|at| first_ms + at * 37 % 41 * 10).collect();
+    for (at, time) in times.iter().enumerate() {
+        let mut batch = BatchBuilder::new();
+        batch.push(*time, None, Some(&[b'x'; 200]), &[]).unwrap();
+        client.produce("t", 0, batch.build().unwrap()).await;
+        if at == 39 {
+            offload(&server, "t").await;
+        }
+    }
+    for wanted in (first_ms - 5..first_ms + 420).step_by(5) {
+        let expected = times.iter().position(|time| *time >= wanted);
+        assert_eq!(
+            listed(&mut client, wanted).await,
+            expected.map_or(-1, |at| at as i64)
+        );
+    }
+    let youngest = times.iter().position(|time| *time == first_ms + 400);
+    assert_eq!(listed(&mut client, -3).await, youngest.unwrap() as i64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_are_deleted_below_and_above_the_local_start() {
+    let bucket = bucket().with("dlog.remote.delete.delay.ms", "2000");
+    let (mut server, mut client) = with_offloaded(&bucket).await;
+    for (offset, local_start) in [(13, 30), (33, 33)] {
+        let partition = DeleteRecordsPartition::default().with_offset(offset);
+        let topic = DeleteRecordsTopic::default()
+            .with_name(topic_name("t"))
+            .with_partitions(vec![partition]);
+        let request = DeleteRecordsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(30_000);
+        assert_eq!(
+            client.call(2, &request).await.topics[0].partitions[0].low_watermark,
+            offset
+        );
+        (server, client) = restart(&bucket, server).await;
+        assert_eq!(read(&mut client, "t", offset).await, numbered(offset..40));
+        assert_eq!(listed(&mut client, EARLIEST_LOCAL).await, local_start);
+        assert_eq!(listed(&mut client, 0).await, offset);
+        let before = fetch(&mut client, "t", offset - 1).await;
+        assert_eq!(before.error_code, ResponseError::OffsetOutOfRange.code());
+    }
+    let first = format!("{SEGMENTS}{:016}", 0);
+    until("the deletion of the first object", || {
+        bucket.names(&first).is_empty()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_counts_offloaded_bytes_once_and_raising_it_brings_nothing_back() {
+    let bucket = bucket();
+    let (server, mut client) = with_offloaded(&bucket).await;
+    let log = log_of(&server, "t");
+    let record_bytes = log.size_bytes() / 10;
+    client
+        .alter(
+            TOPIC,
+            "t",
+            "retention.bytes",
+            &(20 * record_bytes).to_string(),
+        )
+        .await;
+    until("retention", || log.log_start_offset() > 0).await;
+    client.alter(TOPIC, "t", "retention.bytes", "-1").await;
+    let start = log.log_start_offset();
+    assert!((10..=20).contains(&start), "{start}");
+
+    let (server, mut client) = restart(&bucket, server).await;
+    assert_eq!(listed(&mut client, EARLIEST).await, start);
+    assert_eq!(read(&mut client, "t", start).await, numbered(start..40));
+
+    // Retention needs no store.
+    bucket.set_faults(SimFaults {
+        is_unreachable: true,
+        ..SimFaults::default()
+    });
+    write(&mut client, "t", 40..50).await;
+    client.alter(TOPIC, "t", "retention.ms", "1").await;
+    until("all records to expire", || {
+        log_of(&server, "t").log_start_offset() == 50
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_download_waits_for_the_rate_until_that_is_raised() {
+    const RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
+    let bucket = bucket()
+        .with(RATE, "1")
+        .with("remote.fetch.max.wait.ms", "300");
+    let (_server, mut client) = with_offloaded(&bucket).await;
+    while fetch(&mut client, "t", 0)
+        .await
+        .records
+        .is_none_or(|it| it.is_empty())
+    {}
+    let waiting = fetch(&mut client, "t", 29).await;
+    assert_eq!(
+        (
+            waiting.error_code,
+            waiting.records.unwrap_or_default().len()
+        ),
+        (0, 0)
+    );
+    client.alter(BROKER, "", RATE, "1000000000").await;
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+}

@@ -1,0 +1,137 @@
+//! Recoveries, restores and backups of tiered topics.
+
+use dlog_backup::topic::Source;
+use dlog_backup::verify::{self, Depth};
+use dlog_backup::{Archive, clusters};
+use dlog_objects::Store;
+
+use super::*;
+use crate::common::bucket::restore;
+use crate::restores::{backup, delete_topic, request};
+
+const COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
+
+async fn assert_is_sound(archive: &Archive) {
+    let verified = verify::cluster(archive, Depth::Checksums, |_, _| ()).await;
+    assert_eq!(verified.unwrap().problems, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovered_cluster_serves_borrowed_segments_and_then_needs_the_old_one_no_more() {
+    let bucket = bucket();
+    let (server, mut client) = with_tiered(&bucket).await;
+    write(&mut client, "t", 0..38).await;
+    offload(&server, "t").await;
+    write(&mut client, "t", 38..40).await;
+    bucket.until_copied(&server).await;
+    let (first, later_ms) = (bucket.archive(&server), now_ms() + 3_600_000);
+
+    // Only the first upload passes this limit. It has the local records.
+    let slow = bucket.clone().with(COPY_RATE, "1");
+    let second = slow.lose_and_recover(server, None).await;
+    assert!(log_of(&second, "t").local_start_offset() >= 38);
+    assert_eq!(
+        read(&mut second.client().await, "t", 0).await,
+        numbered(0..40)
+    );
+    until_figures(&second, "borrowed bytes", |it| it.borrowed_bytes > 0).await;
+    let refused = clusters::deletable(&first, later_ms, false)
+        .await
+        .unwrap_err();
+    assert!(refused.to_string().contains("borrow"), "{refused}");
+
+    // It is lost again while it borrows.
+    let between = bucket.archive(&second);
+    bucket.until_copied(&second).await;
+    let third = slow.lose_and_recover(second, None).await;
+    let mut client = third.client().await;
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+    backup(&third, "borrowing").await;
+    client.alter(BROKER, "", COPY_RATE, "1000000000").await;
+    until_figures(&third, "own objects", |it| it.borrowed_bytes == 0).await;
+    backup(&third, "own").await;
+    let refused = clusters::deletable(&between, later_ms, true)
+        .await
+        .unwrap_err();
+    assert!(
+        refused.to_string().contains("dlog backup delete borrowing"),
+        "{refused}"
+    );
+    task(&third, StoreTask::DeleteBackup("borrowing".to_owned()))
+        .await
+        .unwrap();
+    for old in [between, first] {
+        let objects = clusters::deletable(&old, later_ms, true).await.unwrap();
+        clusters::delete(&old, objects).await.unwrap();
+    }
+    let (third, mut client) = restart(&bucket, third).await;
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+    assert_is_sound(&bucket.archive(&third)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_ends_after_a_backup_is_aborted_by_its_recovery() {
+    let bucket = bucket();
+    let (server, mut client) = with_offloaded(&bucket).await;
+    let log = log_of(&server, "t");
+    (0..10).for_each(|sequence| begin(&log, 1, sequence, "open"));
+    backup(&server, "b").await;
+    end(&log, 1, true);
+    offload(&server, "t").await;
+    assert_eq!(read(&mut client, "t", 0).await.len(), 50);
+
+    let recovered = bucket.lose_and_recover(server, Some("b")).await;
+    let mut client = recovered.client().await;
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+    write(&mut client, "t", 40..41).await;
+    offload(&recovered, "t").await;
+    assert_eq!(
+        values(read(&mut client, "t", 0).await),
+        values(numbered(0..41))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_topic_is_restored_without_a_disk_for_its_offloaded_records() {
+    let bucket = bucket();
+    let (server, mut client) = with_offloaded(&bucket).await;
+    let log = log_of(&server, "t");
+    for sequence in 0..10 {
+        begin(&log, 1, sequence, "aborted");
+    }
+    end(&log, 1, false);
+    offload(&server, "t").await;
+    write(&mut client, "t", 51..55).await;
+    backup(&server, "b").await;
+    let before = read(&mut client, "t", 0).await;
+    delete_topic(&server).await;
+
+    for (source, name) in [
+        (Source::Deleted, "t"),
+        (Source::Backup("b".to_owned()), "other"),
+    ] {
+        restore(&server, request(source, name)).await.unwrap();
+        assert!(log_of(&server, name).local_start_offset() >= 51);
+        assert_eq!(read(&mut client, name, 0).await, before);
+    }
+    assert_is_sound(&bucket.archive(&server)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_of_a_backup_has_the_offloaded_records() {
+    let (bucket, far) = (bucket(), bucket());
+    let (server, _) = with_offloaded(&bucket).await;
+    backup(&server, "b").await;
+    let near = bucket.archive(&server);
+    let elsewhere = Archive {
+        store: Store::new("s3://far", far.backend.clone()),
+        ..near.clone()
+    };
+    near.copy_backup("b", &elsewhere, |_, _| ()).await.unwrap();
+    assert_is_sound(&elsewhere).await;
+    let recovered = far.lose_and_recover(server, None).await;
+    assert_eq!(
+        read(&mut recovered.client().await, "t", 0).await,
+        numbered(0..40)
+    );
+}

@@ -1,0 +1,162 @@
+//! Followers of tiered partitions.
+
+use dlog_objects::Operation;
+
+use super::*;
+use crate::common::nodes::Nodes;
+
+const SETTINGS: &[(&str, &str)] = &[
+    ("dlog.remote.url", "s3://bucket"),
+    ("dlog.remote.tail.ms", "100"),
+    ("dlog.remote.copy.buffer.bytes", "4096"),
+    ("dlog.backup.interval.ms", "0"),
+    ("log.retention.check.interval.ms", "20"),
+    ("min.insync.replicas", "1"),
+];
+
+pub(super) async fn start(bucket: &Bucket, count: usize) -> Nodes {
+    let mut nodes = Nodes::start_with(bucket.env(), SETTINGS).await;
+    for _ in 1..count {
+        nodes.grow_in(bucket.env()).await;
+    }
+    nodes
+}
+
+/// Three nodes. The first leads `t`, and the second follows.
+async fn with_follower(bucket: &Bucket) -> Nodes {
+    let nodes = start(bucket, 3).await;
+    let settings = [
+        ("remote.storage.enable", "true"),
+        ("unclean.leader.election.enable", "true"),
+    ];
+    nodes.create_on("t", &[0, 1], &settings).await;
+    nodes
+}
+
+fn local_start(nodes: &Nodes, at: usize) -> i64 {
+    nodes
+        .log(at, "t")
+        .map_or(-1, |log| log.local_start_offset())
+}
+
+async fn until_in_sync(nodes: &Nodes, count: usize) {
+    let in_sync = |image: &dlog_metadata::MetadataImage| {
+        image.topic("t").unwrap().partitions[0].isr.len() == count
+    };
+    nodes.until_metadata("the in-sync replicas", in_sync).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_offloads_after_its_leader_and_sends_readers_of_these_records_there() {
+    let bucket = bucket();
+    let mut nodes = with_follower(&bucket).await;
+    let mut client = nodes.client(0).await;
+    write(&mut client, "t", 0..30).await;
+    offload(nodes.node(0), "t").await;
+    write(&mut client, "t", 30..40).await;
+    until("the follower's local start", || {
+        local_start(&nodes, 1) == 30
+    })
+    .await;
+    let mut at_follower = nodes.client(1).await;
+    let refused = fetch(&mut at_follower, "t", 0).await;
+    assert_eq!(
+        refused.error_code,
+        ResponseError::NotLeaderOrFollower.code()
+    );
+
+    nodes.kill(0);
+    until("the new leader", || {
+        nodes
+            .node(1)
+            .broker
+            .state()
+            .partitions
+            .partition("t", 0)
+            .unwrap()
+            .leads()
+    })
+    .await;
+    assert_eq!(read(&mut at_follower, "t", 0).await, numbered(0..40));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_behind_the_local_start_copies_only_the_local_part_and_knows_the_producers() {
+    let bucket = bucket();
+    let mut nodes = with_follower(&bucket).await;
+    let mut client = nodes.client(0).await;
+    write(&mut client, "t", 0..5).await;
+    let dir = nodes.kill(1);
+    until_in_sync(&nodes, 1).await;
+    let idempotent = builder(&["5"]).producer(7, 0, 0).build().unwrap();
+    assert_eq!(client.produce("t", 0, idempotent.clone()).await.offset, 5);
+    write(&mut client, "t", 6..30).await;
+    offload(nodes.node(0), "t").await;
+    write(&mut client, "t", 30..40).await;
+
+    nodes.revive_in(bucket.env(), 1, dir).await;
+    until_in_sync(&nodes, 2).await;
+    let (log, state) = (
+        nodes.log(1, "t").unwrap(),
+        nodes.node(1).broker.state().clone(),
+    );
+    assert_eq!(
+        (
+            log.log_start_offset(),
+            log.local_start_offset(),
+            log.epoch_at(0)
+        ),
+        (0, 30, Some(0))
+    );
+    assert!(
+        state
+            .remote
+            .status(&state)
+            .counts
+            .of(Operation::Read)
+            .requests
+            < 10
+    );
+
+    nodes.kill(0);
+    until("the new leader", || {
+        state.partitions.partition("t", 0).unwrap().leads()
+    })
+    .await;
+    let mut client = nodes.client(1).await;
+    assert_eq!(client.produce("t", 0, idempotent).await.offset, 5);
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_replica_that_wins_an_unclean_election_keeps_the_released_records() {
+    let bucket = bucket();
+    let mut nodes = with_follower(&bucket).await;
+    let empty = nodes.kill(1);
+    until_in_sync(&nodes, 1).await;
+    write(&mut nodes.client(0).await, "t", 0..30).await;
+    offload(nodes.node(0), "t").await;
+    let old = nodes.kill(0);
+
+    nodes.revive_in(bucket.env(), 1, empty).await;
+    until("the new leader", || {
+        nodes
+            .node(1)
+            .broker
+            .state()
+            .partitions
+            .partition("t", 0)
+            .is_some_and(|it| it.leads())
+    })
+    .await;
+    let mut client = nodes.client(1).await;
+    write(&mut client, "t", 30..40).await;
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+
+    nodes.revive_in(bucket.env(), 0, old).await;
+    until_in_sync(&nodes, 2).await;
+    assert_eq!(
+        (local_start(&nodes, 0), figures(nodes.node(1)).held_segments),
+        (30, 0)
+    );
+}
