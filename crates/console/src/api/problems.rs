@@ -39,6 +39,10 @@ pub(super) enum Problem {
         node: i32,
         replicas: usize,
     },
+    /// Tiered partitions cannot trust their manifest, so their offloaded records cannot be read.
+    Halted(Affected),
+    /// Tiered partitions have offloaded records whose segments are missing or damaged.
+    LostSegments(Affected),
     /// A mirror copies these partitions no further.
     MirrorStopped(Affected),
     UnderReplicated(Affected),
@@ -78,6 +82,8 @@ pub(super) fn find(
     problems.extend(down);
     problems.extend(affected(topics, |it| it.health.without_leader).map(Problem::WithoutLeader));
     problems.extend(affected(topics, |it| it.health.below_minimum).map(Problem::BelowMinimum));
+    problems.extend(affected(topics, |it| it.health.with_losses).map(Problem::LostSegments));
+    problems.extend(affected(topics, |it| it.health.halted).map(Problem::Halted));
     problems.extend(others);
     let stopped = |it: &TopicSummary| image.mirrored(it.topic.id).map_or(0, |it| it.stopped.len());
     problems.extend(affected(topics, stopped).map(Problem::MirrorStopped));

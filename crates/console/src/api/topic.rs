@@ -48,7 +48,12 @@ struct PartitionRow {
     start: Option<Long>,
     /// The high watermark.
     end: Option<Long>,
+    /// The size, with the offloaded records.
     bytes: Option<Long>,
+    /// The first offset on the leader's disk. Null unless records are offloaded.
+    local_start: Option<Long>,
+    /// The size of the records that only the object store has. Null unless there are some.
+    offloaded_bytes: Option<Long>,
 }
 
 #[derive(Serialize)]
@@ -118,6 +123,8 @@ fn partition_row(
         start: ends.map(|ends| Long(ends.start)),
         end: ends.map(|ends| Long(ends.end)),
         bytes: ends.and_then(|ends| ends.bytes).map(Long::from),
+        local_start: ends.and_then(|ends| ends.local_start).map(Long),
+        offloaded_bytes: ends.and_then(|ends| ends.offloaded_bytes).map(Long::from),
     }
 }
 

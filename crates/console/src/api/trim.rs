@@ -36,6 +36,10 @@ enum Before {
     /// The first record of this time or later, Unix ms.
     TimeMs(Long),
     Offset(Long),
+    /// The first record that this value of `retention.ms` keeps. It may have a unit.
+    RetentionMs(String),
+    /// An estimate of the first record that this value of `retention.bytes` keeps. It may have a unit.
+    RetentionBytes(String),
 }
 
 /// A plan, which is also the body of its execution.
@@ -82,17 +86,27 @@ pub(super) async fn plan(
     );
     let ends = ends(&caller, &topic, &partitions).await?;
     let (name, partitions) = (&name, &partitions);
+    let each = |offset: &dyn Fn(&Ahead) -> i64| {
+        partitions
+            .iter()
+            .copied()
+            .zip(ends.iter().map(offset))
+            .collect()
+    };
     let wanted = match request.before {
-        Before::End => partitions.iter().map(|at| (*at, i64::MAX)).collect(),
-        Before::Offset(offset) => partitions.iter().map(|at| (*at, offset.0)).collect(),
-        Before::TimeMs(time) => {
-            // Kafka's protocol has other meanings for negative times.
-            let position = Position::Timestamp(time.0.max(0));
-            let look_up = |client: Client| async move {
-                client.refresh(name, false).await?;
-                client.offsets(name, partitions, position, false).await
-            };
-            caller.read(look_up).await?
+        Before::End => each(&|_| i64::MAX),
+        Before::Offset(offset) => each(&|_| offset.0),
+        Before::TimeMs(time) => offsets_at(&caller, name, partitions, time.0).await?,
+        Before::RetentionMs(value) => match limit(&caller, "retention.ms", &value)? {
+            Some(ms) => {
+                let time_ms = super::now_ms().saturating_sub_unsigned(ms);
+                offsets_at(&caller, name, partitions, time_ms).await?
+            }
+            None => BTreeMap::new(),
+        },
+        Before::RetentionBytes(value) => {
+            let bytes = limit(&caller, "retention.bytes", &value)?;
+            each(&|ends| first_within(ends, bytes.unwrap_or(u64::MAX)))
         }
     };
     let mut emptied = 0;
@@ -110,6 +124,43 @@ pub(super) async fn plan(
         cuts: cuts.collect(),
         emptied,
     }))
+}
+
+/// The first offsets with this time or a later one, in Unix ms.
+async fn offsets_at(
+    caller: &Caller,
+    name: &str,
+    partitions: &[i32],
+    time_ms: i64,
+) -> Result<BTreeMap<i32, i64>> {
+    // Kafka's protocol has other meanings for negative times.
+    let position = Position::Timestamp(time_ms.max(0));
+    let look_up = |client: Client| async move {
+        client.refresh(name, false).await?;
+        client.offsets(name, partitions, position, false).await
+    };
+    caller.read(look_up).await
+}
+
+/// The limit that a value of a retention setting means; `None` for no limit.
+fn limit(caller: &Caller, name: &str, value: &str) -> Result<Option<u64>> {
+    let plain = caller
+        .node()
+        .plain_setting(name, value.trim())
+        .map_err(ApiError::invalid)?;
+    let number: i64 = plain
+        .parse()
+        .map_err(|_| ApiError::invalid(format!("{name} needs a number")))?;
+    Ok(u64::try_from(number).ok())
+}
+
+/// The first offset of the newest records with this size, if all records of the log have the same size.
+fn first_within(ends: &Ahead, limit_bytes: u64) -> i64 {
+    let (bytes, offsets) = (ends.bytes.unwrap_or(0), ends.end.abs_diff(ends.start));
+    let excess = u128::from(bytes.saturating_sub(limit_bytes)) * u128::from(offsets)
+        / u128::from(bytes.max(1));
+    // The quotient is at most the number of offsets.
+    ends.start.saturating_add(excess as i64)
 }
 
 async fn ends(caller: &Caller, topic: &TopicImage, partitions: &[i32]) -> Result<Vec<Ahead>> {

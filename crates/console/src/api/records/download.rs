@@ -186,12 +186,21 @@ async fn fetch_batch(caller: &Caller, name: &str, partition: i32, offset: i64) -
         offset,
         max_bytes: 1,
     }];
-    let results = client
-        .fetch_once(name, &wanted, &ConsumerConfig::default(), FETCH_TIMEOUT)
-        .await;
-    let is_inside = |result: &FetchResult| !is(result, ResponseError::OffsetOutOfRange);
-    let fetched = results.into_iter().find(is_inside).ok_or_else(missing)?;
-    let mut fetched = fetched.map_err(|error| ApiError::of_read(&error))?;
+    let (config, deadline) = (ConsumerConfig::default(), Instant::now() + FETCH_TIMEOUT);
+    let mut fetched = loop {
+        let results = client
+            .fetch_once(name, &wanted, &config, FETCH_TIMEOUT)
+            .await;
+        let is_inside = |result: &FetchResult| !is(result, ResponseError::OffsetOutOfRange);
+        let fetched = results.into_iter().find(is_inside).ok_or_else(missing)?;
+        let fetched = fetched.map_err(|error| ApiError::of_read(&error))?;
+        if fetched.has_moved() || !client.may_be_offloaded(name, partition, offset).await {
+            break fetched;
+        }
+        if Instant::now() >= deadline {
+            return Err(ApiError::unavailable("the object store is slow: try again"));
+        }
+    };
     client.done();
     let batch = fetched.batches.pop_front();
     batch

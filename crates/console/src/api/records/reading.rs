@@ -159,22 +159,32 @@ impl Reading<'_> {
         fetches: &[FetchAt],
         results: Vec<FetchResult>,
     ) -> Result<Vec<Outcome>> {
-        let is_outside = |result: &FetchResult| is(result, ResponseError::OffsetOutOfRange);
-        let outside = fetches
+        let is_tiered = self.topic.is_tiered();
+        let needs_ends = |result: &FetchResult| match result {
+            Ok(fetched) => is_tiered && !fetched.has_moved() && fetched.next_offset() < fetched.end,
+            Err(_) => is(result, ResponseError::OffsetOutOfRange),
+        };
+        let unclear = fetches
             .iter()
             .zip(&results)
-            .filter(|(_, result)| is_outside(result));
-        let positions: Vec<_> = outside
+            .filter(|(_, result)| needs_ends(result));
+        let positions: Vec<_> = unclear
             .map(|(at, _)| ends_of(self.topic, at.partition))
             .collect();
         let mut ends = self.caller.ahead(&positions).await.into_iter();
         let outcomes = results.into_iter().map(|result| {
-            let ends = is_outside(&result).then(|| ends.next().flatten()).flatten();
+            let is_asked = needs_ends(&result);
+            let ends = is_asked.then(|| ends.next().flatten()).flatten();
+            let is_local =
+                |offset| ends.is_some_and(|it| it.local_start.is_none_or(|start| start <= offset));
             let is_forbidden = is(&result, ResponseError::TopicAuthorizationFailed);
             match (result, ends) {
                 (Err(error), _) if is_forbidden => Err(ApiError::of_read(&error)),
                 (Err(_), Some(ends)) => Ok(Outcome::OutOfRange(ends.start, ends.end)),
                 (Err(error), None) => Ok(Outcome::Unavailable(error.to_string())),
+                (Ok(fetched), _) if is_asked && !is_local(fetched.next_offset()) => {
+                    Ok(Outcome::Loading)
+                }
                 (Ok(fetched), _) => Ok(Outcome::Piece(Piece {
                     next: fetched.next_offset(),
                     end: fetched.end,

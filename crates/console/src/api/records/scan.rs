@@ -36,6 +36,8 @@ pub(super) enum Outcome {
     Piece(Piece),
     /// The fetch offset is not between this start and end of the log.
     OutOfRange(i64, i64),
+    /// The leader still downloads the records from the object store. The next round asks again.
+    Loading,
     /// The partition cannot be read now, for this reason.
     Unavailable(String),
 }
@@ -45,7 +47,7 @@ impl Outcome {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Piece(piece) => piece.batches.iter().map(|it| it.bytes().len()).sum(),
-            Self::OutOfRange(..) | Self::Unavailable(_) => 0,
+            Self::OutOfRange(..) | Self::Loading | Self::Unavailable(_) => 0,
         }
     }
 }
@@ -156,6 +158,7 @@ impl Scan {
                     round.has_batches |= piece.next > fetch.offset;
                 }
                 Outcome::OutOfRange(start, end) => lane.fit(start, end, round.gaps),
+                Outcome::Loading => {}
                 Outcome::Unavailable(reason) => {
                     lane.is_paused = true;
                     round.gaps.push(Gap::unavailable(fetch.partition, reason));

@@ -22,6 +22,12 @@ export type Before =
     }
   | {
       offset: Long;
+    }
+  | {
+      retention_ms: string;
+    }
+  | {
+      retention_bytes: string;
     };
 export type DecodedFormat = "avro" | "protobuf" | "json_schema" | "internal";
 export type Field = "key" | "value" | "header" | "json";
@@ -66,6 +72,12 @@ export type Problem =
       node: number;
       replicas: number;
     }
+  | (Affected & {
+      kind: "halted";
+    })
+  | (Affected & {
+      kind: "lost_segments";
+    })
   | (Affected & {
       kind: "mirror_stopped";
     })
@@ -594,6 +606,8 @@ export interface PartitionRow {
   in_sync: number[];
   is_moving: boolean;
   leader?: number | null;
+  local_start?: Long | null;
+  offloaded_bytes?: Long | null;
   partition: number;
   replicas: number[];
   start?: Long | null;

@@ -37,6 +37,14 @@ function finding(problem: Problem): Finding {
       return { ...ofPartitions(problem, "too few in-sync replicas", "Producers with acks=all are refused there."), isBad: true };
     case "under_replicated":
       return ofPartitions(problem, "a replica that is not in sync", "Clients are served with fewer copies.");
+    case "halted": {
+      const text = `Offloaded records cannot be read, and the disks fill. dlog remote status has the cause, and dlog remote repair ${problem.topic} mends it.`;
+      return { ...ofPartitions(problem, "halted tiered storage", ""), text, isBad: true };
+    }
+    case "lost_segments": {
+      const text = `Their objects are missing or damaged, and readers stop there. Bring them back, or run dlog remote forget ${problem.topic}.`;
+      return { ...ofPartitions(problem, "lost offloaded records", ""), text, isBad: true };
+    }
     case "mirror_stopped":
       return {
         ...ofPartitions(problem, "stopped in the mirror", ""),

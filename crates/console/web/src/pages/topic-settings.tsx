@@ -9,6 +9,7 @@ import { Action, Failed, Panel, Warning } from "../parts/layout";
 import { SettingDialog } from "../parts/setting-dialog";
 import { type Column, FilterInput, Table } from "../parts/table";
 import { SettingValue } from "../parts/values";
+import { RetentionPlan } from "./trim";
 
 const INTERVAL_MS = 5000;
 
@@ -61,6 +62,7 @@ export function SettingsTab({ topic: { name, missing_rights } }: { topic: TopicD
 
 function TopicDialog({ topic, shown, onClose }: { topic: string; shown: SettingRow; onClose: () => void }): JSX.Element {
   const { name } = shown;
+  const [typed, setTyped] = useState("");
   return (
     <SettingDialog
       shown={shown}
@@ -77,11 +79,18 @@ function TopicDialog({ topic, shown, onClose }: { topic: string; shown: SettingR
             It is <code>{setting.value}</code> now{setting.is_set ? "" : ", the default"}.
           </p>
           <Field label="New value" hint="Empty for the default. Sizes and durations may have units, such as 10GB or 7d.">
-            <input name="value" autocomplete="off" autocapitalize="none" defaultValue={own(shown) ?? ""} />
+            <input
+              name="value"
+              autocomplete="off"
+              autocapitalize="none"
+              defaultValue={own(shown) ?? ""}
+              onInput={(event) => setTyped(event.currentTarget.value.trim())}
+            />
           </Field>
           {/^(retention\.|cleanup\.policy)/.test(name) && (
             <Warning>Records that the new value does not keep are deleted within minutes.</Warning>
           )}
+          {typed && /^retention\.(ms|bytes)$/.test(name) && <RetentionPlan topic={topic} name={name} value={typed} />}
         </>
       )}
     </SettingDialog>

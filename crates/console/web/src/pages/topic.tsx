@@ -87,6 +87,20 @@ function InSync({ row }: { row: PartitionRow }): JSX.Element {
   return behind.length === 0 ? <>all</> : <Flag>not node {behind.join(", ")}</Flag>;
 }
 
+const TIERED_COLUMNS: Column<PartitionRow>[] = [
+  { title: "Local start", class: "number minor", cell: (row) => <Num of={row.local_start ?? row.start} /> },
+  {
+    title: "Local",
+    class: "number minor",
+    cell: (row) => <Size of={row.bytes && String(BigInt(row.bytes) - BigInt(row.offloaded_bytes ?? 0))} />,
+  },
+  {
+    title: "Offloaded",
+    class: "number minor",
+    cell: (row) => <Size of={row.local_start == null ? row.bytes && "0" : row.offloaded_bytes} />,
+  },
+];
+
 function PartitionsTab({ topic }: { topic: TopicDetails }): JSX.Element {
   const { name, missing_rights } = topic;
   useView(name, dlog("topic describe", [name]));
@@ -107,6 +121,7 @@ function PartitionsTab({ topic }: { topic: TopicDetails }): JSX.Element {
     { title: "End offset", class: "number", cell: (row) => <Num of={row.end} /> },
     { title: "Size", class: "number", cell: (row) => <Size of={row.bytes} /> },
   ];
+  if (data?.partitions.some((row) => row.local_start != null)) columns.push(...TIERED_COLUMNS);
   const move: Column<PartitionRow> = {
     title: "Change",
     class: "minor",

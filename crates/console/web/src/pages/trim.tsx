@@ -36,7 +36,43 @@ const COLUMNS: Column<Cut>[] = [
   { title: "New", class: "number", cell: (cut) => <Num of={cut.to} /> },
 ];
 
-function requestOf({ kind, text, partitions }: Choice): TrimRequest {
+/** A request of the dialog. */
+type Deletion = Omit<TrimRequest, "before"> & { before: "end" | { offset: string } | { time_ms: string } };
+
+function offsetsOf(cuts: Cut[]): string {
+  return counted(String(cuts.reduce((sum, cut) => sum + BigInt(cut.to) - BigInt(cut.from), 0n)), "offset");
+}
+
+/** What a new value of `retention.ms` or `retention.bytes` deletes now. A wrong value is reported when it is saved. */
+export function RetentionPlan({ topic, name, value }: { topic: string; name: string; value: string }): JSX.Element {
+  const body: TrimRequest = { before: name === "retention.ms" ? { retention_ms: value } : { retention_bytes: value } };
+  const { plan } = usePlan((signal) => read<TrimPlan>(topicPath(topic, "/trim/plan"), { body, signal }), [body]);
+  return (
+    <div aria-live="polite">
+      {plan?.cuts.length === 0 && <p>This value deletes none of the present records.</p>}
+      {plan && plan.cuts.length > 0 && (
+        <>
+          <p>
+            This value deletes up to {name === "retention.bytes" && "about "}
+            <b>{offsetsOf(plan.cuts)}</b> in {counted(plan.cuts.length, "partition")}, also offloaded ones.
+          </p>
+          <Cuts cuts={plan.cuts} />
+        </>
+      )}
+    </div>
+  );
+}
+
+function Cuts({ cuts }: { cuts: Cut[] }): JSX.Element {
+  return (
+    <>
+      <Table label="Plan" columns={COLUMNS} rows={cuts.slice(0, SHOWN_CUTS)} rowKey={(cut) => cut.partition} />
+      {cuts.length > SHOWN_CUTS && <p class="dim">and {whole(cuts.length - SHOWN_CUTS)} more</p>}
+    </>
+  );
+}
+
+function requestOf({ kind, text, partitions }: Choice): Deletion {
   const time = (): string => String(Math.round(parseTime(text, zone.value, now())));
   return {
     before: kind === "end" ? kind : kind === "time" ? { time_ms: time() } : { offset: parseWhole(text, "The offset") },
@@ -44,7 +80,7 @@ function requestOf({ kind, text, partitions }: Choice): TrimRequest {
   };
 }
 
-function commandOf(topic: string, { before, partitions }: TrimRequest): string | undefined {
+function commandOf(topic: string, { before, partitions }: Deletion): string | undefined {
   const where = before === "end" ? before : "offset" in before ? before.offset : new Date(Number(before.time_ms)).toISOString();
   // A negative offset counts from the end there.
   if (where.startsWith("-")) return undefined;
@@ -58,13 +94,13 @@ export function TrimDialog({ name, onClose }: { name: string; onClose: () => voi
   const planOf = (body: TrimRequest, signal?: AbortSignal): Promise<TrimPlan> =>
     read(topicPath(name, "/trim/plan"), { body, signal });
   // A time such as -7d is read once, so the command has the time of the plan.
-  const ask = async (stop: AbortSignal): Promise<[TrimRequest, TrimPlan]> => {
+  const ask = async (stop: AbortSignal): Promise<[Deletion, TrimPlan]> => {
     const request = requestOf(choice);
     return [request, await planOf(request, stop)];
   };
   const { plan: [request, plan] = [], failure } = usePlan(ask, [choice, conflicts, zone.value]);
   const cuts = plan?.cuts ?? [];
-  const offsets = counted(String(cuts.reduce((sum, cut) => sum + BigInt(cut.to) - BigInt(cut.from), 0n)), "offset");
+  const offsets = offsetsOf(cuts);
   const prepare = (): Change => ({
     send: () => change("POST", topicPath(name, "/trim"), { body: plan }),
     isMade: async () => {
@@ -116,8 +152,7 @@ export function TrimDialog({ name, onClose }: { name: string; onClose: () => voi
             {Boolean(plan?.emptied) && (
               <Warning>This deletes all records of {counted(plan?.emptied ?? 0, "partition")}, also the newest.</Warning>
             )}
-            <Table label="Plan" columns={COLUMNS} rows={cuts.slice(0, SHOWN_CUTS)} rowKey={(cut) => cut.partition} />
-            {cuts.length > SHOWN_CUTS && <p class="dim">and {whole(cuts.length - SHOWN_CUTS)} more</p>}
+            <Cuts cuts={cuts} />
           </>
         )}
       </div>
