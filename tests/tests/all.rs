@@ -42,6 +42,7 @@ mod securing;
 mod settings;
 mod shutdown;
 mod supervised;
+mod tiered;
 mod topic_deletion;
 mod transaction_command;
 mod transaction_crash;

@@ -35,7 +35,7 @@ fn start(folder: &TempDir) -> Server {
 }
 
 /// The changes in the lines with an event. Each must name the administrator.
-fn changes(server: &Server, event: &str) -> Vec<String> {
+pub fn changes(server: &Server, event: &str) -> Vec<String> {
     let lines = log::lines(&server.log().unwrap()).unwrap();
     let lines = lines
         .iter()

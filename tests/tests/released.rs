@@ -19,6 +19,7 @@ use dlog_system_tests::wire::Connection;
 use dlog_system_tests::{retry, users, wait_for};
 
 use crate::lost_copies::until_restored;
+use crate::tiered;
 
 const NAME: &str = "5f4a715";
 
@@ -172,7 +173,12 @@ fn clients_see_all_that_three_nodes_of_84e6af41_stored_and_its_copies_go_on() {
         binary().unwrap(),
         folder.path().join(STORE).display().to_string(),
     );
-    let settings = [&keep_all()[..], &[("dlog.remote.url", &*store)]].concat();
+    let settings = [
+        &keep_all()[..],
+        &tiered::QUICK,
+        &[("dlog.remote.url", &*store)],
+    ]
+    .concat();
     let mut cluster = Cluster::start_here(&program, folder.path(), 3, &settings).unwrap();
     // Each replica was compacted on its own, and the records that clients saw are those of node 1.
     wait_for("node 1 to lead the compacted topic", || {
@@ -186,6 +192,17 @@ fn clients_see_all_that_three_nodes_of_84e6af41_stored_and_its_copies_go_on() {
     assert_eq!(operator.run("user list --json").unwrap().lines().count(), 3);
     assert_eq!(operator.run("acl list --json").unwrap().lines().count(), 3);
     operator.run("backup create new").unwrap();
+    retry("sound copies", || operator.run("remote verify")).unwrap();
+
+    // Its segments have no index, and those of `original` were made of messages v1.
+    for topic in ["original", "txn", "packed", "trimmed", "cut"] {
+        tiered::offload(&operator, topic);
+    }
+    let offloaded = ClusterData::now(cluster.address(0), &then.looked_up()).unwrap();
+    assert_eq!(
+        (offloaded.records, offloaded.times),
+        (now.records, now.times)
+    );
     retry("sound copies", || operator.run("remote verify")).unwrap();
     cluster.stop().unwrap();
 }

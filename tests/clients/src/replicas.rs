@@ -74,10 +74,18 @@ pub fn expected(cluster: &Cluster) -> Result<Vec<Expected>> {
 pub fn compare(program: &Path, cluster: &Cluster, expected: &[Expected]) -> Result<Vec<String>> {
     let mut wrong = Vec::new();
     for partition in expected.iter().filter(|one| one.high_watermark > 0) {
+        let folder = |node: &usize| cluster.data_dir(*node).join(&partition.log);
+        // Each replica offloads at its own time, so their folders begin at different offsets.
+        if partition
+            .nodes
+            .iter()
+            .any(|node| folder(node).join("offloaded").exists())
+        {
+            continue;
+        }
         let mut replicas = Vec::new();
         for node in &partition.nodes {
-            let folder = cluster.data_dir(*node).join(&partition.log);
-            replicas.push((*node, dump(program, &folder)?));
+            replicas.push((*node, dump(program, &folder(node))?));
         }
         let differs = difference(&replicas, partition.high_watermark);
         wrong.extend(differs.map(|what| format!("{}: {what}", partition.log)));

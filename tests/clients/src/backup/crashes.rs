@@ -10,10 +10,10 @@ use anyhow::{Context, Result, ensure};
 
 use super::Bench;
 use super::load::{self, INPUTS, Load};
-use super::proxy::{Caught, Filter, Proxy, Trap};
+use super::proxy::{Caught, Filter, Proxy};
 use super::site::{Nodes, OFTEN, Site};
 use super::stores::Store;
-use crate::{usage, wait_for};
+use crate::wait_for;
 
 const INTERVAL_MS: u32 = 200;
 /// The first steps of a backup send nothing to the store. The log names them, and a paused node makes them last.
@@ -23,7 +23,7 @@ const SETTINGS: [(&str, &str); 3] = [
     ("dlog.backup.interval.ms", "0"),
 ];
 
-const COPY_STEPS: [(&str, Filter); 4] = [
+pub const COPY_STEPS: [(&str, Filter); 4] = [
     ("a segment", |method, path| {
         method == "PUT" && is_segment(path)
     }),
@@ -58,7 +58,7 @@ fn is_segment(path: &str) -> bool {
     path.contains("/topics/") && !path.ends_with("/manifest")
 }
 
-fn reads_segment(method: &str, path: &str) -> bool {
+pub fn reads_segment(method: &str, path: &str) -> bool {
     method == "GET" && is_segment(path)
 }
 
@@ -88,7 +88,7 @@ pub fn run(bench: &Bench<'_>) -> Result<()> {
     let mut crashes = Crashes { site, proxy };
     for (step, filter) in COPY_STEPS {
         writers.work_for(Duration::ZERO)?;
-        let node = crashes.kill_sender(crashes.proxy.trap(filter), step)?;
+        let node = crashes.site.kill_sender(crashes.proxy.trap(filter), step)?;
         crashes.site.revive(node)?;
         crashes.site.until_copied()?;
     }
@@ -107,26 +107,6 @@ pub fn run(bench: &Bench<'_>) -> Result<()> {
 }
 
 impl Crashes {
-    fn sender(&self, caught: &Caught) -> Result<usize> {
-        let is_sender = |node: &usize| {
-            let pid = self.site.cluster.pid(*node);
-            pid.is_some_and(|pid| {
-                usage::has_connection_from(pid, caught.sender.port()).is_ok_and(|has| has)
-            })
-        };
-        let sender = (0..self.site.cluster.size()).find(is_sender);
-        sender.context("no node has sent the request")
-    }
-
-    /// Returns the node.
-    fn kill_sender(&mut self, trap: Trap, step: &str) -> Result<usize> {
-        let caught = trap.wait().with_context(|| step.to_owned())?;
-        let node = self.sender(&caught)?;
-        self.site.cluster.kill(node)?;
-        println!("  killed node {node} at: {step}");
-        Ok(node)
-    }
-
     fn begin(&self, arguments: &str) -> Result<Child> {
         let mut command = self.site.cluster.operator().command(arguments);
         Ok(command.stdout(Stdio::null()).spawn()?)
@@ -142,13 +122,13 @@ impl Crashes {
         let (command, begun) = self.begin_backup(step)?;
         let trap = self.proxy.trap(filter);
         drop(begun);
-        let node = self.kill_sender(trap, &format!("backup, {step}"))?;
+        let node = self.site.kill_sender(trap, &format!("backup, {step}"))?;
         self.end_backup(node, command, step)
     }
 
     fn backup_in_logged_step(&mut self, step: &str) -> Result<()> {
         let (command, caught) = self.begin_backup(step)?;
-        let node = self.sender(&caught)?;
+        let node = self.site.sender(&caught)?;
         let cluster = &mut self.site.cluster;
         let (controller, logged_bytes) = (cluster.controller()?, cluster.log(node)?.len());
         let other = (0..cluster.size()).find(|other| *other != node && Some(*other) != controller);
@@ -184,7 +164,7 @@ impl Crashes {
         let trap = self.proxy.trap(reads_segment);
         let mut command =
             self.begin(&format!("topic restore {INPUTS} --backup quiet --as again"))?;
-        let node = self.kill_sender(trap, "the restore of a topic")?;
+        let node = self.site.kill_sender(trap, "the restore of a topic")?;
         self.site.revive(node)?;
         ensure!(command.wait()?.success(), "the command has failed");
         let operator = self.site.cluster.operator();
@@ -202,7 +182,7 @@ impl Crashes {
         for (step, filter) in RECOVERY_STEPS {
             let trap = self.proxy.trap(filter);
             self.site.launch_recovery(None)?;
-            self.kill_sender(trap, &format!("recovery, {step}"))?;
+            self.site.kill_sender(trap, &format!("recovery, {step}"))?;
         }
         for (step, joining) in [("found", None), ("place", Some(1))] {
             self.site.begin_recovery(None)?;
@@ -215,7 +195,7 @@ impl Crashes {
         self.site.begin_recovery(None)?;
         let trap = self.proxy.trap(reads_segment);
         self.site.cluster.launch(2)?;
-        let node = self.kill_sender(trap, "recovery, restore")?;
+        let node = self.site.kill_sender(trap, "recovery, restore")?;
         self.site.revive(node)?;
         self.site.until_restored()?;
         let after = load::read(&self.site.cluster)?;

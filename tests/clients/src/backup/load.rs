@@ -25,7 +25,8 @@ pub fn outputs(library: Library) -> String {
     format!("eos-out-{}", library.name())
 }
 
-fn topics() -> impl Iterator<Item = String> {
+/// The topics of the inputs and the outputs.
+pub fn topics() -> impl Iterator<Item = String> {
     Library::ALL
         .map(outputs)
         .into_iter()

@@ -17,6 +17,9 @@ mod site;
 mod slow;
 mod stores;
 mod targets;
+mod tiered;
+mod tiered_targets;
+mod tiered_tools;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -65,6 +68,16 @@ pub enum Scenario {
     Many,
     /// Measures uploads, requests, memory and the time of a recovery.
     Targets,
+    /// Leaders of tiered topics are killed while they release, delete and serve.
+    Tiered,
+    /// Kafka's tools describe and read a tiered topic.
+    TieredTools,
+    /// A tiered topic that is larger than the disks is recovered and restored. It needs root.
+    TieredLarge,
+    /// The store of a tiered topic stops for ten minutes.
+    TieredOutage,
+    /// Measures the reading and the recovery of offloaded records.
+    TieredTargets,
 }
 
 impl Scenario {
@@ -72,6 +85,9 @@ impl Scenario {
     fn missing(self) -> Option<&'static str> {
         match self {
             Self::Servers => servers::missing(),
+            Self::TieredLarge => {
+                (!crate::mount::is_root()).then_some("mounting a tmpfs needs root")
+            }
             _ => None,
         }
     }
@@ -101,7 +117,8 @@ pub fn run(steps: &mut Steps, options: &BackupOptions) {
     let is_chosen =
         |scenario: &&Scenario| options.only.is_empty() || options.only.contains(scenario);
     for scenario in Scenario::value_variants().iter().filter(is_chosen) {
-        let name = format!("{scenario:?}").to_lowercase();
+        let value = scenario.to_possible_value().unwrap_or_default();
+        let name = value.get_name().to_owned();
         steps.record(&format!("backup: {name}"), |root| {
             if let Some(missing) = scenario.missing() {
                 return Ok(Outcome::Skipped(missing.to_owned()));
@@ -138,6 +155,11 @@ impl Bench<'_> {
             Scenario::Access => access::run(self),
             Scenario::Many => many::run(self),
             Scenario::Targets => targets::run(self),
+            Scenario::Tiered => tiered::kills(self),
+            Scenario::TieredTools => tiered_tools::run(self),
+            Scenario::TieredLarge => tiered::larger_than_disks(self),
+            Scenario::TieredOutage => tiered::outage(self),
+            Scenario::TieredTargets => tiered_targets::run(self),
         };
         result.with_context(|| format!("see {}", self.folder.display()))?;
         Ok(fs::remove_dir_all(&self.folder)?)

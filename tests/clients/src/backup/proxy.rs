@@ -13,6 +13,8 @@ use crate::CONDITION_TIMEOUT;
 
 /// Delay of each request in [`Mode::Slow`].
 const DELAY: Duration = Duration::from_secs(3);
+/// Delay of each request in [`Mode::Distant`].
+const CLOUD_DELAY: Duration = Duration::from_millis(30);
 /// Bytes a second of all requests and answers together in [`Mode::Narrow`].
 const NARROW_RATE: usize = 64 << 10;
 const UNAVAILABLE: &str =
@@ -30,6 +32,8 @@ pub enum Mode {
     Healthy,
     /// The store gets each request late.
     Slow,
+    /// Each request takes as long as in a cloud.
+    Distant,
     /// Bodies move slowly, in both directions.
     Narrow,
     /// The proxy answers with an error.
@@ -169,8 +173,12 @@ impl Shared {
             Mode::WithoutDeletion if method == "DELETE" => DENIED.into(),
             Mode::Expired(id) if request.is_signed_by(id) => EXPIRED.into(),
             Mode::Lying => self.ask(&request).map(|_| UNAVAILABLE.into())?,
-            Mode::Slow => {
-                thread::sleep(DELAY);
+            Mode::Slow | Mode::Distant => {
+                thread::sleep(if mode == Mode::Slow {
+                    DELAY
+                } else {
+                    CLOUD_DELAY
+                });
                 self.ask(&request)?
             }
             Mode::Unconditional => {

@@ -6,9 +6,10 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
+use super::proxy::{Caught, Trap};
 use super::{Bench, load};
 use crate::cluster::Cluster;
-use crate::retry;
+use crate::{retry, usage};
 
 /// Short intervals, so that tails and segments are written all the time.
 pub const OFTEN: [(&str, &str); 2] = [
@@ -34,6 +35,7 @@ pub struct Site {
 /// The fields of `dlog remote status --json` that are needed here.
 #[derive(Debug, Deserialize)]
 pub struct Status {
+    pub cluster_id: String,
     pub nodes: Vec<NodeStatus>,
     pub problems: Vec<String>,
     pub restoring: Vec<serde_json::Value>,
@@ -47,6 +49,22 @@ pub struct NodeStatus {
     pub uploaded_bytes: u64,
     /// By the name of the operation.
     requests: BTreeMap<String, Requests>,
+    pub tiered: Option<Tiered>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Tiered {
+    pub offloaded_bytes: u64,
+    pub borrowed_bytes: u64,
+    pub overdue_bytes: u64,
+}
+
+impl Status {
+    /// The sum of a figure of tiered storage over all nodes.
+    pub fn tiered(&self, figure: impl Fn(&Tiered) -> u64) -> u64 {
+        let nodes = self.nodes.iter().filter_map(|node| node.tiered.as_ref());
+        nodes.map(figure).sum()
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -137,6 +155,29 @@ impl Site {
         })
     }
 
+    /// Waits until the leaders have no record of these topics on their disks.
+    pub fn until_offloaded(&self, topics: impl IntoIterator<Item = impl AsRef<str>>) -> Result<()> {
+        for topic in topics {
+            let topic = topic.as_ref();
+            retry(&format!("the offloading of {topic}"), || {
+                let partitions = self.described(topic)?;
+                let is_local =
+                    |it: &&serde_json::Value| it["local_start_offset"] != it["next_offset"];
+                let local = partitions.iter().find(is_local);
+                ensure!(local.is_none(), "{local:?}");
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The partitions in `dlog topic describe`.
+    pub fn described(&self, topic: &str) -> Result<Vec<serde_json::Value>> {
+        let mut topic: serde_json::Value =
+            serde_json::from_str(&self.run(&format!("topic describe {topic} --json"))?)?;
+        Ok(serde_json::from_value(topic["partitions"].take())?)
+    }
+
     /// Loses the cluster when all is copied, and checks that a recovery has the same records. Returns their number.
     pub fn lose_and_compare(&mut self) -> Result<usize> {
         let before = load::read(&self.cluster)?;
@@ -179,6 +220,27 @@ impl Site {
         ];
         arguments.extend(backup.iter().flat_map(|name| ["--backup", name]));
         self.cluster.recover(&arguments)
+    }
+
+    /// The node that has sent a request.
+    pub fn sender(&self, caught: &Caught) -> Result<usize> {
+        let is_sender = |node: &usize| {
+            let pid = self.cluster.pid(*node);
+            pid.is_some_and(|pid| {
+                usage::has_connection_from(pid, caught.sender.port()).is_ok_and(|has| has)
+            })
+        };
+        let sender = (0..self.cluster.size()).find(is_sender);
+        sender.context("no node has sent the request")
+    }
+
+    /// Kills the node whose request a trap catches, and returns it.
+    pub fn kill_sender(&mut self, trap: Trap, step: &str) -> Result<usize> {
+        let caught = trap.wait().with_context(|| step.to_owned())?;
+        let node = self.sender(&caught)?;
+        self.cluster.kill(node)?;
+        println!("  killed node {node} at: {step}");
+        Ok(node)
     }
 
     /// Starts a node that is down, and waits until all replicas are in sync.

@@ -119,16 +119,7 @@ fn download(bench: &Bench<'_>, store: &Store) -> Result<Duration> {
     let folder = bench.folder.join("download");
     fs::create_dir_all(&folder)?;
     let (objects, begun) = (store.objects()?, Instant::now());
-    let mut curl = Command::new("curl");
-    curl.args([
-        "--silent",
-        "--fail",
-        "--noproxy",
-        "*",
-        "--parallel",
-        "--parallel-max",
-        "16",
-    ]);
+    let mut curl = parallel_curl();
     for (number, url) in objects.iter().enumerate() {
         curl.arg(url)
             .arg("--output")
@@ -139,4 +130,12 @@ fn download(bench: &Bench<'_>, store: &Store) -> Result<Duration> {
     let time = begun.elapsed();
     fs::remove_dir_all(folder)?;
     Ok(time)
+}
+
+/// curl for 16 downloads at a time, without their URLs.
+pub fn parallel_curl() -> Command {
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--fail", "--noproxy", "*"]);
+    curl.args(["--parallel", "--parallel-immediate", "--parallel-max", "16"]);
+    curl
 }
