@@ -2,6 +2,7 @@
 
 use dlog_backup::topic::Source;
 use dlog_objects::SimFaults;
+use dlog_remote::{Manifest, object};
 
 use super::*;
 use crate::common::bucket::restore;
@@ -144,6 +145,29 @@ async fn a_repair_finds_changed_bytes_and_uploads_the_local_records_again() {
     assert_eq!(
         read(&mut client, "t", lost[0].end).await,
         numbered(lost[0].end..40)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_old_retention_of_a_deposed_leader_takes_no_local_record() {
+    let bucket = bucket();
+    let (server, mut client) = with_offloaded(&bucket).await;
+    write(&mut client, "t", 40..60).await;
+    backup(&server, "in-segments").await;
+    let (name, dir) = (manifest_name(&bucket, &server), stop(server).await);
+    // Such a leader has written the manifest last, with a log start that the next leader does not have.
+    let (mut manifest, _) = object::open::<Manifest>(&bucket.objects.objects()[&name]).unwrap();
+    manifest.raise_log_start(50, now_ms());
+    bucket
+        .objects
+        .tamper(&name, Some(object::seal(Vec::new(), &manifest).into()));
+
+    let server = bucket.start_in(bucket.env(), dir).await;
+    offload(&server, "t").await;
+    assert_eq!(log_of(&server, "t").log_start_offset(), 30);
+    assert_eq!(
+        read(&mut server.client().await, "t", 30).await,
+        numbered(30..60)
     );
 }
 
