@@ -139,10 +139,15 @@ impl Checking<'_> {
         let survey = Survey::of_changes(self.handle, source, self.mirror).await?;
         let is_meant =
             |name: &str| self.patterns.has(name) && (self.may_see)(Resource::topic(name));
-        for topic in survey.topics.iter().filter(|it| is_meant(&it.name)) {
+        // The mirror may have added a topic since those of the cut-over were chosen. The survey then does not name it.
+        let newest = self.handle.state().image();
+        let added = newest.topics_of_mirror(&self.handle.name);
+        let added = added.filter(|(topic, _)| self.image.mirrored(topic.id).is_none());
+        let changed = survey.topics.iter().map(|it| &*it.name);
+        let names = changed.chain(added.map(|(topic, _)| &*topic.name));
+        for name in names.filter(|name| is_meant(name)) {
             check.refusals.push(format!(
-                "{} is new at the source, or has changed there: try again in 30 s, when the mirror has followed",
-                topic.name
+                "{name} is new at the source, or has changed there: try again in 30 s, when the mirror has followed"
             ));
         }
         for (name, reason) in survey.refused.iter().filter(|(name, _)| is_meant(name)) {
