@@ -57,7 +57,7 @@ pub struct Listed {
 ///
 /// Each request fails by itself when it makes no progress.
 pub trait Backend: Debug + Send + Sync {
-    /// The shortest time between two writes of one name that the store may demand.
+    /// The shortest time between two writes of one name that the store demands, as far as it is known.
     fn write_interval(&self) -> Duration {
         Duration::ZERO
     }

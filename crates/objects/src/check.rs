@@ -1,6 +1,6 @@
 //! Tries all operations of a store on one small object, and whether the store refuses what it must refuse.
 //!
-//! GCS and R2 take one write of a name in a second. So the check of a bucket pauses between its writes, and takes four seconds.
+//! GCS and R2 take one write of a name in a second. The check of such a bucket pauses between its writes, and takes four seconds.
 
 use bytes::Bytes;
 use dlog_storage::Clock;
@@ -107,7 +107,8 @@ pub async fn check(store: &Store, name: &str, clock: &Clock) -> Checked {
     };
     let created = began_ms..=clock();
     let written_ms = try_object(store, name, first, &mut checked).await;
-    store.until_rewritable().await;
+    let deleted = rewrite(store, || store.delete(name)).await;
+    // After a failure, the first problem is the one to report.
     if let Some(written_ms) = written_ms {
         // Stores round their times to seconds. A time within the request counts as right.
         checked.store_ahead_ms =
@@ -117,12 +118,23 @@ pub async fn check(store: &Store, name: &str, clock: &Clock) -> Checked {
             Severity::NoDeletion,
             judge_clock(checked.store_ahead_ms),
         );
-        checked.note("delete", Severity::NoDeletion, store.delete(name).await);
-    } else {
-        // The first problem is the one to report.
-        let _ = store.delete(name).await;
+        checked.note("delete", Severity::NoDeletion, deleted);
     }
     checked
+}
+
+/// Changes an object that was just written. A store may show only now that it limits such writes, and then gets a second attempt.
+async fn rewrite<T, F>(store: &Store, write: impl Fn() -> F) -> Result<T, StoreError>
+where
+    F: Future<Output = Result<T, StoreError>>,
+{
+    let has_paused = store.until_rewritable().await;
+    let written = write().await;
+    let is_limited = matches!(&written, Err(error) if error.kind == ErrorKind::SlowDown);
+    if is_limited && !has_paused && store.until_rewritable().await {
+        return write().await;
+    }
+    written
 }
 
 fn text(text: &'static str) -> Bytes {
@@ -176,15 +188,12 @@ async fn try_object(
     });
     checked.require("list", listed)?;
 
-    store.until_rewritable().await;
-    let again = store.create(name, text("second")).await;
+    let again = rewrite(store, || store.create(name, text("second"))).await;
     checked.ignores_conditions = again.is_ok();
     checked.require("refuse a second create", refused(again))?;
-    store.until_rewritable().await;
-    let replaced = write(store, name, "third", Some(first.clone())).await;
+    let replaced = rewrite(store, || write(store, name, "third", Some(first.clone()))).await;
     checked.require("replace", replaced)?;
-    store.until_rewritable().await;
-    let stale = store.replace(name, text("fourth"), first).await;
+    let stale = rewrite(store, || store.replace(name, text("fourth"), first.clone())).await;
     checked.ignores_conditions = stale.is_ok();
     checked.require("refuse a stale replace", refused(stale))?;
     Some(written_ms)

@@ -54,12 +54,13 @@ impl Store {
         format!("{}/{name}", self.url)
     }
 
-    /// Waits until an object that was just written may be written again.
-    pub(crate) async fn until_rewritable(&self) {
+    /// Waits until an object that was just written may be written again. Returns whether the store needs such a pause.
+    pub(crate) async fn until_rewritable(&self) -> bool {
         let interval = self.backend.write_interval();
         if !interval.is_zero() {
             tokio::time::sleep(interval).await;
         }
+        !interval.is_zero()
     }
 
     /// The requests so far.

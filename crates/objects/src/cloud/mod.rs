@@ -70,6 +70,8 @@ pub(crate) struct Cloud {
     access: Mutex<Option<Access>>,
     /// Whether uploads to S3 have a checksum header. A bucket with Object Lock needs it, and some other stores refuse it.
     sends_checksums: AtomicBool,
+    /// Whether the store needs [`WRITE_INTERVAL`]. Any endpoint of S3 may lead to R2 or GCS, so a refused rate also sets this.
+    limits_writes: AtomicBool,
 }
 
 /// The keys, and all that depends on them.
@@ -90,6 +92,7 @@ impl fmt::Debug for Cloud {
 impl Cloud {
     pub(crate) fn new(location: Location) -> Self {
         Self {
+            limits_writes: AtomicBool::new(location.provider == Provider::Gcs),
             location,
             idle_limit: IDLE_LIMIT,
             access: Mutex::default(),
@@ -189,6 +192,9 @@ impl Cloud {
                     self.client()?;
                     drop(has_keys);
                     let answer = request(self.clone(), path).await;
+                    if matches!(&answer, Err(failure) if failure.kind == ErrorKind::SlowDown) {
+                        self.limits_writes.store(true, Ordering::Relaxed);
+                    }
                     answer.map_err(|failure| self.with_endpoint(failure))
                 },
                 threads.handle(),
@@ -214,7 +220,10 @@ impl Cloud {
 
 impl Backend for Cloud {
     fn write_interval(&self) -> Duration {
-        WRITE_INTERVAL
+        match self.limits_writes.load(Ordering::Relaxed) {
+            true => WRITE_INTERVAL,
+            false => Duration::ZERO,
+        }
     }
 
     fn put(

@@ -233,10 +233,10 @@ async fn a_write_and_a_deletion_are_repeated_after_a_reset() {
     store.delete("a").await.unwrap();
 }
 
-#[tokio::test]
-async fn the_check_writes_once_a_second_and_survives_a_lost_answer() {
-    let server = Server::start(|mut request| {
-        match request.number {
+/// Answers the request with this number in a check.
+fn pass_check(mut request: Request, number: usize) {
+    const LIST: &str = "<ListBucketResult><Contents><Key>checks/1</Key><Size>5</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>";
+    match number {
         // The store has made the first write, and refuses its repetition.
         0 => request.reset(),
         1 | 5 | 7 => request.refuse(412, "PreconditionFailed", ""),
@@ -245,20 +245,51 @@ async fn the_check_writes_once_a_second_and_survives_a_lost_answer() {
             request.begin(206, "ETag: 1\r\nContent-Range: bytes 1-3/5\r\n", 3);
             request.send("irs");
         }
-        4 => request.answer(200, "<ListBucketResult><Contents><Key>checks/1</Key><Size>5</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>"),
+        4 => request.answer(200, LIST),
         _ => request.answer(200, ""),
     }
-    });
+}
+
+async fn assert_passes_check(store: &Store) {
     let clock: dlog_storage::Clock = Arc::new(|| 1_767_225_600_000);
-    let checked = check(&s3(&server).store, "checks/1", &clock).await;
-    let findings = &checked.findings;
+    let findings = check(store, "checks/1", &clock).await.findings;
     assert!(
         findings.iter().all(|one| one.severity == Severity::Ok),
         "{findings:?}"
     );
-    let mut writes = server.heads().split_off(1);
-    writes.retain(|head| head.method != "GET");
-    assert_eq!(writes.len(), 5);
+}
+
+#[tokio::test]
+async fn the_check_survives_a_lost_answer_and_pauses_at_once_only_for_gcs() {
+    let server = Server::start(|request| {
+        let number = request.number;
+        pass_check(request, number);
+    });
+    let checked = s3(&server);
+    assert_passes_check(&checked.store).await;
+    assert_eq!(server.heads().len(), 9);
+    assert!(!checked.store.until_rewritable().await);
+    assert!(
+        bucket("gs://bucket", &server)
+            .store
+            .until_rewritable()
+            .await
+    );
+}
+
+#[tokio::test]
+async fn the_check_writes_once_a_second_after_a_store_has_refused_the_rate() {
+    /// The library sends the second create three times.
+    const REFUSED: Range<usize> = 5..8;
+    let server = Server::start(|request| match request.number {
+        number if number < REFUSED.start => pass_check(request, number),
+        number if number < REFUSED.end => request.refuse(429, "TooManyRequests", ""),
+        number => pass_check(request, number - REFUSED.len()),
+    });
+    assert_passes_check(&s3(&server).store).await;
+    let writes = server.heads().split_off(REFUSED.end - 1);
+    let methods: Vec<_> = writes.iter().map(|head| &*head.method).collect();
+    assert_eq!(methods, ["PUT", "PUT", "PUT", "PUT", "DELETE"]);
     for pair in writes.windows(2) {
         assert!(pair[1].came_at - pair[0].came_at >= Duration::from_secs(1));
     }
