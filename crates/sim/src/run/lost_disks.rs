@@ -9,6 +9,7 @@ use dlog_backup::verify::{self, Depth};
 use dlog_env::SplitMix;
 use dlog_objects::SimFaults;
 
+use super::store_faults::StoreFaults;
 use super::{FOUNDERS, HEAL_TIMEOUT_MS, INPUT, OUTPUT, World};
 use crate::clients::{self, Load, Shared};
 use crate::copies::{Bucket, Contents, Ledger, Plan, Recover, judge};
@@ -22,9 +23,6 @@ const STATES: &str = "states";
 
 /// Time between two checks of the store, in ms.
 const AUDIT_INTERVAL_MS: u64 = 1_000;
-
-/// Longest time for which the faults of the store stay the same, in ms.
-const MAX_STORE_FAULT_MS: u64 = 3_000;
 
 /// Time limit for a healthy cluster to copy its records, in ms. It includes the pause after failed changes.
 const MAX_CATCH_UP_MS: i64 = 25_000;
@@ -42,8 +40,7 @@ pub(super) struct LostDisks<'a> {
     random: SplitMix,
     /// The records of the cluster that runs.
     ledger: Ledger,
-    /// The time at which the faults of the store change, in ms.
-    next_fault_ms: u64,
+    store_faults: StoreFaults,
     /// The name of the last backup that was checked.
     audited: Option<String>,
 }
@@ -61,7 +58,7 @@ impl<'a> LostDisks<'a> {
             bucket,
             random,
             ledger: Ledger::default(),
-            next_fault_ms: 0,
+            store_faults: StoreFaults::default(),
             audited: None,
         }
     }
@@ -91,12 +88,8 @@ impl<'a> LostDisks<'a> {
     fn step_with_faults(&mut self) -> Result<()> {
         self.step()?;
         let (now_ms, world) = (self.world.now_ms(), &mut *self.world);
-        if now_ms >= self.next_fault_ms {
-            self.next_fault_ms = now_ms + self.random.below(MAX_STORE_FAULT_MS);
-            let faults = Bucket::draw_faults(&mut self.random);
-            self.bucket.set_faults(faults);
-            world.faults.record(now_ms, Fault::Store(faults), None);
-        }
+        self.store_faults
+            .update(world, &self.bucket, &mut self.random);
         world.faults.update(now_ms, &mut world.machines, &world.net)
     }
 

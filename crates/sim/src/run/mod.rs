@@ -4,6 +4,7 @@ mod accidents;
 mod lost_disks;
 mod moving;
 mod power_cycle;
+mod store_faults;
 mod tiered;
 
 use std::cell::Cell;

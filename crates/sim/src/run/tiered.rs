@@ -10,6 +10,7 @@ use dlog_objects::SimFaults;
 use dlog_remote::names::Names;
 use parking_lot::Mutex;
 
+use super::store_faults::StoreFaults;
 use super::{HEAL_TIMEOUT_MS, INPUT, JOBS, OUTPUT, World};
 use crate::clients::{self, tiered};
 use crate::copies::{Bucket, Offloaded};
@@ -28,9 +29,6 @@ pub(super) const OFFLOADING: &[(&str, &str)] = &[
 
 /// Time between two checks of the store, in ms.
 const AUDIT_INTERVAL_MS: u64 = 50;
-
-/// Longest time for which the faults of the store stay the same, in ms.
-const MAX_STORE_FAULT_MS: u64 = 3_000;
 
 /// See the module's documentation.
 pub(super) struct Tiered<'a> {
@@ -88,14 +86,9 @@ impl<'a> Tiered<'a> {
             "the producer of the trimmed topic",
             clients::set_and_erase(shared.clone(), TRIMMED),
         ));
-        let mut next_fault_ms = 0;
+        let mut store_faults = StoreFaults::default();
         for passed_ms in 1..=self.world.options.work_ms {
-            if passed_ms >= next_fault_ms {
-                next_fault_ms = passed_ms + self.random.below(MAX_STORE_FAULT_MS);
-                let faults = Bucket::draw_faults(&mut self.random);
-                self.bucket.set_faults(faults);
-                self.note(Fault::Store(faults));
-            }
+            store_faults.update(self.world, &self.bucket, &mut self.random);
             self.world.step()?;
             let image = self.image()?;
             self.offloaded.note(&image);
