@@ -299,7 +299,7 @@ impl<'a> Change<'a> {
             self.copy_whole(open).await?
         } else {
             let draft = draft(open)?;
-            is_changed |= self.replace_some(draft, &log, false).await?;
+            is_changed |= self.replace_some(draft, &log).await?;
             let wanted = progress.wanted_segments(&self.limits, self.remote.node.monotonic_ms());
             let added = self.add_segments(draft, log.end, wanted, true).await?;
             is_changed |= self.release(draft).await?;

@@ -18,14 +18,6 @@ const MAX_REPLACED: usize = 64;
 /// The same limit in full segments, for their size.
 const MAX_REPLACED_FULL: u64 = 8;
 
-/// The source of a replacement.
-enum Source {
-    /// These offsets of the log.
-    Log(Range<i64>),
-    /// A borrowed segment.
-    Lender(Piece),
-}
-
 impl Led {
     /// Notes that a listed segment is missing or damaged.
     pub(super) fn note_broken(&self, segment: &RemoteSegment, error: &Error) {
@@ -54,7 +46,17 @@ impl Change<'_> {
         }
         let log = self.led.observe(self.remote.node.monotonic_ms());
         let draft = open.writer.begin(self.remote.node.random.uuid());
-        if self.replace_some(draft, &log, true).await? {
+        let names = &self.session.archive.names;
+        let borrowed = self.due(draft, &log, |segment, release| {
+            let is_borrowed = release.is_some_and(|it| it.lender.is_some() && !it.is_forgotten);
+            (is_borrowed && !self.is_broken(segment))
+                .then(|| Piece::of_segment(names, self.led.id(), segment, release))
+        });
+        let mut is_changed = false;
+        for (segment, piece) in borrowed {
+            is_changed |= self.take_over(draft, &segment, piece).await?;
+        }
+        if is_changed {
             let progress = self.led.state.lock().progress.clone();
             self.commit(open, &progress, log.end).await?;
         }
@@ -62,57 +64,50 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Replaces the first segments that need it, from their lenders or else from the log. Returns whether the draft has changed.
+    /// Replaces the first segments that are broken or lack an index, if the log has their records. Returns whether there are some.
     pub(super) async fn replace_some(
         &self,
         draft: &mut Manifest,
         log: &Observed,
-        from_lenders: bool,
     ) -> Result<bool, Failed> {
-        let mut is_changed = false;
-        for (segment, source) in self.to_replace(draft, log, from_lenders) {
-            is_changed |= match source {
-                Source::Log(offsets) => self.replace(draft, offsets).await.map(|()| true)?,
-                Source::Lender(piece) => self.take_over(draft, &segment, piece).await?,
-            };
+        let needs_index = self.led.tiering().local_retention().is_some();
+        if !(needs_index || draft.has_released()) {
+            return Ok(false);
         }
-        Ok(is_changed)
+        let local_start = self.led.log.local_start_offset();
+        let due = self.due(draft, log, |segment, release| {
+            let local = segment.name.base_offset.max(local_start)..segment.end_offset;
+            let is_unusable = self.is_broken(segment)
+                || release.is_some_and(|it| it.is_forgotten)
+                || (needs_index && segment.content.summary.is_none());
+            (is_unusable && !local.is_empty() && local.end <= log.end).then_some(local)
+        });
+        for (_, offsets) in &due {
+            self.replace(draft, offsets.clone()).await?;
+        }
+        Ok(!due.is_empty())
     }
 
-    fn to_replace(
+    fn is_broken(&self, segment: &RemoteSegment) -> bool {
+        self.led.state.lock().broken.contains(&segment.name)
+    }
+
+    /// The first segments that have a source for their replacement, as many as one change takes.
+    fn due<S>(
         &self,
         draft: &Manifest,
         log: &Observed,
-        from_lenders: bool,
-    ) -> Vec<(RemoteSegment, Source)> {
-        let (broken, tiering) = {
-            let known = self.led.state.lock();
-            (known.broken.clone(), known.tiering)
-        };
-        let needs_index = tiering.local_retention().is_some();
+        source: impl Fn(&RemoteSegment, Option<&Release>) -> Option<S>,
+    ) -> Vec<(RemoteSegment, S)> {
         // Until the manifest follows the log start, the first local batch may begin in the segment before.
-        if draft.log_start() != log.start || !(needs_index || draft.has_released()) {
+        if draft.log_start() != log.start {
             return Vec::new();
         }
-        let local_start = self.led.log.local_start_offset();
-        let source = |segment: &RemoteSegment, release: Option<&Release>| {
-            let local = segment.name.base_offset.max(local_start)..segment.end_offset;
-            let is_broken =
-                broken.contains(&segment.name) || release.is_some_and(|it| it.is_forgotten);
-            if is_broken || (needs_index && segment.content.summary.is_none()) {
-                return (!local.is_empty() && local.end <= log.end).then_some(Source::Log(local));
-            }
-            let names = &self.session.archive.names;
-            release
-                .filter(|it| it.lender.is_some())
-                .map(|_| Source::Lender(Piece::of_segment(names, self.led.id(), segment, release)))
-        };
         let released = draft.released().map(|it| (it.segment, Some(it.release)));
         let all = released.chain(draft.unreleased().iter().map(|it| (it, None)));
         let due = all.filter_map(|(segment, release)| Some((*segment, source(segment, release)?)));
-        let due = due.filter(|(_, source)| matches!(source, Source::Lender(_)) == from_lenders);
         let mut room = MAX_REPLACED_FULL * self.limits.segment_bytes;
-        let has_room = |(segment, _): &(RemoteSegment, Source)| {
+        let has_room = |(segment, _): &(RemoteSegment, S)| {
             let rest = room.saturating_sub(segment.content.size_bytes);
             std::mem::replace(&mut room, rest) > 0
         };
