@@ -39,9 +39,19 @@ pub(super) fn of_store_task(
     };
     let caller = request_id::caller();
     move |outcome| {
-        if let (Some(caller), Some(change), Some(effect)) = (caller, change, Effect::of(outcome)) {
+        if let (Some(caller), Some(change), Some(effect)) = (caller, change, effect(outcome)) {
             audit::log(&caller, Subject::Store, &change, effect);
         }
+    }
+}
+
+/// A task that fails in a partition may have changed the others, or its leader has not answered.
+fn effect(outcome: &Result<StoreResult, TopicError>) -> Option<Effect> {
+    match outcome {
+        Ok(StoreResult::Mended(results)) if results.iter().any(|(_, it)| it.is_err()) => {
+            Some(Effect::Unknown)
+        }
+        outcome => Effect::of(outcome),
     }
 }
 
@@ -62,4 +72,20 @@ fn mending(request: &MendRequest) -> Option<String> {
         (offsets.iter()).map(|it| format!("{} to {}", it.start, it.end.saturating_sub(1)));
     let offsets = audit::listed(offsets);
     Some(format!("gave up the {kind} offsets {offsets} of {place}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::message::remote::Mended;
+
+    #[test]
+    fn a_repair_is_done_only_if_no_partition_has_failed() {
+        let with = |second| {
+            let results = vec![(0, Ok(Mended::default())), (1, second)];
+            effect(&Ok(StoreResult::Mended(results)))
+        };
+        assert!(matches!(with(Ok(Mended::default())), Some(Effect::Done)));
+        assert!(matches!(with(Err(String::new())), Some(Effect::Unknown)));
+    }
 }
