@@ -159,9 +159,10 @@ impl Reading<'_> {
         fetches: &[FetchAt],
         results: Vec<FetchResult>,
     ) -> Result<Vec<Outcome>> {
-        let is_tiered = self.topic.is_tiered();
+        // A topic also has offloaded records for a while after its tiering has ended.
+        let may_load = self.caller.node().image().tiering().store_id().is_some();
         let needs_ends = |result: &FetchResult| match result {
-            Ok(fetched) => is_tiered && !fetched.has_moved() && fetched.next_offset() < fetched.end,
+            Ok(fetched) => may_load && !fetched.has_moved() && fetched.next_offset() < fetched.end,
             Err(_) => is(result, ResponseError::OffsetOutOfRange),
         };
         let unclear = fetches
