@@ -378,6 +378,27 @@ STORAGE = Board(
                 Graph("Partitions that wait for their restore", "short", [("max(dlog_remote_restoring_partitions)", "partitions")]),
             ],
         ),
+        (
+            "Tiered storage",
+            [
+                Graph(
+                    "Only in the store",
+                    "bytes",
+                    [(f"sum(dlog_tiered_offloaded_bytes{{{HERE}}})", "offloaded"), (f"sum(dlog_tiered_borrowed_bytes{{{HERE}}})", "borrowed")],
+                    "Empty until the cluster has had a tiered topic.",
+                ),
+                Graph("Overdue on the disks", "bytes", [(f"dlog_tiered_overdue_bytes{{{HERE}}}", "{{instance}}")], "Local segments that are past the local retention."),
+                Graph(
+                    "Needs a repair",
+                    "short",
+                    [(f"sum(dlog_tiered_{name}{{{HERE}}})", name.replace("_", " ")) for name in ["halted_partitions", "lost_segments", "held_segments"]],
+                    "`dlog remote status` names the way out.",
+                ),
+                Graph("Downloads for clients", "s", [(quantile(0.99, "dlog_tiered_read_seconds", "instance"), "{{instance}} 99%")]),
+                Graph("Failed downloads", "cps", [(rate("dlog_tiered_read_errors_total", "instance"), "{{instance}}")]),
+                Graph("Memory of the reader", "bytes", [(f"dlog_tiered_read_memory_bytes{{{HERE}}}", "{{instance}}")]),
+            ],
+        ),
     ],
 )
 
