@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::ensure;
 use dlog_system_tests::operator::Operator;
@@ -135,6 +136,26 @@ fn an_operator_repairs_a_manifest_and_gives_up_a_segment() {
         "switches tiered storage off",
     ] {
         assert!(lines.contains(line), "{line}: {lines}");
+    }
+}
+
+#[test]
+fn tools_for_folders_name_the_offloaded_offsets() {
+    let folder = tempfile::tempdir().unwrap();
+    let (server, admin, ..) = start(folder.path(), &[]);
+    server.stop().unwrap();
+    for tool in ["dump", "verify"] {
+        let mut command = Command::new(&admin.program);
+        command
+            .args(["log", tool])
+            .arg(folder.path().join("data/t-0"));
+        let output = command.output().unwrap();
+        let notes = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success(), "{notes}");
+        assert!(
+            notes.contains("the offsets 0 to 2 are offloaded"),
+            "{notes}"
+        );
     }
 }
 

@@ -16,10 +16,11 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
-use dlog_storage::offline::is_log;
+use dlog_storage::offline::{is_log, offloaded};
 use dlog_storage::record::Compression;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::connection::note;
 use crate::units::bytes_in;
 
 /// Arguments of `dlog log`.
@@ -190,6 +191,20 @@ fn logs_at(path: &Path) -> Result<Vec<PathBuf>> {
     }
     logs.sort();
     Ok(logs)
+}
+
+/// Names the records that the folders of these logs lack, because only object storage has them.
+fn note_offloaded(logs: &[PathBuf]) {
+    for log in logs.iter().filter(|log| log.is_dir()) {
+        // The command itself reports a folder that it cannot read.
+        if let Ok(Some(offsets)) = offloaded(log) {
+            let (log, last) = (log.display(), offsets.end.saturating_sub(1));
+            note(&format!(
+                "{log}: the offsets {} to {last} are offloaded, and are not read here: `dlog remote verify` checks them",
+                offsets.start
+            ));
+        }
+    }
 }
 
 /// A bar over the bytes of all logs; invisible unless standard error is a terminal.

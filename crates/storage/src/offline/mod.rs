@@ -11,6 +11,7 @@ mod output;
 mod salvage;
 mod transactions;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -114,6 +115,15 @@ pub fn is_log(dir: &Path) -> Result<bool> {
 /// An I/O error.
 pub fn needs_journal(dir: &Path) -> Result<bool> {
     needs_journal_on(&RealDisk, dir)
+}
+
+/// The offsets of a log whose records are offloaded, so that its folder lacks them.
+///
+/// # Errors
+/// An I/O error.
+pub fn offloaded(dir: &Path) -> Result<Option<Range<i64>>> {
+    let found = checkpoint::read_with_stream(&RealDisk, dir)?.0.whole();
+    Ok(found.and_then(|it| Some(it.offloaded?.start..it.log_start)))
 }
 
 /// Removes the stream id from the checkpoint of a log, and so gives up the records that only its journal has. The caller has locked

@@ -23,7 +23,9 @@ pub(super) fn run(args: &DumpArgs, out: &mut impl Write) -> Result<bool> {
         "{} has no segment files (….log): give a log's folder, such as orders-0, or one segment file",
         args.path.display()
     );
-    super::journal::warn_of_unreplayed(std::slice::from_ref(&args.path));
+    let logs = std::slice::from_ref(&args.path);
+    super::journal::warn_of_unreplayed(logs);
+    super::note_offloaded(logs);
     let mut dump = Dump {
         args,
         out,

@@ -14,6 +14,7 @@ use super::{VerifyArgs, logs_at, progress_bar, render};
 pub(super) fn run(args: &VerifyArgs, out: &mut impl Write) -> Result<bool> {
     let logs = logs_at(&args.path)?;
     super::journal::warn_of_unreplayed(&logs);
+    super::note_offloaded(&logs);
     let bar = progress_bar(&logs)?;
     let begin = Instant::now();
     let mut reports = Vec::new();
