@@ -119,14 +119,5 @@ async fn create_topic(nodes: &Nodes, client: &mut Client, ids: [i32; 2]) {
     let create = CreateTopicsRequest::default().with_topics(vec![topic]);
     let created = client.call(7, &create.with_timeout_ms(30_000)).await;
     assert_eq!(created.topics[0].error_code, 0);
-    let is_led = || {
-        nodes
-            .node(0)
-            .broker
-            .state()
-            .partitions
-            .partition(TOPIC, 0)
-            .is_some_and(|it| it.leads())
-    };
-    until("node 0 to lead", is_led).await;
+    until("node 0 to lead", || nodes.leads(0, TOPIC)).await;
 }

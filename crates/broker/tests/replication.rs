@@ -48,11 +48,7 @@ fn running(nodes: &Nodes) -> Vec<usize> {
 /// Positions of the running replicas, the leader first, once one of them leads and all know it.
 async fn replicas(nodes: &Nodes) -> Vec<usize> {
     let running = running(nodes);
-    let led = |at: &usize| {
-        let own = nodes.node(*at).broker.state();
-        let partition = own.partitions.partition(TOPIC, 0);
-        partition.is_some_and(|partition| partition.leads())
-    };
+    let led = |at: &usize| nodes.leads(*at, TOPIC);
     let mut leader = None;
     until("a leader", || {
         leader = running.iter().copied().find(led);

@@ -168,7 +168,7 @@ fn find_tiered(
     log: &Log,
     timestamp: i64,
 ) -> Option<i64> {
-    let released_end = state.remote.released_end(partition);
+    let released_end = state.remote.last_released_end(partition);
     match (timestamp, released_end) {
         (LATEST_TIERED, end) => Some(end? - 1),
         // As in Kafka, a disk without records has nothing to upload.
@@ -273,7 +273,12 @@ fn find(
             Ok(NOTHING)
         }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-            Ok(find_tiered(state, &partition, log, asked.timestamp).map_or(NOTHING, at))
+            Ok(match find_tiered(state, &partition, log, asked.timestamp) {
+                None => NOTHING,
+                // A deleted record has no epoch.
+                Some(offset) if offset < log.log_start_offset() => Found { offset, ..NOTHING },
+                Some(offset) => at(offset),
+            })
         }
         timestamp if timestamp >= 0 => {
             let at_time = log.offset_for_timestamp(timestamp);

@@ -156,6 +156,9 @@ impl<'a> Change<'a> {
         {
             let mut led = self.led.state.lock();
             (led.listed, led.is_halted) = (Some(listed), false);
+            let passed = led.released_end.filter(|end| *end <= manifest.log_start());
+            let released_end = manifest.has_released().then(|| manifest.released_end());
+            led.released_end = released_end.or(passed);
             if !led.broken.is_empty() {
                 let needed = replace::needed(manifest).map(|(it, _)| it.name);
                 led.broken = needed.filter(|it| led.broken.contains(it)).collect();

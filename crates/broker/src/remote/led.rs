@@ -58,6 +58,8 @@ pub(super) struct LedState {
     pub(super) is_halted: bool,
     /// The local segments that are past the local retention, as of the last look.
     pub(super) overdue: Overdue,
+    /// The last released end that this leader has seen. It stays when the log start passes it.
+    pub(super) released_end: Option<i64>,
     /// The offsets for which a segment with an open transaction waits.
     pub(super) decided: Decided,
     /// The listed segments that are missing or damaged, once some are released.
@@ -120,6 +122,7 @@ impl Led {
             tiering,
             is_halted: false,
             overdue: Overdue::default(),
+            released_end: None,
             decided: Decided::default(),
             broken: BTreeSet::new(),
         };

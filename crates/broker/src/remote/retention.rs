@@ -83,6 +83,11 @@ impl Remote {
         Some(Offloaded::new(self.led(partition)?.manifest()?, log))
     }
 
+    /// As [`Remote::released_end`], also after the log start has passed all released records.
+    pub(crate) fn last_released_end(&self, partition: &Partition) -> Option<i64> {
+        self.led(partition)?.state.lock().released_end
+    }
+
     /// The released end of a led partition. `None` if nothing is released, or its manifest was not read yet.
     pub(crate) fn released_end(&self, partition: &Partition) -> Option<i64> {
         let manifest = self.led(partition)?.manifest()?;

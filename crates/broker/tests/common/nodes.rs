@@ -210,6 +210,12 @@ impl Nodes {
         partitions.partition(topic, 0)?.log().ok().cloned()
     }
 
+    /// Whether the node at this position leads the first partition of a topic.
+    pub fn leads(&self, at: usize, topic: &str) -> bool {
+        let partitions = &self.node(at).broker.state().partitions;
+        partitions.partition(topic, 0).is_some_and(|it| it.leads())
+    }
+
     pub async fn client(&self, at: usize) -> Client {
         Client::connect(SocketAddr::from((self.addresses[at], 9092))).await
     }

@@ -2,17 +2,11 @@
 
 use dlog_backup::topic::Source;
 use dlog_objects::SimFaults;
-use dlog_remote::{Manifest, object};
 
 use super::*;
 use crate::common::bucket::restore;
 use crate::copies::SEGMENTS;
 use crate::restores::{backup, copy_folder, delete_topic, request};
-
-fn manifest_name(bucket: &Bucket, server: &Server) -> String {
-    let id = server.broker.state().image().topic("t").unwrap().id;
-    bucket.archive(server).names.manifest((id, 0).into())
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_without_a_sound_manifest_halts_until_it_is_repaired() {

@@ -10,14 +10,22 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use dlog_broker::backup::{MendRequest, StoreResult, StoreTask};
 use dlog_broker::cluster::message::remote::{Mend, Mended, TieredFigures};
+use dlog_remote::{Manifest, object};
 use dlog_storage::record::Batch;
 use dlog_storage::{AppendMode, EndMarker, Log};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::ListOffsetsRequest;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{
+    ApiKey, DeleteRecordsRequest, ListOffsetsRequest, ListOffsetsResponse,
+};
+use kafka_protocol::protocol::{Decodable as _, Encodable as _};
 use uuid::Uuid;
 
 use crate::common::bucket::{Bucket, problems, task};
@@ -29,6 +37,8 @@ use crate::restores::BROKER;
 
 const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+const PENDING_UPLOAD: i64 = -6;
 
 pub fn bucket() -> Bucket {
     Bucket::new().with("log.retention.check.interval.ms", "20")
@@ -148,6 +158,10 @@ fn values(records: Vec<(i64, String)>) -> Vec<String> {
 
 /// The offset that ListOffsets returns for the first partition of `t`.
 async fn listed(client: &mut Client, timestamp: i64) -> i64 {
+    listed_with_epoch(client, timestamp).await.0
+}
+
+async fn listed_with_epoch(client: &mut Client, timestamp: i64) -> (i64, i32) {
     let partition = ListOffsetsPartition::default()
         .with_timestamp(timestamp)
         .with_current_leader_epoch(-1);
@@ -157,15 +171,49 @@ async fn listed(client: &mut Client, timestamp: i64) -> i64 {
     let request = ListOffsetsRequest::default()
         .with_replica_id((-1).into())
         .with_topics(vec![topic]);
-    let answer = client
-        .call(10, &request)
-        .await
-        .topics
-        .remove(0)
-        .partitions
-        .remove(0);
+    // Version 11 has the layout of version 10.
+    let mut body = BytesMut::new();
+    request.encode(&mut body, 10).unwrap();
+    let mut bytes = client.call_raw(ApiKey::ListOffsets, 11, 1, &body).await;
+    let answer = ListOffsetsResponse::decode(&mut bytes, 10).unwrap();
+    let answer = &answer.topics[0].partitions[0];
     assert_eq!(answer.error_code, 0, "{timestamp}");
-    answer.offset
+    (answer.offset, answer.leader_epoch)
+}
+
+/// Deletes the records of `t` before an offset.
+async fn delete_before(client: &mut Client, offset: i64) {
+    let partition = DeleteRecordsPartition::default().with_offset(offset);
+    let topic = DeleteRecordsTopic::default()
+        .with_name(topic_name("t"))
+        .with_partitions(vec![partition]);
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(30_000);
+    let answer = client.call(2, &request).await;
+    assert_eq!(answer.topics[0].partitions[0].low_watermark, offset);
+}
+
+/// Waits until the stored manifest of `t` fulfils a condition, and returns it.
+async fn until_manifest(
+    bucket: &Bucket,
+    server: &Server,
+    holds: impl Fn(&Manifest) -> bool,
+) -> Manifest {
+    let name = manifest_name(bucket, server);
+    let mut found = None;
+    until("the manifest", || {
+        let bytes = bucket.objects.objects().remove(&name);
+        found = bytes.map(|bytes| object::open::<Manifest>(&bytes).unwrap().0);
+        found.as_ref().is_some_and(&holds)
+    })
+    .await;
+    found.unwrap()
+}
+
+fn manifest_name(bucket: &Bucket, server: &Server) -> String {
+    let id = server.broker.state().image().topic("t").unwrap().id;
+    bucket.archive(server).names.manifest((id, 0).into())
 }
 
 /// Appends a batch of a transaction.

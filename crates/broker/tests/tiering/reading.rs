@@ -2,10 +2,6 @@
 
 use dlog_objects::SimFaults;
 use dlog_storage::record::BatchBuilder;
-use kafka_protocol::messages::DeleteRecordsRequest;
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 
 use super::*;
 use crate::common::{batch, records};
@@ -23,7 +19,30 @@ async fn records_leave_the_disk_and_stay_readable_after_a_restart() {
     assert_eq!(read(&mut client, "t", 13).await, numbered(13..40));
     assert_eq!(listed(&mut client, EARLIEST).await, 0);
     assert_eq!(listed(&mut client, EARLIEST_LOCAL).await, 30);
-    assert!((29..40).contains(&listed(&mut client, -5).await));
+    assert!((29..40).contains(&listed(&mut client, LATEST_TIERED).await));
+}
+
+/// Apache Kafka 4.4 gives these answers.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_tiered_offset_and_the_next_upload_follow_releases_and_deletions() {
+    const NONE: (i64, i32) = (-1, -1);
+    async fn both(client: &mut Client) -> [(i64, i32); 2] {
+        let tiered = listed_with_epoch(client, LATEST_TIERED).await;
+        [tiered, listed_with_epoch(client, PENDING_UPLOAD).await]
+    }
+    let bucket = bucket();
+    let (server, mut client) = with_tiered(&bucket).await;
+    assert_eq!(both(&mut client).await, [NONE, NONE]);
+    write(&mut client, "t", 0..3).await;
+    assert_eq!(both(&mut client).await, [NONE, (0, 0)]);
+    offload(&server, "t").await;
+    assert_eq!(both(&mut client).await, [(2, 0), NONE]);
+    write(&mut client, "t", 3..6).await;
+    assert_eq!(both(&mut client).await, [(2, 0), (3, 0)]);
+
+    delete_before(&mut client, 4).await;
+    until_manifest(&bucket, &server, |it| !it.has_released()).await;
+    assert_eq!(both(&mut client).await, [(2, -1), (4, 0)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -170,17 +189,7 @@ async fn records_are_deleted_below_and_above_the_local_start() {
     let bucket = bucket().with("dlog.remote.delete.delay.ms", "2000");
     let (mut server, mut client) = with_offloaded(&bucket).await;
     for (offset, local_start) in [(13, 30), (33, 33)] {
-        let partition = DeleteRecordsPartition::default().with_offset(offset);
-        let topic = DeleteRecordsTopic::default()
-            .with_name(topic_name("t"))
-            .with_partitions(vec![partition]);
-        let request = DeleteRecordsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(30_000);
-        assert_eq!(
-            client.call(2, &request).await.topics[0].partitions[0].low_watermark,
-            offset
-        );
+        delete_before(&mut client, offset).await;
         (server, client) = restart(&bucket, server).await;
         assert_eq!(read(&mut client, "t", offset).await, numbered(offset..40));
         assert_eq!(listed(&mut client, EARLIEST_LOCAL).await, local_start);

@@ -11,6 +11,10 @@ use crate::restores::{backup, delete_topic, request};
 
 const COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
 
+fn has_own_objects(manifest: &Manifest) -> bool {
+    manifest.has_released() && manifest.released().all(|it| it.has_own_object())
+}
+
 async fn assert_is_sound(archive: &Archive) {
     let verified = verify::cluster(archive, Depth::Checksums, |_, _| ()).await;
     assert_eq!(verified.unwrap().problems, [""; 0]);
@@ -70,6 +74,24 @@ async fn a_recovered_cluster_serves_borrowed_segments_and_then_needs_the_old_one
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_copy_of_a_borrowed_segment_brings_no_deleted_record_back() {
+    let bucket = bucket();
+    let (server, mut client) = with_tiered(&bucket).await;
+    write(&mut client, "t", 0..5).await;
+    offload(&server, "t").await;
+    delete_before(&mut client, 2).await;
+    bucket.until_copied(&server).await;
+
+    let recovered = bucket.lose_and_recover(server, None).await;
+    let manifest = until_manifest(&bucket, &recovered, has_own_objects).await;
+    assert_eq!(manifest.log_start(), 2);
+    assert_eq!(
+        read(&mut recovered.client().await, "t", 2).await,
+        numbered(2..5)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_ends_after_a_backup_is_aborted_by_its_recovery() {
     let bucket = bucket();
     let (server, mut client) = with_offloaded(&bucket).await;
@@ -118,7 +140,7 @@ async fn a_deleted_topic_is_restored_without_a_disk_for_its_offloaded_records() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_copy_of_a_backup_has_the_offloaded_records() {
+async fn the_copy_of_a_backup_has_the_offloaded_records_and_stays_while_they_are_borrowed() {
     let (bucket, far) = (bucket(), bucket());
     let (server, _) = with_offloaded(&bucket).await;
     backup(&server, "b").await;
@@ -129,9 +151,16 @@ async fn the_copy_of_a_backup_has_the_offloaded_records() {
     };
     near.copy_backup("b", &elsewhere, |_, _| ()).await.unwrap();
     assert_is_sound(&elsewhere).await;
-    let recovered = far.lose_and_recover(server, None).await;
-    assert_eq!(
-        read(&mut recovered.client().await, "t", 0).await,
-        numbered(0..40)
-    );
+    let slow = far.clone().with(COPY_RATE, "1");
+    let recovered = slow.lose_and_recover(server, None).await;
+    let refused = elsewhere.delete_backup("b").await.unwrap_err();
+    assert!(refused.to_string().contains("borrowed bytes"), "{refused}");
+    let mut client = recovered.client().await;
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+
+    client.alter(BROKER, "", COPY_RATE, "1000000000").await;
+    until_manifest(&far, &recovered, has_own_objects).await;
+    elsewhere.delete_backup("b").await.unwrap();
+    let (_server, mut client) = restart(&far, recovered).await;
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
 }

@@ -1,6 +1,7 @@
 //! Followers of tiered partitions.
 
 use dlog_objects::Operation;
+use dlog_storage::record::BatchBuilder;
 
 use super::*;
 use crate::common::nodes::Nodes;
@@ -12,6 +13,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("dlog.backup.interval.ms", "0"),
     ("log.retention.check.interval.ms", "20"),
     ("min.insync.replicas", "1"),
+    ("log.cleaner.enable", "true"),
+    ("log.cleaner.backoff.ms", "10"),
 ];
 
 pub(super) async fn start(bucket: &Bucket, count: usize) -> Nodes {
@@ -66,17 +69,7 @@ async fn a_follower_offloads_after_its_leader_and_sends_readers_of_these_records
     );
 
     nodes.kill(0);
-    until("the new leader", || {
-        nodes
-            .node(1)
-            .broker
-            .state()
-            .partitions
-            .partition("t", 0)
-            .unwrap()
-            .leads()
-    })
-    .await;
+    until("the new leader", || nodes.leads(1, "t")).await;
     assert_eq!(read(&mut at_follower, "t", 0).await, numbered(0..40));
 }
 
@@ -119,10 +112,7 @@ async fn a_replica_behind_the_local_start_copies_only_the_local_part_and_knows_t
     );
 
     nodes.kill(0);
-    until("the new leader", || {
-        state.partitions.partition("t", 0).unwrap().leads()
-    })
-    .await;
+    until("the new leader", || nodes.leads(1, "t")).await;
     let mut client = nodes.client(1).await;
     assert_eq!(client.produce("t", 0, idempotent).await.offset, 5);
     assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
@@ -139,16 +129,7 @@ async fn an_empty_replica_that_wins_an_unclean_election_keeps_the_released_recor
     let old = nodes.kill(0);
 
     nodes.revive_in(bucket.env(), 1, empty).await;
-    until("the new leader", || {
-        nodes
-            .node(1)
-            .broker
-            .state()
-            .partitions
-            .partition("t", 0)
-            .is_some_and(|it| it.leads())
-    })
-    .await;
+    until("the new leader", || nodes.leads(1, "t")).await;
     let mut client = nodes.client(1).await;
     write(&mut client, "t", 30..40).await;
     assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
@@ -159,4 +140,50 @@ async fn an_empty_replica_that_wins_an_unclean_election_keeps_the_released_recor
         (local_start(&nodes, 0), figures(nodes.node(1)).held_segments),
         (30, 0)
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_of_a_topic_that_was_compacted_begins_before_removed_tombstones() {
+    let bucket = bucket();
+    let mut nodes = start(&bucket, 3).await;
+    // The first tiered topic needs all nodes.
+    let on = ("remote.storage.enable", "true");
+    nodes.create_on("first", &[0], &[on]).await;
+    let compacted = [
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", "1048576"),
+        ("delete.retention.ms", "0"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    nodes.create_on("t", &[0, 1], &compacted).await;
+    let empty = nodes.kill(1);
+    until_in_sync(&nodes, 1).await;
+    let (mut client, log) = (nodes.client(0).await, nodes.log(0, "t").unwrap());
+    // Each value fills a segment, and has its own key. The third record is a tombstone.
+    while log.deleted_before() < 3 {
+        let (offset, mut batch) = (log.log_end_offset(), BatchBuilder::new());
+        let (key, value) = (offset.to_be_bytes(), vec![b'x'; 600_000]);
+        let time_ms = now_ms() + if offset == 0 { 0 } else { 1_800_000 };
+        let value = Some(&value[..]).filter(|_| offset != 2);
+        batch.push(time_ms, Some(&key), value, &[]).unwrap();
+        assert_eq!(
+            client.produce("t", 0, batch.build().unwrap()).await.error,
+            0
+        );
+    }
+    let tiered = [
+        ("cleanup.policy", "delete"),
+        on,
+        ("local.retention.ms", "1"),
+    ];
+    assert_eq!(client.try_alter(TOPIC, "t", &tiered).await, Ok(()));
+    until("the first record to leave", || {
+        log.local_start_offset() == 1
+    })
+    .await;
+
+    nodes.revive_in(bucket.env(), 1, empty).await;
+    until_in_sync(&nodes, 2).await;
+    let own = nodes.log(1, "t").unwrap();
+    assert_eq!((own.log_start_offset(), own.local_start_offset()), (0, 1));
 }
