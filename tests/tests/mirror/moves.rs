@@ -12,6 +12,7 @@ use dlog_system_tests::wire::Connection;
 use rustix::process::Signal;
 
 use super::*;
+use crate::tiered::QUICK;
 
 /// Runs the steps of a transaction up to `last`. Its group has the same name, and gets the offset 1.
 fn transact(node: &Node, id: &str, commits: bool, last: Step) {
@@ -317,4 +318,33 @@ fn a_recovery_from_before_the_cut_over_gives_no_offset_twice() {
     recovered.await_records("orders", &ABC);
     recovered.run("mirror cutover old --source-is-lost --yes");
     assert!(write_idempotently(&recovered)[0] > given[1]);
+}
+
+#[test]
+fn a_tiered_topic_keeps_its_last_segment_until_the_cut_over_without_being_overdue() {
+    let (source, store) = (Node::start(), tempfile::tempdir().unwrap());
+    let target = Node::start_with(|options| {
+        let options = options.set("dlog.remote.url", store.path().display());
+        (QUICK.iter()).fold(options, |options, (name, value)| options.set(name, value))
+    });
+    source.run("topic create t --partitions 1 --config segment.ms=1");
+    target.run(&create_from(&source));
+    for (count, value) in (1..).zip(["a", "b", "c"]) {
+        source.produce("t", value);
+        target.await_records("t", &ABC[..count]);
+    }
+    target.run("topic alter t --config remote.storage.enable=true --config local.retention.ms=1");
+    let await_local_start = |offset: i64| {
+        let text = format!("local start {offset} ");
+        let described = || target.try_run("topic describe t").ok();
+        wait_for(&text, || described().filter(|it| it.contains(&text))).unwrap();
+    };
+    await_local_start(2);
+    let overdue = || target.server.metric("dlog_tiered_overdue_bytes").ok();
+    wait_for("no overdue bytes", || overdue().filter(|it| *it < 1.0)).unwrap();
+
+    target.run("mirror cutover old");
+    target.run("topic alter t --config local.retention.ms=2");
+    await_local_start(3);
+    assert_eq!(target.records("t"), ABC);
 }
