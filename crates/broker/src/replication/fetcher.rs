@@ -570,6 +570,10 @@ impl Fetcher {
         let run = move |step: Result<DiskStep, CopyError>| {
             node.spawn_blocking(move || {
                 let done = step.and_then(|step| step.run(&replication, &partition, epoch));
+                if done.is_ok() {
+                    // A reset moves the log end without a flush, and an idle leader sends nothing after it.
+                    partition.report();
+                }
                 upstream.order(FetcherMessage::Done(key, epoch, done));
             });
         };

@@ -4,6 +4,7 @@ use dlog_objects::Operation;
 use dlog_storage::record::BatchBuilder;
 
 use super::*;
+use crate::common::batch;
 use crate::common::nodes::Nodes;
 
 const SETTINGS: &[(&str, &str)] = &[
@@ -186,4 +187,33 @@ async fn a_replica_of_a_topic_that_was_compacted_begins_before_removed_tombstone
     until_in_sync(&nodes, 2).await;
     let own = nodes.log(1, "t").unwrap();
     assert_eq!((own.log_start_offset(), own.local_start_offset()), (0, 1));
+}
+
+/// No append follows such a reset, so no flush reports the new end.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_begins_again_at_the_end_of_an_idle_leader_comes_into_sync() {
+    const RATE: &str = "follower.replication.throttled.rate";
+    // More than one answer to a fetch has room for.
+    const RECORDS: i64 = 6;
+    for limit in ["local.retention.ms", "retention.ms"] {
+        let bucket = bucket();
+        let mut nodes = with_follower(&bucket).await;
+        let mut client = nodes.client(0).await;
+        client.alter(BROKER, "", RATE, "1").await;
+        let empty = nodes.kill(1);
+        until_in_sync(&nodes, 1).await;
+        for _ in 0..RECORDS {
+            let large = batch(&[&"x".repeat(900_000)]);
+            assert_eq!(client.produce("t", 0, large).await.error, 0);
+        }
+        nodes.revive_in(bucket.env(), 1, empty).await;
+        let copied = || nodes.log(1, "t").map_or(0, |log| log.durable_end());
+        until("the first answer", || copied() > 0).await;
+
+        client.alter(TOPIC, "t", limit, "1").await;
+        until("an empty disk", || local_start(&nodes, 0) == RECORDS).await;
+        assert!(copied() < RECORDS);
+        client.alter(BROKER, "", RATE, "1000000000").await;
+        until_in_sync(&nodes, 2).await;
+    }
 }
