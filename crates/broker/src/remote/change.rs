@@ -48,7 +48,9 @@ pub(super) async fn run(
             inspects || began_ms >= known.round_ms,
         )
     };
-    let mut open = match known.filter(|_| !is_round) {
+    // A topic that has become tiered needs a manifest before its first upload.
+    let is_ready = |open: &OpenManifest| open.stored().exists() || !led.tiering().is_tiered();
+    let mut open = match known.filter(|open| !is_round && is_ready(open)) {
         Some(open) => open,
         None => change.reload().await?,
     };

@@ -65,7 +65,10 @@ impl Change<'_> {
             )))
         };
         if !open.stored().exists() {
-            let is_new = !log.has_offloaded() && !archive.has_segments(led.id()).await?;
+            // An unfinished first change from before the tiering may have left segments.
+            let never_had_one = led.manifest().is_some_and(|known| !known.exists());
+            let is_new =
+                !log.has_offloaded() && (never_had_one || !archive.has_segments(led.id()).await?);
             if !is_new && !is_planted(Fault::MissingManifestIsEmpty) {
                 return halted("is missing or damaged");
             }

@@ -1,5 +1,7 @@
 //! The settings of tiered topics, and their checks.
 
+use dlog_remote::SegmentName;
+
 use super::*;
 use crate::common::start;
 
@@ -109,6 +111,29 @@ async fn tiering_begins_on_records_that_were_copied_before() {
     let bucket = bucket();
     let (server, mut client) = crate::copies::with_records(&bucket).await;
     client.alter(TOPIC, "t", ON.0, ON.1).await;
+    offload(&server, "t").await;
+    assert_eq!(read(&mut client, "t", 0).await, numbered(0..30));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn segments_of_an_unfinished_first_copy_do_not_halt_a_topic_that_becomes_tiered() {
+    let bucket = bucket();
+    let server = bucket.start().await;
+    let mut client = server.client().await;
+    let id = client.topic("t").await;
+    // After this, the leader knows that there is no manifest.
+    while mend(&server, Mend::Inspect).await.is_err() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let name = SegmentName {
+        base_offset: 0,
+        change: Uuid::new_v4(),
+    };
+    let orphan = bucket.archive(&server).names.segment((id, 0).into(), name);
+    bucket.objects.tamper(&orphan, Some("unlisted".into()));
+
+    client.alter(TOPIC, "t", ON.0, ON.1).await;
+    write(&mut client, "t", 0..30).await;
     offload(&server, "t").await;
     assert_eq!(read(&mut client, "t", 0).await, numbered(0..30));
 }
