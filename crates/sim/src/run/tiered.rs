@@ -30,6 +30,9 @@ pub(super) const OFFLOADING: &[(&str, &str)] = &[
 /// Time between two checks of the store, in ms.
 const AUDIT_INTERVAL_MS: u64 = 50;
 
+/// Time limit for the cleaning, in ms. A leader finds orphans in one of seven rounds, at random, and a round takes about 2 s.
+const CLEANING_TIMEOUT_MS: u64 = 360_000;
+
 /// See the module's documentation.
 pub(super) struct Tiered<'a> {
     pub(super) world: &'a mut World,
@@ -58,7 +61,7 @@ impl<'a> Tiered<'a> {
         self.work()?;
         self.have_accident()?;
         let names = self.names()?;
-        let cleaned = self.wait_for("cleaning", |run| {
+        let cleaned = self.wait_at_most(CLEANING_TIMEOUT_MS, "cleaning", |run| {
             Offloaded::find_unlisted(&*run.image()?, &run.bucket.objects(), &names)
         });
         cleaned.context("the store keeps an object that no manifest lists")
@@ -109,14 +112,29 @@ impl<'a> Tiered<'a> {
         self.world
             .faults
             .end(&mut self.world.machines, &self.world.net)?;
+        // A leader with a wrong clock offloads nothing, and deletes no object.
+        for machine in &mut self.world.machines {
+            machine.set_clock(0);
+        }
         shared.is_over.store(true, Ordering::Relaxed);
         self.world
             .finish(&working, "the open work of the clients")?;
         self.world.heal()?;
         self.until_offloaded(INPUT)?;
+        self.check_nothing_halted()?;
         let last = self.world.begin_last_readers();
         self.world.finish(&last, "reading everything")?;
         watch::compare(&self.world.machines)
+    }
+
+    /// Only an accident may halt a partition.
+    fn check_nothing_halted(&self) -> Result<()> {
+        for server in self.world.machines.iter().filter_map(Machine::server) {
+            let status = server.remote.status(&server);
+            let halted = status.tiered.map_or(0, |it| it.halted_partitions);
+            ensure!(halted == 0, "without an accident: {:?}", status.problems);
+        }
+        Ok(())
     }
 
     pub(super) fn note(&mut self, fault: Fault) {
@@ -168,12 +186,21 @@ impl<'a> Tiered<'a> {
         what: &str,
         missing: impl Fn(&Self) -> Result<Option<String>>,
     ) -> Result<()> {
-        let until_ms = self.world.now_ms() + HEAL_TIMEOUT_MS;
+        self.wait_at_most(HEAL_TIMEOUT_MS, what, missing)
+    }
+
+    fn wait_at_most(
+        &mut self,
+        limit_ms: u64,
+        what: &str,
+        missing: impl Fn(&Self) -> Result<Option<String>>,
+    ) -> Result<()> {
+        let until_ms = self.world.now_ms() + limit_ms;
         while let Some(missing) = missing(self)? {
             ensure!(
                 self.world.now_ms() < until_ms,
                 "{what} takes more than {} s: {missing}",
-                HEAL_TIMEOUT_MS / 1000
+                limit_ms / 1000
             );
             self.wait(AUDIT_INTERVAL_MS)?;
         }
