@@ -70,7 +70,7 @@ pub enum FetcherMessage {
     Forget(PartitionKey),
     /// Work that waited for the disk has ended, for a partition in this epoch.
     Done(PartitionKey, i32, Result<(), CopyError>),
-    /// The records that the leader deleted are still here.
+    /// The records that the leader deleted or offloaded are still here, and the next attempt is due.
     NotDeleted(PartitionKey),
 }
 

@@ -214,8 +214,14 @@ impl Fetcher {
                 }
             }
             FetcherMessage::NotDeleted(key) => {
-                if let Some(copied) = self.copied.get_mut(&key) {
-                    copied.starts_at = (0, 0);
+                let Some(copied) = self.copied.get_mut(&key) else {
+                    return;
+                };
+                copied.starts_at = (0, 0);
+                if copied.activity == Activity::Fetch {
+                    // An idle leader sends its starts again only if the partition enters the session anew.
+                    self.leave_out(key);
+                    self.fetch_again(key);
                 }
             }
         }
@@ -538,7 +544,7 @@ impl Fetcher {
         }
         copied.starts_at = (start.unwrap_or(deleted), local_start.unwrap_or(offloaded));
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
-        let upstream = self.upstream.clone();
+        let (upstream, runtime) = (self.upstream.clone(), self.replication.node.runtime.clone());
         self.replication.node.spawn_blocking(move || {
             let deleted = partition.while_following(epoch, |log| {
                 start.map(|start| log.delete_records_before(start)).transpose()?;
@@ -549,7 +555,10 @@ impl Fetcher {
                 Ok(_) => partition.report(),
                 Err(error) => {
                     tracing::debug!(topic = %partition.topic, partition = partition.index, %error, "records that the leader has deleted cannot be deleted here");
-                    upstream.order(FetcherMessage::NotDeleted(key));
+                    runtime.spawn(async move {
+                        tokio::time::sleep(MAX_RETRY_PAUSE).await;
+                        upstream.order(FetcherMessage::NotDeleted(key));
+                    });
                 }
             }
         });

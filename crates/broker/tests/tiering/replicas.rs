@@ -163,6 +163,8 @@ async fn a_replica_of_a_topic_that_was_compacted_begins_before_removed_tombstone
     // Each value fills a segment, and has its own key. The third record is a tombstone.
     while log.deleted_before() < 3 {
         let (offset, mut batch) = (log.log_end_offset(), BatchBuilder::new());
+        assert!(offset < 200, "the tombstone stays");
+        tokio::time::sleep(Duration::from_millis(offset.cast_unsigned() * 5)).await;
         let (key, value) = (offset.to_be_bytes(), vec![b'x'; 600_000]);
         let time_ms = now_ms() + if offset == 0 { 0 } else { 1_800_000 };
         let value = Some(&value[..]).filter(|_| offset != 2);
@@ -216,4 +218,21 @@ async fn a_follower_that_begins_again_at_the_end_of_an_idle_leader_comes_into_sy
         client.alter(BROKER, "", RATE, "1000000000").await;
         until_in_sync(&nodes, 2).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_follower_offloads_after_its_disk_has_refused_that() {
+    let bucket = bucket();
+    let nodes = with_follower(&bucket).await;
+    let obstacle = nodes.node(1).dir.path().join("data/t-0/offloaded");
+    std::fs::create_dir(&obstacle).unwrap();
+    write(&mut nodes.client(0).await, "t", 0..30).await;
+    offload(nodes.node(0), "t").await;
+    // The follower writes this file, and cannot rename it.
+    let attempt = obstacle.with_extension("tmp");
+    until("the attempt", || attempt.exists()).await;
+    assert_eq!(local_start(&nodes, 1), 0);
+
+    std::fs::remove_dir(obstacle).unwrap();
+    until("the next attempt", || local_start(&nodes, 1) == 30).await;
 }
