@@ -254,6 +254,15 @@ async fn mend(server: &Server, task_of_partition: Mend) -> Result<Mended, String
     }
 }
 
+/// Waits until the leader of `t` has looked for its manifest.
+async fn until_led(server: &Server) {
+    let began = std::time::Instant::now();
+    while let Err(reason) = mend(server, Mend::Inspect).await {
+        assert!(began.elapsed() < TEST_TIMEOUT, "{reason}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
 /// Stops a server, and returns its folder.
 async fn stop(server: Server) -> tempfile::TempDir {
     server.broker.shutdown().await.unwrap();

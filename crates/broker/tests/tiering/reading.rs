@@ -15,10 +15,11 @@ async fn records_leave_the_disk_and_stay_readable_after_a_restart() {
     assert!(log_of(&server, "t").size_bytes() < 11 * 300);
     assert!(figures(&server).offloaded_bytes > 30 * 200);
 
-    let (_server, mut client) = restart(&bucket, server).await;
+    let (server, mut client) = restart(&bucket, server).await;
     assert_eq!(read(&mut client, "t", 13).await, numbered(13..40));
     assert_eq!(listed(&mut client, EARLIEST).await, 0);
     assert_eq!(listed(&mut client, EARLIEST_LOCAL).await, 30);
+    until_led(&server).await;
     assert!((29..40).contains(&listed(&mut client, LATEST_TIERED).await));
 }
 
@@ -32,6 +33,7 @@ async fn the_last_tiered_offset_and_the_next_upload_follow_releases_and_deletion
     }
     let bucket = bucket();
     let (server, mut client) = with_tiered(&bucket).await;
+    until_led(&server).await;
     assert_eq!(both(&mut client).await, [NONE, NONE]);
     write(&mut client, "t", 0..3).await;
     assert_eq!(both(&mut client).await, [NONE, (0, 0)]);

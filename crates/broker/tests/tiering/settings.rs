@@ -121,10 +121,7 @@ async fn segments_of_an_unfinished_first_copy_do_not_halt_a_topic_that_becomes_t
     let server = bucket.start().await;
     let mut client = server.client().await;
     let id = client.topic("t").await;
-    // After this, the leader knows that there is no manifest.
-    while mend(&server, Mend::Inspect).await.is_err() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_led(&server).await;
     let name = SegmentName {
         base_offset: 0,
         change: Uuid::new_v4(),
