@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
+use super::stores::LOWEST_PRIORITY;
 use crate::CONDITION_TIMEOUT;
 
 /// Delay of each request in [`Mode::Slow`].
@@ -32,7 +33,7 @@ pub enum Mode {
     Healthy,
     /// The store gets each request late.
     Slow,
-    /// Each request takes as long as in a cloud.
+    /// Each request takes as long as in a cloud, and gets only the processor time that others leave.
     Distant,
     /// Bodies move slowly, in both directions.
     Narrow,
@@ -173,12 +174,14 @@ impl Shared {
             Mode::WithoutDeletion if method == "DELETE" => DENIED.into(),
             Mode::Expired(id) if request.is_signed_by(id) => EXPIRED.into(),
             Mode::Lying => self.ask(&request).map(|_| UNAVAILABLE.into())?,
-            Mode::Slow | Mode::Distant => {
-                thread::sleep(if mode == Mode::Slow {
-                    DELAY
-                } else {
-                    CLOUD_DELAY
-                });
+            Mode::Slow => {
+                thread::sleep(DELAY);
+                self.ask(&request)?
+            }
+            Mode::Distant => {
+                // On Linux this is about the calling thread.
+                rustix::process::setpriority_process(None, LOWEST_PRIORITY)?;
+                thread::sleep(CLOUD_DELAY);
                 self.ask(&request)?
             }
             Mode::Unconditional => {

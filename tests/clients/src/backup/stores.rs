@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use rustix::process::{Pid, setpriority_process};
 use sha2::{Digest as _, Sha256};
 
 use super::Bench;
@@ -23,6 +24,9 @@ const FAKE_GCS_SERVER: &str = "1.56.1";
 const MINIO: &str = "2025.01.20.14.49.07";
 const SEAWEEDFS: &str = "4.18";
 const RCLONE: &str = "1.73.3";
+
+/// The niceness of a store in a cloud.
+pub const LOWEST_PRIORITY: i32 = 19;
 
 const BUCKET: &str = "copies";
 /// The id of the first access key.
@@ -58,7 +62,7 @@ impl Servers {
 
 /// A running store. Dropping it kills the process.
 pub struct Store {
-    _process: Guarded,
+    process: Guarded,
     pub address: SocketAddr,
     scheme: &'static str,
     keys: PathBuf,
@@ -86,6 +90,15 @@ impl Store {
         let (process, log) = spawn(bench, "gofakes3", command.args(["-initialbucket", BUCKET]))?;
         let address = address_after(&log, "using port: ")?;
         Self::new(process, address, "s3", &log, &s3_keys(FIRST_KEY))
+    }
+
+    /// Lets the store have only the processor time that others leave, as if it ran on another machine.
+    pub fn run_last(&self) -> Result<()> {
+        for thread in fs::read_dir(format!("/proc/{}/task", self.process.id()))? {
+            let id = thread?.file_name().to_string_lossy().parse()?;
+            setpriority_process(Pid::from_raw(id), LOWEST_PRIORITY)?;
+        }
+        Ok(())
     }
 
     pub fn azurite(bench: &Bench<'_>) -> Result<Self> {
@@ -255,7 +268,7 @@ impl Store {
         let file = log.with_extension("keys");
         fs::write(&file, keys)?;
         Ok(Self {
-            _process: process,
+            process,
             address,
             scheme,
             keys: file,

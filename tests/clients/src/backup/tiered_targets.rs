@@ -30,7 +30,7 @@ const FILL: &str = "--rate 102400";
 /// The load whose latency is measured.
 const STEADY: &str = "--rate 2000 --batch-records 4 --seconds 8";
 /// Number of rounds of a comparison. Its ratio is that of the medians.
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 
 struct Stage {
     site: Site,
@@ -90,6 +90,7 @@ fn compare(
 impl Stage {
     fn start(bench: &Bench<'_>, nodes: Nodes) -> Result<Self> {
         let store = Store::gofakes3(bench)?;
+        store.run_last()?;
         let proxy = Proxy::start(store.address)?;
         proxy.set(Mode::Distant);
         let site = Site::start(
@@ -260,7 +261,6 @@ impl Stage {
         let replica = begun.elapsed().as_secs_f64();
         self.site.until_copied()?;
         self.site.cluster.lose()?;
-        // The check of the store comes before this, and takes the same time in both cases.
         self.site.begin_recovery(None)?;
         let begun = Instant::now();
         self.site.cluster.join()?;
