@@ -183,7 +183,18 @@ impl Leadership {
         });
     }
 
-    /// Drops a proposal that the controller refused.
+    /// Handles the refusal of a proposal. `now` is the state in the metadata that the refusal is based on.
+    ///
+    /// The refused request may repeat one that the controller has accepted. In a later leader epoch that cannot be known, so the
+    /// proposal stays pending: its members may be in the ISR, and may lead next.
+    pub fn refused_in(&mut self, now: &PartitionState, change: &IsrChange) {
+        if now.leader_epoch == self.epoch() {
+            self.learned(now.clone());
+            self.refused(change);
+        }
+    }
+
+    /// Drops a proposal that the controller has not accepted, and never will.
     pub fn refused(&mut self, change: &IsrChange) {
         if self.proposed.as_ref() == Some(change) {
             self.change(|leads| leads.proposed = None);
@@ -387,6 +398,25 @@ mod tests {
         assert_eq!(leads.high_watermark(), 12, "3 might be in sync already");
         leads.refused(&change);
         assert_eq!(leads.high_watermark(), 20);
+    }
+
+    #[test]
+    fn the_refusal_of_a_repeated_proposal_commits_nothing_that_a_new_member_lacks() {
+        for leader_epoch in [4, 5] {
+            let mut leads = leadership(&[1, 2]);
+            leads.flushed(20);
+            leads.reported(2, 200, 12);
+            leads.reported(3, 300, 12);
+            let change = leads.propose(i64::MIN, 2, |_, _| true).unwrap();
+            leads.reported(2, 200, 20);
+            let accepted = PartitionState {
+                leader_epoch,
+                partition_epoch: 10,
+                ..PartitionState::new(vec![1, 2, 3])
+            };
+            leads.refused_in(&accepted, &change);
+            assert_eq!(leads.high_watermark(), 12, "epoch {leader_epoch}");
+        }
     }
 
     #[test]

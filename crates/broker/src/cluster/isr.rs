@@ -3,7 +3,7 @@
 use dlog_controller::elections;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::{MetadataRecord, TopicImage};
-use dlog_replication::IsrChange;
+use dlog_replication::{IsrChange, IsrRefusal};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -57,6 +57,13 @@ pub(crate) fn change(
         let is_changed = change_one(planner, &mut changes, key, |topic, now| {
             let min_insync = planner.min_insync(topic, now);
             let state = now.change_isr(leader, &proposal.change, min_insync, registration);
+            if state == Err(IsrRefusal::IneligibleReplica) {
+                // The broker may serve again, and a delayed copy of the request would then pass. A new partition epoch ends all copies.
+                return Some(PartitionState {
+                    partition_epoch: now.partition_epoch + 1,
+                    ..now.clone()
+                });
+            }
             let mut state = state.ok()?;
             // Members that are gone, but had to stay while the ISR was small, leave as soon as others have joined.
             for node in now.isr.iter().filter(|node| !is_there(**node)) {
@@ -113,4 +120,52 @@ pub(crate) fn replace_replica(
         )
     };
     begins.then(|| changes.into_records()).ok_or_else(refused)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use dlog_metadata::MetadataImage;
+
+    use super::*;
+    use crate::settings::Settings;
+    use crate::tests::{apply, registered, serves, topic_records};
+
+    #[test]
+    fn a_delayed_copy_of_a_refused_proposal_adds_no_replica() {
+        let mut image = MetadataImage::default();
+        let alone = PartitionState {
+            isr: [1].into(),
+            ..PartitionState::new(vec![1, 2])
+        };
+        apply(&mut image, topic_records("t", vec![alone]));
+        apply(
+            &mut image,
+            [registered(1, None), serves(1), registered(2, None)],
+        );
+        let proposal = [IsrProposal {
+            topic: image.topic("t").unwrap().id,
+            partition: 0,
+            change: IsrChange {
+                leader_epoch: 0,
+                partition_epoch: 0,
+                isr: vec![(1, 1), (2, 2)],
+            },
+        }];
+        // Node 2 serves from the second request on.
+        for _ in 0..2 {
+            let settings = Settings::new(&image, 1, Default::default(), []);
+            let planner = Planner {
+                image: &image,
+                node_id: 1,
+                settings: settings.now(),
+                silent: BTreeSet::new(),
+            };
+            let (records, _) = change(&planner, 1, &proposal);
+            apply(&mut image, records);
+            apply(&mut image, [serves(2)]);
+            assert_eq!(image.topic("t").unwrap().partitions[0].isr, [1].into());
+        }
+    }
 }

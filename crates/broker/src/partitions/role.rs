@@ -520,11 +520,9 @@ impl Partition {
         serves: impl Fn(NodeId, i64) -> bool,
     ) -> NextStep {
         self.step(serves, i64::MIN, |leads| {
-            // First: the change may have been refused because the metadata have it already.
             if let Some(now) = now {
-                leads.learned(now.clone());
+                leads.refused_in(now, change);
             }
-            leads.refused(change);
         })
     }
 
