@@ -112,7 +112,7 @@ fn ask_dashboards(root: &Path, programs: &Programs, dlog: &Path, folder: &Path) 
     let url = format!("file://{}", store.display());
     let cluster = start(dlog, folder, &[("dlog.remote.url", &url)])?;
     let tiered = ["--config", "remote.storage.enable=true"];
-    must(cluster.command(&["topic", "create", "old"]).args(tiered))?;
+    must(cluster.command(&["topic", "create", "tiered"]).args(tiered))?;
     dashboards::ask_all(root, &scrape(root, programs, folder, &cluster)?)
 }
 
