@@ -21,13 +21,10 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 use kafka_protocol::messages::fetch_request::ReplicaState;
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, DeleteRecordsRequest,
-    DeleteTopicsRequest, MetadataRequest, UnregisterBrokerRequest,
+    AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest,
+    MetadataRequest, UnregisterBrokerRequest,
 };
 use uuid::Uuid;
 
@@ -250,20 +247,6 @@ async fn an_old_leader_truncates_records_that_no_other_replica_has() {
     assert!(!found.contains(&"here only".to_owned()));
 }
 
-async fn delete_before(client: &mut Client, offset: i64) {
-    let partition = DeleteRecordsPartition::default()
-        .with_partition_index(0)
-        .with_offset(offset);
-    let topic = DeleteRecordsTopic::default()
-        .with_name(topic_name(TOPIC))
-        .with_partitions(vec![partition]);
-    let request = DeleteRecordsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(30_000);
-    let deleted = client.call(2, &request).await;
-    assert_eq!(deleted.topics[0].partitions[0].low_watermark, offset);
-}
-
 /// Kafka Streams deletes at the offsets that it has committed, wherever these are.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_replica_copies_a_log_that_begins_inside_a_batch() {
@@ -272,7 +255,7 @@ async fn a_new_replica_copies_a_log_that_begins_inside_a_batch() {
     create_on(&mut client, &[1]).await;
     client.produce(TOPIC, 0, batch(&["a", "b", "c", "d"])).await;
     client.produce(TOPIC, 0, batch(&["e"])).await;
-    delete_before(&mut client, 2).await;
+    client.delete_before(TOPIC, 2).await;
     reassign(&mut client, &[1, 2]).await;
     until_in_sync(&nodes, 2).await;
     commit(&nodes, "f").await;
@@ -383,7 +366,11 @@ async fn a_follower_that_was_away_for_long_begins_where_the_leader_does() {
     for number in 0..20 {
         commit(&nodes, &number.to_string()).await;
     }
-    delete_before(&mut nodes.client(replicas[0]).await, 15).await;
+    nodes
+        .client(replicas[0])
+        .await
+        .delete_before(TOPIC, 15)
+        .await;
     // Otherwise the deleted records would be back if the leader died now.
     assert_eq!(log(&nodes, replicas[2]).log_start_offset(), 15);
     nodes.revive(replicas[1], dir).await;

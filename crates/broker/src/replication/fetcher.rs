@@ -219,7 +219,7 @@ impl Fetcher {
                 };
                 copied.starts_at = (0, 0);
                 if copied.activity == Activity::Fetch {
-                    // An idle leader sends its starts again only if the partition enters the session anew.
+                    // The leader repeats an unchanged log start and local start only for a partition that rejoins the fetch session.
                     self.leave_out(key);
                     self.fetch_again(key);
                 }

@@ -17,14 +17,18 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dlog_broker::{Broker, BrokerConfig};
 use dlog_storage::record::{BatchBuilder, Compression};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    ApiKey, FetchRequest, FetchResponse, IncrementalAlterConfigsRequest, MetadataRequest,
-    MetadataResponse, ProduceRequest, ProduceResponse, RequestHeader, ResponseHeader, TopicName,
+    ApiKey, DeleteRecordsRequest, FetchRequest, FetchResponse, IncrementalAlterConfigsRequest,
+    MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, RequestHeader,
+    ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -255,6 +259,19 @@ impl Client {
     pub async fn produce(&mut self, topic: &str, partition: i32, batch: Bytes) -> Produced {
         let request = produce_request(topic, Uuid::nil(), partition, batch, -1);
         Produced::of(&self.call(9, &request).await)
+    }
+
+    /// Deletes the records before an offset in the first partition of a topic.
+    pub async fn delete_before(&mut self, topic: &str, offset: i64) {
+        let partition = DeleteRecordsPartition::default().with_offset(offset);
+        let topic = DeleteRecordsTopic::default()
+            .with_name(topic_name(topic))
+            .with_partitions(vec![partition]);
+        let request = DeleteRecordsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(30_000);
+        let deleted = self.call(2, &request).await;
+        assert_eq!(deleted.topics[0].partitions[0].low_watermark, offset);
     }
 
     /// Everything from `offset` on that can be read now.

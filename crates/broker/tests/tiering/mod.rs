@@ -17,14 +17,9 @@ use dlog_remote::{Manifest, object};
 use dlog_storage::record::Batch;
 use dlog_storage::{AppendMode, EndMarker, Log};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{
-    ApiKey, DeleteRecordsRequest, ListOffsetsRequest, ListOffsetsResponse,
-};
+use kafka_protocol::messages::{ApiKey, ListOffsetsRequest, ListOffsetsResponse};
 use kafka_protocol::protocol::{Decodable as _, Encodable as _};
 use uuid::Uuid;
 
@@ -179,19 +174,6 @@ async fn listed_with_epoch(client: &mut Client, timestamp: i64) -> (i64, i32) {
     let answer = &answer.topics[0].partitions[0];
     assert_eq!(answer.error_code, 0, "{timestamp}");
     (answer.offset, answer.leader_epoch)
-}
-
-/// Deletes the records of `t` before an offset.
-async fn delete_before(client: &mut Client, offset: i64) {
-    let partition = DeleteRecordsPartition::default().with_offset(offset);
-    let topic = DeleteRecordsTopic::default()
-        .with_name(topic_name("t"))
-        .with_partitions(vec![partition]);
-    let request = DeleteRecordsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(30_000);
-    let answer = client.call(2, &request).await;
-    assert_eq!(answer.topics[0].partitions[0].low_watermark, offset);
 }
 
 /// Waits until the stored manifest of `t` fulfils a condition, and returns it.

@@ -42,7 +42,7 @@ async fn the_last_tiered_offset_and_the_next_upload_follow_releases_and_deletion
     write(&mut client, "t", 3..6).await;
     assert_eq!(both(&mut client).await, [(2, 0), (3, 0)]);
 
-    delete_before(&mut client, 4).await;
+    client.delete_before("t", 4).await;
     until_manifest(&bucket, &server, |it| !it.has_released()).await;
     assert_eq!(both(&mut client).await, [(2, -1), (4, 0)]);
 }
@@ -191,7 +191,7 @@ async fn records_are_deleted_below_and_above_the_local_start() {
     let bucket = bucket().with("dlog.remote.delete.delay.ms", "2000");
     let (mut server, mut client) = with_offloaded(&bucket).await;
     for (offset, local_start) in [(13, 30), (33, 33)] {
-        delete_before(&mut client, offset).await;
+        client.delete_before("t", offset).await;
         (server, client) = restart(&bucket, server).await;
         assert_eq!(read(&mut client, "t", offset).await, numbered(offset..40));
         assert_eq!(listed(&mut client, EARLIEST_LOCAL).await, local_start);

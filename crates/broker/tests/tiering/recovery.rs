@@ -79,7 +79,7 @@ async fn the_copy_of_a_borrowed_segment_brings_no_deleted_record_back() {
     let (server, mut client) = with_tiered(&bucket).await;
     write(&mut client, "t", 0..5).await;
     offload(&server, "t").await;
-    delete_before(&mut client, 2).await;
+    client.delete_before("t", 2).await;
     bucket.until_copied(&server).await;
 
     let recovered = bucket.lose_and_recover(server, None).await;
