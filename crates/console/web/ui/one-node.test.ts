@@ -4,10 +4,11 @@ import { once } from "node:events";
 import { get } from "node:http";
 import { connect } from "node:net";
 import { text } from "node:stream/consumers";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import description from "../../openapi.json";
+import type { Overview } from "../src/api/types";
 import { check, go, open, rows, shows } from "./browser";
-import { Cluster, request } from "./cluster";
+import { api, Cluster, request } from "./cluster";
 
 const cluster = new Cluster();
 beforeAll(() => cluster.add());
@@ -28,6 +29,17 @@ test("the command on the first page sends a record, and the page shows it", asyn
   await cluster.shell(command);
   await shows(rows(page, "Records"), /null\s+hello/);
   await check(page, "first-minute");
+});
+
+test("the first page also appears on a disk that is filling up, with the warning", async () => {
+  const other = new Cluster();
+  onTestFinished(() => other.stop());
+  const node = await other.add(["--dlog-disk-alert-percent", "1"]);
+  await expect.poll(async () => (await api<Overview>(node, "overview")).problems).toMatchObject([{ kind: "disk" }]);
+  const page = await open(node.url);
+  await shows(page, "The disk of node 1 is filling up");
+  await shows(page, "has no topics yet");
+  await check(page, "first-minute-disk");
 });
 
 test("foreign hosts, origins and proxies get a 403 with the reason, but metrics do not", async () => {
@@ -72,6 +84,7 @@ test("the page shows the progress of a start", async () => {
 
 test("a read-only console has no buttons for changes, and its API refuses them", async () => {
   const node = cluster.node(1);
+  await cluster.produce("greetings", [{ value: "again" }]);
   await cluster.addGroup("readers", "greetings");
   await cluster.run(["schema", "register", "greetings-key", "-"], '"string"');
   await node.kill();

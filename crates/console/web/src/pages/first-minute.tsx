@@ -2,10 +2,12 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { dlog, overview, session, useView } from "../frame/state";
+import type { Overview } from "../api/types";
+import { dlog, session, useView } from "../frame/state";
 import { topicHref } from "../lib/address";
 import { commandLine } from "../lib/shell";
 import { Action, Copy, Head, Panel } from "../parts/layout";
+import { Problems } from "./problems";
 import { ProduceDialog } from "./records/produce";
 import { useReader } from "./records/reader";
 import { RecordTable } from "./records/table";
@@ -13,11 +15,11 @@ import { RecordTable } from "./records/table";
 const TOPIC = "greetings";
 const SHOWN_RECORDS = 8;
 
-export function FirstMinute(): JSX.Element {
+export function FirstMinute({ totals }: { totals: Overview }): JSX.Element {
   useView("Overview", dlog("consume", [TOPIC], { "--from": "beginning" }));
   const [isProducing, setIsProducing] = useState(false);
   const broker = session.value?.bootstrap ?? "127.0.0.1:9092";
-  const topic = overview.value?.busiest[0]?.name;
+  const topic = totals.busiest[0]?.name;
   const examples = [
     ["From a terminal", `echo hello | ${dlog("produce", [TOPIC])}`],
     ["With kcat", `echo hello | ${commandLine("kcat -P", [], { "-b": broker, "-t": TOPIC })}`],
@@ -32,6 +34,7 @@ export function FirstMinute(): JSX.Element {
         title={topic ? "The first topic exists." : "The cluster runs, and has no topics yet."}
         facts={`Every Kafka client works with ${broker}. Records appear here when they arrive.`}
       />
+      <Problems totals={totals} />
       <div class="halves">
         <Panel>
           {examples.map(([title, text]) => (

@@ -1,6 +1,6 @@
 import type { JSX } from "preact";
 import { useRef } from "preact/hooks";
-import type { Overview, TopicRow } from "../api/types";
+import type { Overview, Problem, TopicRow } from "../api/types";
 import { history } from "../frame/history";
 import { dlog, overview, session, useView } from "../frame/state";
 import { groupHref } from "../lib/address";
@@ -26,9 +26,15 @@ export function OverviewPage(): JSX.Element {
   const totals = overview.value;
   // The first minute stays on the screen when its topic appears. A user may also see no topic because of missing rights.
   const isNew = useRef<boolean | undefined>(undefined);
-  if (totals) isNew.current ??= totals.topic_count === 0 && totals.problem_count === 0 && !session.value?.user;
   if (!totals) return <Head title="Overview" />;
-  return isNew.current && totals.topic_count <= 1 && totals.problem_count === 0 ? <FirstMinute /> : <Cluster totals={totals} />;
+  isNew.current ??= totals.topic_count === 0 && !session.value?.user;
+  const isFirstMinute = isNew.current && totals.topic_count <= 1 && totals.problems.every(allowsFirstMinute);
+  return isFirstMinute ? <FirstMinute totals={totals} /> : <Cluster totals={totals} />;
+}
+
+/** Many laptops have a disk above the alert level. The commands of the first minute work there. */
+function allowsFirstMinute(problem: Problem): boolean {
+  return problem.kind === "disk" && !problem.disk.is_full;
 }
 
 /** The cause comes before its effects. The findings below it have the numbers of partitions. */
