@@ -12,6 +12,8 @@
 //! A record is committed when every in-sync replica has it on its disk. So each of them can be the next leader without losing
 //! an acknowledged record. These rules keep this true when messages are late and brokers fail:
 //! - Until the controller has decided on a change of the ISR, a record needs the members of both the old and the new one.
+//! - A leader repeats a request without an answer, so a refusal may follow an acceptance. The leader drops a proposal only in
+//!   metadata of its own leader epoch. Each decision raises the partition epoch, so no delayed copy passes later.
 //! - The ISR never becomes smaller than `min.insync.replicas` (or all replicas, if there are fewer), unless a member lost
 //!   its data. So a dead member may stay in the ISR. Writes then wait, and no record is lost.
 //! - A follower counts in a leader epoch only when its disk has all records that the leader had at the start of the epoch.

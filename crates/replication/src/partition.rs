@@ -405,6 +405,32 @@ impl PartitionState {
         let isr = change.members().collect();
         Ok(self.with_isr(isr, min_insync))
     }
+
+    /// The state after the controller has decided on a proposal. `None` if the proposal is outdated. `registration` returns the
+    /// epoch of a node's last registration, if the node can lead.
+    ///
+    /// No copy of the proposal can pass afterwards: each decision raises the partition epoch.
+    pub fn after_proposal(
+        &self,
+        proposer: NodeId,
+        change: &IsrChange,
+        min_insync: usize,
+        registration: impl Fn(NodeId) -> Option<i64>,
+    ) -> Option<Self> {
+        let can_lead = |node| registration(node).is_some();
+        let epoch = |node| registration(node).unwrap_or(-1);
+        let mut state = match self.change_isr(proposer, change, min_insync, epoch) {
+            Ok(state) => state,
+            // The replica may serve again, and a delayed copy of the proposal would then pass.
+            Err(IsrRefusal::IneligibleReplica) => return Some(self.next()),
+            Err(IsrRefusal::FencedLeaderEpoch | IsrRefusal::InvalidUpdateVersion) => return None,
+        };
+        // Members that are gone, but had to stay while the ISR was small, leave as soon as others have joined.
+        for node in self.isr.iter().filter(|node| !can_lead(**node)) {
+            state = state.without(*node, min_insync, can_lead);
+        }
+        Some(state.finish_reassignment(min_insync, can_lead))
+    }
 }
 
 /// The role of a node for a partition.

@@ -1,6 +1,6 @@
 //! Three replicas and a controller run the decisions of this crate in every order of appends, flushes, fetches, reports,
-//! changes of the ISR, elections, crashes, lost disks and restored backups, within bounds. Beyond the bounds they run in random
-//! order.
+//! changes of the ISR, repeated requests, elections, crashes, lost disks and restored backups, within bounds. Beyond the bounds
+//! they run in random order.
 //!
 //! After every step the tests check that records which consumers have read do not change, that a leader of a later epoch has
 //! every acknowledged record, and that only one leader acknowledges in an epoch. Then each rule is disabled in turn, and the
@@ -85,6 +85,7 @@ const SMALL: Bounds = Bounds {
     changes: 3,
     crashes: 1,
     disks: 0,
+    repetitions: 1,
 };
 
 const LARGE: Bounds = Bounds {
@@ -92,6 +93,7 @@ const LARGE: Bounds = Bounds {
     changes: 8,
     crashes: 3,
     disks: 1,
+    repetitions: 2,
 };
 
 /// Factor for the number of random orders, from the environment.
@@ -122,6 +124,15 @@ fn steps_without(rule: Rule) -> Steps {
     use Step::*;
     // The leader, node 0, commits a record with node 1 alone.
     let with_1 = [Append(0), Flush(0), Fetch(1), Flush(1), Report(1)];
+    // Node 2 has left the ISR, and the leader asks twice to add it again.
+    let proposes_2 = [
+        Suspect(2),
+        Learn(0),
+        Learn(2),
+        Report(2),
+        ProposeToJoin(0),
+        Repeat(0),
+    ];
     match rule {
         // The old leader keeps a record that no other node has, and counts as if it had the new leader's record.
         Rule::Truncation => vec![
@@ -136,7 +147,7 @@ fn steps_without(rule: Rule) -> Steps {
             Truncate(0),
             Report(0),
             ProposeToJoin(1),
-            Decide(1),
+            Decide(1, None),
             Learn(1),
             Truncate(2),
             Fetch(2),
@@ -175,7 +186,7 @@ fn steps_without(rule: Rule) -> Steps {
                 Truncate(2),
                 Report(2),
                 ProposeToJoin(1),
-                Decide(1),
+                Decide(1, None),
                 Kill(0),
                 Suspect(1),
                 Learn(2),
@@ -186,13 +197,13 @@ fn steps_without(rule: Rule) -> Steps {
         Rule::BothIsrs => [Suspect(2), Learn(0), Learn(2), Report(2), ProposeToJoin(0)]
             .into_iter()
             .chain(with_1)
-            .chain([Decide(0), Kill(1), Suspect(0), Learn(2), Learn(2)])
+            .chain([Decide(0, None), Kill(1), Suspect(0), Learn(2), Learn(2)])
             .collect(),
         // A late change adds a replica to the ISR that had left it.
         Rule::PartitionEpoch => [Report(2), ProposeToLeave(0), Suspect(2), Learn(0)]
             .into_iter()
             .chain(with_1)
-            .chain([Decide(0), Suspect(0), Learn(2), Learn(2), Learn(2)])
+            .chain([Decide(0, None), Suspect(0), Learn(2), Learn(2), Learn(2)])
             .collect(),
         // The loss of one disk removes records that a leader acknowledged alone.
         Rule::MinIsrSize => vec![
@@ -241,12 +252,26 @@ fn steps_without(rule: Rule) -> Steps {
                 ProposeToJoin(0),
                 LoseDisk(2),
                 Restart(2),
-                Decide(0),
+                Decide(0, None),
                 Kill(1),
                 Suspect(0),
                 Learn(2),
                 Learn(2),
             ])
+            .collect(),
+        // The accepted proposal deposes the leader, which takes the refusal of the repetition for the outcome.
+        Rule::UnknownOutcome => proposes_2
+            .into_iter()
+            .chain([DecideDelayed(Some(0)), Decide(0, None)])
+            .chain(with_1)
+            .chain([Kill(1), Suspect(1), Learn(2), Learn(2), Learn(2)])
+            .collect(),
+        // A delayed copy of a refused proposal adds a replica for which the leader has stopped waiting.
+        Rule::FinalRefusal => proposes_2
+            .into_iter()
+            .chain([Decide(0, Some(2))])
+            .chain(with_1)
+            .chain([DecideDelayed(None), Kill(1), Suspect(0), Learn(2), Learn(2)])
             .collect(),
     }
 }

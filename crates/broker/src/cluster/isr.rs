@@ -3,7 +3,7 @@
 use dlog_controller::elections;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::{MetadataRecord, TopicImage};
-use dlog_replication::{IsrChange, IsrRefusal};
+use dlog_replication::IsrChange;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -45,31 +45,17 @@ pub(crate) fn change(
     proposals: &[IsrProposal],
 ) -> (Vec<MetadataRecord>, Answer) {
     let image = planner.image;
-    let is_there = |node| image.is_active(node);
     // Only brokers that could lead may join.
     let registration = |node| {
-        let broker = image.broker(node).filter(|_| is_there(node));
-        broker.map_or(-1, |broker| broker.epoch)
+        let broker = image.broker(node).filter(|_| image.is_active(node));
+        broker.map(|broker| broker.epoch)
     };
     let (mut changes, mut refused) = (Changes::default(), Vec::new());
     for (at, proposal) in proposals.iter().enumerate() {
         let key = (proposal.topic, proposal.partition);
         let is_changed = change_one(planner, &mut changes, key, |topic, now| {
             let min_insync = planner.min_insync(topic, now);
-            let state = now.change_isr(leader, &proposal.change, min_insync, registration);
-            if state == Err(IsrRefusal::IneligibleReplica) {
-                // The broker may serve again, and a delayed copy of the request would then pass. A new partition epoch ends all copies.
-                return Some(PartitionState {
-                    partition_epoch: now.partition_epoch + 1,
-                    ..now.clone()
-                });
-            }
-            let mut state = state.ok()?;
-            // Members that are gone, but had to stay while the ISR was small, leave as soon as others have joined.
-            for node in now.isr.iter().filter(|node| !is_there(**node)) {
-                state = state.without(*node, min_insync, is_there);
-            }
-            Some(state.finish_reassignment(min_insync, is_there))
+            now.after_proposal(leader, &proposal.change, min_insync, registration)
         });
         if !is_changed {
             refused.push(at);

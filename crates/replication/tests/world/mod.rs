@@ -31,10 +31,14 @@ pub enum Rule {
     Registration,
     /// A node whose disk has returned to an earlier state leaves the ISR.
     RolledBack,
+    /// A refusal in a later leader epoch does not end the wait for a proposed member.
+    UnknownOutcome,
+    /// The refusal of a replica raises the partition epoch.
+    FinalRefusal,
 }
 
 impl Rule {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::Truncation,
         Self::NewEpoch,
         Self::CaughtUp,
@@ -44,6 +48,8 @@ impl Rule {
         Self::LostData,
         Self::Registration,
         Self::RolledBack,
+        Self::UnknownOutcome,
+        Self::FinalRefusal,
     ];
 }
 
@@ -56,6 +62,8 @@ pub struct Bounds {
     pub crashes: u8,
     /// Disks that are replaced by empty ones or by their own backups.
     pub disks: u8,
+    /// Proposals that a leader sends again, because it got no answer.
+    pub repetitions: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -68,7 +76,12 @@ pub enum Step {
     Report(usize),
     ProposeToJoin(usize),
     ProposeToLeave(usize),
-    Decide(usize),
+    /// A leader sends its proposal again. The first request is delayed.
+    Repeat(usize),
+    /// The controller decides on the proposal of a leader, and answers.
+    Decide(usize, Suspected),
+    /// The controller decides on the delayed request. Its answer is lost.
+    DecideDelayed(Suspected),
     Suspect(usize),
     Elect,
     Kill(usize),
@@ -80,6 +93,9 @@ pub enum Step {
     RollBack(usize),
     Restart(usize),
 }
+
+/// The node that the controller takes for dead during a decision.
+pub type Suspected = Option<usize>;
 
 /// Leader epoch and number of a record.
 type Record = (i32, u8);
@@ -121,6 +137,8 @@ pub struct World {
     replicas: [Replica; NODES],
     /// The metadata, oldest first.
     images: Vec<PartitionState>,
+    /// A request that is still on its way to the controller, with its sender.
+    delayed: Option<(usize, IsrChange)>,
     /// Records that consumers have read.
     seen: Vec<Record>,
     /// The newest epoch in which a leader acknowledged, and the leader.
@@ -164,6 +182,7 @@ impl World {
             disabled,
             replicas,
             images: vec![state],
+            delayed: None,
             seen: Vec::new(),
             acknowledged: (0, 0),
             appended: 0,
@@ -249,6 +268,9 @@ impl World {
             if leaves.replicas[r].proposal.is_some() && me.proposal.is_none() {
                 steps.push((Step::ProposeToLeave(r), leaves));
             }
+            if me.proposal.is_some() && self.delayed.is_none() && self.bounds.repetitions > 0 {
+                steps.push((Step::Repeat(r), self.with(|next| next.repeat(r))));
+            }
         } else if let Some(leader) = self.leader_of(r) {
             self.steps_of_follower(r, leader, steps);
         }
@@ -327,10 +349,10 @@ impl World {
     fn steps_of_controller(&self, steps: &mut Vec<(Step, Self)>) {
         let now = self.now();
         let is_up = |node| self.replicas[replica(node)].up;
+        for suspected in (0..NODES).map(Some).chain([None]) {
+            self.decisions(suspected, steps);
+        }
         for r in 0..NODES {
-            if self.replicas[r].proposal.is_some() {
-                steps.push((Step::Decide(r), self.with(|next| next.decide(r))));
-            }
             let without = now.without(node(r), self.min_insync(), is_up);
             if without != *now {
                 steps.push((
@@ -342,6 +364,20 @@ impl World {
         let elected = now.elect(is_up);
         if now.leader.is_none() && elected.leader.is_some() {
             steps.push((Step::Elect, self.with(|next| next.images.push(elected))));
+        }
+    }
+
+    fn decisions(&self, suspected: Suspected, steps: &mut Vec<(Step, Self)>) {
+        for r in (0..NODES).filter(|r| self.replicas[*r].proposal.is_some()) {
+            let answered = self.with(|next| next.answer(r, suspected));
+            steps.push((Step::Decide(r, suspected), answered));
+        }
+        if let Some((r, change)) = &self.delayed {
+            let decided = self.with(|next| {
+                next.delayed = None;
+                next.decide(*r, change, suspected);
+            });
+            steps.push((Step::DecideDelayed(suspected), decided));
         }
     }
 
@@ -430,29 +466,40 @@ impl World {
         }
     }
 
-    fn decide(&mut self, r: usize) {
-        let mut change = self.replicas[r].proposal.take().unwrap();
+    fn repeat(&mut self, r: usize) {
+        self.bounds.repetitions -= 1;
+        self.delayed = self.replicas[r].proposal.clone().map(|change| (r, change));
+    }
+
+    /// Decides on a proposal. Returns whether the metadata have changed.
+    fn decide(&mut self, r: usize, change: &IsrChange, suspected: Suspected) -> bool {
+        let (now, mut change) = (self.now(), change.clone());
         if !self.holds(Rule::PartitionEpoch) {
-            change.partition_epoch = self.now().partition_epoch;
-            change.leader_epoch = self.now().leader_epoch;
+            (change.partition_epoch, change.leader_epoch) = (now.partition_epoch, now.leader_epoch);
         }
-        let named: Vec<_> = change.isr.clone();
         let registration = |of: NodeId| {
-            let named = named.iter().find(|(node, _)| *node == of);
-            match named {
-                Some((_, named)) if !self.holds(Rule::Registration) => *named,
-                _ => self.replicas[replica(of)].registration,
-            }
+            let it = &self.replicas[replica(of)];
+            let named = change.isr.iter().find(|(node, _)| *node == of);
+            let named = named.filter(|_| !self.holds(Rule::Registration));
+            // The controller notices a death late, so only its suspicion counts.
+            (suspected != Some(replica(of))).then(|| named.map_or(it.registration, |it| it.1))
         };
-        let decided = self
-            .now()
-            .change_isr(node(r), &change, self.min_insync(), registration);
-        match decided {
-            Ok(state) => self.images.push(state),
-            Err(_) => {
-                if let Some(leads) = &mut self.replicas[r].leads {
-                    leads.refused(&change);
-                }
+        let next = now.after_proposal(node(r), &change, self.min_insync(), registration);
+        let next = next.filter(|next| self.holds(Rule::FinalRefusal) || next.isr != now.isr);
+        next.map(|next| self.images.push(next)).is_some()
+    }
+
+    /// Decides on the proposal of a leader. A refusal reaches the leader with the newest metadata.
+    fn answer(&mut self, r: usize, suspected: Suspected) {
+        let change = self.replicas[r].proposal.take().unwrap();
+        if self.decide(r, &change, suspected) {
+            return;
+        }
+        let (now, is_careful) = (self.now().clone(), self.holds(Rule::UnknownOutcome));
+        if let Some(leads) = &mut self.replicas[r].leads {
+            leads.refused_in(&now, &change);
+            if !is_careful {
+                leads.refused(&change);
             }
         }
     }
@@ -540,6 +587,7 @@ impl World {
             changes: 250,
             crashes: 0,
             disks: 0,
+            repetitions: 0,
         };
         for _ in 0..300 {
             let last = world.seen.last().map_or(0, |(_, number)| *number);
@@ -549,7 +597,7 @@ impl World {
             let rank = |step: &Step| match step {
                 Step::Learn(_) => 0,
                 Step::Restart(_) => 1,
-                Step::Decide(_) => 2,
+                Step::Decide(_, None) => 2,
                 Step::Elect => 3,
                 Step::Truncate(_) => 4,
                 Step::Fetch(_) => 5,
