@@ -54,6 +54,27 @@ async fn a_partition_without_a_sound_manifest_halts_until_it_is_repaired() {
     }
 }
 
+/// An interrupted first upload leaves this state, too.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_ends_the_halt_of_a_partition_that_has_offloaded_nothing() {
+    let bucket = bucket();
+    let (server, mut client) = with_tiered(&bucket).await;
+    write(&mut client, "t", 0..30).await;
+    backup(&server, "in-segments").await;
+    let (manifest, folder) = (manifest_name(&bucket, &server), stop(server).await);
+    bucket.objects.tamper(&manifest, None);
+
+    let server = bucket.start_in(bucket.env(), folder).await;
+    until_figures(&server, "the halt", |it| it.halted_partitions == 1).await;
+    let repaired = mend(&server, Mend::Repair).await.unwrap();
+    assert_eq!((repaired.lost, repaired.held), (vec![], vec![]));
+    offload(&server, "t").await;
+    assert_eq!(
+        read(&mut server.client().await, "t", 0).await,
+        numbered(0..30)
+    );
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_segment_stops_readers_until_it_is_back_or_forgotten() {
     let bucket = bucket().with("remote.fetch.max.wait.ms", "30000");
