@@ -124,6 +124,51 @@ async fn a_batch_that_exceeds_the_fetch_and_the_memory_of_the_reader_is_sent_who
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn partitions_that_exceed_the_memory_of_the_reader_are_downloaded_once() {
+    const VALUE_BYTES: usize = 400_000;
+    let bucket = bucket().with("dlog.remote.read.buffer.bytes", "1048576");
+    let server = bucket.start().await;
+    let (mut client, mut request) = (server.client().await, fetch_request("", Uuid::nil(), 0, 0));
+    request.topics.clear();
+    let topics = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
+    for topic in topics {
+        client.topic(topic).await;
+        client
+            .alter(TOPIC, topic, "remote.storage.enable", "true")
+            .await;
+        client
+            .produce(topic, 0, batch(&[&"x".repeat(VALUE_BYTES)]))
+            .await;
+        offload(&server, topic).await;
+        request
+            .topics
+            .extend(fetch_request(topic, Uuid::nil(), 0, 0).topics);
+    }
+    bucket.set_faults(SimFaults {
+        latency_ms: 20,
+        ..SimFaults::default()
+    });
+    let state = server.broker.state();
+    let downloaded = || state.remote.status(state).counts.downloaded_bytes as usize;
+    let (before, mut rest) = (downloaded(), topics.len());
+    while rest > 0 {
+        let answer = client.call(12, &request).await;
+        for (asked, mut answered) in request.topics.iter_mut().zip(answer.responses) {
+            let bytes = answered.partitions.remove(0).records.unwrap_or_default();
+            let count = records(bytes).len();
+            asked.partitions[0].fetch_offset += count as i64;
+            rest -= count;
+        }
+        let blocks = (downloaded() - before) / VALUE_BYTES;
+        // A pause of this test lets the two blocks in memory make room.
+        assert!(
+            blocks <= topics.len() + 2,
+            "{blocks} downloads, and {rest} records are left"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn aborted_transactions_span_segments_and_the_local_start() {
     let bucket = bucket();
     let (server, mut client) = with_tiered(&bucket).await;

@@ -38,10 +38,7 @@ pub(super) enum Part {
 pub(super) enum Value {
     Manifest(Arc<Manifest>),
     /// With its room in the budget.
-    Index(
-        Arc<SegmentIndex>,
-        #[expect(dead_code, reason = "it is held")] Arc<OwnedSemaphorePermit>,
-    ),
+    Index(Arc<SegmentIndex>, Arc<OwnedSemaphorePermit>),
     Block(Arc<Block>),
 }
 
@@ -73,6 +70,32 @@ struct Entry {
     at_ms: i64,
 }
 
+impl From<Urgency> for Use {
+    fn from(urgency: Urgency) -> Self {
+        match urgency {
+            Urgency::Now => Self::Wanted,
+            Urgency::Ahead => Self::Ahead,
+        }
+    }
+}
+
+impl Entry {
+    /// Notes a request, and returns the state. `None` after a failure that is no longer reported.
+    fn request(&mut self, urgency: Urgency, now_ms: i64) -> Option<Loaded<Value>> {
+        if !matches!(self.state, Poll::Ready(Err(_))) {
+            (self.used, self.at_ms) = (self.used.max(urgency.into()), now_ms);
+        }
+        (now_ms - self.at_ms < FAILURE_MS).then(|| self.state.clone())
+    }
+
+    fn index_bytes(&self) -> usize {
+        match &self.state {
+            Poll::Ready(Ok(Value::Index(_, room))) => room.num_permits(),
+            _ => 0,
+        }
+    }
+}
+
 /// See the module's documentation.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
@@ -91,40 +114,32 @@ impl Cache {
         urgency: Urgency,
         now_ms: i64,
     ) -> Option<Loaded<Value>> {
-        let used = match urgency {
-            Urgency::Now => Use::Wanted,
-            Urgency::Ahead => Use::Ahead,
-        };
-        match self.entries.get_mut(&key) {
-            Some(entry) if !matches!(entry.state, Poll::Ready(Err(_))) => {
-                (entry.used, entry.at_ms) = (entry.used.max(used), now_ms);
-                return Some(entry.state.clone());
-            }
-            Some(failed) if now_ms - failed.at_ms < FAILURE_MS => {
-                return Some(failed.state.clone());
-            }
-            _ => {}
+        let known = self.entries.get_mut(&key);
+        let state = known.and_then(|entry| entry.request(urgency, now_ms));
+        if state.is_none() {
+            let entry = Entry {
+                state: Poll::Pending,
+                used: urgency.into(),
+                at_ms: now_ms,
+            };
+            self.entries.insert(key, entry);
         }
-        let entry = Entry {
-            state: Poll::Pending,
-            used,
-            at_ms: now_ms,
-        };
-        self.entries.insert(key, entry);
-        None
+        state
     }
 
-    /// The offsets of a block of a segment that covers an offset.
+    /// Requests a known block of a segment that covers an offset. Returns its offsets and its state.
     pub(super) fn block_with(
-        &self,
-        partition: PartitionKey,
-        name: SegmentName,
-        offset: i64,
-    ) -> Option<Range<i64>> {
+        &mut self,
+        (partition, name, offset): (PartitionKey, SegmentName, i64),
+        urgency: Urgency,
+        now_ms: i64,
+    ) -> Option<(Range<i64>, Loaded<Value>)> {
         let key = |start, end| Key(partition, Part::Block(name, start, end));
-        let mut earlier = self.entries.range(key(i64::MIN, 0)..=key(offset, i64::MAX));
-        earlier.find_map(|(key, _)| match key.1 {
-            Part::Block(_, start, end) if offset < end => Some(start..end),
+        let mut earlier = (self.entries).range_mut(key(i64::MIN, 0)..=key(offset, i64::MAX));
+        earlier.find_map(|(key, entry)| match key.1 {
+            Part::Block(_, start, end) if offset < end => {
+                Some((start..end, entry.request(urgency, now_ms)?))
+            }
             _ => None,
         })
     }
@@ -174,8 +189,9 @@ impl Cache {
         }
     }
 
-    /// Drops the value that is needed least, for a download of this urgency. Returns `false` if all are needed more.
-    pub(super) fn make_room(&mut self, urgency: Urgency, now_ms: i64) -> bool {
+    /// Drops the value that is needed least, for a download of this urgency. Returns `false` if all are needed more. Wanted indexes
+    /// stay while they take at most `kept_bytes`.
+    pub(super) fn make_room(&mut self, urgency: Urgency, kept_bytes: usize, now_ms: i64) -> bool {
         let most = match urgency {
             Urgency::Now => Use::Ahead,
             Urgency::Ahead => Use::Idle,
@@ -187,7 +203,9 @@ impl Cache {
             false => (entry.used, entry.at_ms, *key),
         });
         // Wanted indexes alone could fill the budget. A download of a block keeps its own.
-        let is_last_resort = |key: &Key| urgency == Urgency::Now && matches!(key.1, Part::Index(_));
+        let index_bytes = || self.entries.values().map(Entry::index_bytes).sum::<usize>();
+        let takes_indexes = urgency == Urgency::Now && index_bytes() > kept_bytes;
+        let is_last_resort = |key: &Key| takes_indexes && matches!(key.1, Part::Index(_));
         let least = ranked
             .filter(|(used, _, key)| *used <= most || is_last_resort(key))
             .min();
@@ -238,7 +256,7 @@ mod tests {
         }
         cache.note_sent(&key(3), 1, true);
         let mut left_after = |urgency| {
-            cache.make_room(urgency, IDLE_MS);
+            cache.make_room(urgency, 0, IDLE_MS);
             cache.entries.keys().map(|it| it.0.1).collect::<Vec<_>>()
         };
         assert_eq!(left_after(Urgency::Ahead), [0, 1, 2]);

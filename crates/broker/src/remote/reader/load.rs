@@ -118,18 +118,16 @@ impl Source<'_> {
         if released.release.is_forgotten {
             return Poll::Ready(Ok(None));
         }
-        let (segment, index) = (released.segment, ready!(self.index(released, urgency))?);
-        let known = self
-            .reader
-            .cache
-            .lock()
-            .block_with(self.partition.key(), segment.name, offset);
-        let first = index.chunk_at(known.as_ref().map_or(offset, |known| known.start));
-        let (end, max_bytes) = match &known {
-            Some(known) => (known.end, u64::MAX),
-            None => (self.end_of(released), block_bytes),
-        };
-        let chunks = index.block_from(first, max_bytes, end);
+        let (segment, reader) = (released.segment, &self.reader);
+        // A block needs no index from the cache. The download of that could wait for the room that the block has.
+        let place = (self.partition.key(), segment.name, offset);
+        let known = (reader.cache.lock()).block_with(place, urgency, reader.node.monotonic_ms());
+        if let Some((offsets, state)) = known {
+            return Poll::Ready(Ok(Some((offsets, state.map(into_block)))));
+        }
+        let index = ready!(self.index(released, urgency))?;
+        let (first, end) = (index.chunk_at(offset), self.end_of(released));
+        let chunks = index.block_from(first, block_bytes, end);
         let Some(last) = index.chunks.get(chunks.clone()).and_then(<[_]>::last) else {
             return Poll::Ready(Ok(None));
         };
@@ -145,11 +143,7 @@ impl Source<'_> {
             )
         };
         let block = self.request(self.key(released, &offsets), urgency, job);
-        let block = block.map(|value| match value? {
-            Value::Block(block) => Ok(block),
-            _ => Err(ResponseError::UnknownServerError),
-        });
-        Poll::Ready(Ok(Some((offsets, block))))
+        Poll::Ready(Ok(Some((offsets, block.map(into_block)))))
     }
 
     /// The name of the block with these offsets.
@@ -190,6 +184,13 @@ impl Source<'_> {
     }
 }
 
+fn into_block(value: Result<Value, ResponseError>) -> Result<Arc<Block>, ResponseError> {
+    match value? {
+        Value::Block(block) => Ok(block),
+        _ => Err(ResponseError::UnknownServerError),
+    }
+}
+
 impl Reader {
     /// Runs a task until the server stops.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -208,14 +209,15 @@ impl Reader {
     /// Takes room in the budget, if that is free or less urgent values can make it.
     fn try_reserve(&self, bytes: u64, urgency: Urgency) -> Option<OwnedSemaphorePermit> {
         // A huge batch must leave room for its own index.
-        let permits = bytes.min((self.budget_bytes / 2).into()) as u32;
+        let half_bytes = self.budget_bytes / 2;
+        let permits = bytes.min(half_bytes.into()) as u32;
         loop {
             if let Ok(room) = self.room.clone().try_acquire_many_owned(permits) {
                 return Some(room);
             }
             self.cache
                 .lock()
-                .make_room(urgency, self.node.monotonic_ms())
+                .make_room(urgency, half_bytes as usize, self.node.monotonic_ms())
                 .then_some(())?;
         }
     }
