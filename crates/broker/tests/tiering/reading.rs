@@ -169,6 +169,21 @@ async fn partitions_that_exceed_the_memory_of_the_reader_are_downloaded_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_with_offloaded_records_does_not_wait_for_its_minimum() {
+    let bucket = bucket().with("remote.fetch.max.wait.ms", "600000");
+    let (_server, mut client) = with_offloaded(&bucket).await;
+    let request = fetch_request("t", Uuid::nil(), 0, 0)
+        .with_min_bytes(1 << 20)
+        .with_max_wait_ms(600_000);
+    // The second fetch finds its block in memory.
+    for _ in 0..2 {
+        let mut answer = client.call(12, &request).await;
+        let bytes = answer.responses[0].partitions[0].records.take().unwrap();
+        assert_eq!(records(bytes)[0].0, 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn aborted_transactions_span_segments_and_the_local_start() {
     let bucket = bucket();
     let (server, mut client) = with_tiered(&bucket).await;

@@ -144,6 +144,7 @@ impl Target {
             records: SliceBytes::Empty,
             is_placeholder: false,
             is_loading: false,
+            is_offloaded: false,
             compacted: Compacted::default(),
             local_start: None,
             hosted: self.found.as_ref().ok().map(|(topic, _)| topic.clone()),
@@ -214,7 +215,10 @@ impl Target {
                     is_first,
                 };
                 match remote.read_offloaded(partition, request)? {
-                    OffloadedRead::Records(read) => Ok(read),
+                    OffloadedRead::Records(read) => {
+                        looked.is_offloaded = true;
+                        Ok(read)
+                    }
                     OffloadedRead::Loading => {
                         looked.is_loading = true;
                         looked.set_offsets(log);
@@ -349,6 +353,8 @@ pub(super) struct FetchedPartition {
     is_placeholder: bool,
     /// Whether the records are being downloaded. The end of the download wakes the partition's fetches.
     is_loading: bool,
+    /// Whether the records come from the store. They end with their block, so a wait adds none.
+    is_offloaded: bool,
     /// The aborted transactions among the records, for readers of committed records.
     pub(super) aborted: Option<Vec<AbortedTransaction>>,
     /// For replicas: what compaction removed ahead of them.
@@ -365,9 +371,13 @@ impl FetchedPartition {
         self.log_start = log.log_start_offset();
     }
 
-    /// Whether the client has to know it at once, although there are no records.
+    /// Whether the client has to get it at once, however few records the fetch has.
     pub(super) fn is_urgent(&self) -> bool {
-        self.error.is_some() || self.diverging.is_some() || self.preferred.is_some()
+        let has_offloaded = self.is_offloaded && self.len() > 0;
+        has_offloaded
+            || self.error.is_some()
+            || self.diverging.is_some()
+            || self.preferred.is_some()
     }
 
     /// Number of record bytes.
