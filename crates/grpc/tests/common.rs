@@ -73,6 +73,11 @@ impl Node {
 
     /// A node that limits the connections of one address.
     pub async fn start_with_limit(limit: Option<usize>) -> Self {
+        Self::start_with(limit, &[]).await
+    }
+
+    /// A node with these settings of its broker.
+    pub async fn start_with(limit: Option<usize>, settings: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut config = BrokerConfig {
             data_dir: dir.path().join("data"),
@@ -80,6 +85,9 @@ impl Node {
         };
         let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
         config.listeners[0].bind = anywhere;
+        for (name, value) in settings {
+            config.set(name, value);
+        }
         let broker = Broker::start(config).await.unwrap();
         let mut ports = Vec::new();
         for _ in 0..2 {

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use dlog_grpc::v1::consumer_service_client::ConsumerServiceClient;
 use dlog_grpc::v1::position::At;
 use dlog_grpc::v1::subscribe_request::Request as RequestKind;
@@ -172,6 +174,47 @@ async fn a_fetch_returns_the_requested_records() {
         let status = consumer.fetch(wrong).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{status}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_that_ends_during_a_download_has_the_end_of_the_partition() {
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", store.path().display());
+    let settings = [
+        ("dlog.remote.url", url.as_str()),
+        ("log.retention.check.interval.ms", "20"),
+        ("remote.fetch.max.wait.ms", "1"),
+        // Only the first download passes this limit.
+        ("remote.log.manager.fetch.max.bytes.per.second", "1"),
+    ];
+    let node = Node::start_with(None, &settings).await;
+    let tiered = [
+        ("remote.storage.enable", "true"),
+        ("local.retention.ms", "1"),
+    ];
+    node.create("t", 1, &tiered).await;
+    let (client, mut consumer) = (node.kafka().await, node.consumer(0).await);
+    let mut answers = Vec::new();
+    for offset in 0..2 {
+        write(&node, "t", 0, &[&"x".repeat(1000)]).await;
+        let offloaded = async {
+            while !client.may_be_offloaded("t", 0, offset).await {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(EVENT_TIMEOUT, offloaded).await.unwrap();
+        let asked = FetchRequest {
+            topic: "t".to_owned(),
+            from: Some(Position {
+                at: Some(At::Offset(offset)),
+            }),
+            ..FetchRequest::default()
+        };
+        let answer = consumer.fetch(asked).await.unwrap().into_inner();
+        answers.push(answer.records.unwrap());
+    }
+    assert_eq!((answers[0].end_offset, answers[1].end_offset), (1, 2));
+    assert!(answers.iter().any(|it| it.records.is_empty()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -89,10 +89,12 @@ impl Consumers {
         )
         .await
         .map_err(wrong)?;
-        let mut unsent = Unsent::default();
+        let (mut unsent, mut end) = (Unsent::default(), 0);
         let records = loop {
             let at = (request.topic.as_str().into(), request.partition);
             let fetched = consumer.poll().await.map_err(wrong)?;
+            // An answer without records may come before the end, while the leader downloads offloaded ones.
+            end = fetched.last().map_or(end, |fetched| fetched.end);
             unsent.add(fetched.into_iter().map(|fetched| (at.clone(), fetched)));
             let next = unsent.next(max_records, max_bytes);
             match next.map_err(wrong)? {
@@ -106,7 +108,7 @@ impl Consumers {
                         partition: request.partition,
                         records: Vec::new(),
                         next_offset,
-                        end_offset: next_offset,
+                        end_offset: end.max(next_offset),
                     };
                 }
             }
