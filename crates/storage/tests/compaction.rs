@@ -341,6 +341,26 @@ fn tombstones_stay_until_their_horizon() {
 }
 
 #[test]
+fn tombstones_stay_while_their_values_may_be_offloaded() {
+    let disk = SimDisk::new();
+    let log = open(&disk, config());
+    put(&log, "a", Some("1"), 1_000);
+    fill(&log, 20, 5, 1_000);
+    log.offload_before(log.offloadable_end(20)).unwrap();
+    assert!(log.has_offloaded());
+    let tombstone = put(&log, "a", None, 1_000);
+    let is_kept_at = |now_ms| {
+        fill(&log, 20, 5, now_ms);
+        compact(&log, now_ms);
+        let first = log.read(tombstone).unwrap().next().unwrap().unwrap();
+        first.offset == tombstone
+    };
+    assert!(is_kept_at(2_000) && is_kept_at(9_000));
+    log.delete_records_before(log.local_start_offset()).unwrap();
+    assert!(!is_kept_at(9_000));
+}
+
+#[test]
 fn a_log_that_is_no_longer_compacted_can_be_read_and_recovered() {
     let disk = SimDisk::new();
     let log = open(&disk, config());

@@ -42,6 +42,8 @@ pub(crate) struct Rules<'a> {
     /// End of the range that may be compacted now.
     pub(crate) end: i64,
     pub(crate) times: CompactionTimes,
+    /// Whether earlier records are offloaded. No run removes those, so the tombstones and markers that end them stay.
+    pub(crate) has_offloaded: bool,
     /// How long tombstones stay after they were first kept (`delete.retention.ms`).
     pub(crate) delete_retention_ms: i64,
     pub(crate) producers: &'a HashMap<i64, LastOfProducer>,
@@ -66,9 +68,7 @@ impl Rules<'_> {
     /// Checks a batch. `is_void` comes from [`super::txn::Transactions`]: the batch is part of an aborted
     /// transaction, or the end marker of a transaction that has no batch left.
     pub(crate) fn batch_verdict(&self, header: &BatchHeader, is_void: bool) -> BatchVerdict {
-        let past_horizon = header
-            .delete_horizon_ms()
-            .is_some_and(|horizon_ms| horizon_ms <= self.times.now_ms);
+        let past_horizon = self.has_expired(header.delete_horizon_ms());
         let drop_records = is_void && (!header.is_control() || past_horizon);
         if drop_records && header.is_control() {
             self.note_deleted(header.last_offset());
@@ -110,12 +110,15 @@ impl Rules<'_> {
         if offset >= self.mapped.end {
             return true;
         }
-        let has_expired = || horizon_ms.is_some_and(|horizon_ms| horizon_ms <= self.times.now_ms);
-        if is_newest && !has_value && has_expired() {
+        if is_newest && !has_value && self.has_expired(horizon_ms) {
             self.note_deleted(offset);
             return false;
         }
         is_newest
+    }
+
+    fn has_expired(&self, horizon_ms: Option<i64>) -> bool {
+        !self.has_offloaded && horizon_ms.is_some_and(|horizon_ms| horizon_ms <= self.times.now_ms)
     }
 
     fn note_deleted(&self, offset: i64) {

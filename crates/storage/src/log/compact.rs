@@ -240,6 +240,7 @@ impl LogCore {
             mapped: run.range.first_dirty..mapped_end,
             end: run.range.end,
             times: run.times,
+            has_offloaded: self.has_offloaded(),
             delete_retention_ms: run.config.delete_retention_ms,
             producers: &producers,
             epoch_starts: &epoch_starts,
