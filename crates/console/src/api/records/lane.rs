@@ -127,8 +127,14 @@ impl Piece {
         of_transactions.map(|it| it.base_offset)
     }
 
-    /// Compares the batches with the answer to the same fetch for committed records.
+    /// Compares the batches with the answer to the same fetch for committed records. That answer may end earlier, because offloaded
+    /// records come in blocks. The piece then ends there, too.
     pub(super) fn compare(&mut self, committed: &Fetched) {
+        if committed.has_moved() && committed.next_offset() < committed.end.min(self.next) {
+            self.next = committed.next_offset();
+            self.batches
+                .retain(|it| it.header().base_offset < self.next);
+        }
         let state = |offset: i64| {
             // An answer without batches ends at its fetch offset, which may lie inside an open batch.
             if !committed.has_moved() || offset >= committed.next_offset() {

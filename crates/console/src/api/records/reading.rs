@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dlog_client::{Client, ClientError, ConsumerConfig, FetchAt, FetchResult, Position};
+use dlog_client::{Client, ClientError, ConsumerConfig, FetchAt, FetchResult, Fetched, Position};
 use dlog_metadata::TopicImage;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout};
@@ -146,6 +146,9 @@ impl Reading<'_> {
         let bytes = outcomes.iter().map(|outcome| outcome.bytes()).sum();
         for (outcome, committed) in outcomes.into_iter().zip(self.fetch(&again, true).await) {
             match (&mut *outcome, committed) {
+                (_, Ok(committed)) if self.may_be_loading(&committed) => {
+                    *outcome = Outcome::Loading;
+                }
                 (Outcome::Piece(piece), Ok(committed)) => piece.compare(&committed),
                 (_, Err(error)) => *outcome = Outcome::Unavailable(error.to_string()),
                 (_, Ok(_)) => {}
@@ -154,15 +157,20 @@ impl Reading<'_> {
         bytes
     }
 
+    /// Whether an answer may be empty because its leader downloads offloaded records.
+    fn may_be_loading(&self, fetched: &Fetched) -> bool {
+        // A topic also has offloaded records for a while after its tiering has ended.
+        let has_tiering = || self.caller.node().image().tiering().store_id().is_some();
+        !fetched.has_moved() && fetched.next_offset() < fetched.end && has_tiering()
+    }
+
     async fn outcomes(
         &self,
         fetches: &[FetchAt],
         results: Vec<FetchResult>,
     ) -> Result<Vec<Outcome>> {
-        // A topic also has offloaded records for a while after its tiering has ended.
-        let may_load = self.caller.node().image().tiering().store_id().is_some();
         let needs_ends = |result: &FetchResult| match result {
-            Ok(fetched) => may_load && !fetched.has_moved() && fetched.next_offset() < fetched.end,
+            Ok(fetched) => self.may_be_loading(fetched),
             Err(_) => is(result, ResponseError::OffsetOutOfRange),
         };
         let unclear = fetches
