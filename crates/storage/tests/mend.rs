@@ -358,6 +358,47 @@ fn transactions_keep_their_outcome() {
     }
 }
 
+#[test]
+fn a_transaction_that_began_in_offloaded_records_gets_its_marker_again() {
+    let whole = SimDisk::new();
+    transactions(&whole);
+    let whole = whole.process_kill();
+    // Each segment in turn is the first one on the disk, and is lost.
+    for lost in 1..segments(&whole).len() - 1 {
+        let disk = whole.process_kill();
+        let path = segments(&disk).remove(lost);
+        let local_start = path.file_stem().unwrap().to_str().unwrap().parse().unwrap();
+        let log = open(&disk);
+        log.offload_before(local_start).unwrap();
+        let prefix = log.offloaded_prefix().unwrap().unwrap();
+        let aborted = |log: &Log| {
+            let mut all = log.aborted_transactions(local_start, i64::MAX).unwrap();
+            all.retain(|it| it.first_offset < local_start);
+            all.iter()
+                .map(|it| (it.first_offset, it.last_offset))
+                .collect::<Vec<_>>()
+        };
+        let before = aborted(&log);
+        log.close().unwrap();
+        let disk = disk.process_kill();
+        disk.set_content(&path, vec![0x41; disk.content(&path).unwrap().len()]);
+        mend(&disk, Behind::Keep);
+
+        // A new replica learns the outcomes only from the log.
+        let (log, replica) = (open(&disk), open(&SimDisk::new()));
+        replica.reset_after(&prefix).unwrap();
+        while replica.log_end_offset() < log.log_end_offset() {
+            let batches = log.read_range(replica.log_end_offset(), 1, ReadLimit::End);
+            let mode = AppendMode::Follower { leader_epoch: 9 };
+            replica
+                .append_batches(batches.unwrap().to_bytes().unwrap(), mode)
+                .unwrap();
+        }
+        replica.flush().unwrap();
+        assert_eq!(aborted(&replica), before, "segment {lost}");
+    }
+}
+
 /// Two segments are damaged, and the program is killed between them.
 #[test]
 fn transactions_keep_their_outcome_when_mending_is_interrupted() {

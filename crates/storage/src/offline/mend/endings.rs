@@ -80,7 +80,6 @@ struct Known {
 }
 
 /// Follows the transactions of a log from its start on.
-#[derive(Default)]
 pub(super) struct Endings {
     open: BTreeMap<i64, Open>,
     /// Ascending.
@@ -90,7 +89,7 @@ pub(super) struct Endings {
 }
 
 impl Endings {
-    /// `stored` names the producer snapshot.
+    /// `stored` names the producer snapshot. Transactions that began in offloaded records are in the one at the local start.
     pub(super) fn new(disk: &dyn Disk, dir: &Path, stored: Option<&Checkpoint>) -> Self {
         let known = stored.and_then(|stored| match stored.snapshot {
             Some(offset) => Some(Known {
@@ -102,9 +101,20 @@ impl Endings {
                 producers: ProducerStates::default(),
             }),
         });
+        let with_offloaded = stored.filter(|stored| stored.offloaded.is_some());
+        let at_start = with_offloaded.and_then(|it| read_snapshot(disk, dir, it.log_start));
+        let begun = at_start.iter().flat_map(|it| it.states.open_transactions());
+        let open = begun.map(|(producer_id, it, _)| {
+            let open = Open {
+                first_offset: it.first_offset,
+                producer_epoch: it.producer_epoch,
+            };
+            (producer_id, open)
+        });
         Self {
+            open: open.collect(),
+            gaps: Vec::new(),
             known,
-            ..Self::default()
         }
     }
 
