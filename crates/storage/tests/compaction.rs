@@ -16,7 +16,7 @@ use dlog_storage::disk::{Disk, SimDisk, SimFault};
 use dlog_storage::record::{BatchBuilder, BatchHeader, Compression};
 use dlog_storage::{
     AppendMode, CleanupPolicy, CompactionEnd, CompactionOptions, CompactionReport, FlushPolicy,
-    Format, Log, LogConfig, NewRecord, ReadLimit, StorageError, Unhurried,
+    Format, LocalRetention, Log, LogConfig, NewRecord, ReadLimit, StorageError, Unhurried,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -358,6 +358,34 @@ fn tombstones_stay_while_their_values_may_be_offloaded() {
     assert!(is_kept_at(2_000) && is_kept_at(9_000));
     log.delete_records_before(log.local_start_offset()).unwrap();
     assert!(!is_kept_at(9_000));
+}
+
+#[test]
+fn the_first_offloading_passes_all_removed_tombstones() {
+    let disk = SimDisk::new();
+    let log = open(&disk, config());
+    // These keys stay, so their segments do.
+    let mut tombstone = 0;
+    for key in 0..60 {
+        put(&log, &format!("kept {key}"), Some("1"), 1_000);
+        if key == 30 {
+            tombstone = put(&log, "a", None, 1_000);
+        }
+    }
+    for now_ms in [2_000, 9_000] {
+        fill(&log, 20, 5, now_ms);
+        compact(&log, now_ms);
+    }
+    assert_eq!(log.deleted_before(), tombstone + 1);
+    let retention = LocalRetention {
+        ms: None,
+        bytes: Some(log.size_from(tombstone).unwrap()),
+    };
+    assert_eq!(log.overdue(retention, 9_000).unwrap().bytes, 0);
+    log.offload_before(tombstone).unwrap();
+    assert_eq!(log.local_start_offset(), 0);
+    log.offload_before(60).unwrap();
+    assert!(log.local_start_offset() > tombstone);
 }
 
 #[test]

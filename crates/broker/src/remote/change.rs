@@ -316,6 +316,7 @@ impl<'a> Change<'a> {
         self.commit(open, &progress, log.end).await?;
         let mut known = led.state.lock();
         known.needs_whole_copy &= !is_whole;
+        known.is_copied_as_tiered |= is_whole && !facts.is_compacted && known.tiering.is_tiered();
         if added.count > 0 {
             known
                 .progress

@@ -49,6 +49,8 @@ pub(super) struct LedState {
     pub(super) flushed_ms: i64,
     /// The segments cannot be continued, or some are missing.
     pub(super) needs_whole_copy: bool,
+    /// Whether this leader has copied the whole log since the topic became tiered. Compaction cannot have changed it since.
+    pub(super) is_copied_as_tiered: bool,
     /// A backup has found objects missing. The next change compares the store with the manifest.
     pub(super) needs_inspection: bool,
     /// The number of changes that have failed in a row, and the last reason.
@@ -117,6 +119,7 @@ impl Led {
             deletion_ms: now_ms,
             flushed_ms: now_ms,
             needs_whole_copy: false,
+            is_copied_as_tiered: false,
             needs_inspection: false,
             failure: None,
             tiering,

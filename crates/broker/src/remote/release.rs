@@ -2,6 +2,8 @@
 //!
 //! *A local segment leaves the disk only if the stored manifest has released its records, and their objects were just seen.*
 
+use std::ops::Range;
+
 use dlog_backup::Error;
 use dlog_objects::Store;
 use dlog_remote::{Decided, Manifest, Release, RemoteSegment};
@@ -57,6 +59,15 @@ impl Led {
         }
     }
 
+    /// Whether the log may no longer name the aborted transactions that segments leave open. Compaction removes those with their
+    /// records, which an earlier copy still has. Each segment comes with the offset at which it is decided.
+    fn may_lack_aborts(&self, due: &[(Range<i64>, i64)]) -> bool {
+        let holes_before = self.log.holes_before();
+        let mut compacted = due.iter().filter(|(it, _)| it.start < holes_before);
+        compacted.any(|(it, decided_at)| *decided_at > it.end)
+            && !self.state.lock().is_copied_as_tiered
+    }
+
     /// Whether segments may be released at all. Before the first release, the segments must never need a whole copy again.
     fn may_release(&self, draft: &Manifest) -> bool {
         let known = self.state.lock();
@@ -87,6 +98,10 @@ impl Change<'_> {
         loop {
             let due: Vec<_> = draft.releasable(self.led.decided(draft)).collect();
             if due.is_empty() || !self.session.check_store_id(self.remote).await? {
+                return Ok(has_released);
+            }
+            if self.led.may_lack_aborts(&due) {
+                self.led.state.lock().needs_whole_copy = true;
                 return Ok(has_released);
             }
             let led = self.led.clone();

@@ -1,7 +1,6 @@
 //! Followers of tiered partitions.
 
 use dlog_objects::Operation;
-use dlog_storage::record::BatchBuilder;
 
 use super::*;
 use crate::common::batch;
@@ -14,8 +13,6 @@ const SETTINGS: &[(&str, &str)] = &[
     ("dlog.backup.interval.ms", "0"),
     ("log.retention.check.interval.ms", "20"),
     ("min.insync.replicas", "1"),
-    ("log.cleaner.enable", "true"),
-    ("log.cleaner.backoff.ms", "10"),
 ];
 
 pub(super) async fn start(bucket: &Bucket, count: usize) -> Nodes {
@@ -146,44 +143,15 @@ async fn an_empty_replica_that_wins_an_unclean_election_keeps_the_released_recor
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_of_a_topic_that_was_compacted_begins_before_removed_tombstones() {
     let bucket = bucket();
-    let mut nodes = start(&bucket, 3).await;
-    // The first tiered topic needs all nodes.
-    let on = ("remote.storage.enable", "true");
-    nodes.create_on("first", &[0], &[on]).await;
-    let compacted = [
-        ("cleanup.policy", "compact"),
-        ("segment.bytes", "1048576"),
-        ("delete.retention.ms", "0"),
-        ("min.cleanable.dirty.ratio", "0"),
-    ];
-    nodes.create_on("t", &[0, 1], &compacted).await;
+    let mut nodes = with_follower(&bucket).await;
     let empty = nodes.kill(1);
     until_in_sync(&nodes, 1).await;
-    let (mut client, log) = (nodes.client(0).await, nodes.log(0, "t").unwrap());
-    // Each value fills a segment, and has its own key. The third record is a tombstone.
-    while log.deleted_before() < 3 {
-        let (offset, mut batch) = (log.log_end_offset(), BatchBuilder::new());
-        assert!(offset < 200, "the tombstone stays");
-        tokio::time::sleep(Duration::from_millis(offset.cast_unsigned() * 5)).await;
-        let (key, value) = (offset.to_be_bytes(), vec![b'x'; 600_000]);
-        let time_ms = now_ms() + if offset == 0 { 0 } else { 1_800_000 };
-        let value = Some(&value[..]).filter(|_| offset != 2);
-        batch.push(time_ms, Some(&key), value, &[]).unwrap();
-        assert_eq!(
-            client.produce("t", 0, batch.build().unwrap()).await.error,
-            0
-        );
-    }
-    let tiered = [
-        ("cleanup.policy", "delete"),
-        on,
-        ("local.retention.ms", "1"),
-    ];
-    assert_eq!(client.try_alter(TOPIC, "t", &tiered).await, Ok(()));
-    until("the first record to leave", || {
-        log.local_start_offset() == 1
-    })
-    .await;
+    let mut client = nodes.client(0).await;
+    write(&mut client, "t", 0..1).await;
+    offload(nodes.node(0), "t").await;
+    write(&mut client, "t", 1..5).await;
+    // The restore of a topic that was compacted leaves such a log.
+    nodes.log(0, "t").unwrap().copy_compacted(3, 3).unwrap();
 
     nodes.revive_in(bucket.env(), 1, empty).await;
     until_in_sync(&nodes, 2).await;

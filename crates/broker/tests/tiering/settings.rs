@@ -1,9 +1,11 @@
 //! The settings of tiered topics, and their checks.
 
 use dlog_remote::SegmentName;
+use dlog_storage::record::BatchBuilder;
 
 use super::*;
-use crate::common::start;
+use crate::common::{batch, start};
+use crate::restores::backup;
 
 const ON: (&str, &str) = ("remote.storage.enable", "true");
 
@@ -113,6 +115,50 @@ async fn tiering_begins_on_records_that_were_copied_before() {
     client.alter(TOPIC, "t", ON.0, ON.1).await;
     offload(&server, "t").await;
     assert_eq!(read(&mut client, "t", 0).await, numbered(0..30));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn aborted_records_that_compaction_has_removed_do_not_return_from_the_store() {
+    let bucket = bucket().with("log.cleaner.backoff.ms", "10");
+    let server = bucket.start().await;
+    let mut client = server.client().await;
+    client.topic("t").await;
+    let log = log_of(&server, "t");
+    (0..10).for_each(|sequence| begin(&log, 1, sequence, "aborted"));
+    end(&log, 1, false);
+    // Compaction keeps the last batch of a producer, and its transaction with it.
+    begin(&log, 1, 10, "kept");
+    end(&log, 1, true);
+    // A log that shrinks to half of its copy is copied again anyway.
+    let (mut large, value) = (BatchBuilder::new(), "0".repeat(100_000) + "kept");
+    large
+        .push(now_ms(), Some(b"large"), Some(value.as_bytes()), &[])
+        .unwrap();
+    client.produce("t", 0, large.build().unwrap()).await;
+    backup(&server, "in-segments").await;
+    let compacted = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("delete.retention.ms", "0"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    assert_eq!(client.try_alter(TOPIC, "t", &compacted).await, Ok(()));
+    let began = std::time::Instant::now();
+    while !log.aborted_transactions(0, 10).unwrap().is_empty() {
+        assert!(
+            began.elapsed() < TEST_TIMEOUT,
+            "the log still names the transaction"
+        );
+        client.produce("t", 0, batch(&["kept"])).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+
+    let tiered = [("cleanup.policy", "delete"), ON];
+    assert_eq!(client.try_alter(TOPIC, "t", &tiered).await, Ok(()));
+    offload(&server, "t").await;
+    let mut found = values(read(&mut client, "t", 0).await);
+    found.dedup();
+    assert_eq!(found, ["kept"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -375,10 +375,12 @@ impl LogCore {
             base: old[0].segment.base_offset(),
             end: old[old.len() - 1].end,
         };
-        if checkpoint.segment < swap.end || !self.is_undisturbed(run, old) {
+        let deleted_before = run.deleted_before.get();
+        // Records were offloaded during the run, and may need its tombstones.
+        let is_outdated = deleted_before > 0 && self.has_offloaded();
+        if checkpoint.segment < swap.end || is_outdated || !self.is_undisturbed(run, old) {
             return Ok(false);
         }
-        let deleted_before = run.deleted_before.get();
         if checkpoint.holes_before < run.range.end || checkpoint.deleted_before < deleted_before {
             // Note the gaps before there are any. If the policy changes later, they would otherwise be
             // taken for damage.

@@ -3,7 +3,10 @@
 //! The *local start* is the first offset on the disk. The log keeps the leader epochs of the records before it, their largest
 //! timestamp, and a producer snapshot at the local start.
 //!
-//! Invariant: while records are offloaded, the local start is the base offset of the first segment.
+//! Invariants:
+//! - While records are offloaded, the local start is the base offset of the first segment.
+//! - The first offloading passes all tombstones that compaction has removed. The owner's copy may still have their values, and
+//!   then has those tombstones, too.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -131,10 +134,12 @@ impl LogCore {
         // Taken first: later appends were not checked.
         let (checked_end, segments) = (self.log_end_offset(), self.segments.load_full());
         let expired = self.expired(&[], &segments, &checkpoint, &config, now_ms)?;
-        let overdue = segments.iter().take(expired.count);
+        let last = expired.count.checked_sub(1);
+        let end = last.map(|last| self.end_of(&segments, last).min(checked_end));
+        let end = end.filter(|end| self.may_start_at(*end));
+        let overdue = segments.iter().take(end.map_or(0, |_| expired.count));
         Ok(Overdue {
-            end: (expired.count.checked_sub(1))
-                .map_or(0, |last| self.end_of(&segments, last).min(checked_end)),
+            end: end.unwrap_or(0),
             bytes: overdue.map(|segment| segment.size()).sum(),
             next_ms: expired.next_ms,
         })
@@ -148,7 +153,15 @@ impl LogCore {
             true => offset,
             false => segments[segments.containing(offset)].base_offset(),
         };
-        end.max(self.local_start_offset())
+        match self.may_start_at(end) {
+            true => end.max(self.local_start_offset()),
+            false => self.local_start_offset(),
+        }
+    }
+
+    /// Whether an offset may become the local start; see the invariants.
+    fn may_start_at(&self, offset: i64) -> bool {
+        offset >= self.deleted_before() || self.has_offloaded()
     }
 
     /// Removes the segments that end at or before an offset from the disk, and keeps the log start. That includes the active
@@ -173,7 +186,10 @@ impl LogCore {
         let segments = self.segments.load_full();
         let kept = segments.containing(end.min(checkpoint.segment));
         let local_start = segments[kept].base_offset();
-        if self.truncations() != truncations || local_start <= self.local_start_offset() {
+        if self.truncations() != truncations
+            || local_start <= self.local_start_offset()
+            || !self.may_start_at(local_start)
+        {
             return Ok(RetentionReport::default());
         }
         let mut max_timestamp_ms = max_ms_in(&checkpoint);
