@@ -51,12 +51,12 @@ pub(crate) fn expired<E>(
                 by_age = None;
             }
         }
-        // Compaction may leave a segment without a record, which is as old as what follows: it neither ends the
-        // rule of age nor goes by itself.
+        // Compaction may leave a segment without a record, which is as old as what follows: it neither ends a
+        // rule nor goes by itself.
         excess = excess
-            .filter(|_| !segment.is_active && segment.size_bytes > 0)
+            .filter(|_| !segment.is_active)
             .and_then(|excess| excess.checked_sub(segment.size_bytes));
-        if excess.is_some() {
+        if excess.is_some() && segment.size_bytes > 0 {
             found.count = at + 1;
         }
         if by_age.is_none() && excess.is_none() {
@@ -154,6 +154,17 @@ mod tests {
             0,
             "the empty active one"
         );
+    }
+
+    #[test]
+    fn empty_segments_do_not_stop_size() {
+        let config = LogConfig {
+            retention_ms: None,
+            retention_bytes: Some(20),
+            ..LogConfig::default()
+        };
+        let segments = facts(&[(10, 1), (0, 0), (10, 3), (0, 0), (10, 5), (10, 6)]);
+        assert_eq!(count(&segments, &config, 0), 3);
     }
 
     #[test]
