@@ -165,11 +165,13 @@ fn read(
     take: &RecordRequest,
 ) -> Result<Option<ReadBatches>, ShareRefusal> {
     let log = partition.log()?;
+    let until = from.saturating_add(take.max_records.max(1) - 1);
     let (slice, offloaded) = match log.read_range(from, take.max_bytes, limit_of(take)) {
         Ok(slice) => (slice, None),
         Err(error) if error.is_offloaded() => {
             let request = ReadRequest {
                 offset: from,
+                last_offset: until,
                 max_bytes: take.max_bytes,
                 is_first: true,
             };
@@ -186,7 +188,6 @@ fn read(
     if slice.is_empty() {
         return Ok(None);
     }
-    let until = from.saturating_add(take.max_records.max(1) - 1);
     let spans = slice.batches(|span| span.header.last_offset() >= until);
     let spans = spans.map_err(|error| {
         tracing::error!(event = "fetch_failed", dir = %log.dir().display(), from, %error, "batches cannot be read");

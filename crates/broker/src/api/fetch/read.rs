@@ -211,6 +211,7 @@ impl Target {
                 let remote = remote.ok_or(ResponseError::OffsetMovedToTieredStorage)?;
                 let request = ReadRequest {
                     offset: wanted.offset,
+                    last_offset: i64::MAX,
                     max_bytes: limit,
                     is_first,
                 };

@@ -1,6 +1,6 @@
 //! A block: consecutive chunks of a remote segment, which were checked.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -80,10 +80,14 @@ impl Block {
         self.bytes.slice(place)
     }
 
-    /// Whole batches from the one with an offset on, and the offset after them. The first one may exceed `max_bytes`. `None` if the
-    /// block has no records from there on.
-    pub(super) fn slice(&self, offset: i64, max_bytes: usize) -> Option<(LogSlice, i64)> {
-        let mut batches = self.batches_from(offset);
+    /// Whole batches with these offsets, and the offset after them. The first one may exceed both limits. `None` if the block has
+    /// no records from the first offset on.
+    pub(super) fn slice(
+        &self,
+        offsets: RangeInclusive<i64>,
+        max_bytes: usize,
+    ) -> Option<(LogSlice, i64)> {
+        let mut batches = self.batches_from(*offsets.start());
         let (first, place) = batches.next()?;
         let next_empty = self
             .empty
@@ -92,7 +96,10 @@ impl Block {
             .start
             .saturating_add(max_bytes)
             .min(next_empty.copied().unwrap_or(usize::MAX));
-        let last = batches.take_while(|(_, place)| place.end <= limit).last();
+        let is_wanted = |(header, place): &(BatchHeader, Range<usize>)| {
+            place.end <= limit && header.base_offset <= *offsets.end()
+        };
+        let last = batches.take_while(is_wanted).last();
         let (last, end) = last.map_or((first, place.end), |(header, place)| (header, place.end));
         let slice = LogSlice {
             bytes: SliceBytes::Memory(self.bytes.slice(place.start..end)),

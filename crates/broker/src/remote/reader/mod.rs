@@ -42,6 +42,8 @@ type Loaded<T> = Poll<Result<T, ResponseError>>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadRequest {
     pub(crate) offset: i64,
+    /// No batch after the one with this offset is wanted. A block stays in memory until its last batch was read.
+    pub(crate) last_offset: i64,
     pub(crate) max_bytes: usize,
     /// Whether the first batch is sent even if it is larger.
     pub(crate) is_first: bool,
@@ -158,7 +160,9 @@ impl Source<'_> {
                 offset = self.end_of(released);
                 continue;
             };
-            let Some((records, until)) = block.slice(offset, request.max_bytes) else {
+            let Some((records, until)) =
+                block.slice(offset..=request.last_offset, request.max_bytes)
+            else {
                 offset = block.offsets.end;
                 continue;
             };
