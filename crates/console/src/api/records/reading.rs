@@ -22,6 +22,9 @@ const SCAN_TIME: Duration = Duration::from_millis(500);
 /// Time limit of a leader for a fetch, and for the lookup of a time.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// Limit of the fetches for the outcomes of one round's transactions. A leader may have to download the records again.
+const COMMITTED_FETCHES: usize = 4;
+
 /// The reading of one request.
 pub(super) struct Reading<'a> {
     pub(super) caller: &'a Caller,
@@ -137,22 +140,28 @@ impl Reading<'_> {
     /// the bytes that this has read.
     async fn mark_uncommitted(&self, fetches: &[FetchAt], outcomes: &mut [Outcome]) -> usize {
         let has_transactions = |outcome: &Outcome| matches!(outcome, Outcome::Piece(piece) if piece.transactional().next().is_some());
-        let repeated = fetches
-            .iter()
-            .zip(outcomes)
-            .filter(|(_, outcome)| has_transactions(outcome));
-        let (again, outcomes): (Vec<FetchAt>, Vec<&mut Outcome>) =
-            repeated.map(|(at, outcome)| (*at, outcome)).unzip();
-        let bytes = outcomes.iter().map(|outcome| outcome.bytes()).sum();
-        for (outcome, committed) in outcomes.into_iter().zip(self.fetch(&again, true).await) {
-            match (&mut *outcome, committed) {
-                (_, Ok(committed)) if self.may_be_loading(&committed) => {
-                    *outcome = Outcome::Loading;
+        let all = fetches.iter().copied().zip(outcomes);
+        let mut rest: Vec<_> = all.filter(|(_, it)| has_transactions(it)).collect();
+        let bytes = rest.iter().map(|(_, outcome)| outcome.bytes()).sum();
+        for _ in 0..COMMITTED_FETCHES {
+            let again: Vec<_> = rest.iter().map(|(at, _)| *at).collect();
+            let answers = self.fetch(&again, true).await;
+            for ((at, outcome), committed) in std::mem::take(&mut rest).into_iter().zip(answers) {
+                match (&mut *outcome, committed) {
+                    (_, Ok(committed)) if self.may_be_loading(&committed) => {
+                        rest.push((at, outcome));
+                    }
+                    (Outcome::Piece(piece), Ok(committed)) => piece.compare(&committed),
+                    (_, Err(error)) => *outcome = Outcome::Unavailable(error.to_string()),
+                    (_, Ok(_)) => {}
                 }
-                (Outcome::Piece(piece), Ok(committed)) => piece.compare(&committed),
-                (_, Err(error)) => *outcome = Outcome::Unavailable(error.to_string()),
-                (_, Ok(_)) => {}
             }
+            if rest.is_empty() {
+                break;
+            }
+        }
+        for (_, outcome) in rest {
+            *outcome = Outcome::Loading;
         }
         bytes
     }
