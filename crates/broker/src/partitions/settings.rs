@@ -196,8 +196,8 @@ fn log_config(topic: &TopicValues, server: &BrokerValues) -> LogConfig {
         retention_ms: Some(topic.retention_ms).filter(|&ms| ms >= 0),
         retention_bytes: u64::try_from(topic.retention_bytes).ok(),
         cleanup: CleanupPolicy {
-            delete: has_policy("delete"),
             // The default of the server may have changed since the topic was tiered.
+            delete: has_policy("delete") || (has_policy("compact") && topic.remote_storage_enable),
             compact: has_policy("compact") && !topic.remote_storage_enable,
         },
         delete_retention_ms: topic.delete_retention_ms,

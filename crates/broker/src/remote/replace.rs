@@ -82,6 +82,12 @@ impl Change<'_> {
                 || (needs_index && segment.content.summary.is_none());
             (is_unusable && !local.is_empty() && local.end <= log.end).then_some(local)
         });
+        // The segments before a replaced one may have values whose tombstones the log has lost.
+        let deleted_before = self.led.log.deleted_before();
+        if !self.led.log.has_offloaded() && due.iter().any(|(_, it)| it.start < deleted_before) {
+            self.led.state.lock().needs_whole_copy = true;
+            return Ok(false);
+        }
         for (_, offsets) in &due {
             self.replace(draft, offsets.clone()).await?;
         }

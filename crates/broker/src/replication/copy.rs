@@ -11,6 +11,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 
 use super::Replication;
 use super::compacted::Compacted;
+use super::offloaded::local_start_in;
 use crate::partitions::{CopyError, Partition};
 
 /// A change of the log that an answer asks for.
@@ -76,7 +77,10 @@ pub(super) fn read(log: &Log, is_first: bool, data: &mut PartitionData) -> Resul
     }
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     let compacted = Compacted::read(data);
-    if is_first && log.local_start_offset() < end && end < compacted.deleted_before {
+    // The offloaded records of a leader agree with its log, but those of another replica may not.
+    let has_own_records =
+        log.local_start_offset() < end || (start < end && local_start_in(data).is_none());
+    if is_first && has_own_records && end < compacted.deleted_before {
         // Otherwise keys that were deleted while this replica was away would reappear.
         return Ok(Step::Disk(DiskStep::BeginAt(data.log_start_offset)));
     }
@@ -203,6 +207,24 @@ mod tests {
     use dlog_storage::record::BatchBuilder;
 
     use super::*;
+
+    #[test]
+    fn a_replica_gives_up_its_offloaded_records_for_a_leader_that_has_removed_their_tombstones() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = Log::open(folder.path(), dlog_storage::LogConfig::default()).unwrap();
+        let prefix = OffloadedPrefix {
+            local_start: 500,
+            ..OffloadedPrefix::default()
+        };
+        log.reset_after(&prefix).unwrap();
+        let mut answer = PartitionData::default().with_log_start_offset(0);
+        let compacted = [900_i64.to_be_bytes(); 2].concat();
+        answer
+            .unknown_tagged_fields
+            .insert(Compacted::TAG, compacted.into());
+        let step = read(&log, true, &mut answer).unwrap();
+        assert!(matches!(step, Step::Disk(DiskStep::BeginAt(0))), "{step:?}");
+    }
 
     #[test]
     fn a_batch_that_is_cut_short_is_left_for_the_next_answer_and_a_damaged_one_refused() {

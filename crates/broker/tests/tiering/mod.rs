@@ -1,5 +1,6 @@
 //! Tiered storage, with servers of this process and a simulated store.
 
+mod compacted;
 mod guards;
 mod reading;
 mod recovery;

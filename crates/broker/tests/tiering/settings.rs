@@ -1,11 +1,9 @@
 //! The settings of tiered topics, and their checks.
 
 use dlog_remote::SegmentName;
-use dlog_storage::record::BatchBuilder;
 
 use super::*;
-use crate::common::{batch, start};
-use crate::restores::backup;
+use crate::common::start;
 
 const ON: (&str, &str) = ("remote.storage.enable", "true");
 
@@ -118,47 +116,15 @@ async fn tiering_begins_on_records_that_were_copied_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn aborted_records_that_compaction_has_removed_do_not_return_from_the_store() {
-    let bucket = bucket().with("log.cleaner.backoff.ms", "10");
-    let server = bucket.start().await;
-    let mut client = server.client().await;
-    client.topic("t").await;
+async fn a_tiered_topic_keeps_its_retention_when_the_default_becomes_compaction() {
+    let bucket = bucket();
+    let (server, mut client) = with_offloaded(&bucket).await;
+    client
+        .alter(BROKER, "", "log.cleanup.policy", "compact")
+        .await;
+    client.alter(TOPIC, "t", "retention.ms", "1").await;
     let log = log_of(&server, "t");
-    (0..10).for_each(|sequence| begin(&log, 1, sequence, "aborted"));
-    end(&log, 1, false);
-    // Compaction keeps the last batch of a producer, and its transaction with it.
-    begin(&log, 1, 10, "kept");
-    end(&log, 1, true);
-    // A log that shrinks to half of its copy is copied again anyway.
-    let (mut large, value) = (BatchBuilder::new(), "0".repeat(100_000) + "kept");
-    large
-        .push(now_ms(), Some(b"large"), Some(value.as_bytes()), &[])
-        .unwrap();
-    client.produce("t", 0, large.build().unwrap()).await;
-    backup(&server, "in-segments").await;
-    let compacted = [
-        ("cleanup.policy", "compact"),
-        ("segment.ms", "1"),
-        ("delete.retention.ms", "0"),
-        ("min.cleanable.dirty.ratio", "0"),
-    ];
-    assert_eq!(client.try_alter(TOPIC, "t", &compacted).await, Ok(()));
-    let began = std::time::Instant::now();
-    while !log.aborted_transactions(0, 10).unwrap().is_empty() {
-        assert!(
-            began.elapsed() < TEST_TIMEOUT,
-            "the log still names the transaction"
-        );
-        client.produce("t", 0, batch(&["kept"])).await;
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-
-    let tiered = [("cleanup.policy", "delete"), ON];
-    assert_eq!(client.try_alter(TOPIC, "t", &tiered).await, Ok(()));
-    offload(&server, "t").await;
-    let mut found = values(read(&mut client, "t", 0).await);
-    found.dedup();
-    assert_eq!(found, ["kept"]);
+    until("retention", || log.log_start_offset() == 40).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
