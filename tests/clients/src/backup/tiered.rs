@@ -63,7 +63,8 @@ pub fn kills(bench: &Bench<'_>) -> Result<()> {
     writers.add_transformers()?;
     for (step, filter) in RELEASE_STEPS.iter().chain(&RELEASE_STEPS) {
         writers.work_for(Duration::from_secs(2))?;
-        let node = site.kill_sender(proxy.trap(*filter), step)?;
+        // A leader gives its request up when the revived node takes the partition back.
+        let node = retry(step, || site.kill_sender(proxy.trap(*filter), step))?;
         site.cluster.until_others_lead()?;
         site.revive(node)?;
     }
