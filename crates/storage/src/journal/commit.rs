@@ -208,6 +208,10 @@ impl JournalCore {
     /// Takes the buffers of waiting logs while the frame has room.
     fn fill_frame(&self, writer: &mut Writer) {
         let room = writer.current.as_ref().map_or(0, CurrentFile::room);
+        debug_assert!(
+            writer.entries.is_empty(),
+            "a frame begins before the last one is acknowledged"
+        );
         writer.frame.begin();
         while writer.frame.len() + self.max_entry_len() <= room
             && let Some(stream) = writer.waiting.pop_front()

@@ -112,6 +112,28 @@ impl Files {
         *self = Self::new(self.max_files, self.next_number);
     }
 
+    /// Asserts the invariants of the list, in tests and simulations.
+    fn assert_invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let order = self.listed.iter().map(|file| match file.phase {
+            Phase::Closed | Phase::Syncing | Phase::Held => 0,
+            Phase::Current => 1,
+            Phase::Ready => 2,
+        });
+        assert!(
+            order.is_sorted() && self.count(Phase::Current) <= 1,
+            "files get frames out of the order of the list: {self:?}"
+        );
+        let is_listed =
+            |free: &FreeFile| self.listed.iter().any(|it| it.listed.number == free.number);
+        assert!(
+            !self.free.iter().any(is_listed),
+            "a listed file is free: {self:?}"
+        );
+    }
+
     fn count(&self, phase: Phase) -> usize {
         self.listed
             .iter()
@@ -179,6 +201,7 @@ impl Files {
         if let Some(file) = self.first_mut(Phase::Ready) {
             file.phase = Phase::Current;
         }
+        self.assert_invariants();
     }
 
     /// Notes a frame in the current file, which is synced up to `synced_bytes`.
@@ -188,6 +211,10 @@ impl Files {
         synced_bytes: u64,
     ) {
         if let Some(file) = self.first_mut(Phase::Current) {
+            debug_assert!(
+                (file.listed.synced_bytes..=file.listed.size).contains(&synced_bytes),
+                "a frame ends at {synced_bytes}, outside the free part of {file:?}"
+            );
             let salt = file.listed.salt;
             file.streams
                 .extend(streams.filter(|stream| stream.enter(salt)).cloned());
@@ -240,12 +267,14 @@ impl Files {
 
     fn free_if(&mut self, is_free: impl Fn(&File) -> bool) {
         for file in self.listed.extract_if(.., |file| is_free(file)) {
+            debug_assert!(file.streams.is_empty(), "a stream needs the freed {file:?}");
             self.is_state_outdated = true;
             self.free.push(FreeFile {
                 number: file.listed.number,
                 expires_at: file.expires_at,
             });
         }
+        self.assert_invariants();
     }
 
     /// Plans the next change of the state; `None` if there is nothing to do. The plan owns the free files that it names, until
@@ -288,6 +317,7 @@ impl Files {
             streams: Vec::new(),
             expires_at: file.expires_at,
         });
+        self.assert_invariants();
     }
 
     /// Takes back the files of a plan that failed. The next plan deletes them: the state may list them, and a new one may be

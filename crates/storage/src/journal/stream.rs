@@ -37,7 +37,7 @@ impl Stream {
         self.is_released.store(true, Ordering::Release);
     }
 
-    pub(super) fn is_released(&self) -> bool {
+    pub(crate) fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Acquire)
     }
 

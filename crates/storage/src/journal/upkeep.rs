@@ -159,6 +159,10 @@ impl JournalCore {
                     .inspect_err(|_| drop(disk.remove_file(&path)))?;
             }
         }
+        debug_assert!(
+            next.is_none() || folder.write_guard.is_none() || is_planted(JournalFault::LateGuard),
+            "the state lists a file before the guard is written"
+        );
         plan.listed.extend(next);
         state::write(disk, &self.folder, &plan.listed)?;
         folder.has_state = true;
@@ -171,6 +175,10 @@ impl JournalCore {
             self.refresh(&mut state);
         }
         while let Some(file) = plan.deleted.last() {
+            debug_assert!(
+                plan.listed.iter().all(|it| it.number != file.number),
+                "the durable state lists the deleted {file:?}"
+            );
             remove_if_there(disk, &state::file_path(&self.folder, file.number))?;
             plan.deleted.pop();
         }

@@ -387,6 +387,11 @@ impl LogCore {
             enrolled.is_queued = false;
             let buffer = enrolled.buffer.as_mut();
             if let Some(buffer) = buffer.filter(|it| it.is_anchored && !it.bytes.is_empty()) {
+                debug_assert_eq!(
+                    (buffer.segment, buffer.position + buffer.bytes.len() as u64),
+                    (end.segment, end.position),
+                    "an entry does not reach the end of its log"
+                );
                 frame.push(&Entry {
                     folder: &stream.folder,
                     stream: stream.id,
@@ -425,6 +430,14 @@ impl LogCore {
         let end = if is_overstated { ends.end } else { taken.end };
         let is_newer = end.offset > ends.durable.offset && self.offline.get().is_none();
         if is_newer {
+            debug_assert!(
+                !stream.is_released(),
+                "the checkpoint lacks the id of an acknowledged entry"
+            );
+            debug_assert!(
+                (taken.end.segment, taken.start) <= (ends.durable.segment, ends.durable.position),
+                "an entry leaves a gap behind the durable end"
+            );
             ends.raise_durable(end);
         }
         is_newer
