@@ -114,14 +114,14 @@ pub struct FaultInjector {
 }
 
 impl FaultInjector {
-    /// Without faults. `hosts` must begin with the servers.
-    pub fn new(seed: u64, servers: usize, hosts: Vec<IpAddr>) -> Self {
+    /// Without servers and faults.
+    pub fn new(seed: u64) -> Self {
         Self {
             random: SplitMix(seed),
             next_ms: FAULT_INTERVAL_MS.1,
             aim: Aim::new(!seed),
-            active: vec![None; servers],
-            hosts,
+            active: Vec::new(),
+            hosts: Vec::new(),
             log: Vec::new(),
         }
     }

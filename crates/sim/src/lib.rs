@@ -4,6 +4,8 @@
 //! real [`dlog_broker::Broker`], and the clients use [`dlog_client`]; only the machine is simulated (see [`dlog_env::Env`]).
 //!
 //! * [`simulate`]: one run, from a seed to an [`Outcome`].
+//! * [`Features`]: the parts of the product that a run uses; [`Pairs`] counts those that have met.
+//! * `ledger`: all committed records, and what each read may return.
 //! * `process`: a runtime whose clock stands still between steps; `machine`: a server's disk, power and process.
 //! * `entropy`: derives the random numbers of the standard library from the seed.
 //! * `panics`: records panics, because a panic in a task would only end that task.
@@ -19,11 +21,16 @@ mod clients;
 mod copies;
 mod entropy;
 mod faults;
+mod features;
+mod ledger;
 mod machine;
+mod pairs;
 mod panics;
 pub mod planted;
 mod process;
 mod run;
 mod watch;
 
-pub use run::{Kind, Options, Outcome, shown_ms, simulate};
+pub use features::{Feature, Features};
+pub use pairs::Pairs;
+pub use run::{Options, Outcome, shown_ms, simulate};

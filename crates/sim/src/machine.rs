@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 
 use crate::copies::{Bucket, Recover};
 use crate::process::Process;
+use crate::{Feature, Features};
 
 /// The time of day at the beginning of a simulation, Unix ms.
 pub const BEGIN_MS: i64 = 1_750_000_000_000;
@@ -39,6 +40,14 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.cleaner.backoff.ms", "300"),
     ("log.cleaner.dedupe.buffer.size", "1048576"),
     ("log.segment.delete.delay.ms", "1000"),
+    // The timestamps of most clients are small numbers.
+    ("log.retention.ms", "-1"),
+];
+
+/// Further settings of a run in which records are deleted or offloaded.
+const DELETING: &[(&str, &str)] = &[
+    ("log.retention.check.interval.ms", "100"),
+    ("producer.id.expiration.ms", "9223372036854775807"),
 ];
 
 /// Further settings of a secured run.
@@ -70,8 +79,8 @@ pub struct Machine {
     nodes: Vec<IpAddr>,
     /// Whether the machine belongs to the cluster, and so should run a server.
     pub is_in_use: bool,
-    /// Whether its clients log in.
-    pub is_secured: bool,
+    /// The features of its server.
+    pub features: Features,
     /// The store to which its server copies.
     pub bucket: Option<Arc<Bucket>>,
     /// The recovery that comes before each start of its server.
@@ -115,7 +124,7 @@ impl Machine {
             ip,
             nodes: nodes.to_vec(),
             is_in_use: false,
-            is_secured: false,
+            features: Features::default(),
             bucket: None,
             recover: None,
             clock_is_off_by: Arc::default(),
@@ -151,13 +160,16 @@ impl Machine {
         };
         let join = self.nodes.iter();
         let join: Vec<_> = join.map(|ip| format!("{ip}:{PEER_PORT}")).collect();
+        let has = |feature| self.features.has(feature);
         let peer =
-            (!join.is_empty() || self.is_secured).then(|| listener(PEER_LISTENER, PEER_PORT));
-        let (protocol, further) = match self.is_secured {
+            (!join.is_empty() || has(Feature::Secure)).then(|| listener(PEER_LISTENER, PEER_PORT));
+        let (protocol, further) = match has(Feature::Secure) {
             true => ("SASL_PLAINTEXT", SECURED),
             false => ("PLAINTEXT", &[][..]),
         };
-        let settings = SETTINGS.iter().chain(further);
+        let deletes = has(Feature::Tiering) || has(Feature::Changes);
+        let deleting = if deletes { DELETING } else { &[] };
+        let settings = SETTINGS.iter().chain(further).chain(deleting);
         let settings = settings.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let of_store = self.bucket.iter().flat_map(|it| it.settings.clone());
         BrokerConfig {
@@ -194,8 +206,13 @@ impl Machine {
             boot: self.boots.to_string().into(),
         };
         let (mut config, recover) = (self.config(), self.recover.clone());
+        let journal_bytes: &[u64] = if self.features.has(Feature::Journal) {
+            &JOURNAL_BYTES
+        } else {
+            &[0]
+        };
         for (name, values) in [
-            ("dlog.journal.bytes", &JOURNAL_BYTES[..]),
+            ("dlog.journal.bytes", journal_bytes),
             (
                 "dlog.journal.min.flushes.per.second",
                 &JOURNAL_FLUSHES_PER_SECOND,
@@ -249,6 +266,11 @@ impl Machine {
     /// Sets the error of the time of day, in ms. Monotonic time is not affected.
     pub fn set_clock(&self, off_by_ms: i64) {
         self.clock_is_off_by.store(off_by_ms, Ordering::Relaxed);
+    }
+
+    /// The error of the time of day, in ms.
+    pub fn clock_error_ms(&self) -> i64 {
+        self.clock_is_off_by.load(Ordering::Relaxed)
     }
 
     /// Lets each flush take this much longer from now on.

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser};
 use dlog_env::SplitMix;
-use dlog_sim::{Kind, Options, Outcome, shown_ms, simulate};
+use dlog_sim::{Feature, Features, Options, Outcome, Pairs, shown_ms, simulate};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -21,6 +21,9 @@ use tracing_subscriber::fmt::time::FormatTime;
 
 /// Limit of the real time of a simulation. A longer one hangs.
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The start of the line in which a run reports the features that have met on each of its topics.
+const MET: &str = "met:";
 
 /// Runs whole servers with their clients, each run from one seed.
 #[derive(Debug, Parser)]
@@ -42,52 +45,88 @@ struct Arguments {
     #[arg(long, default_value_t = 30)]
     work: u64,
     #[command(flatten)]
-    kind: KindArguments,
+    features: FeatureArguments,
     /// Write the operations and results of all clients to this file, as JSON lines. Only for a single seed.
     #[arg(long, conflicts_with_all = ["seeds", "minutes"])]
     history: Option<PathBuf>,
     /// Write everything that arrives on the network to this file, one line each. Only for a single seed.
     #[arg(long, conflicts_with_all = ["seeds", "minutes"])]
     trace: Option<PathBuf>,
+    /// Print the features that have met on each topic, for the process that tries several seeds.
+    #[arg(long, hide = true)]
+    met: bool,
     /// Put this fault into the server: a name of `dlog_storage::planted::Fault`.
     #[cfg(feature = "planted")]
     #[arg(long)]
     planted: Option<String>,
     /// Search for each planted fault in its range of seeds, and fail if one is not found. With --planted: only for that fault.
     #[cfg(feature = "planted")]
-    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "nodes", "work", "secure", "lost_disks", "mirror", "tiered", "history", "trace"])]
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "nodes", "work", "FeatureArguments", "history", "trace"])]
     all_planted: bool,
 }
 
+/// Without a preset, the seed draws the features. Presets can be combined.
 #[derive(Args, Debug)]
-#[group(multiple = false)]
-struct KindArguments {
-    /// Let clients log in with SCRAM, and give them ACLs and quotas.
+struct FeatureArguments {
+    /// Preset: all kinds of clients work in one cluster, without a store. No settings change.
+    #[arg(long)]
+    plain: bool,
+    /// Preset: clients log in with SCRAM, and have ACLs and quotas.
     #[arg(long)]
     secure: bool,
-    /// Let the servers copy to object storage. After the work all disks are lost, and a new cluster is recovered.
+    /// Preset: the servers copy to object storage. After the work all disks are lost, and a new cluster is recovered.
     #[arg(long)]
     lost_disks: bool,
-    /// Let the clients work in another cluster first, whose topics a mirror moves here.
+    /// Preset: the clients work in another cluster first, whose topics a mirror moves here.
     #[arg(long)]
     mirror: bool,
-    /// Let old records leave the disks. After the work comes an accident that could lose their only copy.
+    /// Preset: old records leave the disks. After the work comes an accident that could lose their only copy.
     #[arg(long)]
     tiered: bool,
+    /// Add features, and those that they need.
+    #[arg(long, value_name = "FEATURE", value_delimiter = ',')]
+    with: Vec<Feature>,
+    /// Leave out features, and those that need them. That narrows a failure.
+    #[arg(
+        long,
+        value_name = "FEATURE",
+        value_delimiter = ',',
+        hide_possible_values = true
+    )]
+    without: Vec<Feature>,
 }
 
-impl KindArguments {
-    /// The kind of the run, and the option that has chosen it.
-    fn chosen(&self) -> (Kind, Option<&'static str>) {
-        match self {
-            Self { secure: true, .. } => (Kind::Secured, Some("--secure")),
-            Self {
-                lost_disks: true, ..
-            } => (Kind::LostDisks, Some("--lost-disks")),
-            Self { mirror: true, .. } => (Kind::Mirror, Some("--mirror")),
-            Self { tiered: true, .. } => (Kind::Tiered, Some("--tiered")),
-            _ => (Kind::Plain, None),
-        }
+impl FeatureArguments {
+    /// The chosen presets, with their options.
+    fn presets(&self) -> impl Iterator<Item = (&'static str, Features)> {
+        use Feature::*;
+        let (plain, uncounted) = (Features::plain(), Features::plain().without(&[Conditions]));
+        let moving = Features::from_iter([Mirror, Journal, Transactions, Compaction]);
+        let all = [
+            (self.plain, "--plain", plain),
+            (self.secure, "--secure", plain.with(&[Secure])),
+            (self.lost_disks, "--lost-disks", uncounted.with(&[Recovery])),
+            (self.mirror, "--mirror", moving),
+            (self.tiered, "--tiered", uncounted.with(&[Accidents])),
+        ];
+        all.into_iter()
+            .filter_map(|(is_chosen, option, it)| is_chosen.then_some((option, it)))
+    }
+
+    fn of_seed(&self, seed: u64) -> Features {
+        let chosen = match self.presets().next() {
+            Some(_) => self.presets().flat_map(|(_, it)| it.iter()).collect(),
+            None => Features::draw(seed),
+        };
+        chosen.with(&self.with).without(&self.without)
+    }
+
+    /// The options that make the same choice.
+    fn options(&self) -> Vec<String> {
+        let presets = self.presets().map(|(option, _)| option.to_owned());
+        let with = self.with.iter().map(|it| format!("--with={it}"));
+        let without = self.without.iter().map(|it| format!("--without={it}"));
+        presets.chain(with).chain(without).collect()
     }
 }
 
@@ -155,7 +194,7 @@ fn main() -> Result<ExitCode> {
     if arguments.seeds == 1 && arguments.minutes.is_none() {
         return run(&arguments, first);
     }
-    let begun = Instant::now();
+    let (begun, mut pairs) = (Instant::now(), Pairs::default());
     let minutes = arguments.minutes.map(|m| Duration::from_secs(m * 60));
     for tried in 0.. {
         let is_over = match minutes {
@@ -163,27 +202,42 @@ fn main() -> Result<ExitCode> {
             None => tried >= arguments.seeds,
         };
         if is_over {
-            println!("{tried} seeds without a failure");
+            println!("{tried} seeds without a failure\n{pairs}");
             break;
         }
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(["--seed", &(first + tried).to_string()]);
-        command.args(["--work", &arguments.work.to_string()]);
-        command.args(arguments.kind.chosen().1);
-        if let Some(nodes) = arguments.nodes {
-            command.args(["--nodes", &nodes.to_string()]);
-        }
-        #[cfg(feature = "planted")]
-        if let Some(fault) = &arguments.planted {
-            command.args(["--planted", fault]);
-        }
-        let status = command.stdin(Stdio::null()).status();
-        if !status.context("cannot start a simulation")?.success() {
+        if !run_in_child(&arguments, first + tried, &mut pairs)? {
             println!("a failure after {} seeds", tried + 1);
             return Ok(ExitCode::FAILURE);
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs one seed in a process of its own, and counts its pairs. Returns whether it has passed.
+fn run_in_child(arguments: &Arguments, seed: u64, pairs: &mut Pairs) -> Result<bool> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["--met", "--seed", &seed.to_string()]);
+    command.args(["--work", &arguments.work.to_string()]);
+    command.args(arguments.features.options());
+    if let Some(nodes) = arguments.nodes {
+        command.args(["--nodes", &nodes.to_string()]);
+    }
+    #[cfg(feature = "planted")]
+    if let Some(fault) = &arguments.planted {
+        command.args(["--planted", fault]);
+    }
+    let output = command
+        .stdin(Stdio::null())
+        .stderr(Stdio::inherit())
+        .output();
+    let output = output.context("cannot start a simulation")?;
+    for line in String::from_utf8_lossy(&output.stdout).lines() {
+        match line.strip_prefix(MET) {
+            Some(topics) => pairs.add(topics.split_whitespace().flat_map(str::parse)),
+            None => println!("{line}"),
+        }
+    }
+    Ok(output.status.success())
 }
 
 /// The number of machines for a seed. Most seeds use clusters, because more can fail there.
@@ -205,11 +259,11 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
         .with_timer(SimulatedTime)
         .init();
     let nodes = arguments.nodes.unwrap_or_else(|| nodes_of(seed));
-    let (kind, option) = arguments.kind.chosen();
+    let features = arguments.features.of_seed(seed);
     let repeat = format!(
-        "repeat it: cargo xtask sim --seed {seed} --nodes {nodes} --work {}{}",
+        "repeat it: cargo xtask sim --seed {seed} --nodes {nodes} --work {} {}",
         arguments.work,
-        option.map(|it| format!(" {it}")).unwrap_or_default()
+        arguments.features.options().join(" ")
     );
     let hint = repeat.clone();
     thread::spawn(move || {
@@ -226,7 +280,7 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
     }
     let work_ms = arguments.work * 1000;
     let outcome = simulate(Options {
-        kind,
+        features,
         seed,
         nodes,
         work_ms,
@@ -234,13 +288,17 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
     let outcome = outcome.context(repeat.clone())?;
     println!("seed {seed}, {nodes} nodes: {outcome}");
     write(arguments, &outcome)?;
+    if arguments.met {
+        let topics: Vec<_> = outcome.met.iter().map(Features::to_string).collect();
+        println!("{MET} {}", topics.join(" "));
+    }
     if outcome.failure.is_none() {
         return Ok(ExitCode::SUCCESS);
     }
     for fault in &outcome.faults {
         println!("  {fault}");
     }
-    println!("{repeat}");
+    println!("features: {features}\n{repeat}");
     Ok(ExitCode::FAILURE)
 }
 

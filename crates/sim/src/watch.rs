@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use self::commits::{Commits, PartitionKey};
 use crate::machine::Machine;
-use crate::run::ARCHIVE;
+use crate::run::{ARCHIVE, CHANGING};
 
 /// Number of metadata states that are kept, to check nodes that apply their entries later.
 const MAX_STATES: usize = 5_000;
@@ -188,7 +188,11 @@ fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
             if partition.is_moving() {
                 return Some(format!("{}-{index} is being reassigned", topic.name));
             }
-            let wanted = if *topic.name == *ARCHIVE { 2 } else { REPLICAS };
+            let wanted = if *topic.name == *ARCHIVE || CHANGING.contains(&&*topic.name) {
+                partition.replicas.len().max(2)
+            } else {
+                REPLICAS
+            };
             if partition.isr.len() < nodes.min(wanted) {
                 return Some(format!(
                     "{}-{index} has only {:?} in sync of {:?}, led by {:?}",
@@ -229,6 +233,7 @@ pub fn compare(machines: &[Machine]) -> Result<()> {
                 let is_whole = topic.configs.contains_key("cleanup.policy")
                     || topic.name.starts_with("__")
                     || topic.is_tiered()
+                    || CHANGING.contains(&&*topic.name)
                     || one.len() == two.len();
                 ensure!(
                     is_whole,

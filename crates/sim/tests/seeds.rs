@@ -37,7 +37,7 @@ fn is_repeated(nodes: &str, further: &[&str]) {
 /// seeds are new each time.
 fn find_nothing(nodes: &str, first: Option<&str>, seeds: &str) {
     let mut command = simulation();
-    command.args(["--nodes", nodes, "--work", "6", "--seeds", seeds]);
+    command.args(["--plain", "--nodes", nodes, "--work", "6", "--seeds", seeds]);
     if let Some(first) = first {
         command.args(["--seed", first]);
     }
@@ -52,12 +52,12 @@ fn survives_lost_disks(seed: &str, nodes: &str, work: &str) {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    is_repeated("1", &[]);
+    is_repeated("1", &["--plain"]);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_run_of_a_cluster() {
-    is_repeated("3", &[]);
+    is_repeated("3", &["--plain"]);
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_follower_that_begins_to_lead_still_has_its_last_tail() {
 fn a_topic_that_is_created_during_a_quick_restart_gets_all_replicas() {
     let mut command = simulation();
     command.args(["--seed", "27131100", "--nodes", "3", "--work", "3"]);
-    assert!(command.status().unwrap().success());
+    assert!(command.arg("--plain").status().unwrap().success());
 }
 
 #[test]

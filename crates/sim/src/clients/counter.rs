@@ -11,7 +11,7 @@ use dlog_client::{
 use parking_lot::Mutex;
 
 use super::read::config;
-use super::{Shared, fetch};
+use super::{Shared, fetch, owned};
 
 const TOPIC: &str = "counter";
 
@@ -75,8 +75,7 @@ impl Counter {
             ("dlog.append.condition", "required"),
             ("retention.ms", "-1"),
         ];
-        let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        shared.create_topic(TOPIC, 1, &settings).await;
+        shared.create_topic(TOPIC, 1, &owned(&settings)).await;
     }
 
     /// Increases the counter until the work is over.

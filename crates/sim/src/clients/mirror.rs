@@ -39,26 +39,26 @@ pub async fn create(target: Arc<Shared>, source: String, rate: Option<u64>) {
     target.retry(|| ask(&target, question())).await;
 }
 
-/// Begins cut-overs until these topics are done.
-pub async fn cut_over(target: Arc<Shared>, topics: &'static [&str], is_source_lost: bool) {
-    let request = Cutover {
-        name: MIRROR.to_owned(),
-        topics: topics.iter().map(|it| (*it).to_owned()).collect(),
-        is_dry_run: false,
-        is_source_lost,
-    };
+/// Begins cut-overs until all topics but one are done.
+pub async fn cut_over(target: Arc<Shared>, left_out: &'static str, is_source_lost: bool) {
     loop {
         let status = target.retry(|| ask(&target, MirrorQuestion::Status(None)));
         let MirrorReply::Status(mirrors) = status.await else {
             panic!("the answer to a status is none");
         };
         let all = mirrors.iter().flat_map(|it| &it.topics);
-        let mut wanted = all.filter(|it| topics.contains(&&*it.name));
-        if wanted.clone().all(|it| it.state.is_done()) {
+        let wanted = all.filter(|it| *it.name != *left_out && !it.state.is_done());
+        if wanted.clone().next().is_none() {
             return;
         }
-        if wanted.any(|it| it.state == MirrorState::Copying) {
-            let answer = ask(&target, MirrorQuestion::Cutover(request.clone())).await;
+        if wanted.clone().any(|it| it.state == MirrorState::Copying) {
+            let request = Cutover {
+                name: MIRROR.to_owned(),
+                topics: wanted.map(|it| it.name.clone()).collect(),
+                is_dry_run: false,
+                is_source_lost,
+            };
+            let answer = ask(&target, MirrorQuestion::Cutover(request)).await;
             tracing::info!(?answer, "the operator has asked for a cut-over");
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -95,6 +95,8 @@ pub async fn replace_topic(
     while source.retry(ends).await[&0] <= old_end + 1 {
         produce_once(source.clone(), 1, topic).await;
     }
+    let deletion = (topic.to_owned(), 0, old_end + 1);
+    source.ledger.lock().deletions.insert(deletion);
     let start = BTreeMap::from([(0, old_end + 1)]);
     source.retry(|| client.delete_records(topic, &start)).await;
     let resume = || ask(&target, MirrorQuestion::Resume(MIRROR.to_owned()));

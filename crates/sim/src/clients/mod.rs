@@ -3,15 +3,18 @@
 //! Invariants: an operation is recorded as failed only if it certainly had no effect; otherwise its result is unknown. An
 //! `invoke` is recorded before the request is sent.
 
+mod admin;
 mod classic;
 mod counter;
 mod erase;
+pub mod keyed;
 mod member;
 pub mod mirror;
 mod operate;
 mod produce;
 mod read;
 pub mod recreated;
+mod scan;
 pub mod secure;
 mod share;
 pub mod tiered;
@@ -27,12 +30,14 @@ use std::time::Duration;
 use dlog_client::{Client, ClientConfig, ClientError, Consumer, Fetched};
 use dlog_env::{Random, SplitMix};
 use dlog_history::{Op, Phase, Recorder};
-use dlog_storage::record::{BatchBuilder, RecordError};
+use dlog_storage::record::{BatchBuilder, Record, RecordError};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 
+use crate::ledger::Ledger;
+pub use admin::{Admin, Scope};
 pub use classic::read_in_group;
 pub use counter::Counter;
 pub use erase::set_and_erase;
@@ -40,6 +45,7 @@ pub use operate::{Machines, Order, operate};
 pub use produce::{Load, produce, produce_once};
 pub use read::{read, read_all};
 pub use recreated::RecreatedTopic;
+pub use scan::{scan, scan_last};
 pub use share::{ShareGroup, share};
 pub use transform::{Route, transform};
 
@@ -55,8 +61,10 @@ pub struct Shared {
     pub replicas: i16,
     /// The history.
     pub recorder: Arc<Recorder>,
+    /// The committed records, and the answers that are checked against them.
+    pub ledger: Arc<Mutex<Ledger>>,
     /// Whether clients should begin no new work.
-    pub is_over: AtomicBool,
+    is_over: AtomicBool,
     values: Arc<AtomicI64>,
     random: Mutex<SplitMix>,
     ids: Random,
@@ -69,6 +77,7 @@ impl Shared {
             config,
             replicas,
             recorder: Arc::default(),
+            ledger: Arc::default(),
             is_over: AtomicBool::new(false),
             values: Arc::new(AtomicI64::new(1)),
             random: Mutex::new(SplitMix(seed)),
@@ -78,11 +87,26 @@ impl Shared {
 
     /// The state of further clients, which add to the same history. They may use another cluster, and end at another time.
     pub fn fork(&self, config: ClientConfig, replicas: i16) -> Arc<Self> {
+        self.with_history(config, replicas, self.recorder.clone())
+    }
+
+    /// The state of further clients of the same cluster, whose records only the ledger checks.
+    pub fn apart(&self) -> Arc<Self> {
+        self.with_history(self.config.clone(), self.replicas, Arc::default())
+    }
+
+    fn with_history(
+        &self,
+        config: ClientConfig,
+        replicas: i16,
+        recorder: Arc<Recorder>,
+    ) -> Arc<Self> {
         let seed = self.random.lock().next();
         Arc::new(Self {
             config,
             replicas,
-            recorder: self.recorder.clone(),
+            recorder,
+            ledger: self.ledger.clone(),
             is_over: AtomicBool::new(false),
             values: self.values.clone(),
             random: Mutex::new(SplitMix(seed)),
@@ -96,6 +120,20 @@ impl Shared {
 
     fn below(&self, bound: u64) -> u64 {
         self.random.lock().below(bound)
+    }
+
+    fn one_of<T: Copy>(&self, values: &[T]) -> T {
+        values[self.random.lock().index(values.len())]
+    }
+
+    /// The correct time of day, in Unix ms.
+    fn now_ms(&self) -> i64 {
+        self.ledger.lock().now_ms
+    }
+
+    /// Lets the clients finish their open work.
+    pub fn end_work(&self) {
+        self.is_over.store(true, Ordering::Relaxed);
     }
 
     fn is_over(&self) -> bool {
@@ -148,16 +186,34 @@ impl Shared {
     }
 }
 
-/// The data of a produce request: a batch with one record for each number, which is its value and its timestamp.
-fn numbers_for(
+/// Copies the names and values of settings.
+pub fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {
+    let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+    settings.iter().map(pair).collect()
+}
+
+/// One record for each number, which is its value and its timestamp.
+fn numbered(values: &[i64]) -> Vec<Record> {
+    let record = |value: &i64| Record {
+        offset: -1,
+        timestamp_ms: *value,
+        key: None,
+        value: Some(value.to_string().into()),
+        headers: Vec::new(),
+    };
+    values.iter().map(record).collect()
+}
+
+/// The data of a produce request: one batch with these records.
+fn batch_for(
     partition: i32,
     mut batch: BatchBuilder,
-    values: &[i64],
+    records: &[Record],
 ) -> Result<PartitionProduceData, ClientError> {
     let failed = |error: RecordError| ClientError::Usage(error.to_string());
-    for value in values {
-        let text = value.to_string();
-        let pushed = batch.push(*value, None, Some(text.as_bytes()), &[]);
+    for record in records {
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let pushed = batch.push(record.timestamp_ms, key, value, &[]);
         pushed.map_err(failed)?;
     }
     Ok(PartitionProduceData::default()

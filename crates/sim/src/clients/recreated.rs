@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::read::{config, poll, read_to};
-use super::{Shared, log_name, numbers_for};
+use super::{Shared, batch_for, log_name, numbered};
 
 /// Number of partitions of each life.
 const PARTITIONS: i32 = 2;
@@ -72,24 +72,28 @@ impl RecreatedTopic {
     async fn delete(&self, shared: &Shared) {
         let client = shared.connect().await;
         let life = shared.retry(|| self.life(shared, &client)).await;
-        // Delete by id, so that a delayed request cannot delete the next life.
-        let topic = DeleteTopicState::default().with_topic_id(life.id);
-        let request = DeleteTopicsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(4_000);
-        shared
-            .retry(|| async {
-                let answer = client.call_controller(&request, 6).await?;
-                let code = answer.responses.first().map_or(0, |one| one.error_code);
-                match ClientError::check(code, || format!("delete {}", life.id), None) {
-                    // An earlier attempt deleted it.
-                    Err(error) if is_unknown(&error) => Ok(()),
-                    deleted => deleted,
-                }
-            })
-            .await;
+        delete_by_id(shared, &client, life.id).await;
         self.dead.lock().insert(life.id);
     }
+}
+
+/// Deletes one life of a topic. A delayed request cannot delete the next one.
+pub(super) async fn delete_by_id(shared: &Shared, client: &Client, id: Uuid) {
+    let topic = DeleteTopicState::default().with_topic_id(id);
+    let request = DeleteTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(4_000);
+    shared
+        .retry(|| async {
+            let answer = client.call_controller(&request, 6).await?;
+            let code = answer.responses.first().map_or(0, |one| one.error_code);
+            match ClientError::check(code, || format!("delete {id}"), None) {
+                // An earlier attempt deleted it.
+                Err(error) if is_unknown(&error) => Ok(()),
+                deleted => deleted,
+            }
+        })
+        .await;
 }
 
 fn is_unknown(error: &ClientError) -> bool {
@@ -143,7 +147,7 @@ async fn send_some(
     };
     let count = 0..=shared.below(MAX_RECORDS);
     let values: Vec<_> = count.map(|_| shared.next_value()).collect();
-    let data = numbers_for(partition, BatchBuilder::new(), &values)?;
+    let data = batch_for(partition, BatchBuilder::new(), &numbered(&values))?;
     let data = TopicProduceData::default()
         .with_topic_id(life)
         .with_partition_data(vec![data]);

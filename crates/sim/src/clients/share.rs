@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dlog_client::{Client, ClientError, Connection, CoordinatorKind, Position};
+use dlog_client::{Client, ClientError, Connection, CoordinatorKind};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -19,10 +19,11 @@ use kafka_protocol::messages::{
     ShareGroupHeartbeatRequest, TopicName,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use uuid::Uuid;
 
 use super::{Shared, take_over, text};
+use crate::Feature;
 
 /// Kafka's number for groups among the resources with settings.
 const GROUP_RESOURCE: i8 = 32;
@@ -36,6 +37,9 @@ const RELEASE: i8 = 2;
 /// Limit of records in one fetch.
 const MAX_RECORDS: i32 = 20;
 
+/// Limit of the offsets in an acquired range. Only the gap of a restore has more.
+const MAX_RANGE: i64 = 1_000_000;
+
 /// Partition and offset.
 type RecordId = (i32, i64);
 
@@ -44,7 +48,8 @@ type RecordId = (i32, i64);
 pub struct ShareGroup {
     name: &'static str,
     topic: &'static str,
-    acceptances: Mutex<Acceptances>,
+    /// The acceptances in each life of the topic.
+    acceptances: Mutex<BTreeMap<Uuid, Acceptances>>,
 }
 
 /// The records that members have accepted.
@@ -95,17 +100,23 @@ impl ShareGroup {
             .await;
     }
 
-    /// Whether every record was accepted.
-    async fn is_done(&self, client: &Client) -> Result<bool, ClientError> {
-        let partitions = client.refresh(self.topic, false).await?.partitions;
-        let partitions: Vec<i32> = partitions.iter().map(|partition| partition.index).collect();
-        let ends = client.offsets(self.topic, &partitions, Position::End, false);
-        let ends = ends.await?;
-        let acceptances = self.acceptances.lock();
-        let mut all = ends
-            .iter()
-            .flat_map(|(at, end)| (0..*end).map(|offset| (*at, offset)));
-        Ok(all.all(|at| acceptances.accepted.contains(&at)))
+    fn acceptances(&self, topic: Uuid) -> MappedMutexGuard<'_, Acceptances> {
+        MutexGuard::map(self.acceptances.lock(), |all| all.entry(topic).or_default())
+    }
+
+    /// Whether every record that must still exist was accepted.
+    async fn is_done(&self, shared: &Shared, client: &Client) -> Result<bool, ClientError> {
+        let topic = client.refresh(self.topic, false).await?.id;
+        let (ledger, acceptances) = (shared.ledger.lock(), self.acceptances(topic));
+        let partitions = ledger.partitions().filter(|(id, ..)| id.topic == topic);
+        let mut all = partitions.flat_map(|(id, _, known)| {
+            known
+                .required(0)
+                .map(move |it| (id.partition, it.record.offset))
+        });
+        let open = all.find(|at| !acceptances.accepted.contains(at));
+        tracing::debug!(self.name, ?open, "the first record that is not accepted");
+        Ok(open.is_none())
     }
 }
 
@@ -115,7 +126,7 @@ pub async fn share(shared: Arc<Shared>, group: Arc<ShareGroup>) {
         // Ignore the error: the group delivers the member's records to others.
         let _ = run_once(&shared, &group).await;
         let client = shared.connect().await;
-        if shared.is_over() && group.is_done(&client).await.unwrap_or(false) {
+        if shared.is_over() && group.is_done(&shared, &client).await.unwrap_or(false) {
             return;
         }
         shared.pause(200).await;
@@ -167,6 +178,7 @@ async fn run_once(shared: &Shared, group: &ShareGroup) -> Result<(), ClientError
             .collect();
         if !acknowledgements.is_empty() {
             member.acknowledge_records(&acknowledgements).await?;
+            shared.ledger.lock().meet(group.topic, Feature::ShareGroups);
         }
         if shared.below(100) == 0 || (shared.is_over() && acknowledgements.is_empty()) {
             return member.leave().await;
@@ -265,7 +277,7 @@ impl Member<'_> {
                 .with_partitions(partitions.collect());
             request.topics = vec![topic];
         }
-        let done = self.group.acceptances.lock().confirmed.clone();
+        let done = self.group.acceptances(self.topic).confirmed.clone();
         let answer = self.call_leader(&request).await?;
         let what = || "a share fetch".to_owned();
         ClientError::check(answer.error_code, what, answer.error_message.as_deref())?;
@@ -279,6 +291,10 @@ impl Member<'_> {
                 partition.error_message.as_deref(),
             )?;
             for range in &partition.acquired_records {
+                assert!(
+                    range.last_offset - range.first_offset < MAX_RANGE,
+                    "a member of a share group must acknowledge each offset of a gap: {range:?}"
+                );
                 let offsets = range.first_offset..=range.last_offset;
                 got.extend(offsets.map(|offset| (partition.partition_index, offset)));
             }
@@ -300,11 +316,17 @@ impl Member<'_> {
     ) -> Result<(), ClientError> {
         let accepted = acknowledgements.iter().filter(|(_, kind)| *kind == ACCEPT);
         let accepted: Vec<RecordId> = accepted.map(|(at, _)| *at).collect();
-        self.group.acceptances.lock().accepted.extend(&accepted);
+        self.group
+            .acceptances(self.topic)
+            .accepted
+            .extend(&accepted);
         let refused = self.acknowledge(self.session, acknowledgements).await?;
         self.session += 1;
         let confirmed = accepted.iter().filter(|(at, _)| !refused.contains(at));
-        self.group.acceptances.lock().confirmed.extend(confirmed);
+        self.group
+            .acceptances(self.topic)
+            .confirmed
+            .extend(confirmed);
         Ok(())
     }
 

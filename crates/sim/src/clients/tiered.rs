@@ -17,6 +17,19 @@ use super::read::{config, read_to};
 /// Size of a value.
 const VALUE_BYTES: usize = 200;
 
+/// The settings with which each record leaves the disk as soon as it may.
+pub const OFFLOADING: &[(&str, &str)] = &[
+    ("cleanup.policy", "delete"),
+    ("remote.storage.enable", "true"),
+    ("local.retention.ms", "1"),
+];
+
+/// The settings that end tiering, and delete the offloaded records.
+pub const SWITCHING_OFF: &[(&str, &str)] = &[
+    ("remote.storage.enable", "false"),
+    ("remote.log.delete.on.disable", "true"),
+];
+
 /// Changes settings of a topic.
 pub async fn configure(
     shared: Arc<Shared>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_client::{Client, ClientError, Connection, CoordinatorKind};
-use dlog_storage::record::BatchBuilder;
+use dlog_storage::record::{BatchBuilder, Record};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::produce_request::TopicProduceData;
@@ -20,7 +20,7 @@ use kafka_protocol::messages::{
 };
 
 use super::member::Member;
-use super::{numbers_for, text};
+use super::{batch_for, text};
 
 /// Transaction timeout: the server aborts an abandoned transaction after this time, in ms.
 const TIMEOUT_MS: i32 = 10_000;
@@ -118,18 +118,18 @@ impl Transactional {
         .await
     }
 
-    /// Writes values to a partition. Returns the offset of the first one.
+    /// Writes records to a partition. Returns the offset of the first one.
     pub async fn send(
         &mut self,
         topic: &str,
         partition: i32,
-        values: &[i64],
+        records: &[Record],
     ) -> Result<i64, ClientError> {
         let sequence = self.sequences.entry(partition).or_insert(0);
         let batch = BatchBuilder::new()
             .producer(self.producer.0.0, self.producer.1, *sequence)
             .transactional(true);
-        let data = numbers_for(partition, batch, values)?;
+        let data = batch_for(partition, batch, records)?;
         let data = TopicProduceData::default()
             .with_name(TopicName(text(topic)))
             .with_partition_data(vec![data]);
@@ -151,7 +151,7 @@ impl Transactional {
             Ok(answer.base_offset)
         });
         let offset = offset.await?;
-        *sequence += values.len() as i32;
+        *sequence += records.len() as i32;
         Ok(offset)
     }
 

@@ -12,7 +12,7 @@ use kafka_protocol::ResponseError;
 use super::member::Member;
 use super::read::{config, poll};
 use super::transaction::Transactional;
-use super::{Shared, fetch, log_name, records_of};
+use super::{Shared, fetch, log_name, numbered, records_of};
 
 const GROUP: &str = "workers";
 
@@ -189,7 +189,7 @@ impl Work<'_> {
                 self.record(Phase::Invoke, self.sent(partition, output, None));
             }
             let values: Vec<i64> = outputs.iter().map(|output| output.2).collect();
-            let first = producer.send(output, partition, &values).await?;
+            let first = producer.send(output, partition, &numbered(&values)).await?;
             let done = (first..).zip(&outputs).map(|(offset, output)| {
                 let offset = (first >= 0).then_some(offset);
                 Event::new(

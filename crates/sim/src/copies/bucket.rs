@@ -13,6 +13,7 @@ use dlog_remote::Periods;
 use parking_lot::Mutex;
 
 use crate::machine::{BEGIN_MS, SimTime};
+use crate::{Feature, Features};
 
 const URL: &str = "s3://bucket";
 
@@ -36,40 +37,28 @@ impl Bucket {
     /// Longest time of a request with its answer, in ms. A node may misjudge the clock of the store by this much.
     pub const MAX_LATENCY_MS: u64 = 300;
 
-    /// Time after which the servers of a run with tiered topics delete garbage, in ms.
+    /// Time after which the servers of a run with an accident delete garbage, in ms.
     pub const SHORT_DELAY_MS: u64 = 16_000;
 
     /// An empty store without faults.
-    pub fn new(seed: u64, now: &SimTime) -> Arc<Self> {
-        // With the short delay garbage is deleted within a run, and compaction does not wait for long.
-        Arc::new(Self::with_delays(
-            seed,
-            now,
-            [Self::SHORT_DELAY_MS, 600_000],
-        ))
-    }
-
-    /// The same, for servers that look at their retention often.
-    pub fn for_tiering(seed: u64, now: &SimTime) -> Arc<Self> {
-        let mut bucket = Self::with_delays(seed, now, [Self::SHORT_DELAY_MS; 2]);
-        // The timestamps of the clients are small numbers.
-        let further = [
-            ("log.retention.check.interval.ms", "100"),
-            ("log.retention.ms", "-1"),
-            ("producer.id.expiration.ms", "9223372036854775807"),
-        ];
-        bucket
-            .settings
-            .extend(further.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        Arc::new(bucket)
-    }
-
-    fn with_delays(seed: u64, now: &SimTime, delays_ms: [u64; 2]) -> Self {
+    pub fn new(features: Features, seed: u64, now: &SimTime) -> Self {
         let mut random = SplitMix(seed);
-        let mut one_of = |values: [u64; 2]| values[random.below(2) as usize];
+        let mut one_of = |values: &[u64]| values[random.index(values.len())];
+        // Compaction waits for segments, and a changing topic is compacted only for seconds.
+        let ages_ms: &[u64] = if features.has(Feature::Changes) {
+            &[500, 500, 1_000, 10_000]
+        } else {
+            &[1_000, 10_000]
+        };
+        // With the short delay garbage is deleted within a run, and compaction does not wait for long.
+        let delays_ms: &[u64] = if features.has(Feature::Accidents) {
+            &[Self::SHORT_DELAY_MS]
+        } else {
+            &[Self::SHORT_DELAY_MS, 600_000]
+        };
         let periods = Periods {
             tail_ms: TAIL_MS as i64,
-            max_age_ms: one_of([1_000, 10_000]) as i64,
+            max_age_ms: one_of(ages_ms) as i64,
             delete_delay_ms: one_of(delays_ms) as i64,
         };
         let settings = [
@@ -85,11 +74,11 @@ impl Bucket {
             ),
             (
                 "dlog.remote.copy.buffer.bytes",
-                one_of([1_024, 65_536]).to_string(),
+                one_of(&[1_024, 65_536]).to_string(),
             ),
             (
                 "dlog.backup.interval.ms",
-                one_of([2_000, 5_000]).to_string(),
+                one_of(&[2_000, 5_000]).to_string(),
             ),
         ];
         let time = now.clone();

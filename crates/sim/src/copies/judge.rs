@@ -1,20 +1,19 @@
 //! Compares a recovered state with the records that its cluster has committed.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use anyhow::{Context as _, Result, ensure};
 use dlog_remote::PartitionId;
 use dlog_storage::record::Record;
 
-use super::ledger::{Committed, Entries, Entry, Kind};
-use super::{Bucket, Contents, Ledger, Plan};
+use super::{Bucket, Contents, Plan};
+use crate::Feature;
+use crate::ledger::{Committed, Entries, Entry, Kind, Ledger, Topic};
 use crate::run::{INPUT, OUTPUT, RECREATED};
 
 /// The topic of committed offsets.
 const OFFSETS: &str = "__consumer_offsets";
-
-/// The topic of the states of share groups. Its coordinators delete the records that they no longer need.
-const SHARE_STATES: &str = "__share_group_state";
 
 /// The group that writes one output for each input, in transactions.
 const WORKERS: &str = "workers";
@@ -24,12 +23,13 @@ const WORKERS: &str = "workers";
 /// # Errors
 /// The first difference.
 pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
-    let (nothing, never_led) = (Entries::new(), Committed::default());
+    let (nothing, never_led) = ((0, Entries::new()), Committed::default());
     for (id, end) in &plan.ends {
-        let committed = ledger.partitions.get(id).unwrap_or(&never_led);
-        let entries = contents.get(id).unwrap_or(&nothing);
-        let checked = check_partition(committed, entries, *end);
-        checked.with_context(|| format!("{}-{}", committed.topic, id.partition))?;
+        let committed = ledger.partition(*id).unwrap_or(&never_led);
+        let (start, entries) = contents.get(id).unwrap_or(&nothing);
+        let name = ledger.topics.get(&id.topic).map_or("?", |it| &it.name);
+        let checked = check_partition(committed, entries, *start..*end);
+        checked.with_context(|| format!("{name}-{}", id.partition))?;
     }
     if let Some(until_ms) = plan.complete_until_ms {
         let is_promised = |id: &PartitionId| !plan.skips_topics || plan.ends.contains_key(id);
@@ -41,7 +41,10 @@ pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
         );
         checked.with_context(|| format!("the state claims to be complete until {until_ms}"))?;
     }
-    if plan.backup.as_ref().is_some_and(|backup| backup.is_atomic) {
+    // A mirror and a recovery copy each partition and each group on its own.
+    let is_copy = |it: &Topic| it.met.has(Feature::Mirror) || it.met.has(Feature::Recovery);
+    let has_copies = ledger.topics.values().any(is_copy);
+    if plan.backup.as_ref().is_some_and(|backup| backup.is_atomic) && !has_copies {
         check_atomic(ledger, plan).context("the backup claims to be atomic")?;
     }
     Ok(())
@@ -61,16 +64,17 @@ fn check_ends(
     until_ms: i64,
     counts: impl Fn(&PartitionId) -> bool,
 ) -> Result<()> {
-    for (id, committed) in ledger.partitions.iter().filter(|(id, _)| counts(id)) {
-        let end = match plan.ends.get(id) {
-            None if committed.topic == RECREATED => continue,
+    for (id, topic, committed) in ledger.partitions().filter(|(id, ..)| counts(id)) {
+        let end = match plan.ends.get(&id) {
+            None if topic.is_deleted || topic.name == RECREATED => continue,
             end => end.copied().unwrap_or(0),
         };
         let needed = committed.end_before(until_ms);
         ensure!(
-            end >= needed,
+            // Retention does not wait for copies.
+            end >= needed || committed.allowed_start >= needed,
             "{}-{} ends at offset {end}, but was committed up to {needed}",
-            committed.topic,
+            topic.name,
             id.partition
         );
     }
@@ -81,19 +85,20 @@ fn check_ends(
 ///
 /// # Errors
 /// The first offset that is used again.
-pub fn check_new_offsets(old: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
-    for (id, committed) in &old.partitions {
+pub fn check_new_offsets(old: &Ledger, plan: &Plan, new: &Ledger) -> Result<()> {
+    for (id, topic, committed) in old.partitions() {
         // No client knows the offsets of internal topics.
-        let is_visible = !committed.topic.starts_with("__");
-        let Some((entries, end)) = contents.get(id).zip(plan.ends.get(id)) else {
+        let is_visible = !topic.name.starts_with("__");
+        let Some((Committed { entries, .. }, end)) = new.partition(id).zip(plan.ends.get(&id))
+        else {
             continue;
         };
         let first = entries.range(end..).find(|(_, entry)| !entry.is_marker());
         if let Some((offset, _)) = first.filter(|_| is_visible) {
             ensure!(
-                *offset >= committed.end(),
+                *offset >= committed.end,
                 "{}-{} uses offset {offset} again",
-                committed.topic,
+                topic.name,
                 id.partition
             );
         }
@@ -101,21 +106,26 @@ pub fn check_new_offsets(old: &Ledger, plan: &Plan, contents: &Contents) -> Resu
     Ok(())
 }
 
-fn check_partition(committed: &Committed, entries: &Entries, end: i64) -> Result<()> {
+fn check_partition(committed: &Committed, entries: &Entries, offsets: Range<i64>) -> Result<()> {
+    let end = offsets.end;
+    let start = offsets.start.max(committed.allowed_start).min(end);
     ensure!(
-        end <= committed.end(),
+        end <= committed.end,
         "it ends at offset {end}, but was only committed up to {}",
-        committed.end()
+        committed.end
     );
-    for (offset, entry) in entries.range(..end) {
+    for (offset, entry) in entries.range(committed.unseen_before.min(end)..end) {
         let original = committed.entries.get(offset);
         ensure!(
             original == Some(entry),
             "offset {offset} has {entry:?} instead of {original:?}"
         );
     }
-    if committed.is_compacted {
-        let (wanted, found) = (values(&committed.entries, end), values(entries, end));
+    if committed.compactable_end > 0 {
+        let (wanted, found) = (
+            values(&committed.entries, start..end),
+            values(entries, start..end),
+        );
         let mut keys = wanted.keys().chain(found.keys());
         if let Some(key) = keys.find(|key| wanted.get(*key) != found.get(*key)) {
             anyhow::bail!(
@@ -126,10 +136,6 @@ fn check_partition(committed: &Committed, entries: &Entries, end: i64) -> Result
         }
         return Ok(());
     }
-    let start = match committed.topic == SHARE_STATES {
-        true => entries.keys().next().map_or(0, |first| end.min(*first)),
-        false => 0,
-    };
     let mut offsets = committed
         .entries
         .range(start..end)
@@ -140,10 +146,10 @@ fn check_partition(committed: &Committed, entries: &Entries, end: i64) -> Result
     }
 }
 
-/// The records before an offset that a reader of committed records gets, in their order.
-fn visible(entries: &Entries, end: i64) -> Vec<&Record> {
+/// The records at some offsets that a reader of committed records gets, in their order.
+fn visible(entries: &Entries, offsets: Range<i64>) -> Vec<&Record> {
     let (mut is_committed, mut records) = (BTreeMap::new(), Vec::new());
-    for (_, Entry { kind, record }) in entries.range(..end).rev() {
+    for (_, Entry { kind, record }) in entries.range(offsets).rev() {
         match *kind {
             Kind::Commit(producer) => drop(is_committed.insert(producer, true)),
             Kind::Abort(producer) => drop(is_committed.insert(producer, false)),
@@ -155,9 +161,9 @@ fn visible(entries: &Entries, end: i64) -> Vec<&Record> {
     records
 }
 
-/// The newest record of each key before an offset. Deleted keys are left out.
-fn values(entries: &Entries, end: i64) -> BTreeMap<&[u8], &Record> {
-    let records = visible(entries, end).into_iter();
+/// The newest record of each key at some offsets. Deleted keys are left out.
+fn values(entries: &Entries, offsets: Range<i64>) -> BTreeMap<&[u8], &Record> {
+    let records = visible(entries, offsets).into_iter();
     let keyed = records.filter_map(|record| Some((record.key.as_deref()?, record)));
     let mut values: BTreeMap<_, _> = keyed.collect();
     values.retain(|_, record| record.value.is_some());
@@ -168,11 +174,12 @@ fn values(entries: &Entries, end: i64) -> BTreeMap<&[u8], &Record> {
 /// A transaction that is there in part breaks the second rule.
 fn check_atomic(ledger: &Ledger, plan: &Plan) -> Result<()> {
     let of_topic = |topic: &'static str| {
-        let all = ledger.partitions.iter();
-        let all = all.filter(move |(_, committed)| committed.topic == topic);
-        all.filter_map(|(id, committed)| Some((id, &committed.entries, *plan.ends.get(id)?)))
+        let all = ledger
+            .partitions()
+            .filter(move |(_, it, _)| it.name == topic);
+        all.filter_map(|(id, _, committed)| Some((id, &committed.entries, *plan.ends.get(&id)?)))
     };
-    let offsets = of_topic(OFFSETS).flat_map(|(_, entries, end)| values(entries, end));
+    let offsets = of_topic(OFFSETS).flat_map(|(_, entries, end)| values(entries, 0..end));
     let mut inputs = 0;
     for (group, partition, offset) in offsets.filter_map(|(_, record)| input_offset(record)) {
         let input = of_topic(INPUT).find(|(id, ..)| id.partition == partition);
@@ -183,7 +190,7 @@ fn check_atomic(ledger: &Ledger, plan: &Plan) -> Result<()> {
         );
         inputs += if group == WORKERS { offset } else { 0 };
     }
-    let outputs = of_topic(OUTPUT).map(|(_, entries, end)| visible(entries, end).len());
+    let outputs = of_topic(OUTPUT).map(|(_, entries, end)| visible(entries, 0..end).len());
     let outputs: usize = outputs.sum();
     ensure!(
         outputs as i64 == inputs,

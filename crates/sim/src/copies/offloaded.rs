@@ -3,13 +3,15 @@
 //! Clients notice a broken rule only if a certain node fails at a certain moment. These checks need no such luck.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_remote::names::{self, Names};
-use dlog_remote::{Manifest, PartitionId, object};
+use dlog_remote::{Manifest, PartitionCopy, PartitionId, Piece, object};
 use dlog_storage::record::Batch;
+use dlog_storage::record::control::EndTxnMarker;
 
 use crate::machine::Machine;
 
@@ -103,12 +105,7 @@ impl Offloaded {
                 "the manifest begins at offset {start}, but the log of the in-sync node {node} at {log_start}"
             );
         }
-        let first_open = first_open_offset(&manifest, objects, names, id)?;
-        ensure!(
-            first_open.is_none_or(|offset| offset >= released_end),
-            "the records before {released_end} are released, but the store lacks the outcome of the transaction at {first_open:?}"
-        );
-        Ok(())
+        check_releases(&PartitionCopy::of_manifest(names, id, &manifest), objects)
     }
 
     /// The first object of a tiered or deleted topic that no manifest lists as a segment.
@@ -147,28 +144,62 @@ impl Offloaded {
     }
 }
 
-/// The first offset of the oldest transaction that has no marker in the segments of a manifest.
-fn first_open_offset(
-    manifest: &Manifest,
-    objects: &Objects,
-    names: &Names,
-    id: PartitionId,
-) -> Result<Option<i64>> {
-    let mut open = BTreeMap::new();
-    for segment in manifest.segments() {
-        let name = names.segment(id, segment.name);
-        let object = objects
-            .get(&name)
-            .with_context(|| format!("{name} is listed, and missing"))?;
-        let mut bytes = object.slice(..segment.content.batch_bytes as usize);
+/// Checks that each transaction with released records has its marker in the segments, and that their releases agree with it.
+fn check_releases(copy: &PartitionCopy, objects: &Objects) -> Result<()> {
+    let mut open = BTreeMap::<i64, Vec<(i64, &Piece)>>::new();
+    for piece in &copy.pieces {
+        let object = objects.get(&*piece.object);
+        let object = object.with_context(|| format!("{} is listed, and missing", piece.object))?;
+        let mut bytes = object.slice(..piece.bytes.end as usize);
         while let Some(batch) = Batch::split_first(&mut bytes)? {
             let header = batch.header();
-            if header.is_control() {
-                open.remove(&header.producer_id);
-            } else if header.is_transactional() {
-                open.entry(header.producer_id).or_insert(header.base_offset);
+            let (offset, producer) = (header.base_offset, header.producer_id);
+            let counts = offset >= copy.offsets.start && piece.offsets.contains(&offset);
+            if !counts || !header.is_transactional() || header.record_count == 0 {
+                continue;
+            }
+            if let Some(marker) = EndTxnMarker::from_batch(&batch)? {
+                for (first, piece) in open.remove(&producer).unwrap_or_default() {
+                    check_release(piece, producer, first..offset, !marker.committed)?;
+                }
+            } else if piece.released.is_some() {
+                open.entry(producer).or_default().push((offset, piece));
             }
         }
     }
-    Ok(open.into_values().min())
+    match open.values().flatten().next() {
+        Some((offset, _)) => {
+            bail!("offset {offset} is released, but the store lacks the outcome of its transaction")
+        }
+        None => Ok(()),
+    }
+}
+
+/// Checks the release of a segment. `offsets` reaches from one of its batches to the marker of that batch.
+fn check_release(
+    piece: &Piece,
+    producer: i64,
+    offsets: Range<i64>,
+    is_aborted: bool,
+) -> Result<()> {
+    let Range { start, end: marker } = offsets;
+    let Some(released) = piece
+        .released
+        .as_ref()
+        .filter(|_| marker >= piece.offsets.end)
+    else {
+        return Ok(());
+    };
+    let release = &released.release;
+    let mut listed = release.aborted_later.iter();
+    let is_listed = listed.any(|it| it.producer_id == producer && it.first_offset <= start);
+    ensure!(
+        is_listed == is_aborted,
+        "a reader of committed records gets the wrong outcome for offset {start}, whose marker is at {marker}: {release:?}"
+    );
+    ensure!(
+        marker < release.decided_at,
+        "a release is decided too early: the marker for offset {start} is at {marker}: {release:?}"
+    );
+    Ok(())
 }

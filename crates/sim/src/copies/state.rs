@@ -13,13 +13,13 @@ use dlog_remote::{Backup, PartitionId};
 use parking_lot::Mutex;
 
 use super::Bucket;
-use super::ledger::{self, Entries};
+use crate::ledger::{self, Entries};
 
 /// Delay before an operator repeats a recovery that has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// The entries of all partitions.
-pub type Contents = BTreeMap<PartitionId, Entries>;
+/// The entries of all partitions, each with the offset at which they begin. Earlier ones are offloaded.
+pub type Contents = BTreeMap<PartitionId, (i64, Entries)>;
 
 /// The promises of a recovery.
 #[derive(Clone, Debug)]
@@ -66,7 +66,8 @@ impl Plan {
             for partition in topic.partitions().iter().filter(|one| one.leads()) {
                 let id = partition.key().into();
                 if self.ends.contains_key(&id) {
-                    contents.insert(id, ledger::read(partition.log()?, 0)?);
+                    let log = partition.log()?;
+                    contents.insert(id, (log.local_start_offset(), ledger::read(log, 0)?));
                 }
             }
         }
@@ -124,13 +125,14 @@ impl Recover {
         }
         let (archive, mut contents) = (recovery.archive(), Contents::new());
         for copy in &recovery.partitions {
-            let entries = contents.entry(copy.id).or_default();
+            let (_, entries) = contents.entry(copy.id).or_default();
             for piece in &copy.pieces {
                 let bytes = archive.read_bytes(&piece.object, piece.bytes.clone());
                 for batch in archive.open_piece(piece, bytes.await?)? {
                     entries.extend(ledger::entries_of(&batch)?);
                 }
             }
+            entries.retain(|offset, _| *offset >= copy.offsets.start);
         }
         Ok((Plan::of(&recovery), contents))
     }

@@ -9,9 +9,9 @@ use dlog_broker::cluster::message::remote::{Mend, Mended};
 use dlog_objects::SimFaults;
 use dlog_remote::{Manifest, PartitionId};
 
-use super::ARCHIVE;
-use super::tiered::{OFFLOADING, Tiered};
-use crate::clients::tiered;
+use super::{ARCHIVE, World};
+use crate::clients::owned;
+use crate::clients::tiered::{self, OFFLOADING};
 use crate::copies::{Bucket, Offloaded, manifest_in};
 use crate::faults::Fault;
 use crate::machine::Machine;
@@ -29,32 +29,33 @@ const DAMAGE_MS: u64 = 4_000;
 /// Time for which a follower is paused, in ms. It stays in sync.
 const PAUSE_MS: u64 = 600;
 
-type Accident<'a> = (&'static str, fn(&mut Tiered<'a>) -> Result<()>);
+type Accident = (&'static str, fn(&mut World) -> Result<()>);
 
-impl<'a> Tiered<'a> {
+impl World {
     /// Runs the accident of this seed, and deletes its topic.
     pub(super) fn have_accident(&mut self) -> Result<()> {
-        let of_disks: Accident<'a> = match self.world.machines.len() {
+        let of_disks: Accident = match self.machines.len() {
             1 => ("an old snapshot of the disk", Self::roll_disk_back),
             _ => ("an unclean election", Self::elect_stale_replica),
         };
-        let accidents: [Accident<'a>; 4] = [
+        let accidents: [Accident; 4] = [
             of_disks,
             ("a lost segment", Self::lose_segment),
             ("a lost manifest", Self::lose_manifest),
             ("another store", Self::exchange_store),
         ];
-        let (name, happen) = accidents[self.world.options.seed as usize % accidents.len()];
+        let (name, happen) = accidents[self.options.seed as usize % accidents.len()];
+        self.observer = None;
         self.create(ARCHIVE)?;
         self.note(Fault::Accident(name));
         happen(self).with_context(|| format!("after {name}"))?;
-        self.world.heal()?;
-        if self.world.machines.len() > 1 {
+        self.heal()?;
+        if self.machines.len() > 1 {
             self.trim_without_follower()?;
         }
         self.call(
             "deleting the topic",
-            tiered::delete(self.world.shared.clone(), ARCHIVE),
+            tiered::delete(self.shared.clone(), ARCHIVE),
         )
     }
 
@@ -70,12 +71,12 @@ impl<'a> Tiered<'a> {
             };
         self.wait_for("copying", has_copied)?;
         let last = self.manifest(ARCHIVE)?.segments().last().map(|it| it.name);
-        self.bucket.delete(
+        self.bucket()?.delete(
             &self
                 .names()?
                 .segment(self.id(ARCHIVE)?, last.context("no segment")?),
         );
-        if self.world.options.seed % 8 < 4 {
+        if self.options.seed % 8 < 4 {
             // The leader lists the objects, and finds the loss.
             self.mend(Mend::Inspect)?;
             self.wait(DAMAGE_MS)?;
@@ -87,7 +88,7 @@ impl<'a> Tiered<'a> {
 
     fn lose_manifest(&mut self) -> Result<()> {
         self.offload(ARCHIVE, 0..20)?;
-        self.bucket
+        self.bucket()?
             .delete(&self.names()?.manifest(self.id(ARCHIVE)?));
         self.write(ARCHIVE, 20..30)?;
         self.wait(DAMAGE_MS)?;
@@ -116,21 +117,21 @@ impl<'a> Tiered<'a> {
         let before = self.random.below(10) as i64;
         self.write(ARCHIVE, 0..before)?;
         let (leader, follower) = self.replicas()?;
-        self.world.machines[follower].kill();
+        self.machines[follower].kill();
         self.offload(ARCHIVE, before..30)?;
-        self.world.machines[leader].kill();
+        self.machines[leader].kill();
         // An unclean election may lose committed records.
-        self.world.watch = Watch::default();
-        self.world.machines[follower].boot()?;
+        self.watch = Watch::default();
+        self.machines[follower].boot()?;
         self.write(ARCHIVE, 30..40)?;
         self.expect(0..40)?;
-        self.world.machines[leader].boot()
+        self.machines[leader].boot()
     }
 
     /// The only node starts from a snapshot that lacks offloaded records and a whole topic. It takes new records at their offsets.
     fn roll_disk_back(&mut self) -> Result<()> {
         self.offload(ARCHIVE, 0..10)?;
-        let snapshot = self.world.machines[0].snapshot();
+        let snapshot = self.machines[0].snapshot();
         self.restart_all(|_| ())?;
         self.create(LATER)?;
         self.offload(LATER, 0..10)?;
@@ -146,17 +147,17 @@ impl<'a> Tiered<'a> {
                     .map(|it| names.segment(id, it.name)),
             );
         }
-        self.world.machines[0].roll_back(snapshot);
-        self.world.watch = Watch::default();
-        self.bucket.set_faults(SimFaults {
+        self.machines[0].roll_back(snapshot);
+        self.watch = Watch::default();
+        self.bucket()?.set_faults(SimFaults {
             is_cut: true,
             ..SimFaults::default()
         });
         self.restart_all(|_| ())?;
         self.write(ARCHIVE, 10..20)?;
-        self.bucket.set_faults(SimFaults::default());
+        self.bucket()?.set_faults(SimFaults::default());
         self.wait(2 * Bucket::SHORT_DELAY_MS)?;
-        let objects = self.bucket.objects();
+        let objects = self.bucket()?.objects();
         let deleted = needed.iter().find(|name| !objects.contains_key(*name));
         ensure!(
             deleted.is_none(),
@@ -174,56 +175,49 @@ impl<'a> Tiered<'a> {
         self.until_offloaded(ARCHIVE)?;
         let ((_, follower), names, mut offloaded) =
             (self.replicas()?, self.names()?, Offloaded::default());
-        let client = self.call(
-            "connecting",
-            tiered::connect(self.world.shared.clone(), ARCHIVE),
-        )?;
-        self.world.machines[follower].pause();
-        self.world.clients.spawn(async move {
+        let client = self.call("connecting", tiered::connect(self.shared.clone(), ARCHIVE))?;
+        self.machines[follower].pause();
+        self.clients.spawn(async move {
             client
                 .delete_records(ARCHIVE, &BTreeMap::from([(0, 15)]))
                 .await
         });
         for _ in 0..PAUSE_MS {
-            self.world.step()?;
+            self.step()?;
             offloaded.note(&*self.image()?);
         }
         offloaded.check(
             &*self.image()?,
-            &self.world.machines,
-            &self.bucket.objects(),
+            &self.machines,
+            &self.bucket()?.objects(),
             &names,
         )?;
-        self.world.machines[follower].resume();
-        self.world.heal()
+        self.machines[follower].resume();
+        self.heal()
     }
 
     /// Creates a tiered topic with at most two replicas, so that a majority of the voters is left without one of them.
     fn create(&mut self, topic: &'static str) -> Result<()> {
-        let shared = &self.world.shared;
+        let shared = &self.shared;
         let owner = shared.fork(shared.config.clone(), shared.replicas.min(2));
-        let settings = OFFLOADING
-            .iter()
-            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let settings: Vec<_> = settings.collect();
         self.call("creating a topic", async move {
-            owner.create_topic(topic, 1, &settings).await;
+            owner.create_topic(topic, 1, &owned(OFFLOADING)).await;
         })
     }
 
     fn configure(&mut self, settings: &'static [(&str, &str)]) -> Result<()> {
         self.call(
             "changing settings",
-            tiered::configure(self.world.shared.clone(), ARCHIVE, settings),
+            tiered::configure(self.shared.clone(), ARCHIVE, settings),
         )?;
         // All nodes of a healthy cluster have them.
-        self.world.heal()
+        self.heal()
     }
 
     fn write(&mut self, topic: &'static str, numbers: Range<i64>) -> Result<()> {
         Ok(self.call(
             "writing",
-            tiered::write(self.world.shared.clone(), topic, numbers),
+            tiered::write(self.shared.clone(), topic, numbers),
         )??)
     }
 
@@ -234,7 +228,7 @@ impl<'a> Tiered<'a> {
 
     /// Checks that a reader gets exactly these numbers.
     fn expect(&mut self, numbers: Range<i64>) -> Result<()> {
-        let found = self.call("reading", tiered::read(self.world.shared.clone(), ARCHIVE))??;
+        let found = self.call("reading", tiered::read(self.shared.clone(), ARCHIVE))??;
         ensure!(
             found.iter().copied().eq(numbers.clone()),
             "a reader gets {found:?} instead of {numbers:?}"
@@ -245,7 +239,7 @@ impl<'a> Tiered<'a> {
     fn ask(&mut self, task: StoreTask) -> Result<StoreResult> {
         Ok(self.call(
             "the task of an operator",
-            tiered::ask(self.world.shared.clone(), task),
+            tiered::ask(self.shared.clone(), task),
         )??)
     }
 
@@ -267,11 +261,11 @@ impl<'a> Tiered<'a> {
 
     /// Kills all servers, changes the store, and waits until they are healthy again.
     fn restart_all(&mut self, change: impl FnOnce(&Bucket)) -> Result<()> {
-        self.world.machines.iter_mut().for_each(Machine::kill);
-        change(&self.bucket);
-        let mut in_use = self.world.machines.iter_mut().filter(|it| it.is_in_use);
+        self.machines.iter_mut().for_each(Machine::kill);
+        change(self.bucket()?);
+        let mut in_use = self.machines.iter_mut().filter(|it| it.is_in_use);
         in_use.try_for_each(Machine::boot)?;
-        self.world.heal()
+        self.heal()
     }
 
     fn id(&self, topic: &str) -> Result<PartitionId> {
@@ -280,7 +274,7 @@ impl<'a> Tiered<'a> {
 
     fn manifest(&self, topic: &str) -> Result<Manifest> {
         Ok(
-            manifest_in(&self.bucket.objects(), &self.names()?, self.id(topic)?)?
+            manifest_in(&self.bucket()?.objects(), &self.names()?, self.id(topic)?)?
                 .unwrap_or_default(),
         )
     }
@@ -306,10 +300,6 @@ impl<'a> Tiered<'a> {
                 .server()
                 .is_some_and(|server| Some(server.node_id()) == node)
         };
-        self.world
-            .machines
-            .iter()
-            .position(is_it)
-            .context("no such node")
+        self.machines.iter().position(is_it).context("no such node")
     }
 }

@@ -1,38 +1,42 @@
-//! A run in which a mirror moves topics and a group here from a source of one node.
+//! The phase in which a mirror moves topics and a group here from a source of one node.
 //!
 //! Clients of both clusters write one history, whose logs continue at the cut-over. So its checks also show that each record
 //! arrives once, at its offset, and that the group transforms each input once.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, Result, ensure};
 use dlog_client::ClientConfig;
-use dlog_env::SplitMix;
+use dlog_metadata::MetadataImage;
 use dlog_metadata::mirror::MirrorState;
 use dlog_metadata::restore::OFFSET_GAP;
 
-use super::{CLIENTS, FINISH_TIMEOUT_MS, FOUNDERS, INPUT, OUTPUT, RECREATED, TABLE, Task, World};
+use super::work::create_fixed_topics;
+use super::{CHANGING, FINISH_TIMEOUT_MS, INPUT, Task, World};
 use crate::clients::mirror::{self, MIRROR};
-use crate::clients::{self, Load, Route, Shared};
+use crate::clients::{self, Scope, Shared, tiered};
 use crate::faults::Fault;
 use crate::machine::Machine;
-use crate::watch;
+use crate::{Feature, watch};
 
-const SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 2, 1));
+/// The address of the source.
+pub(super) const SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 2, 1));
 
 /// A topic to which the first producers of each cluster write one record.
-const FIRSTS: &str = "firsts";
+pub(super) const FIRSTS: &str = "firsts";
 
-/// The topics of the cut-over.
-const MOVED: [&str; 4] = [INPUT, OUTPUT, TABLE, FIRSTS];
+/// The topic that the source deletes and creates again. It is not cut over.
+const REPLACED: &str = "replaced";
 
 /// Number of records in [`FIRSTS`] from each cluster, and in the topic that the source creates again.
 const FEW: u32 = 3;
 
 /// The time for which the source must stand still in a cut-over, in ms. All further steps follow it closely.
 const QUIET_MS: u64 = 10_000;
+
+/// Time in which a mirror takes the settings of its source, in ms.
+const FOLLOW_MS: u64 = 30_000;
 
 /// Time with faults during a cut-over, and again after it, in ms.
 const FAULTS_MS: u64 = 1_500;
@@ -46,109 +50,104 @@ const SLOW_FLUSH_MS: u64 = 600;
 /// The rate of a slow copy, in bytes a second for each second of work. Such a copy ends after the quiet time.
 const SLOW_RATE: u64 = 500;
 
-/// See the module's documentation.
-pub(super) struct Moving<'a> {
-    world: &'a mut World,
-    random: SplitMix,
-    /// The clients of the source.
-    at_source: Arc<Shared>,
-    /// The time at which the source fails or returns, in ms.
-    next_source_ms: u64,
-    is_source_down: bool,
+/// The one server of the source.
+pub(super) struct Source {
+    pub(super) machine: Machine,
+    /// The time at which it fails or returns, in ms.
+    next_ms: u64,
+    is_down: bool,
 }
 
-impl<'a> Moving<'a> {
-    /// Adds the machine of the source.
-    pub(super) fn new(world: &'a mut World) -> Self {
-        let mut random = SplitMix(world.options.seed.rotate_left(32) ^ 2);
-        world.machines.truncate(FOUNDERS);
-        let hosts = world.machines.iter().map(|it| it.ip);
-        let hosts = hosts.chain([CLIENTS, SOURCE]).collect();
-        world.faults.replace_servers(world.machines.len(), hosts);
-        let source = Machine::new(SOURCE, &[], &world.net, &world.now, random.next());
-        let config = ClientConfig {
-            bootstrap: source.address().to_string(),
-            ..world.shared.config.clone()
-        };
-        world.source = Some(source);
-        Self {
-            at_source: world.shared.fork(config, 1),
-            world,
-            random,
-            next_source_ms: 0,
-            is_source_down: false,
+impl Source {
+    pub(super) fn end_fault(&mut self) -> Result<()> {
+        if std::mem::take(&mut self.is_down) {
+            self.machine.boot()?;
         }
+        Ok(())
     }
+}
 
-    pub(super) fn run(mut self) -> Result<()> {
-        self.start()?;
-        let readers = self.begin_readers();
-        self.copy_with_faults()?;
-        self.replace_topic()?;
-        let is_source_lost = self.random.below(4) == 0;
-        if is_source_lost {
-            self.lose_source()?;
+impl World {
+    /// See the module's documentation.
+    pub(super) fn move_here(&mut self) -> Result<()> {
+        let at_source = self.start_source()?;
+        self.create_mirror(&at_source)?;
+        self.wait_for_copies()?;
+        let here = self
+            .shared
+            .fork(self.shared.config.clone(), self.shared.replicas);
+        let readers = self.begin_readers(&here, 110);
+        self.copy_with_faults(&at_source)?;
+        let sides = (at_source.apart(), self.shared.clone());
+        let work = mirror::replace_topic(sides, (REPLACED, FEW.into()), self.random.chance(50));
+        self.call("replacing a topic", work)?;
+        if self.random.chance(25) {
+            self.lose_source(&at_source)?;
         } else {
-            self.cut_over(false)?;
-            self.write_late_records()?;
+            self.end_conflicts(&at_source)?;
+            self.cut_over()?;
+            self.write_late_records(&at_source)?;
         }
-        self.work_here(&readers)?;
-        if is_source_lost {
-            // The history has acknowledged records that only the source had.
-            self.world.shared.recorder.take();
+        here.end_work();
+        self.finish(&readers, "the open work of the readers")?;
+        self.write_few(&self.shared.clone(), 60, FIRSTS)?;
+        self.heal()?;
+        if self.is_source_lost {
             self.check_gaps()?;
         }
-        self.check_replaced_topic()?;
-        watch::compare(&self.world.machines)
+        self.check_replaced_topic()
     }
 
-    fn source(&mut self) -> Result<&mut Machine> {
-        self.world.source.as_mut().context("the source is gone")
-    }
-
-    /// Runs one client to its end.
-    fn run_client(
-        &mut self,
-        what: &str,
-        work: impl Future<Output = ()> + Send + 'static,
-    ) -> Result<()> {
-        let task = self.world.begin(what, work);
-        self.world.finish(&[task], what)
-    }
-
-    /// Starts both clusters, creates the topics at the source, and creates the mirror.
-    fn start(&mut self) -> Result<()> {
-        for machine in self.world.machines.iter_mut().chain(&mut self.world.source) {
-            machine.is_in_use = true;
-            machine.start()?;
-        }
-        let at_source = self.at_source.clone();
-        self.run_client("creating the topics", async move {
-            super::create_topics(&at_source).await;
-            for topic in [FIRSTS, RECREATED] {
-                at_source.create_topic(topic, 1, &[]).await;
+    /// Starts the source, and creates its topics. Returns the state of its clients.
+    fn start_source(&mut self) -> Result<Arc<Shared>> {
+        let mut machine = Machine::new(SOURCE, &[], &self.net, &self.now, self.random.next());
+        machine.features = self.options.features.without(&[Feature::Secure]);
+        machine.is_in_use = true;
+        machine.start()?;
+        let config = ClientConfig {
+            bootstrap: machine.address().to_string(),
+            login: None,
+            ..self.shared.config.clone()
+        };
+        self.source = Some(Source {
+            machine,
+            next_ms: 0,
+            is_down: false,
+        });
+        let at_source = self.shared.fork(config, 1);
+        let (owner, admins) = (
+            at_source.clone(),
+            self.admins(&at_source, &CHANGING, Scope::Source),
+        );
+        self.call("creating the topics", async move {
+            create_fixed_topics(&owner).await;
+            for topic in [FIRSTS, REPLACED] {
+                owner.create_topic(topic, 1, &[]).await;
+            }
+            for admin in admins {
+                admin.create().await;
             }
         })?;
-        self.write_few(&self.at_source.clone(), 50, FIRSTS)?;
-        self.write_few(&self.apart(), 0, RECREATED)?;
-        self.world.heal()?;
-        let rate = SLOW_RATE * self.world.options.work_ms.div_ceil(1000);
-        let rate = (self.random.below(2) == 0).then_some(rate);
-        let source = self.at_source.config.bootstrap.clone();
-        self.run_client(
-            "creating the mirror",
-            mirror::create(self.world.shared.clone(), source, rate),
-        )?;
-        let has_all = |world: &World| {
-            let topic = world.watch.newest().and_then(|it| it.topic(RECREATED));
-            topic.is_some_and(|it| world.watch.committed_end((it.id, 0)) == i64::from(FEW))
-        };
-        self.wait_for("the first copy", has_all)
+        self.write_few(&at_source, 50, FIRSTS)?;
+        self.write_few(&at_source.apart(), 0, REPLACED)?;
+        Ok(at_source)
     }
 
-    /// Returns the state of clients of the source whose records are not in the history.
-    fn apart(&self) -> Arc<Shared> {
-        Shared::new(self.at_source.config.clone(), 1, self.world.now_ms())
+    fn create_mirror(&mut self, at_source: &Shared) -> Result<()> {
+        self.heal()?;
+        // The changing topics have much larger records.
+        let factor = if self.has(Feature::Changes) { 8 } else { 1 };
+        let rate = factor * SLOW_RATE * self.options.work_ms.div_ceil(1000);
+        let rate = self.random.chance(50).then_some(rate);
+        let source = at_source.config.bootstrap.clone();
+        self.call(
+            "creating the mirror",
+            mirror::create(self.shared.clone(), source, rate),
+        )?;
+        self.wait_for("the first copy", |world| {
+            let copied = world.shared.ledger.lock().offsets_of(REPLACED).len();
+            Ok((copied < FEW as usize).then(|| format!("it has {copied} records")))
+        })
     }
 
     fn write_few(
@@ -158,35 +157,22 @@ impl<'a> Moving<'a> {
         topic: &'static str,
     ) -> Result<()> {
         (first_process..first_process + FEW).try_for_each(|process| {
-            self.run_client(
+            self.call(
                 "a new producer",
                 clients::produce_once(shared.clone(), process, topic),
             )
         })
     }
 
-    fn wait_for(&mut self, what: &str, is_there: impl Fn(&World) -> bool) -> Result<()> {
-        let until_ms = self.world.now_ms() + FINISH_TIMEOUT_MS;
-        while !is_there(self.world) {
-            ensure!(
-                self.world.now_ms() < until_ms,
-                "{what} does not happen without faults"
-            );
-            self.step()?;
-        }
-        Ok(())
-    }
-
-    /// Advances the time. *A topic is done only when this cluster has committed all records of the source.*
-    fn step(&mut self) -> Result<()> {
-        self.world.step()?;
-        let Some(image) = self.world.watch.newest() else {
-            return Ok(());
-        };
+    /// *A topic is done only when this cluster has committed all records of the source.*
+    pub(super) fn check_cutover(&self, image: &MetadataImage) -> Result<()> {
+        // Only a recovered topic has `used_ends`. It may have lost its last records.
         let done = image.topics_of_mirror(MIRROR);
-        for (topic, mirrored) in done.filter(|(_, it)| it.state.is_done()) {
+        for (topic, mirrored) in
+            done.filter(|(_, it)| it.state.is_done() && it.used_ends.is_empty())
+        {
             for (index, end) in (0..).zip(&mirrored.ends) {
-                let committed = self.world.watch.committed_end((topic.id, index));
+                let committed = self.watch.committed_end((topic.id, index));
                 ensure!(
                     committed >= *end,
                     "{}-{index} is cut over at offset {end}, but committed only before {committed}",
@@ -197,140 +183,138 @@ impl<'a> Moving<'a> {
         Ok(())
     }
 
-    /// Advances the time while both clusters have faults. Then all faults end.
-    fn suffer(&mut self, time_ms: u64) -> Result<()> {
-        self.next_source_ms = self.world.now_ms() + self.random.below(4_000);
-        for _ in 0..time_ms {
-            self.step()?;
-            let (now_ms, world) = (self.world.now_ms(), &mut *self.world);
-            world
-                .faults
-                .update(now_ms, &mut world.machines, &world.net)?;
-            if now_ms >= self.next_source_ms && self.world.source.is_some() {
-                self.switch_source()?;
-            }
+    /// Lets a source that runs fail, or starts it again, if the time for that has come.
+    pub(super) fn disturb_source(&mut self) -> Result<()> {
+        let now_ms = self.now_ms();
+        let Some(source) = self.source.as_mut().filter(|it| it.next_ms <= now_ms) else {
+            return Ok(());
+        };
+        let time_ms = 1 + self.random.below(1_500);
+        if source.is_down {
+            source.next_ms = now_ms + 3 * time_ms;
+            return source.end_fault();
         }
-        if self.is_source_down {
-            self.switch_source()?;
-        }
-        let world = &mut *self.world;
-        world.faults.end(&mut world.machines, &world.net)
-    }
-
-    /// Lets a source that runs fail, or starts it again.
-    fn switch_source(&mut self) -> Result<()> {
-        let (now_ms, time_ms) = (self.world.now_ms(), 1 + self.random.below(1_500));
-        self.is_source_down = !self.is_source_down;
-        if !self.is_source_down {
-            self.next_source_ms = now_ms + 3 * time_ms;
-            return self.source()?.boot();
-        }
-        self.next_source_ms = now_ms + time_ms;
-        self.world
-            .faults
-            .record(now_ms, Fault::SourceDown(time_ms), None);
+        (source.next_ms, source.is_down) = (now_ms + time_ms, true);
         match self.random.below(2) {
-            0 => self.source()?.kill(),
-            _ => self.source()?.lose_power(),
+            0 => source.machine.kill(),
+            _ => source.machine.lose_power(),
         }
+        self.note(Fault::SourceDown(time_ms));
         Ok(())
     }
 
-    /// Starts the readers of this cluster, which go on through the cut-over.
-    fn begin_readers(&self) -> Vec<Task> {
-        let reader = |(process, topic)| {
-            let work = clients::read(self.world.shared.clone(), process, topic, topic == OUTPUT);
-            self.world
-                .begin(&format!("reader {process} of {topic}"), work)
-        };
-        [(11, INPUT), (12, OUTPUT), (13, TABLE)].map(reader).into()
+    /// Advances the time while both clusters have faults. Then all faults end.
+    fn suffer_briefly(&mut self, time_ms: u64) -> Result<()> {
+        let next_ms = self.now_ms() + self.random.below(4_000);
+        if let Some(source) = &mut self.source {
+            source.next_ms = next_ms;
+        }
+        self.suffer(time_ms)?;
+        self.end_faults()
     }
 
-    /// Starts producers and transformers, whose numbers begin at `first`.
-    fn begin_writers(&self, shared: &Arc<Shared>, first: u32) -> Vec<Task> {
-        let producer = |(process, (topic, keys))| {
-            let work = clients::produce(shared.clone(), process, Load { topic, keys });
-            self.world
-                .begin(&format!("producer {process} of {topic}"), work)
-        };
-        let transformer = |process| {
-            let (input, output) = (INPUT, OUTPUT);
-            let work = clients::transform(shared.clone(), process, Route { input, output });
-            self.world.begin(&format!("transformer {process}"), work)
-        };
-        let producers = (first..).zip([(INPUT, 0), (TABLE, 8)]).map(producer);
-        producers
-            .chain((first + 2..first + 4).map(transformer))
-            .collect()
+    /// Clients write to the source. Administrators change its topics, and tier and move their copies.
+    fn copy_with_faults(&mut self, at_source: &Arc<Shared>) -> Result<()> {
+        let here = self.shared.apart();
+        let mut working = self.begin_at_source(at_source, 120);
+        working.extend(self.begin_admins(at_source, &CHANGING, Scope::Source));
+        working.extend(self.begin_admins(&here, &CHANGING, Scope::Placement));
+        working.extend(self.begin_admins(&here, &[INPUT], Scope::Placement));
+        self.suffer_briefly(self.options.work_ms)?;
+        at_source.end_work();
+        here.end_work();
+        self.finish(&working, "the open work at the source")
     }
 
-    fn copy_with_faults(&mut self) -> Result<()> {
-        let writers = self.begin_writers(&self.at_source, 20);
-        self.suffer(self.world.options.work_ms)?;
-        self.at_source.is_over.store(true, Ordering::Relaxed);
-        self.world.finish(&writers, "the open work at the source")
+    fn begin_at_source(&self, at_source: &Arc<Shared>, first_process: u32) -> Vec<Task> {
+        let mut working = self.begin_writers(at_source, first_process, 1);
+        working.extend(self.begin_keyed_writers(at_source));
+        working
     }
 
-    fn replace_topic(&mut self) -> Result<()> {
-        let sides = (self.apart(), self.world.shared.clone());
-        let work = mirror::replace_topic(sides, (RECREATED, FEW.into()), self.random.below(2) == 0);
-        self.run_client("replacing a topic", work)
+    /// Ends the compaction at the source of each topic that is tiered here, because a cut-over refuses such a topic. In half of the
+    /// runs the mirror has seen the conflict before.
+    fn end_conflicts(&mut self, at_source: &Arc<Shared>) -> Result<()> {
+        self.heal()?;
+        let image = self.image()?;
+        let is_tiered = |name: &&str| image.topic(name).is_some_and(|it| it.is_tiered());
+        let topics: Vec<_> = CHANGING.into_iter().filter(is_tiered).collect();
+        if !topics.is_empty() && self.random.chance(50) {
+            self.wait(FOLLOW_MS)?;
+        }
+        topics.into_iter().try_for_each(|topic| {
+            let settings = &[("cleanup.policy", "delete")];
+            self.call(
+                "ending a compaction",
+                tiered::configure(at_source.clone(), topic, settings),
+            )
+        })
     }
 
-    fn state(world: &World) -> Option<MirrorState> {
-        let image = world.watch.newest()?;
-        Some(image.ever_mirrored(image.topic(INPUT)?.id)?.state)
+    /// Advances the time until the topics have a state in their mirror.
+    fn wait_for_state(&mut self, what: &str, is_reached: fn(MirrorState) -> bool) -> Result<()> {
+        self.wait_at_most(FINISH_TIMEOUT_MS, what, |world| {
+            let image = world.image()?;
+            let topic = image.topic(INPUT).context("the inputs are gone")?;
+            let state = image.ever_mirrored(topic.id).context("no mirror")?.state;
+            Ok((!is_reached(state)).then(|| format!("{INPUT} is {state:?}")))
+        })
+    }
+
+    /// Ends the mirror of a cluster that was recovered with metadata from before the cut-over.
+    pub(super) fn cut_over_again(&mut self) -> Result<()> {
+        let work = mirror::cut_over(self.shared.clone(), REPLACED, true);
+        self.call("the cut-over after the recovery", work)
     }
 
     /// Runs a cut-over. Faults begin at a random time of it, mostly in its last steps. In half of the runs, one disk is slow.
-    fn cut_over(&mut self, is_source_lost: bool) -> Result<()> {
-        let work = mirror::cut_over(self.world.shared.clone(), &MOVED, is_source_lost);
-        let operator = self.world.begin("the operator", work);
-        self.wait_for("the start of a cut-over", |it| {
-            Self::state(it) != Some(MirrorState::Copying)
-        })?;
-        let slow = self.random.index(2 * self.world.machines.len());
-        if let Some(machine) = self.world.machines.get(slow) {
+    fn cut_over(&mut self) -> Result<()> {
+        let work = mirror::cut_over(self.shared.clone(), REPLACED, self.is_source_lost);
+        let operator = self.begin("the operator", work);
+        self.wait_for_state("the start of a cut-over", |it| it != MirrorState::Copying)?;
+        let slow = self.random.index(2 * self.machines.len());
+        if let Some(machine) = self.machines.get(slow) {
             machine.slow_down_flushes(SLOW_FLUSH_MS);
         }
         let calm_ms = match self.random.below(3) {
-            _ if is_source_lost => self.random.below(500),
+            _ if self.is_source_lost => self.random.below(500),
             0 => self.random.below(QUIET_MS),
             _ => QUIET_MS + self.random.below(500),
         };
-        (0..calm_ms).try_for_each(|_| self.step())?;
-        self.suffer(FAULTS_MS)?;
-        self.wait_for("the end of a cut-over", |it| {
-            Self::state(it).is_some_and(MirrorState::is_done)
-        })?;
-        self.world
-            .machines
-            .iter()
-            .for_each(|it| it.slow_down_flushes(0));
-        self.suffer(FAULTS_MS)?;
-        self.world.finish(&[operator], "the cut-over")
+        self.wait(calm_ms)?;
+        self.suffer_briefly(FAULTS_MS)?;
+        self.wait_for_state("the end of a cut-over", MirrorState::is_done)?;
+        self.machines.iter().for_each(|it| it.slow_down_flushes(0));
+        self.suffer_briefly(FAULTS_MS)?;
+        self.finish(&[operator], "the cut-over")
     }
 
     /// Ends the source for good, with transactions that are open, and cuts over without it.
-    fn lose_source(&mut self) -> Result<()> {
-        let at_source = self.at_source.fork(self.at_source.config.clone(), 1);
-        let writers = self.begin_writers(&at_source, 30);
-        (0..500 + self.random.below(1_000)).try_for_each(|_| self.step())?;
-        self.source()?.lose_power();
-        self.world.source = None;
+    fn lose_source(&mut self, at_source: &Shared) -> Result<()> {
+        let writers = self.begin_at_source(&at_source.fork(at_source.config.clone(), 1), 130);
+        let time_ms = 500 + self.random.below(1_000);
+        self.wait(time_ms)?;
+        self.end_source();
         writers.iter().for_each(|(_, task)| task.abort());
-        self.cut_over(true)
+        self.is_source_lost = true;
+        self.cut_over()
+    }
+
+    pub(super) fn end_source(&mut self) {
+        if let Some(mut source) = self.source.take() {
+            source.machine.lose_power();
+        }
     }
 
     /// Writes records to the source, which must not arrive.
-    fn write_late_records(&mut self) -> Result<()> {
-        self.write_few(&self.apart(), 0, INPUT)?;
-        (0..LATE_MS).try_for_each(|_| self.step())?;
-        let image = self.world.watch.newest().context("no metadata")?;
+    fn write_late_records(&mut self, at_source: &Shared) -> Result<()> {
+        self.write_few(&at_source.apart(), 0, INPUT)?;
+        self.wait(LATE_MS)?;
+        let image = self.watch.newest().context("no metadata")?;
         let topic = image.topic(INPUT).context("the inputs are gone")?.id;
         let ends = &image.ever_mirrored(topic).context("no mirror")?.ends;
         (0..).zip(ends).try_for_each(|(index, end)| {
-            let committed = self.world.watch.committed_end((topic, index));
+            let committed = self.watch.committed_end((topic, index));
             ensure!(
                 committed == *end,
                 "{INPUT}-{index} was cut over at offset {end}, and has grown to {committed} without a producer"
@@ -339,33 +323,9 @@ impl<'a> Moving<'a> {
         })
     }
 
-    /// Lets the clients continue in this cluster, and reads everything.
-    fn work_here(&mut self, readers: &[Task]) -> Result<()> {
-        let shared = self.world.shared.clone();
-        self.write_few(&shared, 60, FIRSTS)?;
-        let writers = self.begin_writers(&shared, 40);
-        self.suffer(self.world.options.work_ms / 2)?;
-        shared.is_over.store(true, Ordering::Relaxed);
-        self.world
-            .finish(&writers, "the open work of the writers")?;
-        self.world.finish(readers, "the open work of the readers")?;
-        self.world.heal()?;
-        (91..).zip(MOVED).try_for_each(|(process, topic)| {
-            let reading = clients::read_all(shared.clone(), process, topic, topic == OUTPUT);
-            self.run_client(&format!("reading {topic}"), reading)
-        })
-    }
-
-    /// Returns the offsets of the records in a partition of this cluster.
-    fn offsets(&self, topic: &str, index: i32) -> Result<Vec<i64>> {
-        let server = self.world.machines[0].server();
-        let records = watch::records(&*server.context("a server is down")?, topic, index)?;
-        Ok(records.into_keys().collect())
-    }
-
     /// *After a lost source, new records follow a gap.*
     fn check_gaps(&self) -> Result<()> {
-        let offsets = self.offsets(FIRSTS, 0)?;
+        let offsets = self.shared.ledger.lock().offsets_of(FIRSTS);
         let before_gap = offsets.iter().filter(|it| **it < OFFSET_GAP.into()).count();
         ensure!(
             before_gap <= FEW as usize && before_gap < offsets.len(),
@@ -376,7 +336,8 @@ impl<'a> Moving<'a> {
 
     /// *The copy of a topic that the source has created again keeps exactly its records.*
     fn check_replaced_topic(&self) -> Result<()> {
-        let offsets = self.offsets(RECREATED, 0)?;
+        let server = self.machines[0].server().context("a server is down")?;
+        let offsets = Vec::from_iter(watch::records(&server, REPLACED, 0)?.into_keys());
         ensure!(
             offsets.iter().copied().eq(0..FEW.into()),
             "the copy of a topic that the source has created again has the offsets {offsets:?}"

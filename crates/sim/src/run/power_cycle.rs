@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use dlog_metadata::TopicImage;
 
 use super::{HEAL_TIMEOUT_MS, INPUT, World};
-use crate::clients::{self, Load, Shared};
+use crate::clients::{self, Load};
 use crate::faults::Fault;
 
 /// Time before the power loss, in ms. The work after the last election ends in it, so that the run has a single fault.
@@ -26,7 +26,7 @@ impl World {
     /// See the module's documentation.
     pub(super) fn cycle_power(&mut self) -> Result<()> {
         let leader = self.wait_for_preferred_leader()?;
-        (0..CALM_MS).try_for_each(|_| self.step())?;
+        self.wait(CALM_MS)?;
         let at = self.machines.iter().position(|machine| {
             let server = machine.server();
             server.is_some_and(|server| server.node_id() == leader)
@@ -35,7 +35,7 @@ impl World {
         let fault = Fault::PowerLoss(POWER_LOSS_MS);
         self.faults.record(self.now_ms(), fault, Some(at + 1));
         self.machines[at].lose_power();
-        (0..POWER_LOSS_MS).try_for_each(|_| self.step())?;
+        self.wait(POWER_LOSS_MS)?;
         self.machines[at].boot()?;
         self.wait_for_preferred_leader()?;
         self.commit_a_record(at)
@@ -74,10 +74,8 @@ impl World {
         let log = hosted.online_log()?;
         let partition = hosted.key();
         let before = self.watch.committed_end(partition);
-        let config = self.shared.config.clone();
-        let shared = Shared::new(config, self.shared.replicas, self.options.seed);
         let (topic, keys) = (INPUT, 0);
-        let producing = clients::produce(shared, 1, Load { topic, keys });
+        let producing = clients::produce(self.shared.apart(), 1, Load { topic, keys });
         self.clients.spawn(producing);
         let until_ms = self.now_ms() + HEAL_TIMEOUT_MS;
         while log.log_end_offset() == before {
