@@ -71,6 +71,17 @@ pub enum Checks {
     Lenient,
 }
 
+/// The strictness of a comparison. Only JSON Schema depends on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Policy {
+    /// The reader must accept all values of the writer.
+    #[default]
+    Strict,
+    /// The reader may also add a property to an open object, remove one from a closed object, and close an object.
+    Lenient,
+}
+
 /// A parsed schema with its imports.
 #[derive(Debug)]
 pub struct Schema(Parsed);
@@ -135,11 +146,26 @@ impl Schema {
         }
     }
 
+    /// Returns a warning for each keyword that decoding and encoding do not check. Only JSON Schema has such keywords.
+    pub fn warnings(&self) -> &[TextError] {
+        match &self.0 {
+            Parsed::Json(schema) => &schema.warnings,
+            Parsed::Avro(_) | Parsed::Protobuf(_) => &[],
+        }
+    }
+
     /// Returns the reasons why this schema cannot read all data of `writer`.
     pub fn incompatibilities(&self, writer: &Self) -> Vec<Incompatibility> {
+        self.incompatibilities_under(Policy::Strict, writer)
+    }
+
+    /// As [`Schema::incompatibilities`], with a policy.
+    pub fn incompatibilities_under(&self, policy: Policy, writer: &Self) -> Vec<Incompatibility> {
         match (&self.0, &writer.0) {
             (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.incompatibilities(writer),
-            (Parsed::Json(reader), Parsed::Json(writer)) => reader.incompatibilities(writer),
+            (Parsed::Json(reader), Parsed::Json(writer)) => {
+                reader.incompatibilities(writer, policy)
+            }
             (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => {
                 reader.incompatibilities(writer)
             }
@@ -183,6 +209,12 @@ impl Schema {
             Parsed::Protobuf(schema) => schema.encode(json, message),
         }
     }
+}
+
+/// Returns a JSON text without its comments and spaces, or `None` for another text.
+pub fn compact_json(text: &str) -> Option<String> {
+    let json = json::Json::parse(without_mark(text), json::Comments::Allowed);
+    json.ok().map(|json| json.to_string())
 }
 
 fn without_mark(text: &str) -> &str {

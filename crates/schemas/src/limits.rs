@@ -20,3 +20,6 @@ pub const MAX_OUTPUT_BYTES: usize = 64 << 20;
 
 /// The most incompatibilities that one comparison reports.
 pub const MAX_INCOMPATIBILITIES: usize = 100;
+
+/// The most unchecked keywords that the warnings of one schema name.
+pub const MAX_WARNINGS: usize = 100;

@@ -62,6 +62,8 @@ pub(super) struct Node {
     pub array: Option<Box<ArrayRules>>,
     pub object: Option<Box<ObjectRules>>,
     pub logic: Vec<Logic>,
+    /// The standard meta-schema that the node refers to. Validation does not check its rules.
+    pub meta_schema: Option<Box<str>>,
     pub has_default: bool,
     /// All links of the rules. Equal nodes list them in the same order.
     pub children: Vec<Link>,
@@ -90,6 +92,7 @@ impl Node {
             array: None,
             object: None,
             logic: Vec::new(),
+            meta_schema: None,
             has_default: false,
             children: Vec::new(),
             weight: Weight(1),
@@ -104,6 +107,12 @@ impl Node {
             || self.string.is_some()
             || self.array.is_some()
             || self.object.is_some()
+            || self.meta_schema.is_some()
+    }
+
+    /// Returns whether other schemas apply to the value itself.
+    pub fn applies_other_schemas(&self) -> bool {
+        !self.logic.is_empty() || self.meta_schema.is_some()
     }
 
     pub fn accepts_anything(&self) -> bool {
@@ -278,7 +287,7 @@ pub(super) struct ObjectRules {
     pub names: Option<Link>,
 }
 
-/// The answer to whether a value fits. It is `Maybe` if it depends on a `format` or on a pattern that is not checked.
+/// The answer to whether a value fits. It is `Maybe` if it depends on a rule that is not checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
     No,

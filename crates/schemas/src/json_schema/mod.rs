@@ -15,7 +15,7 @@ use graph::Graph;
 
 use crate::budget::Budget;
 use crate::json::Json;
-use crate::{Checks, DecodeError, Import, Incompatibility, TextError};
+use crate::{Checks, DecodeError, Import, Incompatibility, Policy, TextError};
 
 /// The steps that the validation of any record may take.
 const BASE_STEPS: usize = 100_000;
@@ -28,6 +28,7 @@ pub(crate) struct Schema {
     text: String,
     normalized_text: String,
     graph: Graph,
+    pub warnings: Vec<TextError>,
 }
 
 impl Schema {
@@ -35,10 +36,12 @@ impl Schema {
         let mut document = value::parse_schema(text)?;
         let text = document.to_string();
         value::sort_fields(&mut document);
+        let (graph, warnings) = compile::compile(&document, imports, checks)?;
         Ok(Self {
             text,
             normalized_text: document.to_string(),
-            graph: compile::compile(&document, imports, checks)?,
+            graph,
+            warnings,
         })
     }
 
@@ -50,8 +53,8 @@ impl Schema {
         self.normalized_text.clone()
     }
 
-    pub fn incompatibilities(&self, writer: &Self) -> Vec<Incompatibility> {
-        compatibility::incompatibilities(&self.graph, &writer.graph)
+    pub fn incompatibilities(&self, writer: &Self, policy: Policy) -> Vec<Incompatibility> {
+        compatibility::incompatibilities(&self.graph, &writer.graph, policy)
     }
 
     pub fn decode(&self, payload: &[u8], budget: &mut Budget) -> Result<String, DecodeError> {

@@ -114,7 +114,11 @@ impl fmt::Display for Kinds {
 
 /// Parses the text of a schema. Of fields with the same name, the last one counts.
 pub(super) fn parse_schema(text: &str) -> Result<Json, TextError> {
-    let mut json = Json::parse(text, Comments::Refused)?;
+    parse(text, Comments::Allowed)
+}
+
+fn parse(text: &str, comments: Comments) -> Result<Json, TextError> {
+    let mut json = Json::parse(text, comments)?;
     merge_repeated_fields(&mut json);
     Ok(json)
 }
@@ -127,7 +131,7 @@ pub(super) fn parse_record(text: &str) -> Result<Json, TextError> {
         return Err(TextError::new(cause));
     }
     scan(text)?;
-    parse_schema(text)
+    parse(text, Comments::Refused)
 }
 
 /// Checks the limits before the parser allocates. It also refuses characters that the parser tolerates and JSON forbids.

@@ -314,3 +314,37 @@ fn messages_name_the_path_and_the_cause() {
         );
     }
 }
+
+#[test]
+fn the_lenient_policy_excuses_only_content_models() {
+    let (text, number) = (
+        "'properties':{'a':{'type':'string'}}",
+        "'properties':{'a':{'type':'number'}}",
+    );
+    let (closed, numbers) = (
+        "'additionalProperties':false",
+        "'additionalProperties':{'type':'number'}",
+    );
+    for (writer, reader, is_excused) in [
+        ("", text, true),
+        ("", closed, true),
+        ("", numbers, true),
+        (&format!("{text},{closed}"), closed, true),
+        ("'items':{}", &format!("'items':{{{text}}}"), true),
+        ("", &format!("{text},'required':['a']"), false),
+        (number, text, false),
+        (numbers, text, false),
+        (text, numbers, false),
+        (&format!("'oneOf':[{{{number}}}]"), text, false),
+        ("'additionalProperties':{'type':'null'}", numbers, false),
+    ] {
+        let [old, new] = [writer, reader].map(|it| schema(&format!("{{{it}}}")));
+        assert!(!reasons(&new, &old).is_empty(), "{writer} to {reader}");
+        let found = new.incompatibilities_under(dlog_schemas::Policy::Lenient, &old);
+        assert_eq!(
+            found.is_empty(),
+            is_excused,
+            "{writer} to {reader}: {found:?}"
+        );
+    }
+}

@@ -5,8 +5,10 @@ mod compatibility;
 mod generate;
 mod limits;
 mod parsing;
+mod patterns;
 mod properties;
 mod records;
+mod warnings;
 
 use dlog_schemas::{Checks, Format, Import, Schema, TextError};
 

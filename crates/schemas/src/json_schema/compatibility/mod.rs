@@ -6,7 +6,9 @@
 //! - The reader may require a property that the writer does not require, if the property has a `default`.
 //! - The alternatives of the reader's `oneOf` may overlap for objects, unless the writer has them in an `anyOf`.
 //!
-//! [`Question::exact`] switches both off. [`search`] remembers answers and handles recursive schemas. The other modules have
+//! [`Policy::Lenient`] adds exceptions for objects, and [`Question::exact`] switches all off.
+//!
+//! [`search`] remembers answers and handles recursive schemas. The other modules have
 //! the rules. Each rule runs in two modes: it decides a question, or it explains a negative answer.
 
 mod arrays;
@@ -27,9 +29,9 @@ use value_set::{Place, ValueSet};
 
 use super::graph::{Counts, Graph, Logic};
 use super::value::Kinds;
-use crate::Incompatibility;
 use crate::budget::{Budget, Exhausted};
 use crate::limits::MAX_INCOMPATIBILITIES;
+use crate::{Incompatibility, Policy};
 
 /// The steps that any comparison may take.
 const BASE_STEPS: usize = 5_000_000;
@@ -37,10 +39,14 @@ const BASE_STEPS: usize = 5_000_000;
 /// The further steps for each step of one pass over both schemas.
 const STEPS_PER_WEIGHT: usize = 100;
 
-pub(super) fn incompatibilities(reader: &Graph, writer: &Graph) -> Vec<Incompatibility> {
+pub(super) fn incompatibilities(
+    reader: &Graph,
+    writer: &Graph,
+    policy: Policy,
+) -> Vec<Incompatibility> {
     let nodes = reader.nodes.iter().chain(&writer.nodes);
     let steps = BASE_STEPS + STEPS_PER_WEIGHT * nodes.map(|node| node.weight.0).sum::<usize>();
-    let mut comparison = Comparison::new(steps);
+    let mut comparison = Comparison::new(steps, policy);
     let cause = match comparison.run(Place::root(reader), Place::root(writer)) {
         Ok(true) => return Vec::new(),
         _ if !comparison.found.is_empty() => return comparison.found,
@@ -69,6 +75,7 @@ type Compared<T = ()> = Result<T, Stop>;
 
 struct Comparison<'a> {
     budget: Budget,
+    policy: Policy,
     answers: Answers<'a>,
     sameness: Sameness<'a>,
     /// [`Question::exact`] of the current question.
@@ -83,9 +90,10 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    fn new(steps: usize) -> Self {
+    fn new(steps: usize, policy: Policy) -> Self {
         Self {
             budget: Budget::new(steps),
+            policy,
             answers: Answers::default(),
             sameness: Sameness::default(),
             exact: false,
@@ -195,6 +203,9 @@ impl<'a> Comparison<'a> {
             }
         }
         let writer = &writer.only(node.kinds);
+        if let Some(name) = &node.meta_schema {
+            self.compare_meta_schema(writer, name)?;
+        }
         self.compare_scalars(writer, node)?;
         if let (Some(rules), true) = (&node.array, writer.kinds.overlaps(Kinds::ARRAY)) {
             self.compare_arrays(&writer.only(Kinds::ARRAY), reader, rules)?;
@@ -203,6 +214,16 @@ impl<'a> Comparison<'a> {
             self.compare_objects(&writer.only(Kinds::OBJECT), reader, rules)?;
         }
         (node.logic.iter()).try_for_each(|logic| self.compare_logic(writer, reader, logic))
+    }
+
+    fn compare_meta_schema(&mut self, writer: &ValueSet<'a>, name: &str) -> Compared {
+        for part in &writer.parts {
+            self.budget.spend_on(name)?;
+            if part.node.meta_schema.as_deref() == Some(name) {
+                return Ok(());
+            }
+        }
+        self.mismatch(|| "the reader refers to a meta-schema that the writer lacks".into())
     }
 
     /// Compares a pair of keywords such as `minItems` and `maxItems`, which have the `suffix` "Items".

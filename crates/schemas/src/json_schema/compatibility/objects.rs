@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::evaluators::Closed;
 use super::value_set::{Place, ValueSet};
 use super::{Compared, Comparison};
+use crate::Policy;
 use crate::json_schema::graph::{Link, ObjectRules, Verdict};
 use crate::json_schema::pattern::Pattern;
 use crate::json_schema::value::{Kinds, field_step, quoted};
@@ -28,6 +29,20 @@ impl<'a> Objects<'_, 'a> {
         let places = self.set.parts.iter().chain(evaluators);
         with_rules(places).flat_map(|(_, rules)| rules.properties.keys())
     }
+
+    fn declares(&self, name: &str) -> bool {
+        self.set
+            .objects()
+            .any(|(_, rules)| rules.properties.contains_key(name))
+    }
+
+    /// Returns whether `additionalProperties` and `unevaluatedProperties` allow any value.
+    fn is_open(&self) -> bool {
+        self.set.objects().all(|(part, rules)| {
+            let others = rules.additional.or(rules.unevaluated);
+            others.is_none_or(|link| part.at(link).node.accepts_anything())
+        })
+    }
 }
 
 /// A subschema of the writer for undeclared names, and the pattern of those names.
@@ -42,8 +57,14 @@ impl<'a> Comparison<'a> {
     ) -> Compared {
         let writer = &self.objects(set, None)?;
         self.compare_required(set, reader, rules)?;
+        let is_lenient = self.is_lenient(writer);
         for (name, link) in &rules.properties {
-            self.compare_property(writer, name, reader.at(*link))?;
+            let is_excused = is_lenient
+                && self.property(writer, name)?.parts.is_empty()
+                && !writer.declares(name);
+            if !is_excused {
+                self.compare_property(writer, name, reader.at(*link))?;
+            }
         }
         for (pattern, link) in &rules.patterns {
             self.compare_pattern(writer, pattern, reader.at(*link))?;
@@ -61,6 +82,13 @@ impl<'a> Comparison<'a> {
         self.compare_counts(set.object_size(), rules.size, "Properties")?;
         self.compare_dependent_required(writer, rules)?;
         (rules.names).map_or(Ok(()), |link| self.compare_names(set, reader.at(link)))
+    }
+
+    /// Returns whether the lenient policy applies. An open alternative of the writer may still declare a property.
+    fn is_lenient(&self, writer: &Objects<'_, 'a>) -> bool {
+        self.policy == Policy::Lenient
+            && !self.exact
+            && writer.set.open_alternatives().next().is_none()
     }
 
     /// Prepares the objects of a set. [`Self::closed_parts`] explains `twin`.
@@ -149,11 +177,7 @@ impl<'a> Comparison<'a> {
     ) -> Compared {
         let values = self.property(writer, name)?;
         if self.path.is_some() && !self.fits(&values, reader)? {
-            let declared = writer
-                .set
-                .objects()
-                .any(|(_, rules)| rules.properties.contains_key(name));
-            if values.parts.is_empty() && !declared {
+            if values.parts.is_empty() && !writer.declares(name) {
                 let cause = "the reader adds this property, but the writer allows any value for it, \
                     because it lacks \"additionalProperties\": false";
                 return self.mismatch_at(|| field_step(name), || cause.into());
@@ -217,10 +241,17 @@ impl<'a> Comparison<'a> {
         evaluators: &[Place<'a>],
         reader: Place<'a>,
     ) -> Compared {
+        let is_lenient = self.is_lenient(writer);
+        if is_lenient && reader.node.kinds.is_empty() {
+            return Ok(());
+        }
         for name in self.declared_names(writer)? {
             if self.covers(evaluators, name)? != Verdict::Yes {
                 self.compare_property(writer, name, reader)?;
             }
+        }
+        if is_lenient && writer.is_open() {
+            return Ok(());
         }
         let patterns = with_rules(evaluators).flat_map(|(_, rules)| &rules.patterns);
         let sources = patterns.map(|(pattern, _)| {

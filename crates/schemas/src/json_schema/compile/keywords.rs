@@ -1,14 +1,16 @@
 //! Reads the keywords of one subschema, and checks the types of their values.
 //!
-//! A keyword with a wrong value is an error under [`Checks::Strict`]. Otherwise it counts as absent.
+//! A keyword with a wrong value is an error under [`Checks::Strict`]. Otherwise it counts as absent, with a warning.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Compiler;
+use super::meta_schema::MetaSchema;
 use super::references::{Draft, Located};
 use crate::json::{Json, Value};
-use crate::json_schema::graph::{Counts, Link};
+use crate::json_schema::graph::{Counts, Link, Logic, Node};
 use crate::json_schema::number::Decimal;
 use crate::json_schema::pattern::Pattern;
 use crate::json_schema::value::{quoted, shown, sorted_field};
@@ -18,7 +20,9 @@ pub(super) type Read<T> = Result<T, TextError>;
 
 pub(super) struct Keywords<'c, 'a> {
     compiler: &'c mut Compiler<'a>,
-    source: Located<'a>,
+    pub source: Located<'a>,
+    /// The values that [`Self::get`] has returned.
+    read: RefCell<Vec<&'a Json>>,
     pub draft: Draft,
     pub checks: Checks,
     /// The links that were returned so far.
@@ -35,6 +39,7 @@ impl<'c, 'a> Keywords<'c, 'a> {
             checks: resource.checks,
             compiler,
             source,
+            read: RefCell::default(),
             children: Vec::new(),
             bytes: 0,
         }
@@ -42,23 +47,25 @@ impl<'c, 'a> Keywords<'c, 'a> {
 
     /// Returns the value of a keyword that the draft has.
     pub fn get(&self, keyword: &str) -> Option<&'a Json> {
-        let since = match keyword {
-            "const" | "contains" | "propertyNames" => Draft::V6,
-            "if" | "then" | "else" => Draft::V7,
-            "$recursiveRef"
-            | "dependentRequired"
-            | "dependentSchemas"
-            | "maxContains"
-            | "minContains"
-            | "unevaluatedItems"
-            | "unevaluatedProperties" => Draft::V2019,
-            "$dynamicRef" | "prefixItems" => Draft::V2020,
-            _ => Draft::V4,
-        };
-        if self.draft < since {
+        if self.draft < Draft::first_with(keyword) {
             return None;
         }
-        sorted_field(self.source.json, keyword)
+        let json = sorted_field(self.source.json, keyword)?;
+        if !self.was_read(json) {
+            self.read.borrow_mut().push(json);
+        }
+        Some(json)
+    }
+
+    pub fn was_read(&self, json: &Json) -> bool {
+        self.read.borrow().iter().any(|it| std::ptr::eq(*it, json))
+    }
+
+    pub fn warn(&self, json: &Json, warning: String) {
+        self.compiler
+            .warnings
+            .borrow_mut()
+            .add(self.error(json, warning));
     }
 
     fn error(&self, json: &Json, cause: String) -> TextError {
@@ -66,9 +73,13 @@ impl<'c, 'a> Keywords<'c, 'a> {
         resource.error(json.line, cause)
     }
 
-    /// Reports a wrong value of a keyword, if the checks are strict.
+    /// Reports a wrong value of a keyword.
     pub fn refuse(&self, keyword: &str, json: &Json, expected: &str) -> Read<()> {
         if self.checks == Checks::Lenient {
+            self.warn(
+                json,
+                format!("{keyword} is not checked: expected {expected}"),
+            );
             return Ok(());
         }
         let found = shown(&json.to_string());
@@ -161,14 +172,21 @@ impl<'c, 'a> Keywords<'c, 'a> {
     /// Compiles a pattern. `json` gives the line of an error.
     pub fn pattern(&mut self, source: &str, json: &Json) -> Read<Arc<Pattern>> {
         self.bytes += source.len();
-        match self.compiler.patterns.compile(source) {
-            Ok(pattern) => Ok(pattern),
-            Err(_) if self.checks == Checks::Lenient => Ok(Pattern::unchecked(source)),
+        let pattern = match self.compiler.patterns.compile(source) {
+            Ok(pattern) => pattern,
+            Err(_) if self.checks == Checks::Lenient => Pattern::invalid(source),
             Err(cause) => {
                 let cause = format!("the pattern {} is invalid: {cause}", quoted(source));
-                Err(self.error(json, cause))
+                return Err(self.error(json, cause));
             }
+        };
+        if let Some(reason) = pattern.why_unchecked() {
+            self.warn(
+                json,
+                format!("the pattern {} is not checked: {reason}", quoted(source)),
+            );
         }
+        Ok(pattern)
     }
 
     /// Queues a subschema that is not a rule of this node.
@@ -201,26 +219,51 @@ impl<'c, 'a> Keywords<'c, 'a> {
         links.collect::<Read<_>>().map(Some)
     }
 
-    /// Returns the target of `$ref` or a similar keyword. A missing target is an error under all checks.
-    pub fn reference(&mut self, keyword: &str) -> Read<Option<Link>> {
+    /// Adds the rule of `$ref` or a similar keyword to a node. A missing target is an error under all checks.
+    pub fn add_reference(&mut self, keyword: &str, node: &mut Node) -> Read<()> {
         let (Some(json), Some(reference)) = (self.get(keyword), self.text(keyword)?) else {
-            return Ok(None);
+            return Ok(());
         };
-        let resources = &mut self.compiler.resources;
-        let cause = match resources.resolve(reference, self.source.resource)? {
-            Some(target) => match self.compiler.link(target) {
-                Some(link) => {
-                    self.children.push(link);
-                    return Ok(Some(link));
-                }
-                None => "points to a value that is not a schema",
-            },
+        let described = |text: &str| format!("{keyword} {} {text}", quoted(reference));
+        let mut target = self
+            .compiler
+            .resources
+            .resolve(reference, self.source.resource)?;
+        if keyword != "$ref"
+            && let Some(initial) = target
+        {
+            match self.compiler.resources.dynamic_target(reference, initial) {
+                Some(dynamic) => target = Some(dynamic),
+                None => self.warn(
+                    json,
+                    described(
+                        "is read as a $ref: other subschemas with its anchor are not checked",
+                    ),
+                ),
+            }
+        }
+        let cause = match target.map(|target| self.compiler.link(target)) {
+            Some(Some(link)) => {
+                self.children.push(link);
+                node.logic.push(Logic::Also(link));
+                return Ok(());
+            }
+            Some(None) => "points to a value that is not a schema",
+            None if let Some(MetaSchema { name, kinds }) = MetaSchema::at(reference) => {
+                self.warn(
+                    json,
+                    described("names a meta-schema, whose rules are not checked"),
+                );
+                self.bytes += name.len();
+                (node.meta_schema, node.kinds) = (Some(name.into()), kinds);
+                return Ok(());
+            }
             None if reference.starts_with('#') => "points to nothing in this schema",
             None => {
                 "is neither in this schema nor in its references; URLs and files are never opened"
             }
         };
-        Err(self.error(json, format!("{keyword} {} {cause}", quoted(reference))))
+        Err(self.error(json, described(cause)))
     }
 }
 

@@ -1,14 +1,18 @@
 //! Turns the JSON of a schema and of its imports into a [`Graph`].
 
 mod keywords;
+mod meta_schema;
 mod references;
 mod rules;
+mod unchecked;
 mod uri;
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 
 use keywords::Keywords;
 use references::{Located, Resources};
+use unchecked::Warnings;
 
 use super::graph::{Graph, Link, Logic, Node};
 use super::pattern::Patterns;
@@ -19,16 +23,17 @@ use crate::{Checks, Import, TextError};
 /// The number of nodes that all graphs begin with: [`Link::ANYTHING`] and [`Link::NOTHING`].
 const FIXED_NODES: usize = 2;
 
-/// Compiles a document whose fields are sorted.
+/// Compiles a document whose fields are sorted. Also returns a warning for each unchecked keyword.
 pub(super) fn compile(
     document: &Json,
     imports: &[Import<'_>],
     checks: Checks,
-) -> Result<Graph, TextError> {
+) -> Result<(Graph, Vec<TextError>), TextError> {
     let imports: Vec<_> = imports.iter().map(parse_import).collect::<Result<_, _>>()?;
     let mut compiler = Compiler {
         resources: Resources::new(document, &imports, checks)?,
-        patterns: Patterns::new(),
+        patterns: Patterns::default(),
+        warnings: RefCell::default(),
         sources: Vec::new(),
         links: HashMap::new(),
     };
@@ -46,11 +51,12 @@ pub(super) fn compile(
         let resource = compiler.resources.get(resource);
         return Err(resource.error(json.line, cause.into()));
     }
-    Ok(Graph {
+    let graph = Graph {
         nodes,
         targets,
         root,
-    })
+    };
+    Ok((graph, compiler.warnings.into_inner().into_list()))
 }
 
 fn parse_import<'a>(import: &Import<'a>) -> Result<(&'a str, Json), TextError> {
@@ -63,6 +69,7 @@ fn parse_import<'a>(import: &Import<'a>) -> Result<(&'a str, Json), TextError> {
 struct Compiler<'a> {
     resources: Resources<'a>,
     patterns: Patterns,
+    warnings: RefCell<Warnings>,
     /// The subschemas that have a link, in the order of their nodes. It is also the queue of the compiler.
     sources: Vec<Located<'a>>,
     links: HashMap<*const Json, Link>,

@@ -23,8 +23,39 @@ pub(super) enum Draft {
 
 impl Draft {
     /// Returns the draft that the `$schema` of a document names.
-    fn of(document: &Json) -> Option<Self> {
-        let uri = sorted_field(document, "$schema")?.as_str()?;
+    pub fn of(document: &Json) -> Option<Self> {
+        Self::at(sorted_field(document, "$schema")?.as_str()?)
+    }
+
+    /// Returns the first draft that has a keyword.
+    pub fn first_with(keyword: &str) -> Self {
+        match keyword {
+            "const" | "contains" | "propertyNames" => Self::V6,
+            "if" | "then" | "else" => Self::V7,
+            "$recursiveRef"
+            | "dependentRequired"
+            | "dependentSchemas"
+            | "maxContains"
+            | "minContains"
+            | "unevaluatedItems"
+            | "unevaluatedProperties" => Self::V2019,
+            "$dynamicRef" | "prefixItems" => Self::V2020,
+            _ => Self::V4,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::V4 => "4",
+            Self::V6 => "6",
+            Self::V7 => "7",
+            Self::V2019 => "2019-09",
+            Self::V2020 => "2020-12",
+        }
+    }
+
+    /// Returns the draft whose meta-schema has this URI.
+    pub fn at(uri: &str) -> Option<Self> {
         let (_, path) = uri
             .trim_end_matches('#')
             .split_once("://json-schema.org/")?;
@@ -82,6 +113,8 @@ pub(super) struct Resources<'a> {
     by_import_name: HashMap<&'a str, usize>,
     by_address: HashMap<*const Json, usize>,
     anchors: HashMap<(usize, &'a str), &'a Json>,
+    /// The number of subschemas with each dynamic anchor. The name of `$recursiveAnchor` is empty.
+    dynamic_anchors: HashMap<&'a str, usize>,
     uri_bytes: usize,
 }
 
@@ -144,6 +177,18 @@ impl<'a> Resources<'a> {
         Ok(resource.and_then(|&resource| self.find(resource, &fragment)))
     }
 
+    /// Returns the final target of a `$dynamicRef` or `$recursiveRef`, or `None` if it depends on the path of the validation.
+    ///
+    /// The outermost resource with the anchor wins. Each path begins in resource 0.
+    pub fn dynamic_target(&self, reference: &str, initial: Located<'a>) -> Option<Located<'a>> {
+        let (_, anchor) = uri::split_fragment(reference);
+        let has_anchor = |it: &Located<'a>| dynamic_anchor(it.json) == Some(anchor);
+        if !has_anchor(&initial) || self.dynamic_anchors.get(anchor) == Some(&1) {
+            return Some(initial);
+        }
+        self.find(0, anchor).filter(has_anchor)
+    }
+
     /// Returns the target of an anchor or of a JSON pointer.
     fn find(&self, resource: usize, fragment: &str) -> Option<Located<'a>> {
         if !fragment.is_empty() && !fragment.starts_with('/') {
@@ -204,6 +249,9 @@ impl<'a> Resources<'a> {
             _ => return Ok(()),
         };
         let resource = self.enter(json, resource, level)?;
+        if let Some(anchor) = dynamic_anchor(json) {
+            *self.dynamic_anchors.entry(anchor).or_default() += 1;
+        }
         for (keyword, value) in fields {
             match (keyword.as_str(), &value.value) {
                 ("const" | "default" | "enum" | "examples", _) => {}
@@ -256,6 +304,13 @@ impl<'a> Resources<'a> {
             self.anchors.entry((resource, anchor)).or_insert(json);
         }
         Ok(resource)
+    }
+}
+
+fn dynamic_anchor(json: &Json) -> Option<&str> {
+    match sorted_field(json, "$recursiveAnchor").map(|it| &it.value) {
+        Some(Value::Bool(true)) => Some(""),
+        _ => sorted_field(json, "$dynamicAnchor")?.as_str(),
     }
 }
 

@@ -20,18 +20,19 @@ impl Keywords<'_, '_> {
         let mut node = Node::new(Kinds::ALL);
         node.has_default = self.get("default").is_some();
         for keyword in ["$ref", "$recursiveRef", "$dynamicRef"] {
-            node.logic.extend(self.reference(keyword)?.map(Logic::Also));
+            self.add_reference(keyword, &mut node)?;
         }
         // Up to draft 7, the keywords beside `$ref` have no effect.
-        if node.logic.is_empty() || self.draft > Draft::V7 {
+        if !node.applies_other_schemas() || self.draft > Draft::V7 {
             self.logic(&mut node.logic)?;
-            node.kinds = self.kinds()?;
+            node.kinds = node.kinds & self.kinds()?;
             node.constants = self.constants()?;
             node.number = unless_default(self.number()?);
             node.string = unless_default(self.string()?);
-            node.object = unless_default(self.object(&mut node.logic)?);
-            node.array = unless_default(self.array(&node.logic)?);
+            node.object = unless_default(self.object(&mut node)?);
+            node.array = unless_default(self.array(&node)?);
         }
+        self.warn_of_unchecked();
         node.weight = Weight(1 + self.children.len() + self.bytes / 16);
         node.children = self.children;
         Ok(node)
@@ -154,7 +155,7 @@ impl Keywords<'_, '_> {
         })
     }
 
-    fn array(&mut self, logic: &[Logic]) -> Read<ArrayRules> {
+    fn array(&mut self, node: &Node) -> Read<ArrayRules> {
         let items = self.get("items").map(|json| &json.value);
         let (prefix, rest) = if self.draft < Draft::V2020 && matches!(items, Some(Value::Array(_)))
         {
@@ -176,19 +177,19 @@ impl Keywords<'_, '_> {
         rules.contains = self.schema("contains")?.map(|link| (link, counts));
         if rules.rest.is_none() {
             rules.unevaluated = self.schema("unevaluatedItems")?;
-            if logic.is_empty() && rules.contains.is_none() {
+            if !node.applies_other_schemas() && rules.contains.is_none() {
                 rules.rest = rules.unevaluated.take();
             }
         }
         Ok(rules)
     }
 
-    fn object(&mut self, logic: &mut Vec<Logic>) -> Read<ObjectRules> {
+    fn object(&mut self, node: &mut Node) -> Read<ObjectRules> {
         let mut rules = ObjectRules {
             size: self.counts("minProperties", "maxProperties")?,
             ..ObjectRules::default()
         };
-        self.dependencies(&mut rules, logic)?;
+        self.dependencies(&mut rules, &mut node.logic)?;
         if let Some(json) = self.get("required") {
             rules.required = self.names("required", json)?;
         }
@@ -204,7 +205,7 @@ impl Keywords<'_, '_> {
         rules.additional = self.schema("additionalProperties")?;
         if rules.additional.is_none() {
             rules.unevaluated = self.schema("unevaluatedProperties")?;
-            if logic.is_empty() {
+            if !node.applies_other_schemas() {
                 rules.additional = rules.unevaluated.take();
             }
         }

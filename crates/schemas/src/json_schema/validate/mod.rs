@@ -1,6 +1,6 @@
 //! Checks a value against a schema.
 //!
-//! A `format` or an unchecked pattern never refuses a value, also below `not`, `oneOf` and `if`.
+//! A `format`, a rule of a meta-schema or an unchecked pattern never refuses a value, also below `not`, `oneOf` and `if`.
 
 mod containers;
 mod fault;
@@ -78,6 +78,12 @@ impl Evaluated {
         }
     }
 
+    fn mark_all(&mut self, verdict: Verdict) {
+        for mark in self.0.iter_mut().flatten() {
+            *mark = verdict.max(*mark);
+        }
+    }
+
     /// Adds the marks of a subschema. `applies` says whether the value fits that subschema.
     fn add(&mut self, other: &Self, applies: Verdict) {
         for (index, mark) in other.0.iter().flatten().enumerate() {
@@ -129,6 +135,10 @@ impl<'a, 'b> Validator<'a, 'b> {
             }
             _ => Ok(()),
         }?;
+        if node.meta_schema.is_some() {
+            self.in_doubt = true;
+            evaluated.mark_all(Verdict::Maybe);
+        }
         for logic in &node.logic {
             self.check_logic(logic, json, &mut evaluated)?;
         }
