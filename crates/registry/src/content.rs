@@ -52,12 +52,7 @@ impl Content {
         }
         if let Some(rules) = &self.rule_set {
             hash.update([1]);
-            let lists = ["migrationRules", "domainRules", "encodingRules"];
-            for rule in lists
-                .iter()
-                .filter_map(|list| rules[list].as_array())
-                .flatten()
-            {
+            for rule in crate::contract::rules(rules) {
                 hash_fields(&mut hash, rule, &RULE_FIELDS);
             }
             hash_fields(&mut hash, rules, &["enableAt"]);

@@ -33,6 +33,7 @@ pub enum Code {
     Referenced = 42206,
     InvalidSubject = 42208,
     SchemaTooLarge = 42209,
+    InvalidRuleSet = 42210,
     Store = 50001,
     Timeout = 50002,
 }

@@ -2,6 +2,7 @@
 //!
 //! * `record`: the records of the topic. `state`: the result of all records. `content`, `subject`, `settings`: their parts.
 //! * `rules`: each change as a pure function from the state to new records. `parse`: a schema with its references.
+//! * `contract`: the metadata and rules of a version. `resolve`: aliases, and the search of the contexts.
 //! * `rights`: the ACLs that an operation on a subject needs.
 //! * `store`: reads and appends to the topic, as a Kafka client.
 //! * `api`: the routes. The HTTP ports and the commands pass their requests to [`Registry::answer`].
@@ -12,12 +13,14 @@
 
 mod api;
 mod content;
+mod contract;
 mod error;
 mod metrics;
 mod node;
 mod parse;
 mod record;
 mod records;
+mod resolve;
 mod rights;
 mod rules;
 mod settings;

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::content::{Content, or_default};
 use crate::settings::{Config, Mode};
-use crate::subject::Name;
+use crate::subject::{Name, described};
 
 /// A subject and a version.
 pub(crate) type VersionName = (Name, i32);
@@ -184,6 +184,25 @@ impl Change {
             Self::Topic(_, topic) => to_json(&json!({"topic": topic.as_ref()?})),
             Self::Recoveries(count) => to_json(&json!({"count": count})),
         })
+    }
+}
+
+/// Returns a warning for a record of another registry whose type or mode this registry lacks.
+pub(crate) fn unsupported(key: &[u8], value: Option<&[u8]>) -> Option<String> {
+    let value = value.filter(|value| !value.is_empty())?;
+    let key: Key = serde_json::from_slice(key).ok()?;
+    match key.keytype.as_str() {
+        "SCHEMA" | "CONFIG" | "DELETE_SUBJECT" | "CLEAR_SUBJECT" | "CONTEXT" | "NOOP" => None,
+        "MODE" => {
+            let mode = field::<String>(value, "mode")
+                .ok()
+                .filter(|it| Mode::parse(it).is_err())?;
+            let scope = described(&key.subject.unwrap_or_default());
+            Some(format!(
+                "the mode {mode:.100} of {scope} counts as READONLY"
+            ))
+        }
+        other => Some(format!("records of the type {other:.100} are ignored")),
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! *Compaction does not change the state*, except for ids of another registry before their adoption. Clones share their memory.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -10,8 +11,8 @@ use uuid::Uuid;
 
 use crate::content::{Content, Reference};
 use crate::error::{Error, Result};
-use crate::record::{Change, Damage, Id, Version, VersionName};
-use crate::settings::{Config, DEFAULT_LEVEL, LEVEL, Mode};
+use crate::record::{self, Change, Damage, Id, Version, VersionName};
+use crate::settings::{ALIAS, Config, DEFAULT_LEVEL, LEVEL, Mode};
 use crate::subject::{self, DEFAULT_CONTEXT, Name};
 
 /// The number of ids that a recovery skips. Records may use ids that the recovered topic has lost.
@@ -63,6 +64,8 @@ pub(crate) struct State {
     topics: Map<Name, Name>,
     /// Each key as this registry writes it, with the other spellings that the topic has for it.
     spellings: Map<Vec<u8>, Vec<Vec<u8>>>,
+    /// A warning for each key whose record this registry cannot honour.
+    unsupported: Map<Vec<u8>, String>,
 }
 
 /// Returns the version that a reference of a subject's schema names.
@@ -89,9 +92,21 @@ impl State {
     /// Applies a record of the topic. A damaged record changes nothing.
     pub fn read(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) -> Result<(), Damage> {
         let Some(change) = Change::decode(offset, key, value)? else {
+            set(
+                &mut self.unsupported,
+                key.to_vec(),
+                record::unsupported(key, value),
+            );
             return Ok(());
         };
         let own_key = change.key();
+        if matches!(change, Change::Mode(..)) {
+            set(
+                &mut self.unsupported,
+                own_key.clone(),
+                record::unsupported(key, value),
+            );
+        }
         if own_key != key {
             let mut others = self.spellings.get(&own_key).cloned().unwrap_or_default();
             others.retain(|other| other != key);
@@ -298,6 +313,11 @@ impl State {
         versions.filter(move |(_, version)| deleted.shows(version))
     }
 
+    /// Returns all subjects, with the soft-deleted ones.
+    pub fn subjects(&self) -> BTreeSet<&Name> {
+        self.versions.keys().map(|(subject, _)| subject).collect()
+    }
+
     pub fn version_count(&self) -> usize {
         self.versions.size()
     }
@@ -422,6 +442,26 @@ impl State {
             config.extend(self.configs.get(scope).cloned().unwrap_or_default());
         }
         config
+    }
+
+    /// Returns the subject that an alias stands for. An alias of that subject is not followed.
+    pub fn alias(&self, name: &str) -> Option<Name> {
+        let target = self.configs.get(name)?.get(ALIAS)?.as_str()?;
+        let target = subject::qualify(subject::split(name).0, target);
+        (!subject::is_wide(name) && !subject::is_wide(&target)).then_some(target)
+    }
+
+    /// Returns the aliases that begin with a prefix, each with its target.
+    pub fn aliases_below(&self, prefix: Name) -> impl Iterator<Item = (&Name, Name)> {
+        let names = self.configs.range(prefix.clone()..).map(|(name, _)| name);
+        names
+            .take_while(move |name| name.starts_with(&*prefix))
+            .filter_map(|name| Some((name, self.alias(name)?)))
+    }
+
+    /// Returns the warnings about records of another registry.
+    pub fn unsupported(&self) -> impl Iterator<Item = &String> {
+        self.unsupported.values()
     }
 
     /// Returns the mode that applies to a scope.

@@ -13,6 +13,9 @@ pub(crate) type Name = Arc<str>;
 /// The name of the default context.
 pub(crate) const DEFAULT_CONTEXT: &str = ".";
 
+/// The scope in which Confluent's registry keeps the defaults of all contexts.
+const GLOBAL_SCOPE: &str = ":.__GLOBAL:";
+
 /// The most bytes of a new subject's name.
 const MAX_SUBJECT_BYTES: usize = 1024;
 
@@ -50,8 +53,13 @@ pub(crate) fn is_wide(scope: &str) -> bool {
 }
 
 /// Returns the scopes whose settings apply to a scope, the narrowest first.
-pub(crate) fn scopes(scope: &str) -> [Name; 3] {
-    [scope.into(), qualify(split(scope).0, ""), "".into()]
+pub(crate) fn scopes(scope: &str) -> [Name; 4] {
+    [
+        scope.into(),
+        qualify(split(scope).0, ""),
+        "".into(),
+        GLOBAL_SCOPE.into(),
+    ]
 }
 
 /// Whether a subject has a prefix. The prefix `:*:` stands for all contexts.
@@ -86,4 +94,12 @@ pub(crate) fn check_subject(subject: &str) -> Result<()> {
         return Err(Code::InvalidSubject.error("The name of the subject is empty."));
     }
     check_scope(subject)
+}
+
+/// Returns the words for a scope in messages.
+pub(crate) fn described(scope: &str) -> String {
+    match scope {
+        "" => "the registry".to_owned(),
+        _ => format!("'{scope}'"),
+    }
 }

@@ -178,7 +178,11 @@ impl Registry {
             return None;
         }
         with_access(&*self.node, &request.caller, &view.state, |access| {
-            access.readable_subject(&reads::requested_id(request, *number))?;
+            // A newer state may have the subject with this number in another context.
+            let (id, true) = reads::requested_id(access.state, request, *number) else {
+                return None;
+            };
+            access.readable_subject(&id)?;
             reads::answer(access, request, read, Owner::This).ok()
         })
     }

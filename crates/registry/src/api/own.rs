@@ -14,6 +14,7 @@ use crate::rights::{Access, Action};
 use crate::settings::LEVEL;
 use crate::state::{Deleted, Which, id_in};
 use crate::subject::Name;
+use crate::{contract, resolve};
 
 /// The registry that writes `_schemas`.
 #[derive(Clone, Copy, Serialize)]
@@ -67,7 +68,7 @@ fn existing_topic<'a>(access: &'a Access<'_>, subject: &'a Name) -> Option<&'a s
 
 /// Returns the topics that use a subject: its own, and those whose subjects share an id with it or refer to it.
 pub(super) fn topics(access: &Access<'_>, subject: &Name) -> Result<Value> {
-    let state = access.state;
+    let (state, subject) = (access.state, &resolve::unaliased(access, subject)?);
     access.require(Action::Read, subject)?;
     state.find(subject, Which::Latest, Deleted::Shown)?;
     let id_of = |((subject, _), version): (&VersionName, &Version)| id_in(subject, version.id);
@@ -111,9 +112,17 @@ pub(super) fn with_imports(
     which: Which,
     place: Option<(&str, Part)>,
 ) -> Result<Bundle> {
-    access.require(Action::Read, subject)?;
-    let (_, version) = access.state.find(subject, which, Deleted::Hidden)?;
-    let id = id_in(subject, version.id);
+    let ((subject, number), version) = resolve::version(access, subject, |it| {
+        access.state.find(it, which, Deleted::Hidden)
+    })?;
+    if place.is_some()
+        && let Some(rule) = contract::write_transform(&version.content)
+    {
+        return Err(Code::NotPermitted.error(format!(
+            "Version {number} of '{subject}' has the rule {}, which changes records before they are written. Write them with a serializer that runs rules.", rule["name"]
+        )));
+    }
+    let id = id_in(&subject, version.id);
     if access.state.content(&id) != Some(&version.content) {
         return Err(Code::NotPermitted.error(format!(
             "The id {} of this version belongs to another schema. Register the schema again.",

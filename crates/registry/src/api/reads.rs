@@ -1,6 +1,6 @@
 //! The answers of the routes that change nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dlog_schemas::{Checks, Format, Part};
 use serde_json::{Value, json};
@@ -11,11 +11,12 @@ use super::request::Request;
 use super::route::{IdPart, Read, VersionPart};
 use crate::error::{Code, Error, Result};
 use crate::record::{Id, Version, VersionName, to_json};
+use crate::resolve;
 use crate::rights::{Access, Action};
-use crate::rules::register::{Candidate, check_live_references};
-use crate::rules::{compatibility, transfer};
+use crate::rules::register::{self, Candidate};
+use crate::rules::{compatibility, transfer, with_warnings};
 use crate::settings::LEVEL;
-use crate::state::{Deleted, Which, id_in};
+use crate::state::{Deleted, State, Which, id_in};
 use crate::subject::{self, Name};
 
 /// The most bytes of a list of schemas.
@@ -62,6 +63,7 @@ pub(super) fn answer(
                 query.text("topic").zip(Some(part))
             )?)
         }
+        Read::Adoption => transfer::preview_adoption(access)?,
         Read::Export => {
             let after = query
                 .text("subject")
@@ -107,10 +109,23 @@ fn schemas(access: &Access<'_>, request: &Request) -> Result<Vec<u8>> {
             .is_ok_and(|(it, _)| it == *name)
     };
     let versions = listed(access, request).filter(|(name, _)| !only_latest || is_latest(name));
+    let mut aliases = BTreeMap::<Name, Vec<&Name>>::new();
+    if query.flag("aliases") {
+        for (alias, target) in state
+            .aliases_below(Name::default())
+            .filter(|(it, _)| access.sees(it))
+        {
+            aliases.entry(target).or_default().push(alias);
+        }
+    }
     let mut list = vec![b'['];
     for (name, version) in query.page(versions)? {
         list.extend((list.len() > 1).then_some(b','));
-        list.extend(to_json(&request.version_json(state, name, version)?));
+        let mut json = request.version_json(state, name, version)?;
+        if let Some(aliases) = aliases.get(&name.0) {
+            json["aliases"] = json!(aliases);
+        }
+        list.extend(to_json(&json));
         if list.len() > MAX_LIST_BYTES {
             return Err(Code::BadRequest.error(format!(
                 "The list has more than {MAX_LIST_BYTES} bytes. Use the parameters offset and limit."
@@ -121,13 +136,23 @@ fn schemas(access: &Access<'_>, request: &Request) -> Result<Vec<u8>> {
     Ok(list)
 }
 
-/// Returns the id of a request. The parameter `subject` names its context.
-pub(super) fn requested_id(request: &Request, number: i32) -> Id {
+/// Returns the id of a request, and whether it is certain. A subject that lacks the number gives only its context, as a guess.
+pub(super) fn requested_id(state: &State, request: &Request, number: i32) -> (Id, bool) {
     let query = &request.query;
-    id_in(
-        &query.qualify(query.text("subject").unwrap_or_default()),
-        number,
-    )
+    let named = query.qualify(query.text("subject").unwrap_or_default());
+    if subject::is_wide(&named) {
+        return (id_in(&named, number), true);
+    }
+    let target = state.alias(&named);
+    // Records from before the alias have the ids of the named subject.
+    match target
+        .iter()
+        .chain([&named])
+        .find_map(|it| resolve::id_of(state, it, number))
+    {
+        Some(id) => (id, true),
+        None => (id_in(target.as_ref().unwrap_or(&named), number), false),
+    }
 }
 
 /// Returns a subject of an id that the caller may read.
@@ -156,7 +181,7 @@ fn subject_of(access: &Access<'_>, id: &Id) -> Result<Name> {
 
 fn by_id(access: &Access<'_>, request: &Request, number: i32, part: IdPart) -> Result<Vec<u8>> {
     let (state, query) = (access.state, &request.query);
-    let id = requested_id(request, number);
+    let (id, _) = requested_id(state, request, number);
     let content = state.content(&id).ok_or_else(Error::no_schema)?;
     let subject = subject_of(access, &id)?;
     let is_shown = |name: &&VersionName| {
@@ -200,6 +225,7 @@ fn by_guid(access: &Access<'_>, request: &Request, guid: Uuid) -> Result<Value> 
 }
 
 fn versions(access: &Access<'_>, request: &Request, subject: &Name) -> Result<Value> {
+    let subject = &resolve::unaliased(access, subject)?;
     let query = &request.query;
     access.require(Action::Read, subject)?;
     access.state.find(subject, Which::Latest, query.deleted())?;
@@ -219,11 +245,12 @@ fn version(
     part: VersionPart,
 ) -> Result<Vec<u8>> {
     let state = access.state;
-    access.require(Action::Read, subject)?;
-    let (name, version) = state.find(subject, which, request.query.deleted())?;
+    let (name, version) = resolve::version(access, subject, |it| {
+        state.find(it, which, request.query.deleted())
+    })?;
     Ok(match part {
         VersionPart::Whole => to_json(&request.version_json(state, &name, version)?),
-        VersionPart::Text => request.text(state, subject, &version.content)?.into_bytes(),
+        VersionPart::Text => request.text(state, &name.0, &version.content)?.into_bytes(),
         VersionPart::Referrers => {
             let referrers = state.referrers(&name, Deleted::Hidden);
             let seen = referrers.filter(|((subject, _), _)| access.sees(subject));
@@ -236,6 +263,7 @@ fn version(
 /// Returns the newest version whose metadata have the given properties.
 fn with_metadata(access: &Access<'_>, request: &Request, subject: &Name) -> Result<Value> {
     let (state, query) = (access.state, &request.query);
+    let subject = &resolve::unaliased(access, subject)?;
     access.require(Action::Read, subject)?;
     let has_all = |version: &Version| {
         let mut wanted = query.all("key").zip(query.all("value"));
@@ -250,19 +278,22 @@ fn with_metadata(access: &Access<'_>, request: &Request, subject: &Name) -> Resu
 
 fn lookup(access: &Access<'_>, request: &Request, subject: &Name) -> Result<Value> {
     let (state, query) = (access.state, &request.query);
-    access.require(Action::Read, subject)?;
-    state.find(subject, Which::Latest, query.deleted())?;
-    let given = request.submission()?.content;
-    let candidate = Candidate::new(
-        access,
-        subject,
-        &given,
-        query.flag("normalize"),
-        Checks::Lenient,
-    )?;
-    let found = candidate.find(state, subject, query.deleted());
-    let (name, version) = found.ok_or_else(Error::no_schema)?;
-    request.version_json(state, name, version)
+    let (name, version) = resolve::version(access, subject, |subject| {
+        state.find(subject, Which::Latest, query.deleted())?;
+        let given = request.submission()?.content;
+        let candidate = Candidate::new(
+            access,
+            subject,
+            &given,
+            query.flag("normalize"),
+            Checks::Lenient,
+        )?;
+        let found = candidate.look_up(state, subject, query.deleted());
+        found
+            .map(|(name, version)| (name.clone(), version))
+            .ok_or_else(Error::no_schema)
+    })?;
+    request.version_json(state, &name, version)
 }
 
 fn check(
@@ -271,11 +302,16 @@ fn check(
     subject: &Name,
     which: Option<Which>,
 ) -> Result<Value> {
+    let subject = &resolve::unaliased(access, subject)?;
     access.require(Action::Read, subject)?;
     let reasons = incompatibilities(access, request, subject, which)?;
     let mut json = json!({"is_compatible": reasons.is_empty()});
     if request.query.flag("verbose") {
         json["messages"] = reasons.into();
+        json = with_warnings(
+            json,
+            register::warnings(access, subject, &request.submission()?.content),
+        );
     }
     Ok(json)
 }
@@ -297,14 +333,14 @@ fn incompatibilities(
             checks,
         )
     };
-    let is_known = |it: Candidate| it.find(state, subject, Deleted::Hidden).is_some();
+    let is_known = |it: Candidate| it.registered(state, subject).is_some();
     if which.is_none() && candidate(Checks::Lenient).is_ok_and(is_known) {
         return Ok(Vec::new());
     }
     let new = candidate(Checks::Strict)?;
-    check_live_references(state, subject, &new.content)?;
+    let content = new.as_next_version(state, subject)?;
     match which {
-        None => compatibility::against_subject(state, subject, &new.content, &new.schema),
+        None => compatibility::against_subject(state, subject, &content, &new.schema),
         // Build pipelines check the first schema of a subject too.
         Some(Which::Latest) if !state.has_subject(subject, Deleted::Hidden) => Ok(Vec::new()),
         Some(Which::Number(number)) if !state.has_subject(subject, Deleted::Hidden) => {

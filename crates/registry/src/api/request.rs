@@ -50,7 +50,9 @@ impl Request {
     }
 
     pub fn submission(&self) -> Result<Submission> {
-        self.body(Code::InvalidSchema)
+        let given: Submission = self.body(Code::InvalidSchema)?;
+        given.check_supported()?;
+        Ok(given)
     }
 
     /// Returns the text of a subject's schema, in the form that the parameter `format` asks for.

@@ -35,6 +35,7 @@ pub(super) enum Read {
     Config(Name),
     Mode(Name),
     Export,
+    Adoption,
     Overview,
     Topics(Name),
     /// The schema that a part of a topic's record names.
@@ -154,6 +155,7 @@ fn get(parts: &[&str], query: &Query) -> Result<Option<Read>> {
 /// Reads the routes that Confluent's API lacks.
 fn get_own(parts: &[&str], query: &Query) -> Result<Option<Read>> {
     Ok(match parts {
+        ["adopt"] => Some(Read::Adoption),
         ["export"] => Some(Read::Export),
         ["subjects"] => Some(Read::Overview),
         ["subjects", subject, "topics"] => Some(Read::Topics(query.qualify(subject))),

@@ -5,8 +5,9 @@ use serde_json::{Value, json};
 use super::request::Request;
 use super::route::Write;
 use crate::error::{Code, Result};
+use crate::resolve;
 use crate::rights::Access;
-use crate::rules::{Plan, configure, delete, register, transfer};
+use crate::rules::{Plan, configure, delete, register, transfer, with_warnings};
 use crate::settings::Mode;
 use crate::subject::Name;
 
@@ -28,7 +29,7 @@ pub(super) fn plan(access: &Access<'_>, request: &Request, write: &Write) -> Res
             let mode = Mode::parse(body["mode"].as_str().unwrap_or_default())?;
             configure::set_mode(access, scope, mode, query.flag("force"))
         }
-        Write::DeleteMode(scope) => configure::delete_mode(access, scope),
+        Write::DeleteMode(scope) => configure::delete_mode(access, scope, query.flag("recursive")),
         Write::Import => transfer::import(access, &request.body::<Vec<Value>>(Code::BadRequest)?),
         Write::Adopt => Ok(transfer::adopt(access)),
     }
@@ -36,14 +37,24 @@ pub(super) fn plan(access: &Access<'_>, request: &Request, write: &Write) -> Res
 
 fn registration(access: &Access<'_>, request: &Request, subject: &Name) -> Result<Plan> {
     let normalize = request.query.flag("normalize");
-    let done = register::register(access, subject, &request.submission()?, normalize)?;
+    let (subject, given) = (&resolve::unaliased(access, subject)?, request.submission()?);
+    let done = register::register(access, subject, &given, normalize)?;
     let (id, number) = (done.version.id, done.name.1);
+    let warnings = register::warnings(access, subject, &given.content);
+    // Serializers show no warnings, so the log has them too.
+    let mut summary = format!("registered version {number} of {subject} with the id {id}");
+    summary.extend(warnings.iter().flat_map(|it| ["; ", it]));
+    let answer = if request.accepts_unknown_fields || request.query.flag("verbose") {
+        with_warnings(
+            request.version_json(access.state, &done.name, &done.version)?,
+            warnings,
+        )
+    } else {
+        json!({"id": id})
+    };
     Ok(Plan {
-        answer: match request.accepts_unknown_fields {
-            true => request.version_json(access.state, &done.name, &done.version)?,
-            false => json!({"id": id}),
-        },
-        summary: format!("registered version {number} of {subject} with the id {id}"),
+        answer,
+        summary,
         changes: done.changes,
     })
 }

@@ -4,6 +4,7 @@ use dlog_schemas::{Part, SchemaName};
 
 use crate::error::{Code, Result};
 use crate::record::Id;
+use crate::resolve;
 use crate::rights::Access;
 use crate::state::State;
 use crate::subject::{self, DEFAULT_CONTEXT, Name, named_topic};
@@ -16,19 +17,26 @@ pub(crate) struct Located {
 }
 
 /// Returns the id if a subject of the topic has it: `T-key` or `T-value`, or `T-RECORD`. Soft-deleted versions count.
+///
+/// Such a subject may be an alias. An alias of the default context comes first, as it does for deserializers.
 pub(crate) fn own(state: &State, topic: &str, part: Part, name: SchemaName) -> Option<Id> {
     let describes = |subject: &Name| match named_topic(subject) {
         Some(named) => named == topic && subject.ends_with(part.name()),
         None => state.topic(subject).is_none_or(|stored| **stored == *topic),
     };
-    let is_own = |id: &Id| {
-        let prefix = subject::qualify(&id.0, &format!("{topic}-"));
-        state.users_below(id, &prefix).any(describes)
+    let prefix = |context: &str| subject::qualify(context, &format!("{topic}-"));
+    let has_alias = |context: &str, id: &Id| {
+        state
+            .aliases_below(prefix(context))
+            .any(|(alias, target)| describes(alias) && resolve::has_id(state, &target, id))
     };
-    match name {
-        SchemaName::Id(number) => state.ids_numbered(number).find(is_own),
-        SchemaName::Guid(guid) => state.ids_of(guid).find(|id| is_own(id)).cloned(),
-    }
+    let is_own =
+        |id: &Id| state.users_below(id, &prefix(&id.0)).any(describes) || has_alias(&id.0, id);
+    let find = |fits: &dyn Fn(&Id) -> bool| match name {
+        SchemaName::Id(number) => state.ids_numbered(number).find(fits),
+        SchemaName::Guid(guid) => state.ids_of(guid).find(|id| fits(id)).cloned(),
+    };
+    find(&|id| has_alias(DEFAULT_CONTEXT, id)).or_else(|| find(&is_own))
 }
 
 /// Returns an id that the caller may read. The subjects of the topic come first, and then the default context.

@@ -7,7 +7,7 @@ use crate::content::Content;
 use crate::error::{Code, Result};
 use crate::parse::parse;
 use crate::record::{Version, VersionName};
-use crate::settings::{LEVEL, Level};
+use crate::settings::{self, LEVEL, Level};
 use crate::state::{Deleted, State};
 use crate::subject::Name;
 
@@ -69,14 +69,15 @@ pub(crate) fn against_version(
             "Version {number} of '{subject}' cannot be compared; delete it, or set the level NONE. {error}"
         ))
     })?;
+    let policy = settings::policy(&state.effective_config(subject));
     if level.is_backward() {
-        let found = new.incompatibilities(&old).into_iter();
+        let found = new.incompatibilities_under(policy, &old).into_iter();
         reasons.extend(found.map(|it| {
             format!("{it} (the new schema as the reader, version {number} as the writer)")
         }));
     }
     if level.is_forward() {
-        let found = old.incompatibilities(new).into_iter();
+        let found = old.incompatibilities_under(policy, new).into_iter();
         reasons.extend(found.map(|it| {
             format!("{it} (version {number} as the reader, the new schema as the writer)")
         }));

@@ -7,38 +7,26 @@ use super::{Plan, check_writable, described};
 use crate::error::{Code, Error, Result};
 use crate::record::{Change, to_json};
 use crate::rights::{self, Access, Action};
-use crate::settings::{Config, LEVEL, Level, Mode};
+use crate::settings::{self, ALIAS, Config, LEVEL, Level, Mode};
 use crate::subject::{self, Name};
-
-/// The settings that are stored besides the level, with the test of their type.
-#[allow(clippy::type_complexity)]
-const OTHERS: [(&str, fn(&Value) -> bool); 7] = [
-    ("normalize", Value::is_boolean),
-    ("validateNewSchemas", Value::is_boolean),
-    ("compatibilityGroup", Value::is_string),
-    ("defaultMetadata", Value::is_object),
-    ("overrideMetadata", Value::is_object),
-    ("defaultRuleSet", Value::is_object),
-    ("overrideRuleSet", Value::is_object),
-];
 
 /// The most bytes of the settings of one scope.
 const MAX_CONFIG_BYTES: usize = 64 << 10;
 
-/// Decides a change of some settings. The others stay.
+/// Decides a change of some settings. `null` removes a setting, and the others stay.
 pub(crate) fn set_config(access: &Access<'_>, scope: &Name, request: &Config) -> Result<Plan> {
     access.require(Action::Configure, scope)?;
     subject::check_scope(scope)?;
     check_writable(access.state, scope)?;
-    let mut given = checked(request)?;
+    let mut given = checked(scope, request)?;
+    if let Some(Value::String(target)) = given.get(ALIAS) {
+        check_alias(access, scope, target)?;
+    }
     let old = access.state.configs().get(scope);
     let mut config = old.cloned().unwrap_or_default();
     config.extend(given.clone());
-    if to_json(&config).len() > MAX_CONFIG_BYTES {
-        return Err(Code::BodyTooLarge.error(format!(
-            "The settings have more than {MAX_CONFIG_BYTES} bytes."
-        )));
-    }
+    config.retain(|_, value| !value.is_null());
+    check_size(&config)?;
     let words = given.iter().map(|(name, value)| match value {
         Value::Object(_) => name.clone(),
         _ => format!(
@@ -53,44 +41,61 @@ pub(crate) fn set_config(access: &Access<'_>, scope: &Name, request: &Config) ->
         words.collect::<Vec<_>>().join(", "),
         described(scope)
     );
+    given.retain(|_, value| !value.is_null());
+    let config = (!config.is_empty()).then_some(config);
     if let Some(level) = given.remove(LEVEL) {
         given.insert("compatibility".to_owned(), level);
     }
     Ok(Plan {
         changes: Vec::from_iter(
-            (old != Some(&config)).then(|| Change::Config(scope.clone(), Some(config))),
+            (old != config.as_ref()).then(|| Change::Config(scope.clone(), config)),
         ),
         summary,
         answer: given.into(),
     })
 }
 
-/// Returns the settings of a request as they are stored. Clients also send fields that they have not set.
-fn checked(request: &Config) -> Result<Config> {
-    let field = |name| {
-        request
-            .get(name)
-            .filter(|value| !value.is_null() && *value != "")
-    };
-    if field("alias").is_some() {
-        return Err(Code::NotPermitted.error("This registry has no aliases of subjects."));
+/// Returns the settings of a request as they are stored, and `null` for those that it removes.
+fn checked(scope: &str, request: &Config) -> Result<Config> {
+    let mut request = request.clone();
+    // The level has two names. Clients send an empty one that they have not set.
+    let levels = ["compatibility", LEVEL].map(|name| request.remove(name));
+    let level = levels
+        .into_iter()
+        .flatten()
+        .filter(|it| it != "")
+        .min_by_key(Value::is_null);
+    request.extend(level.map(|level| (LEVEL.to_owned(), level)));
+    request.remove("subject");
+    if request.is_empty() {
+        return Err(Level::invalid());
     }
-    let mut config = Config::new();
-    for (name, has_type) in OTHERS {
-        match field(name) {
-            Some(value) if has_type(value) => drop(config.insert(name.to_owned(), value.clone())),
-            Some(_) => {
-                return Err(Code::BadRequest.error(format!("The field {name} has a wrong type.")));
-            }
-            None => {}
-        }
+    check_size(&request)?;
+    for (name, value) in &mut request {
+        *value = settings::checked(scope, name, value)?.unwrap_or_default();
     }
-    let level = field("compatibility").or(field(LEVEL));
-    if level.is_some() || config.is_empty() {
-        let level = Level::parse(level.and_then(Value::as_str).unwrap_or_default())?;
-        config.insert(LEVEL.to_owned(), level.name().into());
+    Ok(request)
+}
+
+fn check_size(config: &Config) -> Result<()> {
+    if to_json(config).len() > MAX_CONFIG_BYTES {
+        return Err(Code::BodyTooLarge.error(format!(
+            "The settings have more than {MAX_CONFIG_BYTES} bytes."
+        )));
     }
-    Ok(config)
+    Ok(())
+}
+
+/// Refuses a target that the caller may not read, or that is an alias itself.
+fn check_alias(access: &Access<'_>, alias: &Name, target: &str) -> Result<()> {
+    let target = subject::qualify(subject::split(alias).0, target);
+    access.require(Action::Read, &target)?;
+    if target == *alias || access.state.alias(&target).is_some() {
+        return Err(Code::NotPermitted.error(format!(
+            "An alias cannot stand for the alias '{target}'. Name a subject."
+        )));
+    }
+    Ok(())
 }
 
 /// Decides the removal of a scope's own settings. The answer has the old ones.
@@ -136,15 +141,26 @@ pub(crate) fn set_mode(access: &Access<'_>, scope: &Name, mode: Mode, force: boo
     })
 }
 
-/// Decides the removal of a scope's own mode. The answer has the old one.
-pub(crate) fn delete_mode(access: &Access<'_>, scope: &Name) -> Result<Plan> {
+/// Decides the removal of a scope's own mode. The answer has the old one. `recursive` includes the subjects of a context.
+pub(crate) fn delete_mode(access: &Access<'_>, scope: &Name, recursive: bool) -> Result<Plan> {
     access.require(Action::Configure, scope)?;
     let old = access.state.modes().get(scope);
     if old.is_none() && !subject::is_wide(scope) {
         return Err(Error::no_subject(scope));
     }
+    let with_subjects = recursive && subject::is_wide(scope);
+    let removed = access
+        .state
+        .modes()
+        .keys()
+        .filter(|it| *it == scope || with_subjects && subject::has_prefix(it, scope));
+    let changes = removed.map(|it| {
+        access
+            .require(Action::Configure, it)
+            .map(|()| Change::Mode(it.clone(), None))
+    });
     Ok(Plan {
-        changes: Vec::from_iter(old.map(|_| Change::Mode(scope.clone(), None))),
+        changes: changes.collect::<Result<_>>()?,
         summary: format!("removed the mode of {}", described(scope)),
         answer: json!({"mode": access.state.effective_mode(scope).name()}),
     })

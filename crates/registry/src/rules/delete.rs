@@ -14,8 +14,7 @@ use crate::subject::Name;
 /// Decides the deletion of all versions of a subject.
 pub(crate) fn subject(access: &Access<'_>, subject: &Name, is_hard: bool) -> Result<Plan> {
     let state = access.state;
-    access.require(Action::Delete, subject)?;
-    check_writable(state, subject)?;
+    check_deletable(access, subject)?;
     let (highest, _) = state.find(subject, Which::Latest, Deleted::Shown)?;
     match (is_hard, state.has_subject(subject, Deleted::Hidden)) {
         (true, true) => {
@@ -53,8 +52,7 @@ pub(crate) fn version(
     is_hard: bool,
 ) -> Result<Plan> {
     let state = access.state;
-    access.require(Action::Delete, subject)?;
-    check_writable(state, subject)?;
+    check_deletable(access, subject)?;
     let among = if which == Which::Latest {
         counted(is_hard)
     } else {
@@ -79,6 +77,17 @@ pub(crate) fn version(
         summary: format!("{} version {number} of {subject}", verb(is_hard)),
         answer: json!(number),
     })
+}
+
+/// A deletion does not follow an alias, because the caller may mean only the alias.
+fn check_deletable(access: &Access<'_>, subject: &Name) -> Result<()> {
+    access.require(Action::Delete, subject)?;
+    if let Some(target) = access.state.alias(subject) {
+        return Err(Code::NotPermitted.error(format!(
+            "'{subject}' is an alias of '{target}'. Delete that subject, or set the alias to null in /config/{subject}."
+        )));
+    }
+    check_writable(access.state, subject)
 }
 
 fn wrong_order((subject, number): &VersionName, is_hard: bool) -> Error {

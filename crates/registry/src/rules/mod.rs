@@ -7,6 +7,7 @@ pub(crate) mod register;
 #[cfg(test)]
 mod tests;
 pub(crate) mod transfer;
+mod unsupported;
 
 use serde_json::Value;
 
@@ -14,6 +15,7 @@ use crate::error::{Code, Result};
 use crate::record::Change;
 use crate::settings::Mode;
 use crate::state::{ID_GAP, State};
+use crate::subject::described;
 
 /// The result of a decision.
 #[derive(Debug)]
@@ -49,10 +51,10 @@ fn check_writable(state: &State, scope: &str) -> Result<()> {
     Err(Code::NotPermitted.error(format!("The mode of {} is READONLY.", described(scope))))
 }
 
-/// Returns the words for a scope in messages.
-fn described(scope: &str) -> String {
-    match scope {
-        "" => "the registry".to_owned(),
-        _ => format!("'{scope}'"),
+/// Adds the field `warnings` to an object, unless there are none.
+pub(crate) fn with_warnings(mut answer: Value, warnings: Vec<String>) -> Value {
+    if !warnings.is_empty() {
+        answer["warnings"] = warnings.into();
     }
+    answer
 }

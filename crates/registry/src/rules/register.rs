@@ -6,14 +6,16 @@ use dlog_schemas::limits::{MAX_IMPORTS, MAX_SCHEMA_BYTES};
 use dlog_schemas::{Checks, Format, Schema};
 use dlog_security::acl::{Operation, Resource};
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::{check_writable, compatibility};
 use crate::content::{Content, or_default};
+use crate::contract::{self, Contract};
 use crate::error::{Code, Result};
 use crate::parse::{imports, invalid, parse};
 use crate::record::{Change, Version, VersionName, to_json};
 use crate::rights::{self, Access, Action};
-use crate::settings::Mode;
+use crate::settings::{Config, Mode};
 use crate::state::{Deleted, State, Which, id_in, target};
 use crate::subject::{self, Name};
 
@@ -25,6 +27,7 @@ const MAX_EXTRA_BYTES: usize = 64 << 10;
 
 /// The body of a request with a schema.
 #[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Submission {
     /// Only an import has a positive one.
     #[serde(default, deserialize_with = "or_default")]
@@ -34,14 +37,37 @@ pub(crate) struct Submission {
     pub version: i32,
     #[serde(flatten)]
     pub content: Content,
+    #[serde(default, deserialize_with = "or_default")]
+    pub schema_tags_to_add: Vec<Value>,
+    #[serde(default, deserialize_with = "or_default")]
+    pub schema_tags_to_remove: Vec<Value>,
+    #[serde(default, deserialize_with = "or_default")]
+    pub propagate_schema_tags: bool,
+}
+
+impl Submission {
+    /// Refuses changes of tags. Rules find their fields by tags, so an ignored change could leave a field unmasked.
+    pub fn check_supported(&self) -> Result<()> {
+        if self.schema_tags_to_add.is_empty()
+            && self.schema_tags_to_remove.is_empty()
+            && !self.propagate_schema_tags
+        {
+            return Ok(());
+        }
+        Err(Code::NotPermitted.error(
+            "This registry lacks schemaTagsToAdd, schemaTagsToRemove and propagateSchemaTags. Write the tags into the schema or its metadata.",
+        ))
+    }
 }
 
 /// A submitted schema that was parsed.
 pub(crate) struct Candidate {
-    /// The content as it would be stored.
+    /// The content with the text that would be stored.
     pub content: Content,
     pub schema: Schema,
     is_normalized: bool,
+    /// The settings of the subject.
+    config: Config,
 }
 
 /// The version that a schema has after its registration, and the records that add it.
@@ -87,15 +113,59 @@ impl Candidate {
             content,
             schema,
             is_normalized,
+            config,
         })
     }
 
-    /// Returns the newest version of a subject that has this schema. Metadata and rules count only if the candidate has some.
-    pub fn find<'a>(
+    /// Returns the version that a registration keeps: the newest one with this schema that the settings would not change.
+    pub fn registered<'a>(
+        &self,
+        state: &'a State,
+        subject: &Name,
+    ) -> Option<(&'a VersionName, &'a Version)> {
+        self.find(state, subject, Deleted::Hidden, &[&self.config])
+    }
+
+    /// Returns the newest version with this schema. It may be older than the defaults and overrides of the settings.
+    pub fn look_up<'a>(
         &self,
         state: &'a State,
         subject: &Name,
         deleted: Deleted,
+    ) -> Option<(&'a VersionName, &'a Version)> {
+        self.find(state, subject, deleted, &[&self.config, &Config::new()])
+    }
+
+    /// Returns the content of the next version of a subject, with its whole contract.
+    pub fn as_next_version(&self, state: &State, subject: &Name) -> Result<Content> {
+        if let Some(rule_set) = &self.content.rule_set {
+            contract::check_rule_set(rule_set).map_err(|cause| {
+                Code::InvalidRuleSet.error(format!("Invalid ruleSet: {cause}."))
+            })?;
+        }
+        let latest = state.versions(subject, Deleted::Hidden).next_back();
+        let mut inherited = latest
+            .map(|(_, it)| Content::clone(&it.content))
+            .unwrap_or_default();
+        contract::renumber(&mut inherited, next_number(state, subject)?);
+        let contract = Contract::new(&self.config, &self.content, &inherited);
+        let content = Content {
+            metadata: contract.metadata,
+            rule_set: contract.rule_set,
+            ..self.content.clone()
+        };
+        check_extras(&content)?;
+        check_live_references(state, subject, &content)?;
+        Ok(content)
+    }
+
+    /// Returns the newest version that has this schema, and its contract under one of the settings.
+    fn find<'a>(
+        &self,
+        state: &'a State,
+        subject: &Name,
+        deleted: Deleted,
+        configs: &[&Config],
     ) -> Option<(&'a VersionName, &'a Version)> {
         let own = &self.content;
         let similar = || {
@@ -111,18 +181,22 @@ impl Candidate {
                             .references
                             .iter()
                             .all(|it| content.references.contains(it))
-                        && (own.metadata.is_none() || own.metadata == content.metadata)
-                        && (own.rule_set.is_none() || own.rule_set == content.rule_set)
                 })
         };
+        let has_contract = |Version { content, .. }: &Version| {
+            configs
+                .iter()
+                .any(|config| Contract::new(config, own, content).describes(content))
+        };
         similar()
-            .find(|(_, version)| version.content.schema == own.schema)
+            .find(|(_, version)| version.content.schema == own.schema && has_contract(version))
             .or_else(|| {
                 // Another registry may have stored the same schema with another text.
                 let text = self.comparable_text(&self.schema);
                 similar().find(|(_, version)| {
                     let stored = parse(state, subject, &version.content, Checks::Lenient);
                     stored.is_ok_and(|stored| self.comparable_text(&stored) == text)
+                        && has_contract(version)
                 })
             })
     }
@@ -163,8 +237,7 @@ fn with_checked_references(access: &Access<'_>, subject: &str, given: &Content) 
 }
 
 fn check_extras(content: &Content) -> Result<()> {
-    let is_wrong =
-        |extra: &serde_json::Value| !extra.is_object() || to_json(extra).len() > MAX_EXTRA_BYTES;
+    let is_wrong = |extra: &Value| !extra.is_object() || to_json(extra).len() > MAX_EXTRA_BYTES;
     if [&content.metadata, &content.rule_set]
         .into_iter()
         .flatten()
@@ -175,6 +248,19 @@ fn check_extras(content: &Content) -> Result<()> {
         )));
     }
     Ok(())
+}
+
+/// Names the keywords of a submitted schema that `dlog.schema.check=payload` does not check.
+pub(crate) fn warnings(access: &Access<'_>, subject: &Name, given: &Content) -> Vec<String> {
+    if given.schema_type != Format::Json {
+        return Vec::new();
+    }
+    let parsed = Candidate::new(access, subject, given, false, Checks::Lenient);
+    parsed
+        .iter()
+        .flat_map(|it| it.schema.warnings())
+        .map(ToString::to_string)
+        .collect()
 }
 
 /// Decides a registration.
@@ -195,7 +281,7 @@ pub(crate) fn register(
     access.require(Action::Register, subject)?;
     // A known schema keeps its id, even if the checks of new schemas would refuse it. Those have the better errors.
     if let Ok(known) = Candidate::new(access, subject, &given.content, normalize, Checks::Lenient)
-        && let Some((name, version)) = known.find(state, subject, Deleted::Hidden)
+        && let Some((name, version)) = known.registered(state, subject)
         && (given.version <= 0 || given.version == name.1)
     {
         return Ok(unchanged(name.clone(), version));
@@ -209,8 +295,7 @@ pub(crate) fn register(
             given.version
         )));
     }
-    let content = inherit(state, subject, new.content);
-    check_live_references(state, subject, &content)?;
+    let content = new.as_next_version(state, subject)?;
     check_compatible(state, subject, &content, &new.schema)?;
     let version = Version {
         id: id_for(state, subject, &content)?,
@@ -310,7 +395,7 @@ fn check_mode(state: &State, subject: &str, needed: Mode) -> Result<()> {
 }
 
 /// Refuses a new schema that refers to a deleted version.
-pub(crate) fn check_live_references(state: &State, subject: &str, content: &Content) -> Result<()> {
+fn check_live_references(state: &State, subject: &str, content: &Content) -> Result<()> {
     let mut targets = content.references.iter().map(|it| target(subject, it));
     match targets.find(|name| state.version(name).is_none_or(|it| it.is_deleted)) {
         Some((subject, number)) => Err(invalid(format!(
@@ -335,15 +420,6 @@ fn check_compatible(
         "The schema is incompatible with an earlier version of '{subject}' at the level {level}: {}",
         reasons.join("; ")
     )))
-}
-
-/// Gives a schema without metadata or rules those of the latest version. Serializers register only the text.
-fn inherit(state: &State, subject: &Name, mut content: Content) -> Content {
-    if let Ok((_, latest)) = state.find(subject, Which::Latest, Deleted::Hidden) {
-        content.metadata = content.metadata.or_else(|| latest.content.metadata.clone());
-        content.rule_set = content.rule_set.or_else(|| latest.content.rule_set.clone());
-    }
-    content
 }
 
 fn next_number(state: &State, subject: &Name) -> Result<i32> {

@@ -13,8 +13,9 @@ use super::*;
 use crate::content::{Content, Reference};
 use crate::node::Caller;
 use crate::rights::Access;
-use crate::state::{Encoded, Which};
+use crate::state::{Deleted, Encoded, Which};
 
+/// All rights, except on the topic `secret`.
 struct AllRights;
 
 impl dlog_security::Rights for AllRights {
@@ -22,12 +23,12 @@ impl dlog_security::Rights for AllRights {
         true
     }
 
-    fn may(&self, _: Operation, _: Resource<'_>) -> bool {
-        true
+    fn may(&self, _: Operation, on: Resource<'_>) -> bool {
+        on.name != "secret"
     }
 
-    fn check(&self, _: Operation, _: Resource<'_>) -> bool {
-        true
+    fn check(&self, operation: Operation, on: Resource<'_>) -> bool {
+        self.may(operation, on)
     }
 }
 
@@ -336,4 +337,44 @@ fn metadata_are_a_small_object() {
             Code::InvalidSchema
         );
     }
+}
+
+#[test]
+fn an_alias_gives_no_right_on_its_target() {
+    let (mut topic, alias) = (Topic::default(), "t-value".into());
+    let config = json!({"alias": "secret-value"});
+    let set =
+        topic.plan(|access| configure::set_config(access, &alias, config.as_object().unwrap()));
+    assert_eq!(set.unwrap_err().code, Code::Forbidden);
+    topic.append_text(r#"{"keytype":"CONFIG","subject":"t-value"}"#, &config);
+    let read = topic.change(|access| {
+        crate::resolve::version(access, &alias, |it| {
+            access.state.find(it, Which::Latest, Deleted::Hidden)
+        })?;
+        Ok(Vec::new())
+    });
+    assert_eq!(read.unwrap_err().code, Code::Forbidden);
+}
+
+#[test]
+fn a_contract_keeps_its_id_in_the_spelling_of_another_registry() {
+    let (mut topic, mut stored) = (without_checks(), foreign("a", 7, 0));
+    stored["metadata"] = json!({"properties": {"confluent:version": "1"}});
+    stored["ruleSet"] = json!({"domainRules": [{"name": "r", "kind": "TRANSFORM", "mode": "WRITEREAD", "type": "T", "tags": ["A", "B"], "disabled": false}]});
+    topic.append_text(r#"{"keytype":"SCHEMA","subject":"a","version":1}"#, &stored);
+    let rules = json!({"migrationRules": [], "domainRules": [{"name": "r", "type": "T", "tags": ["B", "A"], "doc": null}]});
+    topic.append_text(
+        r#"{"keytype":"CONFIG","subject":"a"}"#,
+        &json!({"overrideRuleSet": rules}),
+    );
+    let mut given = schema(0);
+    given.content.metadata = Some(json!({"tags": {}}).into());
+    assert_eq!(topic.register("a", &given), Ok(7));
+    assert_eq!(topic.register("a", &schema(1)), Ok(8));
+    let new = topic.state.content(&(".".into(), 8)).unwrap();
+    assert_eq!(new.property("confluent:version"), Some("2"));
+    assert_eq!(
+        new.rule_set.as_ref().unwrap()["domainRules"][0]["mode"],
+        "WRITEREAD"
+    );
 }

@@ -1,6 +1,6 @@
 //! Moves schemas between registries: export, import, and the adoption of another registry's topic.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use dlog_metadata::schemas_topic::NAME as SCHEMAS_TOPIC;
 use dlog_security::acl::{Operation, Resource};
@@ -8,17 +8,17 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::register::{self, Submission};
-use super::{Plan, configure, described};
+use super::{Plan, configure, described, unsupported, with_warnings};
 use crate::content::Reference;
 use crate::error::{Code, Error, Result};
 use crate::record::{Change, StoredVersion, VersionName};
 use crate::rights::{self, Access};
 use crate::settings::{Config, Mode};
-use crate::state::{ID_GAP, State, target};
+use crate::state::{ID_GAP, target};
 use crate::subject::{self, DEFAULT_CONTEXT, Name};
 
-/// A page of an export ends with the version that passes this size.
-const PAGE_BYTES: usize = 4 << 20;
+/// A page of an export ends with the version that passes this size. It must arrive within the time limit of one request.
+const PAGE_BYTES: usize = 512 << 10;
 
 /// Returns the entries after a version, and the last version of the page if more follow. The last page has the settings.
 pub(crate) fn export(access: &Access<'_>, after: Option<VersionName>) -> Result<Value> {
@@ -144,10 +144,11 @@ pub(crate) fn import(access: &Access<'_>, entries: &[Value]) -> Result<Plan> {
         new.iter().for_each(|change| state.apply(change.clone()));
         changes.extend(new);
     }
+    let warnings = unsupported::in_changes(&changes);
     Ok(Plan {
         changes,
         summary: format!("imported {new_entries} versions and settings"),
-        answer: json!({"imported": new_entries, "known": known}),
+        answer: with_warnings(json!({"imported": new_entries, "known": known}), warnings),
     })
 }
 
@@ -156,10 +157,13 @@ fn import_entry(access: &Access<'_>, entry: &Value) -> Result<Vec<Change>> {
         DEFAULT_CONTEXT,
         entry["subject"].as_str().unwrap_or_default(),
     );
-    if let Some(config) = entry.get("config") {
+    if let Some(given) = entry.get("config") {
         subject::check_scope(&scope)?;
-        let config: Config = read(config)?;
-        let is_new = access.state.configs().get(&scope) != Some(&config);
+        // An imported level must not remove the rules that the scope has here.
+        let old = access.state.configs().get(&scope);
+        let mut config = old.cloned().unwrap_or_default();
+        config.extend(read::<Config>(given)?);
+        let is_new = old != Some(&config);
         return Ok(Vec::from_iter(
             is_new.then_some(Change::Config(scope, Some(config))),
         ));
@@ -197,7 +201,7 @@ fn read<'a, T: Deserialize<'a>>(value: &'a Value) -> Result<T, Error> {
 /// Decides the records that protect the ids and rights of an adopted topic against compaction and later topics.
 pub(crate) fn adopt(access: &Access<'_>) -> Plan {
     let state = access.state;
-    let subjects = subjects(state);
+    let subjects = state.subjects();
     let unbound = subjects
         .iter()
         .filter(|subject| state.topic(subject).is_none());
@@ -220,18 +224,20 @@ pub(crate) fn adopt(access: &Access<'_>) -> Plan {
             .chain(topics)
             .collect(),
         summary: format!("adopted the topic {SCHEMAS_TOPIC}"),
-        answer: json!({
-            "subjects": subjects.len(),
-            "versions": state.version_count(),
-            "ids": state.id_count(),
-            "disputed": disputed,
-        }),
+        answer: with_warnings(
+            json!({
+                "subjects": subjects.len(),
+                "versions": state.version_count(),
+                "ids": state.id_count(),
+                "disputed": disputed,
+            }),
+            unsupported::in_state(state),
+        ),
     }
 }
 
-fn subjects(state: &State) -> BTreeSet<&Name> {
-    state
-        .versions_after(None)
-        .map(|((subject, _), _)| subject)
-        .collect()
+/// Returns the answer that an adoption would have.
+pub(crate) fn preview_adoption(access: &Access<'_>) -> Result<Value> {
+    rights::require(access.caller, Operation::Alter, Resource::CLUSTER)?;
+    Ok(adopt(access).answer)
 }
