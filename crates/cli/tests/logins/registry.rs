@@ -26,7 +26,7 @@ const RIGHTS: [Right; 10] = [
 ];
 
 /// Each route, with the right that it needs. `{s}` is a subject of the topic `t`.
-const ROUTES: [(&str, Option<Right>); 44] = [
+const ROUTES: [(&str, Option<Right>); 45] = [
     ("GET /schemas/ids/1", Some((Describe, Topic, "t"))),
     ("GET /schemas/ids/1/schema", Some((Describe, Topic, "t"))),
     ("GET /schemas/ids/1/subjects", Some((Describe, Topic, "t"))),
@@ -74,6 +74,7 @@ const ROUTES: [(&str, Option<Right>); 44] = [
     ("GET /config", None),
     ("GET /mode", None),
     ("GET /contexts", None),
+    ("GET /dlog/adopt", Some((Alter, Cluster, CLUSTER))),
     ("GET /dlog/export", Some((Read, Topic, "_schemas"))),
     ("POST /subjects/{s}/versions", Some((Write, Topic, "t"))),
     ("POST /subjects/t-New/versions", Some((Write, Topic, "t"))),
@@ -142,7 +143,7 @@ async fn start(dir: &Path) -> (Node, Client) {
 async fn each_route_needs_exactly_its_right() {
     let dir = tempfile::tempdir().unwrap();
     let (node, _) = start(dir.path()).await;
-    let body = json!({"schema": "\"string\"", "compatibility": "NONE", "mode": "READWRITE"});
+    let body = json!({"schema": "\"string\"", "mode": "READWRITE"});
     for subject in SUBJECTS {
         assert_eq!(
             call(
@@ -194,6 +195,7 @@ async fn each_route_needs_exactly_its_right() {
     for (route, needed) in ROUTES {
         let body = match route {
             "POST /dlog/import" => &json!([]),
+            _ if route.starts_with("PUT /config") => &json!({"compatibility": "NONE"}),
             _ if route.starts_with('P') => &body,
             _ => &Value::Null,
         };
