@@ -1,12 +1,15 @@
 //! The schema registry: `api` has its routes, `cluster` its failures, `adoption` other registries, `command` has `dlog schema`.
-//! `records` decodes and encodes records, and `checks` has `dlog.schema.check`.
+//! `records` decodes and encodes records, and `checks` has `dlog.schema.check`. `settings` has rules, aliases and
+//! contexts, and `import` reads other registries.
 
 mod adoption;
 mod api;
 mod checks;
 mod cluster;
 mod command;
+mod import;
 mod records;
+mod settings;
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

@@ -124,3 +124,66 @@ fn schemas_that_only_another_registry_accepts_are_imported_and_can_change() {
     registry.done("PUT /config/a", &json!({"validateNewSchemas": false}));
     assert_eq!(registry.register("a", &next), 1_000_005);
 }
+
+#[test]
+fn an_adoption_names_what_it_cannot_honour() {
+    let (_dir, server, registry) = api::start();
+    let cli = Cli::new(server.kafka);
+    cli.run(&["topic", "create", "_schemas", "--partitions", "1"])
+        .unwrap();
+    let rules = json!({"domainRules": [{"name": "e", "type": "ENCRYPT"}]});
+    let records = [
+        (
+            "CONFIG",
+            "a",
+            json!({"validateFields": true, "validateRules": false, "compatibilityPolicy": "LOGICAL"}),
+        ),
+        ("CONFIG", "b", json!({"alias": "a"})),
+        (
+            "CONFIG",
+            ":.__GLOBAL:",
+            json!({"compatibilityLevel": "FULL"}),
+        ),
+        ("MODE", "a", json!({"mode": "FORWARD"})),
+        ("ASSOC", "a", json!({})),
+        (
+            "SCHEMA",
+            "a",
+            json!({"subject": "a", "version": 1, "id": 1, "schema": "{", "ruleSet": rules}),
+        ),
+    ];
+    let lines = records.map(|(keytype, subject, value)| {
+        format!(
+            "{}\t{value}\n",
+            json!({"keytype": keytype, "subject": subject, "version": 1})
+        )
+    });
+    cli.run_with(
+        &["produce", "_schemas", "-k", "\\t"],
+        lines.concat().as_bytes(),
+    )
+    .unwrap();
+    let expected = [
+        "validateFields of 'a'",
+        "compatibilityPolicy of 'a'",
+        "FORWARD",
+        "ASSOC",
+        "encryption keys",
+        "version 1 of 'a'",
+    ];
+    for flag in ["--dry-run", "--yes"] {
+        write_foreign(cli, "A", 4).unwrap();
+        let (code, output) = command::outcome(cli, &["adopt", flag]);
+        assert!(
+            code == 0 && expected.iter().all(|it| output.contains(it)),
+            "{output}"
+        );
+        assert_eq!(
+            output.matches("warning").count(),
+            expected.len(),
+            "{output}"
+        );
+    }
+    assert_eq!(registry.get("/subjects/b/versions/1")["subject"], "a");
+    assert_eq!(registry.get("/config")["compatibilityLevel"], "FULL");
+}

@@ -4,7 +4,7 @@ use dlog_system_tests::command::Cli;
 
 use super::*;
 
-fn start() -> (tempfile::TempDir, Server, Registry) {
+pub(super) fn start() -> (tempfile::TempDir, Server, Registry) {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path()).unwrap();
     let registry = Registry::of(&server);

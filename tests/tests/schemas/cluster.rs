@@ -165,3 +165,15 @@ fn a_recovered_registry_never_gives_out_an_id_that_it_has_lost() {
         1_000_003
     );
 }
+
+#[test]
+fn a_node_that_knows_an_id_of_another_subject_catches_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_cluster, registries) = start(dir.path());
+    registries[0].register("weather-value", &record("Weather", &[]));
+    registries[1].register(":.shop:payments-value", &record("Payment", &[]));
+    assert_eq!(
+        registries[0].get("/schemas/ids/1?subject=payments-value"),
+        record("Payment", &[])
+    );
+}

@@ -7,7 +7,7 @@ use dlog_system_tests::command::Cli;
 use super::*;
 
 /// Returns the exit code and all output.
-fn outcome(cli: Cli, arguments: &[&str]) -> (i32, String) {
+pub(super) fn outcome(cli: Cli, arguments: &[&str]) -> (i32, String) {
     let output = cli.output(&[&["schema"], arguments].concat()).unwrap();
     (
         output.status.code().unwrap(),
@@ -132,4 +132,76 @@ fn an_export_is_imported_with_its_ids_and_survives_a_kill() {
         Registry::of(&new).register("next", &record("Next", &[])),
         1_000_504
     );
+}
+
+#[test]
+fn a_json_file_may_begin_with_a_comment() {
+    let (dir, server, registry) = api::start();
+    let path = dir.path().join("schema.json");
+    for (subject, text, format) in [
+        (
+            "a",
+            "/* Licence */ {\"type\":\"fixed\",\"name\":\"A\",\"size\":1}",
+            Value::Null,
+        ),
+        ("b", "// Licence\n{\"type\":\"object\"}", json!("JSON")),
+    ] {
+        fs::write(&path, text).unwrap();
+        let (cli, file) = (Cli::new(server.kafka), path.to_str().unwrap());
+        cli.run(&["schema", "register", subject, file]).unwrap();
+        assert_eq!(
+            registry.get(&format!("/subjects/{subject}/versions/1"))["schemaType"],
+            format
+        );
+        assert_eq!(
+            cli.run(&["schema", "diff", subject, "1", file]).unwrap(),
+            ""
+        );
+    }
+}
+
+#[test]
+fn a_keyword_is_checked_at_the_broker_or_named_at_the_registration() {
+    let (dir, server, registry) = api::start();
+    let (cli, path) = (Cli::new(server.kafka), dir.path().join("schema.json"));
+    let name = json!({"pattern": r"^[\p{L} ]{1,128}$"});
+    registry.register(
+        "t-value",
+        &json!({"schemaType": "JSON", "schema": name.to_string()}),
+    );
+    cli.run(&[
+        "topic",
+        "create",
+        "t",
+        "--config",
+        "dlog.schema.check=payload",
+    ])
+    .unwrap();
+    let produce = |text| {
+        cli.run_with(
+            &["produce", "t"],
+            format!("\0\0\0\0\x01\"{text}\"\n").as_bytes(),
+        )
+    };
+    produce("Zoë Ng").unwrap();
+    assert!(
+        produce("123 !!")
+            .unwrap_err()
+            .to_string()
+            .contains("does not match")
+    );
+
+    let meta = json!({"$ref": "http://json-schema.org/draft-07/schema#"});
+    fs::write(
+        &path,
+        json!({"properties": {"a": meta, "b": {"format": "date"}}}).to_string(),
+    )
+    .unwrap();
+    for command in ["check", "register"] {
+        let (code, output) = outcome(cli, &[command, "s", path.to_str().unwrap()]);
+        assert!(
+            code == 0 && output.contains("meta-schema") && output.contains("line 1: format"),
+            "{output}"
+        );
+    }
 }

@@ -1,14 +1,16 @@
 //! `dlog schema`: the subjects and versions of the schema registry.
 //!
 //! `api` sends the requests. `file` reads schemas, and `show` prints them. `transfer` has export, import and adoption.
+//! `download` reads another registry, through the HTTP client in `source`.
 
 pub(super) mod api;
+mod download;
 mod file;
 mod show;
+mod source;
 mod transfer;
 
 use std::io::{self, Write as _};
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -16,9 +18,8 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::connection::{self, RemoteArgs};
-use crate::paths;
 use crate::text::write_line;
-use api::{Api, Incompatible, encoded};
+use api::{Api, Incompatible, encoded, note_warnings};
 use file::SchemaFile;
 
 const HELP: &str = "Examples:
@@ -26,6 +27,7 @@ const HELP: &str = "Examples:
   dlog schema check orders-value order.avsc      # in a build pipeline
   dlog schema diff orders-value latest order.avsc
   dlog schema level orders-value --set FULL_TRANSITIVE
+  dlog schema import --from http://old-registry:8081
 
 Exit codes: 0 done; 1 failed; 2 wrong usage; 3 there is no such subject, version or id; 5 the broker cannot be reached or does not \
 answer; 7 the schema is incompatible.";
@@ -66,15 +68,14 @@ enum SchemaCommand {
         /// Do not ask.
         #[arg(short, long)]
         yes: bool,
+        /// Only name what this registry cannot honour.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Print all versions with their ids, and all settings, as lines of JSON.
     Export,
     /// Add versions with their ids. Versions that the registry has already are skipped.
-    Import {
-        /// The output of `dlog schema export`, or the answer of another registry to GET /schemas?deleted=true; - is standard input.
-        #[arg(value_parser = paths::parser())]
-        file: PathBuf,
-    },
+    Import(transfer::ImportArgs),
 }
 
 #[derive(Args, Debug)]
@@ -127,9 +128,9 @@ async fn execute(api: &Api, command: SchemaCommand) -> Result<()> {
         SchemaCommand::Check(file) => check(api, &file).await,
         SchemaCommand::Level(arguments) => level(api, &arguments).await,
         SchemaCommand::Delete(arguments) => delete(api, &arguments).await,
-        SchemaCommand::Adopt { yes } => transfer::adopt(api, yes).await,
+        SchemaCommand::Adopt { yes, dry_run } => transfer::adopt(api, yes, dry_run).await,
         SchemaCommand::Export => transfer::export(api).await,
-        SchemaCommand::Import { file } => transfer::import(api, &file).await,
+        SchemaCommand::Import(arguments) => transfer::import(api, &arguments).await,
     }
 }
 
@@ -140,6 +141,7 @@ async fn register(api: &Api, file: &SchemaFile) -> Result<()> {
         encoded(subject)
     );
     let done = api.send("POST", &target, &file.body()?).await?;
+    note_warnings(&done);
     let (version, id) = (&done["version"], &done["id"]);
     let json = json!({"subject": subject, "version": version, "id": id, "guid": done["guid"]});
     api.report(&json, &format!("{subject}: version {version}, id {id}"))
@@ -152,7 +154,12 @@ async fn check(api: &Api, file: &SchemaFile) -> Result<()> {
         encoded(subject)
     );
     let verdict = api.send("POST", &target, &file.body()?).await?;
-    let level = effective_level(api, subject).await?;
+    note_warnings(&verdict);
+    let config = effective_config(api, subject).await?;
+    let level = match config["alias"].as_str() {
+        Some(target) => format!("of {target}"),
+        None => level_in(&config).to_owned(),
+    };
     if verdict["is_compatible"] == true {
         return api.report(
             &verdict,
@@ -174,17 +181,31 @@ async fn check(api: &Api, file: &SchemaFile) -> Result<()> {
     .into())
 }
 
-async fn effective_level(api: &Api, subject: &str) -> Result<String> {
-    let config = api
-        .get(&format!(
-            "/config/{}?defaultToGlobal=true",
-            encoded(subject)
-        ))
-        .await?;
-    Ok(config["compatibilityLevel"]
-        .as_str()
-        .unwrap_or_default()
-        .to_owned())
+async fn effective_config(api: &Api, subject: &str) -> Result<Value> {
+    api.get(&format!(
+        "/config/{}?defaultToGlobal=true",
+        encoded(subject)
+    ))
+    .await
+}
+
+fn level_in(config: &Value) -> &str {
+    config["compatibilityLevel"].as_str().unwrap_or_default()
+}
+
+/// Removes the level of a scope. Its other settings stay.
+async fn reset_level(api: &Api, target: &str) -> Result<Value> {
+    if api
+        .get(target)
+        .await?
+        .as_object()
+        .is_some_and(|it| it.len() > 1)
+    {
+        return api
+            .send("PUT", target, &json!({"compatibility": null}))
+            .await;
+    }
+    api.call("DELETE", target, String::new()).await
 }
 
 async fn level(api: &Api, arguments: &LevelArgs) -> Result<()> {
@@ -198,12 +219,13 @@ async fn level(api: &Api, arguments: &LevelArgs) -> Result<()> {
         )
         .await?;
     } else if arguments.reset {
-        api.call("DELETE", &target, String::new()).await?;
+        reset_level(api, &target).await?;
     }
-    let level = effective_level(api, subject).await?;
+    let config = effective_config(api, subject).await?;
+    let level = level_in(&config);
     api.report(
         &json!({"subject": arguments.subject, "level": level}),
-        &level,
+        level,
     )
 }
 

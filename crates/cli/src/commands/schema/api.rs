@@ -112,6 +112,14 @@ impl Api {
     }
 }
 
+/// Prints the warnings of an answer on standard error.
+pub fn note_warnings(answer: &Value) {
+    let warnings = answer["warnings"].as_array().into_iter().flatten();
+    for warning in warnings.filter_map(Value::as_str) {
+        connection::note(&format!("warning: {warning}"));
+    }
+}
+
 /// Returns a text as a part of a path or query.
 pub fn encoded(text: &str) -> impl Display {
     utf8_percent_encode(text, NON_ALPHANUMERIC)

@@ -65,9 +65,11 @@ pub fn read(path: &Path, max_bytes: u64) -> Result<String> {
     read().with_context(|| format!("cannot read {}", path.display()))
 }
 
-/// Avro schemas are often saved as `.json` too, so that extension does not decide.
+/// Avro schemas are often saved as `.json` too, so that extension only rules out Protobuf.
 fn format_of(path: &Path, schema: &str) -> &'static str {
     let extension = path.extension().map(|it| it.to_ascii_lowercase());
+    let compact = dlog_schemas::compact_json(schema);
+    let schema = compact.as_deref().unwrap_or(schema);
     let json: Value = serde_json::from_str(schema).unwrap_or_default();
     let has_keyword = ["$schema", "$ref", "properties", "oneOf", "anyOf", "allOf"]
         .iter()
@@ -81,6 +83,7 @@ fn format_of(path: &Path, schema: &str) -> &'static str {
         _ if json["type"] == "record" => "avro",
         _ if has_keyword || has_json_type => "json",
         _ if schema.trim_start().starts_with(['{', '[', '"']) => "avro",
+        Some("json") => "avro",
         _ => "protobuf",
     }
 }

@@ -151,7 +151,9 @@ pub async fn diff(api: &Api, DiffArgs { subject, from, to }: &DiffArgs) -> Resul
 /// Returns the name and the lines of a version or a file.
 async fn side(api: &Api, subject: &str, name: &str) -> Result<(String, String)> {
     if name != "latest" && name.parse::<i32>().is_err() {
-        return Ok((name.to_owned(), in_lines(&read_schema(Path::new(name))?)));
+        let text = read_schema(Path::new(name))?;
+        let text = dlog_schemas::compact_json(&text).unwrap_or(text);
+        return Ok((name.to_owned(), in_lines(&text)));
     }
     let found = version(api, subject, name).await?;
     let text = in_lines(found["schema"].as_str().unwrap_or_default());
