@@ -353,9 +353,10 @@ impl Session {
             let adopted = Api::of(self.client.clone())
                 .call("POST", "/dlog/adopt", String::new())
                 .await;
-            adopted.context(
+            let adopted = adopted.context(
                 "the topics were cut over, but the registry is not ready: run `dlog schema adopt`",
             )?;
+            super::schema::api::note_warnings(&adopted);
             note("the built-in registry has adopted _schemas");
         }
         self.report("cut over", &topics)
