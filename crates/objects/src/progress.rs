@@ -26,6 +26,26 @@ pub(crate) fn drain_time(size_bytes: usize) -> Duration {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress(Arc<Notify>);
 
+tokio::task_local! {
+    /// The progress of the list that this task waits for. The library passes no extensions with lists.
+    static LISTING: Progress;
+}
+
+/// Waits for a step of a list, which may take many requests, and gives it up after `limit` without progress.
+pub(crate) async fn listing<T>(
+    limit: Duration,
+    step: impl Future<Output = T>,
+) -> Result<T, Failure> {
+    let progress = Progress::default();
+    let step = LISTING.scope(progress.clone(), async { Ok(step.await) });
+    progress.watch(limit, step).await
+}
+
+/// Notes that bytes have arrived for the [`listing`] of this task.
+pub(crate) fn note_listed() {
+    let _ = LISTING.try_with(Progress::note);
+}
+
 impl Progress {
     /// Notes that bytes have moved.
     pub(crate) fn note(&self) {

@@ -34,7 +34,7 @@ use crate::backend::{Backend, Listed, Object, Pending, Version};
 use crate::error::{ErrorKind, Failure};
 use crate::keys::Keys;
 use crate::location::{Location, Provider};
-use crate::progress::{IDLE_LIMIT, Progress, drain_time, within};
+use crate::progress::{IDLE_LIMIT, Progress, drain_time, listing, within};
 
 /// Time after which the keys are read again.
 const KEYS_INTERVAL: Duration = Duration::from_secs(1);
@@ -258,7 +258,7 @@ impl Backend for Cloud {
     fn list(self: Arc<Self>, folder: String) -> Pending<Vec<Listed>> {
         self.run(&folder, async move |cloud, path| {
             let (mut objects, mut listed) = (cloud.client()?.list(Some(&path)), Vec::new());
-            while let Some(meta) = within(cloud.idle_limit, objects.next().map(Ok)).await? {
+            while let Some(meta) = listing(cloud.idle_limit, objects.next()).await? {
                 let meta = meta.map_err(|error| failure(&error))?;
                 let name = meta
                     .location
@@ -280,7 +280,7 @@ impl Backend for Cloud {
             let client = cloud.client()?;
             let listed = client.list_with_delimiter(Some(&path));
             // This takes a request for each thousand folders.
-            let listed = within(2 * cloud.idle_limit, listed.map(Ok)).await?;
+            let listed = listing(cloud.idle_limit, listed).await?;
             let folders = listed.map_err(|error| failure(&error))?.common_prefixes;
             Ok(folders
                 .iter()

@@ -1,6 +1,6 @@
 //! HTTP below `object_store`, with three additions:
 //!
-//! - An upload notes its progress.
+//! - Uploads and lists note their progress.
 //! - Each request is repeated when its connection breaks. Writes are conditional, so a repetition overwrites nothing.
 //! - The answer to a list must be a list. The library reads any other page as a list without objects.
 
@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
     ReqwestConnector,
 };
 use object_store::{Certificate, ClientOptions};
 
-use crate::progress::Progress;
+use crate::progress::{Progress, note_listed};
 
 /// An upload notes its progress after this many bytes.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -146,7 +146,11 @@ impl Transport {
             return Ok(response);
         };
         let (head, body) = response.into_parts();
-        let body = body.bytes().await.map_err(repeatable)?;
+        let (mut chunks, mut body) = (body.bytes_stream(), Vec::new());
+        while let Some(chunk) = chunks.next().await {
+            body.extend_from_slice(&chunk.map_err(repeatable)?);
+            note_listed();
+        }
         if !String::from_utf8_lossy(&body).contains(root) {
             return Err(HttpError::new(HttpErrorKind::Decode, NoList));
         }

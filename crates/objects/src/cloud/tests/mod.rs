@@ -325,6 +325,22 @@ async fn a_slow_download_does_not_time_out() {
 }
 
 #[tokio::test]
+async fn a_slow_list_does_not_time_out() {
+    let server = Server::start(|mut request| {
+        let page = "<ListBucketResult></ListBucketResult>";
+        request.begin(200, "", page.len());
+        for letter in page.split_inclusive(|_| true) {
+            thread::sleep(SHORT_LIMIT / 16);
+            request.send(letter);
+        }
+    });
+    let bucket = impatient(&server);
+    let (objects, folders) = tokio::join!(bucket.store.list("a"), bucket.store.folders("a"));
+    assert!(objects.unwrap().is_empty() && folders.unwrap().is_empty());
+    assert_eq!(server.heads().len(), 2);
+}
+
+#[tokio::test]
 async fn a_download_continues_at_its_last_byte() {
     let server = Server::start(|mut request| {
         let part = begin_digits(&mut request, 1);
