@@ -9,7 +9,8 @@ use std::time::Duration;
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, ClientBuilder, StatusCode, Url};
 
-use crate::tls::{CertificateError, read_authorities};
+use crate::tls::{CertificateError, is_usable_authority, read_authorities, system_authorities};
+use crate::transfer::{self, Transfer};
 
 /// The reason why a download failed.
 #[derive(Debug, thiserror::Error)]
@@ -52,14 +53,9 @@ impl From<reqwest::Error> for DownloadError {
 pub fn client_builder(authorities: Option<&Path>) -> Result<ClientBuilder, DownloadError> {
     let mut trusted = match authorities {
         Some(path) => read_authorities(path)?,
-        None => rustls_native_certs::load_native_certs().certs,
+        None => system_authorities(),
     };
-    // One damaged certificate of the system must not stop each download.
-    trusted.retain(|one| rustls::RootCertStore::empty().add(one.clone()).is_ok());
-    if trusted.is_empty() && authorities.is_none() {
-        // Small containers have no certificate authorities.
-        trusted = webpki_root_certs::TLS_SERVER_ROOT_CERTS.to_vec();
-    }
+    trusted.retain(is_usable_authority);
     let trusted = trusted.iter().map(|one| Certificate::from_der(one));
     // This fails if a provider is installed already, which is as good.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -90,21 +86,26 @@ impl Download {
         Ok(Self { client, url })
     }
 
-    /// Downloads the document. The time limit covers the connection and the whole answer.
+    /// Downloads the document. The time in which it arrives does not count for the limit.
     ///
     /// # Errors
     /// [`DownloadError`].
     pub async fn run(self, max_bytes: u64, time_limit: Duration) -> Result<Vec<u8>, DownloadError> {
-        let request = self.client.get(self.url).timeout(time_limit);
-        let mut response = request.send().await?;
+        let downloaded = transfer::timeout(time_limit, self.receive(max_bytes)).await;
+        downloaded.map_err(|_| DownloadError::Request(format!("timed out after {time_limit:?}")))?
+    }
+
+    async fn receive(self, max_bytes: u64) -> Result<Vec<u8>, DownloadError> {
+        let mut response = self.client.get(self.url).send().await?;
         if response.status() != StatusCode::OK {
             return Err(DownloadError::Status(response.status()));
         }
-        let mut document = Vec::new();
+        let (mut document, mut transfer) = (Vec::new(), Transfer::default());
         while let Some(chunk) = response.chunk().await? {
             if (document.len() + chunk.len()) as u64 > max_bytes {
                 return Err(DownloadError::TooLarge(max_bytes));
             }
+            transfer.report(chunk.len());
             document.extend_from_slice(&chunk);
         }
         Ok(document)

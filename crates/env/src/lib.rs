@@ -24,6 +24,7 @@ pub mod places;
 mod random;
 pub mod release;
 pub mod tls;
+pub mod transfer;
 
 use std::sync::Arc;
 
@@ -35,7 +36,10 @@ pub use dlog_objects::Stores;
 pub use dlog_storage::disk::SplitMix;
 pub use net::allowlist::{Allowlist, InvalidEntry};
 pub use net::sim::{SimHost, SimNet, TraceEvent};
-pub use net::{Halves, Inside, Limited, Listener, Net, ReadHalf, Stream, WriteHalf, pair};
+pub use net::{
+    Halves, Inside, Limited, Listener, Net, ReadHalf, Stream, WriteHalf, pair,
+    without_listener_name,
+};
 pub use random::Random;
 
 /// The environment of a process.

@@ -83,6 +83,13 @@ pub(crate) fn host_of(address: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
+/// Returns the `HOST:PORT` of a broker that may be written as a listener, such as `SASL_SSL://HOST:PORT`. As in Kafka's client for
+/// Java, that name selects no protocol.
+#[must_use]
+pub fn without_listener_name(address: &str) -> &str {
+    address.split_once("://").map_or(address, |(_, rest)| rest)
+}
+
 /// A network.
 #[derive(Clone, Debug, Default)]
 pub enum Net {

@@ -588,3 +588,38 @@ fn unsupported_keys_are_named() {
     });
     assert_eq!(named.count(), 4);
 }
+
+/// The certificate is from `openssl x509 -req` without extensions. The client refuses it before it checks the key.
+#[tokio::test]
+async fn a_server_with_version_1_of_x509_is_explained() {
+    use rustls::sign::{CertifiedKey, SingleCertAndKey};
+    use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+
+    #[expect(deprecated, reason = "as in the product")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = rustls::ServerConfig::builder_with_provider(provider);
+    let builder = builder.with_safe_default_protocol_versions().unwrap();
+    let key = PrivateKeyDer::try_from(KeyPair::generate().unwrap().serialize_der()).unwrap();
+    let key = builder
+        .crypto_provider()
+        .key_provider
+        .load_private_key(key)
+        .unwrap();
+    let old = CertificateDer::from_pem_slice(include_bytes!("version_1.txt")).unwrap();
+    let identity = SingleCertAndKey::from(CertifiedKey::new(vec![old], key));
+    let config = builder
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(identity));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+        acceptor.accept(listener.accept().await?.0).await
+    });
+    let net = Net::Tls(client_of(&authority(), None));
+    let reason = failure(&call(&net, &address).await.unwrap_err()).unwrap();
+    assert!(
+        reason.contains("X.509 version 1") && reason.contains("-extfile"),
+        "{reason}"
+    );
+}

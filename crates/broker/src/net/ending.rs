@@ -67,6 +67,9 @@ fn suggestion(state: &BrokerState, protocol: Protocol, wants_tls: bool) -> Strin
 }
 
 fn why_no_handshake(state: &BrokerState, protocol: Protocol, error: &io::Error) -> String {
+    if let Some(reason) = tls::old_version(error) {
+        return format!("the client's {reason}");
+    }
     match error.kind() {
         io::ErrorKind::TimedOut => format!(
             "it took longer than {} s. Clients in Java first look up the name of this server's address: the name server may not answer them",

@@ -4,6 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use super::without_listener_name;
+
 /// Hosts and networks, with their ports. *Link-local addresses are never allowed*: clouds serve their keys there.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allowlist(Vec<(Hosts, RangeInclusive<u16>)>);
@@ -78,7 +80,9 @@ impl FromStr for Allowlist {
     fn from_str(text: &str) -> Result<Self, InvalidEntry> {
         let entries = text.split(|letter: char| letter == ',' || letter.is_whitespace());
         let entries = entries.filter(|entry| !entry.is_empty()).map(|entry| {
-            let (hosts, ports) = entry.rsplit_once(':').unwrap_or_default();
+            let (hosts, ports) = without_listener_name(entry)
+                .rsplit_once(':')
+                .unwrap_or_default();
             parse_hosts(hosts)
                 .zip(parse_ports(ports))
                 .ok_or_else(|| InvalidEntry(entry.to_owned()))
@@ -121,7 +125,7 @@ mod tests {
 
     #[test]
     fn an_address_needs_an_entry_with_its_port() {
-        let list = "Kafka-1.example:9092, *.old.example:9092-9094 10.1.0.0/16:*,[2001:db8::]/32:9092, 169.254.0.0/16:*, [::]/0:1";
+        let list = "SASL_SSL://Kafka-1.example:9092, *.old.example:9092-9094 10.1.0.0/16:*,[2001:db8::]/32:9092, 169.254.0.0/16:*, [::]/0:1";
         let list: Allowlist = list.parse().unwrap();
         for (host, address, is_allowed) in [
             ("kafka-1.EXAMPLE.", "192.0.2.1:9092", true),
@@ -164,7 +168,7 @@ mod tests {
             "a:9-1",
             "10.0.0.0/33:1",
             "a/8:1",
-            "tls://a:1",
+            "SSL://a",
         ] {
             assert_eq!(
                 format!("a:1,{entry}").parse::<Allowlist>(),

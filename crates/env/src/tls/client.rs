@@ -26,7 +26,7 @@ use crate::net::{Halves, ReadHalf, Stream, WriteHalf, connect_tcp, host_of};
 /// The certificate authorities that a client trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TrustedRoots {
-    /// Those of the operating system.
+    /// Those of the operating system, or built-in public ones if it has none.
     System,
     /// Those in a PEM file.
     File(PathBuf),
@@ -73,8 +73,7 @@ impl TlsClient {
             TrustedRoots::Text(pem) => of_pem(pem)?,
             TrustedRoots::System => {
                 let mut store = RootCertStore::empty();
-                let found = rustls_native_certs::load_native_certs();
-                store.add_parsable_certificates(found.certs);
+                store.add_parsable_certificates(super::system_authorities());
                 (store, PathBuf::from("the operating system"))
             }
         };

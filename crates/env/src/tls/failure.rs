@@ -15,6 +15,9 @@ const OWN: &str = "ssl.keystore.location (Java) or ssl.certificate.location (lib
 /// `None` if the connection broke for another reason. Only then may the same attempt succeed later.
 #[must_use]
 pub fn failure(error: &io::Error) -> Option<String> {
+    if let Some(reason) = old_version(error) {
+        return Some(format!("the server's {reason}"));
+    }
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(match error {
         Error::InvalidCertificate(error) => of_certificate(error),
@@ -26,6 +29,18 @@ pub fn failure(error: &io::Error) -> Option<String> {
         Error::AlertReceived(alert) => of_alert(*alert),
         error => format!("TLS failed: {error}"),
     })
+}
+
+/// The reason and the solution, if a handshake failed because the other side has a certificate older than X.509 version 3. The text
+/// continues "the server's" or "the client's".
+#[must_use]
+pub fn old_version(error: &io::Error) -> Option<&'static str> {
+    const REASON: &str = "certificate is X.509 version 1, and only version 3 is supported: issue it again with a subjectAltName, for \
+        example with `openssl x509 -req -extfile FILE`; its key and its authority can stay";
+    let error = error.get_ref()?.downcast_ref::<Error>()?;
+    // The library has no variant for this fault.
+    let is_old = matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if other.to_string().contains("UnsupportedCertVersion"));
+    is_old.then_some(REASON)
 }
 
 fn of_certificate(error: &CertificateError) -> String {

@@ -23,6 +23,7 @@ mod keys;
 mod plaintext;
 mod relay;
 mod server;
+mod system;
 mod trial;
 mod versions;
 
@@ -31,11 +32,12 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 
 pub use client::{TlsClient, TrustedRoots};
-pub use failure::failure;
+pub use failure::{failure, old_version};
 pub use files::{AUTHORITIES, CertificateError, Certificates, Identity, Pem, read_authorities};
 pub use plaintext::{PlaintextConnection, PlaintextPeers};
 pub use relay::Relay;
 pub use server::{Accepted, ClientAuth, TlsServer};
+pub(crate) use system::{is_usable_authority, system_authorities};
 pub use trial::PeerVerdict;
 pub use versions::TlsVersions;
 
