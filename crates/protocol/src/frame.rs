@@ -2,6 +2,8 @@
 //!
 //! Invariant: the length is compared with a limit before memory is allocated for the frame.
 
+use std::fmt;
+
 use thiserror::Error;
 
 /// Bytes of the length in front of a frame.
@@ -9,12 +11,38 @@ pub const PREFIX_BYTES: usize = 4;
 
 /// The length in front of a frame is negative or above the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("a frame has a length of {claimed} bytes, but the limit is {limit}")]
 pub struct FrameSizeError {
     /// The length.
     pub claimed: i32,
     /// The limit.
     pub limit: u32,
+}
+
+impl fmt::Display for FrameSizeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { claimed, limit } = self;
+        match other_protocol(claimed.to_be_bytes()) {
+            Some(name) => write!(f, "the other side speaks {name}: check the port"),
+            None => write!(
+                f,
+                "a frame has a length of {claimed} bytes, but the limit is {limit}"
+            ),
+        }
+    }
+}
+
+/// Names the protocol whose requests or answers begin with these bytes. As a length, they mean more than 300 MB.
+pub fn other_protocol(prefix: [u8; PREFIX_BYTES]) -> Option<&'static str> {
+    match &prefix {
+        b"HTTP" | b"GET " | b"HEAD" | b"POST" | b"PUT " | b"PATC" | b"DELE" | b"OPTI" => {
+            Some("HTTP")
+        }
+        b"PRI " => Some("gRPC or HTTP/2"),
+        b"SSH-" => Some("SSH"),
+        [0x15 | 0x16, 3, 0..=4, _] => Some("TLS"),
+        text if text.iter().all(|byte| matches!(byte, b' '..=b'~')) => Some("a text protocol"),
+        _ => None,
+    }
 }
 
 /// The length in a prefix. Call this before allocating memory for the frame.
@@ -37,6 +65,22 @@ pub fn frame_prefix(len: usize) -> Option<[u8; PREFIX_BYTES]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn another_protocol_is_named() {
+        for (prefix, expected) in [
+            (b"HTTP", "speaks HTTP:"),
+            (b"GET ", "speaks HTTP:"),
+            (b"PRI ", "speaks gRPC"),
+            (b"SSH-", "speaks SSH"),
+            (b"-ERR", "speaks a text protocol"),
+            (&[0x15, 3, 3, 0], "speaks TLS"),
+            (&[0, 0, 1, 0], "256 bytes"),
+        ] {
+            let text = frame_len(*prefix, 9).unwrap_err().to_string();
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 
     #[test]
     fn a_length_is_from_0_to_the_limit() {

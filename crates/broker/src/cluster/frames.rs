@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use dlog_protocol::frame::frame_len;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The first byte of a connection that carries these frames. No frame of Kafka begins with it: it would be longer than
@@ -21,11 +22,8 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Op
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         len => len?,
     };
-    if len > MAX_BYTES {
-        let reason = format!("the frame has {len} bytes, and the limit is {MAX_BYTES}");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-    }
-    let len = len as usize;
+    let len = frame_len(len.to_be_bytes(), MAX_BYTES)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     let mut frame = BytesMut::new();
     while frame.len() < len {
         let missing = len - frame.len();
