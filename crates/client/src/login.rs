@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dlog_env::Random;
 use dlog_security::plain::PlainMessage;
-use dlog_security::sasl::Mechanism;
+use dlog_security::sasl::{Mechanism, password_alternative};
 use dlog_security::scram::{ScramClient, ScramMechanism};
 use dlog_security::{Secret, UserName};
 use kafka_protocol::ResponseError;
@@ -78,8 +78,8 @@ pub(crate) async fn log_in(
         Some(ResponseError::UnsupportedSaslMechanism) => {
             let enabled: Vec<&str> = answer.mechanisms.iter().map(|name| &**name).collect();
             return Err(failed(format!(
-                "the server does not accept {mechanism}; set sasl.mechanism to one of: {}",
-                enabled.join(", ")
+                "the server does not accept {mechanism}; {}",
+                advice(&enabled)
             )));
         }
         Some(ResponseError::IllegalSaslState) => {
@@ -129,6 +129,17 @@ pub(crate) async fn log_in(
     };
     let lifetime_ms = u64::try_from(answer.session_lifetime_ms).unwrap_or(0);
     Ok((lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms)))
+}
+
+/// Returns the way to a login at a server with these mechanisms.
+fn advice(enabled: &[&str]) -> String {
+    let has_password = |name: &&str| name.parse().is_ok_and(Mechanism::has_password);
+    let usable: Vec<_> = enabled.iter().copied().filter(has_password).collect();
+    if usable.is_empty() {
+        let (names, instead) = (enabled.join(", "), password_alternative(enabled));
+        return format!("it accepts only [{names}], which this client does not support: {instead}");
+    }
+    format!("set sasl.mechanism to one of: {}", usable.join(", "))
 }
 
 fn scram_client(mechanism: ScramMechanism, login: &ClientLogin) -> ScramClient {

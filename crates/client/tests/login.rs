@@ -231,11 +231,13 @@ async fn each_mechanism_logs_in() {
 async fn a_failed_login_is_reported_with_its_reason_and_not_retried() {
     let (_, net) = Broker::start(&[SHA_256, PLAIN]);
     let (_, open) = Broker::start(&[]);
+    let (_, tokens) = Broker::start(&[Mechanism::OAuthBearer]);
     let denied = "wrong user or password for";
     for (net, login, expected) in [
         (&net, (SHA_256, "billing", "pen"), denied),
         (&net, (SHA_256, "nobody", "pencil"), denied),
         (&net, (PLAIN, "billing", "pen"), denied),
+        (&tokens, (PLAIN, "billing", "pencil"), "instead of OAuth"),
         (
             &net,
             (SHA_512, "billing", "pencil"),

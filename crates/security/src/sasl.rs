@@ -19,6 +19,22 @@ pub enum Mechanism {
     OAuthBearer,
 }
 
+/// Returns what a client with only passwords and certificates can use instead of these mechanisms.
+#[must_use]
+pub fn password_alternative(mechanisms: &[&str]) -> &'static str {
+    let has = |name: &str| mechanisms.iter().any(|it| it.eq_ignore_ascii_case(name));
+    if has(AMAZON_IAM) {
+        "instead of IAM, turn SASL/SCRAM on at Amazon MSK, and use SCRAM-SHA-512 on its port 9096; IAM can stay on for other clients"
+    } else if has(Mechanism::OAuthBearer.name()) {
+        "instead of OAuth, use a listener with SCRAM, PLAIN or client certificates; at Confluent Cloud, an API key with PLAIN"
+    } else {
+        "use a listener with SCRAM, PLAIN or client certificates"
+    }
+}
+
+/// The name of the mechanism for IAM at Amazon MSK.
+pub const AMAZON_IAM: &str = "AWS_MSK_IAM";
+
 impl Mechanism {
     /// All mechanisms.
     pub const ALL: [Self; 4] = [
@@ -27,6 +43,12 @@ impl Mechanism {
         Self::Plain,
         Self::OAuthBearer,
     ];
+
+    /// Whether a client logs in with a password.
+    #[must_use]
+    pub fn has_password(self) -> bool {
+        self != Self::OAuthBearer
+    }
 
     /// The name that SASL uses.
     #[must_use]

@@ -9,7 +9,7 @@ use dlog_broker::login_folder;
 use dlog_client::ClientLogin;
 use dlog_env::tls::{CertificateError, Identity, Pem, TlsClient, TrustedRoots};
 use dlog_env::{Env, Net};
-use dlog_security::sasl::Mechanism;
+use dlog_security::sasl::{AMAZON_IAM, Mechanism, password_alternative};
 use dlog_security::{Secret, UserName};
 
 use crate::config::properties;
@@ -74,11 +74,6 @@ pub fn read(path: &Path) -> Result<ClientFile, String> {
 
 fn parse(text: &str) -> Result<ClientFile, String> {
     let settings = Settings::parse(text);
-    for (name, instead) in UNSUPPORTED {
-        if settings.get(&[name]).is_some() {
-            return Err(format!("{name} is not supported: {instead}"));
-        }
-    }
     let protocol = settings.get(&["security.protocol"]).unwrap_or("PLAINTEXT");
     let (has_tls, has_login) = match protocol.to_ascii_uppercase().as_str() {
         "PLAINTEXT" => (false, false),
@@ -91,6 +86,13 @@ fn parse(text: &str) -> Result<ClientFile, String> {
             ));
         }
     };
+    // IAM and OAuth come with a callback handler, and the advice for that would not help.
+    let mechanism = has_login.then(|| settings.mechanism()).transpose()?;
+    for (name, instead) in UNSUPPORTED {
+        if settings.get(&[name]).is_some() {
+            return Err(format!("{name} is not supported: {instead}"));
+        }
+    }
     let owned = |names: &[&str]| settings.get(names).map(str::to_owned);
     Ok(ClientFile {
         bootstrap: owned(&["bootstrap.servers", "metadata.broker.list"]),
@@ -99,7 +101,7 @@ fn parse(text: &str) -> Result<ClientFile, String> {
             true => Net::Tls(settings.tls()?),
             false => Net::Tcp,
         },
-        login: has_login.then(|| settings.login()).transpose()?,
+        login: mechanism.map(|it| settings.login(it)).transpose()?,
     })
 }
 
@@ -134,18 +136,26 @@ impl Settings {
         values.find(|value| !value.is_empty()).map(String::as_str)
     }
 
-    fn login(&self) -> Result<ClientLogin, String> {
+    fn mechanism(&self) -> Result<Mechanism, String> {
         const THERE_ARE: &str = "there are SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN";
         let mechanism = self
             .get(&["sasl.mechanism", "sasl.mechanisms"])
             .ok_or_else(|| {
                 format!("sasl.mechanism is missing, and its default GSSAPI is not supported; {THERE_ARE}")
             })?;
-        let known = mechanism.parse().ok();
-        // Tokens are for other clients.
-        let known = known.filter(|known| *known != Mechanism::OAuthBearer);
-        let mechanism = known
-            .ok_or_else(|| format!("sasl.mechanism `{mechanism}` is not supported; {THERE_ARE}"))?;
+        let known = mechanism.parse::<Mechanism>().ok();
+        known.filter(|known| known.has_password()).ok_or_else(|| {
+            // Amazon's library also sends its tokens with OAUTHBEARER.
+            let is_iam = self
+                .0
+                .values()
+                .any(|it| it.starts_with("software.amazon.msk."));
+            let instead = password_alternative(&[if is_iam { AMAZON_IAM } else { mechanism }]);
+            format!("sasl.mechanism `{mechanism}` is not supported ({THERE_ARE}): {instead}")
+        })
+    }
+
+    fn login(&self, mechanism: Mechanism) -> Result<ClientLogin, String> {
         if let Some(folder) = self.get(&[LOGIN_FOLDER]) {
             let (user, password) = login_folder::read(&*Env::real().disk, Path::new(folder))?;
             return Ok(ClientLogin::new(mechanism, user, password));
