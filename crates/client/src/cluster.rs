@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_env::Net;
+use dlog_env::{Net, without_listener_name};
 use dlog_security::act_for::ActFor;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -36,11 +36,11 @@ pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How a client connects.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// Addresses for the first connection, `host:port`, separated by commas.
+    /// Addresses for the first connection, `host:port`, separated by commas. A prefix such as `SASL_SSL://` is ignored.
     pub bootstrap: String,
     /// Client id in all requests.
     pub client_id: String,
-    /// Longest wait for an answer.
+    /// Longest wait for an answer. The time in which it arrives does not count, and a request has 1 s more for each 100 kB.
     pub timeout: Duration,
     /// The network to connect through.
     pub net: Net,
@@ -231,7 +231,7 @@ impl Client {
             let listed = self.shared.config.bootstrap.split(',').map(str::trim);
             let listed = listed.filter(|address| !address.is_empty());
             listed
-                .map(str::to_owned)
+                .map(|address| without_listener_name(address).to_owned())
                 .chain(cache.brokers.values().cloned())
                 .collect()
         };

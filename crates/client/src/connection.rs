@@ -1,16 +1,19 @@
 //! One connection to one broker: it finds the versions that both sides speak, logs in, and sends typed requests.
 //!
 //! Requests are sent without waiting for earlier answers; the broker answers in the same order. If one answer times out, the
-//! connection is closed, because all later ones would be late as well.
+//! connection is closed, because all later ones would be late as well. The time in which answers arrive does not count, and a
+//! large request has more time: see [`dlog_env::transfer`].
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::marker::PhantomData;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use dlog_env::{Halves, Net, tls};
+use dlog_env::transfer::{self, TimeLimit};
+use dlog_env::{Halves, Net, tls, without_listener_name};
 use dlog_protocol::client::{EncodedRequest, HEAD_BYTES};
 use dlog_protocol::frame::{PREFIX_BYTES, frame_prefix};
 use dlog_protocol::{ProtocolError, RequestHead};
@@ -22,7 +25,6 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, timeout_at};
 
 use crate::error::{ClientError, Result};
 use crate::login::{self, ClientLogin};
@@ -46,7 +48,7 @@ pub struct Submitted<R> {
     frame: oneshot::Receiver<Bytes>,
     version: i16,
     timeout: Duration,
-    deadline: Instant,
+    time_limit: TimeLimit,
     request: PhantomData<fn() -> R>,
 }
 
@@ -59,7 +61,7 @@ impl<R: Request> Submitted<R> {
     /// # Panics
     /// If it is called again after it has returned.
     pub async fn answer(&mut self) -> Result<R::Response> {
-        match timeout_at(self.deadline, &mut self.frame).await {
+        match self.time_limit.run(&mut self.frame).await {
             Ok(Ok(frame)) => self.requests.decode::<R>(frame, self.version),
             Ok(Err(_)) => Err(self.requests.disconnected()),
             Err(_) => {
@@ -224,7 +226,7 @@ impl Connection {
         self.call_within(request, newest, self.timeout).await
     }
 
-    /// As [`Connection::call`], but waits at most `patience` for the answer.
+    /// As [`Connection::call`], with `patience` as the time limit.
     ///
     /// # Errors
     /// As [`Connection::call`].
@@ -264,18 +266,19 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Disconnected`], or [`ClientError::Timeout`] if the queue stays full.
     pub async fn submit<R: Request>(&self, request: &EncodedRequest<R>) -> Result<Submitted<R>> {
-        let deadline = Instant::now() + self.timeout;
+        let timeout = self.requests.time_for(request.body(), self.timeout);
+        let time_limit = TimeLimit::start(timeout);
         let queueing = self.requests.submit(|id| request.head(id), request.body());
-        let Ok(frame) = timeout_at(deadline, queueing).await else {
+        let Ok(frame) = time_limit.run(pin!(queueing)).await else {
             self.requests.close(ANSWER_TIMED_OUT);
-            return Err(timed_out::<R>(self.address(), self.timeout));
+            return Err(timed_out::<R>(self.address(), timeout));
         };
         Ok(Submitted {
             requests: self.requests.clone(),
             frame: frame?,
             version: request.version(),
-            timeout: self.timeout,
-            deadline,
+            timeout,
+            time_limit,
             request: PhantomData,
         })
     }
@@ -322,7 +325,8 @@ impl Connection {
             request.write(&mut out);
             head
         };
-        let answer = tokio::time::timeout(self.timeout, self.requests.call(head, &body)).await;
+        let patience = self.requests.time_for(&body, self.timeout);
+        let answer = transfer::timeout(patience, self.requests.call(head, &body)).await;
         let frame = answer.unwrap_or_else(|_| {
             // An open connection would be used again, although another broker may answer.
             self.requests.close(ANSWER_TIMED_OUT);
@@ -366,7 +370,8 @@ impl Connection {
         patience: Duration,
     ) -> Result<Bytes> {
         let answer = self.requests.call(|id| request.head(id), request.body());
-        let answer = tokio::time::timeout(patience, answer).await;
+        let patience = self.requests.time_for(request.body(), patience);
+        let answer = transfer::timeout(patience, answer).await;
         answer.unwrap_or_else(|_| {
             self.requests.close(ANSWER_TIMED_OUT);
             Err(timed_out::<R>(self.address(), patience))
@@ -379,7 +384,7 @@ async fn connect(net: &Net, address: &str, timeout: Duration) -> Result<Halves> 
         address: address.to_owned(),
         reason,
     };
-    match tokio::time::timeout(timeout, net.connect(address)).await {
+    match tokio::time::timeout(timeout, net.connect(without_listener_name(address))).await {
         Ok(Ok(halves)) => Ok(halves),
         // The address cannot be parsed. Say so instead of blaming the network.
         Ok(Err(error)) if error.kind() == ErrorKind::InvalidInput => {

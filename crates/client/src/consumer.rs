@@ -291,7 +291,7 @@ impl Client {
         let patience = self.timeout().min(LEADER_TIMEOUT);
         let ask = async |partitions: &[i32]| {
             let asked = self.offsets(topic, partitions, position, committed);
-            let answer = tokio::time::timeout(patience, asked).await;
+            let answer = dlog_env::transfer::timeout(patience, asked).await;
             answer.unwrap_or_else(|_| {
                 Err(ClientError::Timeout {
                     address: format!("a leader of {topic}"),

@@ -7,12 +7,14 @@ use std::collections::VecDeque;
 use std::io::{ErrorKind, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use dlog_env::transfer::{TimeLimit, Transfer, send_time};
 use dlog_env::{ReadHalf, WriteHalf, tls};
 use dlog_protocol::ProtocolError;
 use dlog_protocol::client::{EncodedRequest, HEAD_BYTES, decode_response};
-use dlog_protocol::frame::{PREFIX_BYTES, frame_len};
+use dlog_protocol::frame::{PREFIX_BYTES, frame_len, other_protocol};
 use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufRead, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -41,10 +43,40 @@ type Waiting = Arc<Mutex<Pending>>;
 /// The callers that wait for an answer, in the order of the requests.
 #[derive(Default)]
 struct Pending {
-    queue: VecDeque<(i32, oneshot::Sender<Bytes>)>,
+    queue: VecDeque<Caller>,
+    /// The sum of `request_bytes` in the queue.
+    unanswered_bytes: usize,
     ended: Option<EndReason>,
     /// Advice if the broker closes the connection before the next answer.
     advice: &'static str,
+}
+
+/// A caller that waits for an answer.
+struct Caller {
+    correlation: i32,
+    answer: oneshot::Sender<Bytes>,
+    request_bytes: usize,
+    time_limit: Option<TimeLimit>,
+}
+
+impl Pending {
+    fn push(&mut self, caller: Caller) {
+        self.unanswered_bytes += caller.request_bytes;
+        self.queue.push_back(caller);
+    }
+
+    fn pop(&mut self) -> Option<Caller> {
+        let caller = self.queue.pop_front()?;
+        self.unanswered_bytes -= caller.request_bytes;
+        Some(caller)
+    }
+
+    /// Excludes the time in which an answer arrived from all limits, because the other answers wait behind it.
+    fn exclude(&self, time: Duration) {
+        for limit in self.queue.iter().filter_map(|it| it.time_limit.as_ref()) {
+            limit.exclude(time);
+        }
+    }
 }
 
 /// The reason why a connection has ended.
@@ -137,6 +169,12 @@ impl Requests {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.waiting.lock().ended.is_some()
+    }
+
+    /// Returns the time limit of a new request: `patience`, and the time to send it and the requests before it.
+    pub(crate) fn time_for(&self, body: &Bytes, patience: Duration) -> Duration {
+        let size_bytes = self.waiting.lock().unanswered_bytes + body.len();
+        patience.saturating_add(send_time(size_bytes))
     }
 
     /// Advises a login if the broker closes the connection before its next answer.
@@ -240,7 +278,12 @@ impl Requests {
             return Err(self.disconnected());
         }
         let correlation = self.next_correlation_id();
-        waiting.queue.push_back((correlation, caller));
+        waiting.push(Caller {
+            correlation,
+            answer: caller,
+            request_bytes: body.len(),
+            time_limit: TimeLimit::current(),
+        });
         room.send(Frame {
             head: head(correlation),
             body,
@@ -280,6 +323,7 @@ fn end(waiting: &Waiting, reason: EndReason) {
     waiting.ended.get_or_insert(reason);
     // Dropping a caller's sender makes its wait end with an error.
     waiting.queue.clear();
+    waiting.unanswered_bytes = 0;
 }
 
 async fn write(mut stream: WriteHalf, mut queue: mpsc::Receiver<Frame>, waiting: Waiting) {
@@ -312,8 +356,9 @@ async fn write_frames(stream: &mut WriteHalf, frames: &[Frame]) -> std::io::Resu
 }
 
 async fn read(mut stream: impl AsyncBufRead + Unpin, waiting: Waiting) {
+    let mut is_first = true;
     let reason = loop {
-        match read_frame(&mut stream, &waiting).await {
+        match read_frame(&mut stream, &waiting, std::mem::take(&mut is_first)).await {
             Ok(frame) => {
                 let Some(&correlation) = frame.first_chunk::<4>() else {
                     break "an answer is too short".into();
@@ -321,12 +366,12 @@ async fn read(mut stream: impl AsyncBufRead + Unpin, waiting: Waiting) {
                 let caller = {
                     let mut waiting = waiting.lock();
                     waiting.advice = "";
-                    waiting.queue.pop_front()
+                    waiting.pop()
                 };
                 match caller {
-                    Some((expected, caller)) if expected == i32::from_be_bytes(correlation) => {
+                    Some(caller) if caller.correlation == i32::from_be_bytes(correlation) => {
                         // Ignore the error: the caller may have stopped waiting.
-                        let _ = caller.send(frame);
+                        let _ = caller.answer.send(frame);
                     }
                     _ => break "an answer came without a request".into(),
                 }
@@ -340,6 +385,7 @@ async fn read(mut stream: impl AsyncBufRead + Unpin, waiting: Waiting) {
 async fn read_frame(
     stream: &mut (impl AsyncBufRead + Unpin),
     waiting: &Waiting,
+    is_first: bool,
 ) -> Result<Bytes, EndReason> {
     let mut prefix = [0; PREFIX_BYTES];
     if let Err(error) = stream.read_exact(&mut prefix).await {
@@ -356,15 +402,46 @@ async fn read_frame(
         return Err(EndReason::Tls(reason.to_owned()));
     }
     let len =
-        frame_len(prefix, MAX_ANSWER_BYTES).map_err(|error| EndReason::Other(error.to_string()))?;
+        frame_len(prefix, MAX_ANSWER_BYTES).map_err(|error| match other_protocol(prefix) {
+            None if !is_first => EndReason::Other(error.to_string()),
+            name => wrong_port(name.unwrap_or("an unknown protocol")),
+        })?;
+    // HTTP/2 begins with settings of six bytes each, in a frame of the type 4. Its head is also a valid length.
+    let may_be_http_2 = is_first && matches!(prefix, [0, 0, size, 4] if size.is_multiple_of(6));
+    let body = read_body(stream, len, waiting).await;
+    body.map_err(|reason| {
+        if may_be_http_2 {
+            wrong_port("gRPC or HTTP/2")
+        } else {
+            reason
+        }
+    })
+}
+
+fn wrong_port(protocol: &str) -> EndReason {
+    EndReason::Other(format!(
+        "this port speaks {protocol}: use the broker's port for Kafka clients, 9092 by default"
+    ))
+}
+
+async fn read_body(
+    stream: &mut (impl AsyncBufRead + Unpin),
+    len: usize,
+    waiting: &Waiting,
+) -> Result<Bytes, EndReason> {
+    let mut transfer = Transfer::default();
     // The operating system provides memory only when it is written to. A large announced length costs nothing until its bytes
     // arrive.
     let mut frame = BytesMut::with_capacity(len);
     while frame.len() < len {
         let missing = len - frame.len();
         let mut limited = (&mut *stream).take(missing as u64);
-        if limited.read_buf(&mut frame).await? == 0 {
+        let read = limited.read_buf(&mut frame).await?;
+        if read == 0 {
             return Err("the broker closed it inside an answer".into());
+        }
+        if let Some(time) = transfer.advance(read) {
+            waiting.lock().exclude(time);
         }
     }
     Ok(frame.freeze())

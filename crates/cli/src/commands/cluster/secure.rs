@@ -181,7 +181,7 @@ fn earlier_peers(dir: &Path) -> Option<String> {
     let servers = client_file::read(&dir.join(FOR_JAVA)).ok()?.bootstrap?;
     let hosts = servers
         .split(',')
-        .filter_map(|one| one.trim().rsplit_once(':'));
+        .filter_map(|one| dlog_env::without_listener_name(one.trim()).rsplit_once(':'));
     let peers: Vec<_> = hosts
         .map(|(host, _)| format!("{host}:{PEER_PORT}"))
         .collect();
