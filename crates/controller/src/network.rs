@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dlog_env::transfer::send_time;
 use dlog_metadata::MetadataImage;
 use futures_util::future::BoxFuture;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -24,13 +25,6 @@ use crate::wire::{Answer, Call};
 
 /// How long a follower may take to install a snapshot of the whole metadata.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Requests up to this size have the time limit that Raft gives them.
-const SMALL_REQUEST_BYTES: usize = 4 << 10;
-
-/// The time that each further byte adds, for 100 kB/s. Raft gives entries only the time of a heartbeat, and sends
-/// the same ones again after a timeout. Without this time, a slow follower would never get large ones.
-const BYTE_TIME: Duration = Duration::from_micros(10);
 
 /// Carries requests to other controllers, which hand them to [`crate::Controller::serve`].
 pub trait Transport: Send + Sync + 'static {
@@ -95,13 +89,12 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Sends a request. Its time limit is `timeout`, and more for a large one.
+    /// Sends a request. Its time limit is `timeout`, and more for a large one. Raft gives entries only the time of a heartbeat, and
+    /// sends the same ones again after a timeout, so a slow follower would never get them.
     async fn call(&self, call: Call, timeout: Duration) -> Result<Answer, Unreachable<RaftTypes>> {
         let asked = async {
             let request = serde_json::to_vec(&call).map_err(io::Error::other)?;
-            let extra_bytes = request.len().saturating_sub(SMALL_REQUEST_BYTES);
-            let timeout = timeout + BYTE_TIME * u32::try_from(extra_bytes).unwrap_or(u32::MAX);
-            let timeout = timeout.min(SNAPSHOT_TIMEOUT);
+            let timeout = (timeout + send_time(request.len())).min(SNAPSHOT_TIMEOUT);
             let (transport, address) = (&self.transport, self.address.clone());
             let answer = transport.call(self.to, address, request.into(), timeout);
             let answer: Answer =

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dlog_env::transfer::{self, Metered};
 use dlog_env::{Net, ReadHalf, WriteHalf};
 use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, BufReader};
@@ -184,7 +185,7 @@ impl Links {
         self.has_ended.store(!ended.is_empty(), Ordering::Relaxed);
     }
 
-    /// Sends a request, and waits for the answer.
+    /// Sends a request, and waits for the answer. The time in which their bytes move does not count for the limit.
     ///
     /// # Errors
     /// When there is no connection, or no answer in time. The request may have been carried out.
@@ -217,13 +218,13 @@ impl Links {
                     opened.connection
                 }
             };
-            frames::write(&mut writing, request).await?;
-            let answer = frames::read(&mut reading).await?;
+            frames::write(&mut Metered::new(&mut writing), request).await?;
+            let answer = frames::read(&mut Metered::new(&mut reading)).await?;
             let answer = answer.ok_or(io::ErrorKind::ConnectionAborted)?;
             link.open = Some((reading, writing));
             Ok(answer)
         };
-        match timeout(time_limit, exchange).await {
+        match transfer::timeout(time_limit, exchange).await {
             Ok(answer) => {
                 // The note may be older than the process that has just answered.
                 if answer.is_ok() && self.may_have_ended(address) {
@@ -333,6 +334,28 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
             net.advance(began.elapsed().as_millis() as u64);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_answer_may_take_longer_than_the_limit() {
+        let net = SimNet::new(1);
+        let [near, far] = [1, 2].map(|last| Net::Sim(net.host([10, 0, 0, last].into())));
+        let listener = far.listen(ADDRESS.parse().unwrap()).unwrap();
+        tokio::spawn(keep_time(net));
+        tokio::spawn(async move {
+            let (mut reading, mut writing) = listener.accept().await?.0.into_split();
+            writing.write_u32(100_000).await?;
+            for _ in 0..100 {
+                writing.write_all(&[0; 1000]).await?;
+                tokio::time::sleep(HEARTBEAT_TIME / 10).await;
+            }
+            reading.read_to_end(&mut Vec::new()).await
+        });
+        let links = Links::new(near);
+        let answer = links
+            .call(ADDRESS, Purpose::View, b"", HEARTBEAT_TIME)
+            .await;
+        assert_eq!(answer.unwrap().len(), 100_000);
     }
 
     #[tokio::test(start_paused = true)]

@@ -601,6 +601,7 @@ async fn ask_over(
     time_limit: Duration,
 ) -> io::Result<PeerAnswer> {
     let frame = links.frame_of(request)?;
+    let time_limit = time_limit + dlog_env::transfer::send_time(frame.len());
     let answer = links.call(address, purpose, &frame, time_limit).await?;
     Ok(serde_json::from_slice(&answer)?)
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dlog_env::Stream;
+use dlog_env::transfer::Transfer;
 use kafka_protocol::messages::ApiKey;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -344,7 +345,8 @@ impl Reading<'_> {
                 Duration::from_millis(settings.clients.connections_max_idle_ms),
             )
         };
-        let deadline = match is_pending {
+        let (mut transfer, mut counted_bytes) = (Transfer::default(), 0);
+        let mut deadline = match is_pending {
             true => self.info.since + LOGIN_TIMEOUT,
             false => Instant::now() + idle,
         };
@@ -358,6 +360,12 @@ impl Reading<'_> {
                 Ok(false) if self.buffer.is_empty() => return Err(Ended::ByPeer),
                 Ok(false) => return Err(FrameError::Truncated.into()),
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
+                    // A connection is not idle while a request arrives.
+                    let new_bytes = self.buffer.size_bytes() - counted_bytes;
+                    counted_bytes += new_bytes;
+                    if !is_pending && let Some(time) = transfer.advance(new_bytes) {
+                        deadline += time;
+                    }
                     self.wait_readable(deadline, stop).await?;
                 }
                 Err(error) => return Err(FrameError::Io(error).into()),

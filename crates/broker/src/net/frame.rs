@@ -68,6 +68,11 @@ impl FrameBuffer {
         self.buffer.is_empty()
     }
 
+    /// The number of bytes in the buffer.
+    pub(super) fn size_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
     /// Frees the buffer of an idle connection.
     pub fn shrink(&mut self) {
         if self.buffer.is_empty() && self.buffer.capacity() > KEEP_IDLE {

@@ -38,7 +38,7 @@ pub(super) async fn ask_leaders(
             .with_replica_id(BrokerId(-1))
             .with_isolation_level(request.isolation_level)
             .with_topics(topics);
-        tokio::time::timeout(LEADER_TIMEOUT, ask(ctx, leader, request))
+        dlog_env::transfer::timeout(LEADER_TIMEOUT, ask(ctx, leader, request))
     });
     let mut found = HashMap::new();
     // A leader that does not answer leaves the refusal in place.

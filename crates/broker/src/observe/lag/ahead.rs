@@ -40,7 +40,7 @@ pub async fn ask_leaders(
     let asking = by_leader.into_iter().map(|(leader, places)| async move {
         let asked = places.iter().map(|at| positions[*at]).collect();
         let answers = ask(state, leader, Purpose::Offsets, asked);
-        let answers = tokio::time::timeout(time_limit, answers).await;
+        let answers = dlog_env::transfer::timeout(time_limit, answers).await;
         places.into_iter().zip(answers.unwrap_or_default())
     });
     let mut answers = vec![None; positions.len()];
