@@ -10,6 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use dlog_env::Stream;
 use dlog_env::places::{NoPlace, Place, Places};
 use dlog_env::tls::TlsServer;
+use dlog_env::transfer::{self, Metered};
 use dlog_security::Secret;
 use dlog_security::http::HttpLogin;
 use hyper::Request;
@@ -301,7 +302,7 @@ impl Connection {
             .header_read_timeout(self.limits.head_timeout)
             .max_headers(self.limits.max_headers)
             .max_buf_size(self.limits.max_head_bytes.max(8 << 10))
-            .serve_connection(TokioIo::new(stream), service);
+            .serve_connection(TokioIo::new(Metered::new(stream)), service);
         let mut connection = std::pin::pin!(connection);
         let ended = tokio::select! {
             ended = connection.as_mut() => Some(ended),
@@ -312,10 +313,16 @@ impl Connection {
             Some(ended) => ended,
             None => {
                 connection.as_mut().graceful_shutdown();
-                match timeout(self.limits.closing_timeout, connection).await {
-                    Ok(ended) => ended,
-                    Err(_) => return,
-                }
+                // An old connection may finish a slow transfer. A server that stops does not wait for that.
+                let closing = self.limits.closing_timeout;
+                let finishing = transfer::timeout(closing, connection.as_mut());
+                let finished = self.stop.run_until_cancelled(finishing).await;
+                let finished = match finished {
+                    Some(finished) => finished,
+                    None => timeout(closing, connection).await,
+                };
+                let Ok(ended) = finished else { return };
+                ended
             }
         };
         if let Err(error) = ended {

@@ -293,3 +293,31 @@ async fn a_request_takes_the_place_of_an_idle_connection() {
     assert_eq!(status(&get(&console, "/help").await), "200");
     assert_eq!(read_all(&mut idle).await, "");
 }
+
+#[tokio::test]
+async fn an_old_connection_finishes_a_slow_answer() {
+    const PIECE_BYTES: usize = 1 << 20;
+    let limits = Limits {
+        max_age: Duration::from_secs(1),
+        closing_timeout: Duration::from_secs(3),
+        ..Limits::default()
+    };
+    let (console, state) = start(limits).await;
+    let mut large = Registry::default();
+    large.register(
+        "large",
+        "x".repeat(30 * PIECE_BYTES),
+        Counter::<u64>::default(),
+    );
+    state.set_metrics(Arc::new(Mutex::new(large)), Arc::default());
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(128 << 10).unwrap();
+    let mut stream = socket.connect(console.address()).await.unwrap();
+    let request = b"GET /metrics HTTP/1.1\r\nhost: here\r\n\r\n";
+    stream.write_all(request).await.unwrap();
+    for _ in 0..22 {
+        stream.read_exact(&mut vec![0; PIECE_BYTES]).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    assert!(read_all(&mut stream).await.contains("# EOF"));
+}

@@ -10,13 +10,13 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use dlog_client::{Client, ClientError, Lease};
+use dlog_env::transfer::timeout;
 use dlog_metadata::{BrokerImage, TopicImage};
 use dlog_registry::Registry;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, Refusal};
 use dlog_view::answers::{Ahead, Position};
 use tokio::sync::MutexGuard;
-use tokio::time::timeout;
 
 use super::audit::Audited;
 use super::error::{ApiError, Result};

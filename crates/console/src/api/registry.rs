@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
 use axum::{Extension, Router};
+use dlog_env::transfer::{self, Transfer};
 use dlog_registry::{Answer, Call, Caller, Code, Error, MAX_BODY_BYTES, Registry};
 use dlog_security::http::Refusal;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -39,7 +40,7 @@ const MEDIA_TYPES: [&str; 4] = [
 /// The most bytes of all bodies in memory.
 const MAX_BUFFERED_BYTES: usize = 8 * MAX_BODY_BYTES;
 
-/// Time limit for receiving a body.
+/// Time limit for the pauses in a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The registry, and the memory that both ports share for bodies.
@@ -149,7 +150,7 @@ async fn answer(
     let caller = admit(port, api, peer, &parts)
         .await
         .map_err(|error| refuse("no_login", error))?;
-    let receiving = tokio::time::timeout(BODY_TIMEOUT, receive(body, &schemas.buffer_bytes));
+    let receiving = transfer::timeout(BODY_TIMEOUT, receive(body, &schemas.buffer_bytes));
     let (body, _room) = receiving
         .await
         .map_err(|_| Code::BadRequest.error("The body did not arrive in time."))??;
@@ -230,6 +231,7 @@ async fn receive(
     if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
         return Err(Error::body_too_large());
     }
+    let mut transfer = Transfer::default();
     let (mut bytes, mut taken) = (Vec::new(), None::<SemaphorePermit<'_>>);
     while let Some(frame) =
         std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
@@ -250,6 +252,7 @@ async fn receive(
             Some(taken) => taken.merge(more),
             None => taken = Some(more),
         }
+        transfer.report(data.len());
         bytes.extend_from_slice(&data);
     }
     Ok((bytes, taken))

@@ -1,12 +1,14 @@
 //! The forms that all requests and answers share: 64-bit numbers, pages of lists, and the readers of requests.
 
 use std::fmt;
+use std::pin::Pin;
 use std::time::Duration;
 
-use axum::body::to_bytes;
+use axum::body::HttpBody as _;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
+use dlog_env::transfer::{self, Transfer};
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -15,7 +17,7 @@ use super::error::{ApiError, Result};
 /// Size limit of a request's body. A record of 1 MiB takes twice that as hex.
 const MAX_BODY_BYTES: usize = 4 << 20;
 
-/// Time limit for the body of a request.
+/// Time limit for the pauses in the body of a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Size limit of a text that becomes a string of Kafka's protocol.
@@ -142,11 +144,11 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
                 help,
             ));
         }
-        let reading = to_bytes(request.into_body(), MAX_BODY_BYTES);
-        let Ok(Ok(bytes)) = tokio::time::timeout(BODY_TIMEOUT, reading).await else {
+        let reading = receive(request.into_body());
+        let Ok(Some(bytes)) = transfer::timeout(BODY_TIMEOUT, reading).await else {
             let (mib, seconds) = (MAX_BODY_BYTES >> 20, BODY_TIMEOUT.as_secs());
             return Err(ApiError::invalid(format!(
-                "the body must have at most {mib} MiB, and arrive within {seconds} s"
+                "the body must have at most {mib} MiB, and pause for at most {seconds} s"
             )));
         };
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
@@ -154,6 +156,20 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
             .map(Self)
             .map_err(ApiError::invalid)
     }
+}
+
+/// Receives a body. `None` if it breaks off or is too large.
+async fn receive(mut body: axum::body::Body) -> Option<Vec<u8>> {
+    let (mut bytes, mut transfer) = (Vec::new(), Transfer::default());
+    while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+        let data = frame.ok()?.into_data().unwrap_or_default();
+        if bytes.len() + data.len() > MAX_BODY_BYTES {
+            return None;
+        }
+        transfer.report(data.len());
+        bytes.extend_from_slice(&data);
+    }
+    Some(bytes)
 }
 
 /// The query parameters of a request.
