@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dlog_client::{Client, ClientError, ConsumerConfig, FetchAt, Fetched, Position};
+use dlog_env::transfer::timeout;
 use dlog_metadata::schemas_topic::NAME;
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{LazyClient, View, await_metadata, failed, topic};
 use crate::error::{Code, Error, Result};
