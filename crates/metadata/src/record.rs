@@ -22,7 +22,7 @@ use crate::restore::Restore;
 use crate::tiering::TieringChange;
 
 /// Newest version of the encoding that this release can read.
-pub const ENCODING_VERSION: u32 = 9;
+pub const ENCODING_VERSION: u32 = 10;
 
 /// The newest version to which [`LevelRaised`](MetadataRecord::LevelRaised) raises a cluster. Records of [`SECURITY_VERSION`] do
 /// without, so that a cluster that has none of them can go back to an older release.
@@ -47,6 +47,9 @@ pub const MIRROR_VERSION: u32 = 8;
 
 /// The first version of the encoding with tiered storage. The rule of [`SECURITY_VERSION`] applies to it, too.
 pub const TIERING_VERSION: u32 = 9;
+
+/// The first version of the encoding with address ranges in ACLs. The rule of [`SECURITY_VERSION`] applies to it, too.
+pub const ACL_RANGE_VERSION: u32 = 10;
 
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -295,6 +298,9 @@ impl MetadataRecord {
     /// ([`LevelRaised`](Self::LevelRaised)) has reached that version.*
     fn since_version(&self) -> u32 {
         match self {
+            Self::AclAdded { acl } | Self::AclRemoved { acl } if acl.has_range() => {
+                ACL_RANGE_VERSION
+            }
             Self::CredentialSet { .. }
             | Self::CredentialRemoved { .. }
             | Self::LoginSecretSet { .. }

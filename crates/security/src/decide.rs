@@ -173,7 +173,7 @@ fn denying<'a, 'b>(
 }
 
 /// Whether the pattern of the ACL matches all names.
-fn is_any(acl: &Acl) -> bool {
+pub(crate) fn is_any(acl: &Acl) -> bool {
     acl.pattern_type == PatternType::Literal && *acl.name == *ANY_NAME
 }
 
@@ -193,7 +193,7 @@ impl Acl {
 }
 
 /// Whether the right to one operation includes the right to another.
-fn implies(allowed: Operation, operation: Operation) -> bool {
+pub(crate) fn implies(allowed: Operation, operation: Operation) -> bool {
     use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     match operation {
         Describe => matches!(allowed, Read | Write | Delete | Alter),

@@ -42,8 +42,9 @@ fn acl(random: &mut StdRng) -> Acl {
             1 => AclPrincipal::Anonymous,
             _ => AclPrincipal::User(UserName::new(USERS.choose(random).unwrap()).unwrap()),
         },
-        host: match random.random_range(0..3) {
+        host: match random.random_range(0..5) {
             0 => AclHost::Address(host(random)),
+            1 => "10.0.0.2/31".parse().unwrap(),
             _ => AclHost::Any,
         },
         operation: *Operation::ALL.choose(random).unwrap(),
@@ -77,6 +78,7 @@ fn applies(acl: &Acl, caller: &Caller, operation: Operation) -> bool {
     let host = match acl.host {
         AclHost::Any => true,
         AclHost::Address(address) => address == caller.host(),
+        AclHost::Range(_) => caller.host() == IpAddr::from([10, 0, 0, 2]),
     };
     principal && host && sufficient.contains(&acl.operation)
 }

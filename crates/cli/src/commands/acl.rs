@@ -72,7 +72,7 @@ enum AclCommand {
         /// topic:NAME, group:NAME, transactional-id:NAME or cluster. A name alone is a topic.
         #[arg(value_parser = resource)]
         resource: (ResourceType, String),
-        /// Address of the client. Without it, ACLs for single addresses do not count.
+        /// Address of the client. Without it, only ACLs for all addresses count.
         #[arg(long, value_name = "ADDRESS")]
         host: Option<std::net::IpAddr>,
     },

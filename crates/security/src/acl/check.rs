@@ -158,7 +158,7 @@ mod tests {
             (AclFields { principal: Some("User:"), ..GOOD }, "the user name is empty"),
             (AclFields { host: None, ..GOOD }, "the host is missing"),
             (AclFields { host: Some("db.example.com"), ..GOOD }, "`db.example.com` is not an IP address"),
-            (AclFields { host: Some("10.0.0.0/8"), ..GOOD }, "`10.0.0.0/8` is not an IP address"),
+            (AclFields { host: Some("10.0.0.0/33"), ..GOOD }, "`10.0.0.0/33` is not an IP address"),
         ];
         for (fields, reason) in cases {
             let error = Acl::from_fields(&fields).unwrap_err().to_string();

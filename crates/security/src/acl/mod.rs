@@ -4,8 +4,10 @@
 
 mod check;
 mod filter;
+pub mod import;
 mod index;
 mod kinds;
+mod range;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -21,6 +23,7 @@ pub use check::AclError;
 pub use filter::AclFilter;
 pub use index::Acls;
 pub use kinds::{Operation, PatternType, Permission, ResourceType, UnknownName};
+pub use range::AddressRange;
 
 /// The name of the only resource of the type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
@@ -91,6 +94,14 @@ pub struct Acl {
     pub operation: Operation,
     /// Whether the ACL allows or denies the operation.
     pub permission: Permission,
+}
+
+impl Acl {
+    /// Whether the host is a range. Older releases cannot read such an ACL.
+    #[must_use]
+    pub fn has_range(&self) -> bool {
+        matches!(self.host, AclHost::Range(_))
+    }
 }
 
 impl fmt::Display for Acl {
@@ -181,11 +192,13 @@ pub enum AclHost {
     Any,
     /// One address, never an IPv4 address in IPv6 form.
     Address(IpAddr),
+    /// A range of addresses.
+    Range(AddressRange),
 }
 
-/// A host in an ACL that is neither `*` nor an address.
+/// A host in an ACL that is not `*`, an address or a range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not an IP address; ACLs compare addresses, not host names or networks")]
+#[error("`{0}` is not an IP address, or a range such as 10.0.0.0/8; ACLs compare no host names")]
 pub struct HostError(String);
 
 impl AclHost {
@@ -195,6 +208,7 @@ impl AclHost {
         match self {
             Self::Any => true,
             Self::Address(address) => *address == host,
+            Self::Range(range) => range.includes(host),
         }
     }
 }
@@ -208,7 +222,9 @@ impl std::str::FromStr for AclHost {
         }
         match text.parse::<IpAddr>() {
             Ok(address) => Ok(Self::Address(address.to_canonical())),
-            Err(_) => Err(HostError(text.to_owned())),
+            Err(_) => AddressRange::parse(text)
+                .map(Self::Range)
+                .ok_or_else(|| HostError(text.to_owned())),
         }
     }
 }
@@ -218,6 +234,7 @@ impl fmt::Display for AclHost {
         match self {
             Self::Any => f.write_str("*"),
             Self::Address(address) => address.fmt(f),
+            Self::Range(range) => range.fmt(f),
         }
     }
 }
@@ -253,4 +270,22 @@ pub struct AclFields<'a> {
     pub operation: i8,
     /// Code of the permission.
     pub permission: i8,
+}
+
+impl fmt::Display for AclFields<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fn named<T: ToString>(code: i8, from_code: fn(i8) -> Option<T>) -> String {
+            from_code(code).map_or_else(|| format!("(code {code})"), |it| it.to_string())
+        }
+        let [name, principal, host] =
+            [self.name, self.principal, self.host].map(Option::unwrap_or_default);
+        write!(
+            f,
+            "{} {} on {} {} `{name}` for {principal} from {host}",
+            named(self.permission, Permission::from_code),
+            named(self.operation, Operation::from_code),
+            named(self.pattern_type, PatternType::from_code),
+            named(self.resource_type, ResourceType::from_code),
+        )
+    }
 }

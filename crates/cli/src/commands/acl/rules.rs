@@ -22,7 +22,7 @@ pub(super) struct RuleArgs {
     /// User who may not do the operations, whatever other ACLs allow. May be repeated.
     #[arg(long, visible_alias = "deny-principal", value_name = "USER")]
     deny: Vec<AclUser>,
-    /// Only for clients with this IP address; may be repeated.
+    /// Only for clients with this IP address, or in a range such as 10.0.0.0/8; may be repeated.
     #[arg(long, aliases = ["allow-host", "deny-host"], value_name = "ADDRESS")]
     host: Vec<AclHost>,
     /// Operations, separated by commas: read, write, create, delete, alter, describe, alter-configs, describe-configs,
