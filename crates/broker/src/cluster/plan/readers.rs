@@ -1,7 +1,9 @@
 //! Keeps features of newer releases away from nodes that would misread or ignore them.
 
 use dlog_metadata::configs::topic::needed_version;
-use dlog_metadata::record::{MIRROR_VERSION, RESTORE_VERSION, SECURITY_VERSION, TIERING_VERSION};
+use dlog_metadata::record::{
+    ACL_RANGE_VERSION, MIRROR_VERSION, RESTORE_VERSION, SECURITY_VERSION, TIERING_VERSION,
+};
 use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataImage, TopicImage};
 use kafka_protocol::ResponseError;
@@ -43,6 +45,10 @@ pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), Topi
     }
     if reads < TIERING_VERSION && image.tiering().store_id().is_some() {
         let message = "the cluster has used tiered storage, which this release cannot read: start the release of the other nodes";
+        return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
+    }
+    if reads < ACL_RANGE_VERSION && image.security().acls.iter().any(|acl| acl.has_range()) {
+        let message = "the cluster has ACLs for address ranges, which this release cannot read: start the release of the other nodes";
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
     let ignored = |topic: &TopicImage| Some((topic.name.clone(), ignored_setting(topic, reads)?));

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use dlog_env::Random;
-use dlog_metadata::record::SECURITY_VERSION;
+use dlog_metadata::record::{ACL_RANGE_VERSION, SECURITY_VERSION};
 use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataRecord, session_keys};
 use dlog_security::acl::Acl;
@@ -199,6 +199,9 @@ impl SecurityChange {
             let supers = &planner.settings.access.super_users;
             let users = &planner.image.security().users;
             CredentialChange::check_super_user_stays(changes, supers, users)?;
+        }
+        if matches!(self, Self::AddAcls(acls) if acls.iter().any(Acl::has_range)) {
+            check_readers(planner.image, ACL_RANGE_VERSION, "ACLs for address ranges")?;
         }
         check_readers(planner.image, SECURITY_VERSION, "users, ACLs and quotas")
     }
@@ -394,6 +397,30 @@ mod tests {
         let user = UserName::new("billing").unwrap();
         let change = CredentialChange::set(user, credential.unwrap(), random);
         SecurityChange::credentials(vec![change], random)
+    }
+
+    #[test]
+    fn address_ranges_and_older_nodes_exclude_each_other() {
+        let deny = |host: &str| {
+            let acl = serde_json::json!({
+                "resource_type": "topic", "pattern_type": "literal", "name": "t", "principal": "User:a",
+                "host": host, "operation": "write", "permission": "deny",
+            });
+            SecurityChange::AddAcls(vec![serde_json::from_value(acl).unwrap()])
+        };
+        let (mut image, mut old) = (one_node(), registered(2, None));
+        if let MetadataRecord::BrokerRegistered { reads, .. } = &mut old {
+            *reads = ACL_RANGE_VERSION - 1;
+        }
+        apply(&mut image, [old]);
+        assert_eq!(carry_out(&mut image, &deny("10.0.0.1")), Ok(1));
+        let error = carry_out(&mut image, &deny("10.0.0.0/8")).unwrap_err();
+        assert!(error.message.contains("newer release on node 2"), "{error}");
+        assert_eq!(check_reader(&image, ACL_RANGE_VERSION - 1), Ok(()));
+
+        apply(&mut image, [registered(2, None)]);
+        assert_eq!(carry_out(&mut image, &deny("10.0.0.0/8")), Ok(1));
+        assert!(check_reader(&image, ACL_RANGE_VERSION - 1).is_err());
     }
 
     #[test]
