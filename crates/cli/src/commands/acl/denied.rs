@@ -98,7 +98,7 @@ mod tests {
             ),
             (
                 denial("User:ANONYMOUS", ResourceType::TransactionalId, "a\n'\x1b"),
-                r"# for all clients without a login: dlog acl add --allow=User:ANONYMOUS --operation alter-configs --transactional-id=$'a\U0000000a\'\U0000001b'",
+                r##"# for all clients without a login: dlog acl add --allow=User:ANONYMOUS --operation alter-configs --transactional-id="$(printf 'a\012\047\033')""##,
             ),
             (
                 denial("User:a", ResourceType::Cluster, "kafka-cluster"),
