@@ -1,41 +1,36 @@
 //! Finds the users, ACLs and quotas of a source that this cluster lacks.
 
-use dlog_client::{ClientError, ListedAcl, QuotaTarget};
+use dlog_client::{Client, ClientError, ConfigResource, ListedAcl, QuotaTarget};
 use dlog_metadata::security::SecurityImage;
-use dlog_security::UserName;
-use dlog_security::acl::{Acl, AclFields};
+use dlog_security::acl::{Acl, AclFields, import};
 use dlog_security::quota::{self, QuotaEntity, QuotaName};
+use dlog_security::{AccessMode, UserName};
 use dlog_view::mirrors::CutoverCheck;
 use kafka_protocol::ResponseError;
 
 use super::source::{SourceClient, explain};
 
-/// The code that selects all values of a field.
-const ANY: i8 = 1;
-
-const ALL_ACLS: AclFields<'_> = AclFields {
-    resource_type: ANY,
-    pattern_type: ANY,
-    name: None,
-    principal: None,
-    host: None,
-    operation: ANY,
-    permission: ANY,
-};
+const MODE_IS_OFF: &str = "the source has ACLs, and the access mode here is off: run `dlog acl mode watch` before you add them, and `dlog acl mode on` afterwards";
+const MODE_IS_WATCH: &str = "the source has ACLs, and the access mode here is watch: no ACL stops a client until `dlog acl mode on`";
+const MAY_STAY_OPEN: &str = "if this cluster allows everyone on resources without ACLs, a resource whose ACLs are all left out stays open: give it another ACL";
 
 /// Adds them to a check. Those that this cluster would refuse, and lists that the source refuses, become notes.
 pub(super) async fn compare(source: &SourceClient, own: &SecurityImage, check: &mut CutoverCheck) {
     let client = &source.client;
-    let users = listed("users", client.users().await, &mut check.notes);
-    let is_known = |name: &str| UserName::new(name).is_ok_and(|name| own.users.contains(&name));
-    check.missing.users = users
-        .into_iter()
-        .map(|it| it.name)
-        .filter(|it| !is_known(it))
-        .collect();
-    for acl in listed("ACLs", client.acls(&ALL_ACLS).await, &mut check.notes) {
-        compare_acl(&acl, own, check);
+    for user in listed("users", client.users().await, &mut check.notes) {
+        match UserName::new(&user.name) {
+            Ok(name) if own.users.contains(&name) => {}
+            Ok(_) => check.missing.users.push(user.name),
+            Err(reason) => check.notes.push(format!(
+                "the user {} of the source has no counterpart here: {reason}",
+                user.name
+            )),
+        }
     }
+    let acls = listed("ACLs", client.acls(&AclFields::ALL).await, &mut check.notes);
+    let compares_text =
+        acls.iter().any(|it| import::differs_from_java(&it.host)) && !is_dlog(client).await;
+    compare_acls(&acls, compares_text, own, check);
     for (target, values) in listed("quotas", client.quotas().await, &mut check.notes) {
         for (name, value) in values {
             match quota_of(&target, &name, value) {
@@ -65,14 +60,46 @@ fn listed<T: Default>(what: &str, result: Result<T, ClientError>, notes: &mut Ve
     })
 }
 
-fn compare_acl(listed: &ListedAcl, own: &SecurityImage, check: &mut CutoverCheck) {
-    match Acl::from_fields(&listed.fields()) {
-        Ok(acl) if own.acls.contains(&acl) => {}
-        Ok(acl) => check.missing.acls.push(acl),
-        Err(reason) => check.notes.push(format!(
-            "an ACL of the source for {} on {} has no counterpart here: {reason}",
-            listed.principal, listed.name
-        )),
+/// Whether the settings of a broker show that the source is DistributedLog.
+async fn is_dlog(client: &Client) -> bool {
+    let cluster = client.cluster().await.ok();
+    let Some(broker) = cluster.and_then(|it| Some(it.brokers.first()?.id)) else {
+        return false;
+    };
+    let settings = client.settings(ConfigResource::Broker(broker)).await;
+    settings.is_ok_and(|all| all.iter().any(|it| it.name.starts_with("dlog.")))
+}
+
+fn compare_acls(
+    listed: &[ListedAcl],
+    compares_text: bool,
+    own: &SecurityImage,
+    check: &mut CutoverCheck,
+) {
+    let listed: Vec<_> = listed.iter().map(ListedAcl::fields).collect();
+    let mut left_out = Vec::new();
+    for (fields, found) in listed
+        .iter()
+        .zip(import::counterparts(&listed, compares_text))
+    {
+        match found {
+            _ if Acl::from_fields(fields).is_ok_and(|acl| own.acls.contains(&acl)) => {}
+            Ok(acl) if own.acls.contains(&acl) => {}
+            Ok(acl) => check.missing.acls.push(acl),
+            Err(reason) => left_out.push(format!(
+                "an ACL of the source is left out, {fields}: {reason}"
+            )),
+        }
+    }
+    if !left_out.is_empty() {
+        check.notes.extend(left_out);
+        check.notes.push(MAY_STAY_OPEN.to_owned());
+    }
+    match own.mode {
+        _ if listed.is_empty() => {}
+        AccessMode::Off => check.notes.push(MODE_IS_OFF.to_owned()),
+        AccessMode::Watch => check.notes.push(MODE_IS_WATCH.to_owned()),
+        AccessMode::On => {}
     }
 }
 
@@ -87,6 +114,9 @@ fn name_of(target: &QuotaTarget) -> String {
 fn quota_of(target: &QuotaTarget, name: &str, value: f64) -> Result<(QuotaEntity, String), String> {
     let mut entity = QuotaEntity::default();
     for (kind, name) in target {
+        if !name.as_deref().is_none_or(import::fits_argument) {
+            return Err(import::LeftOut::Name.to_string());
+        }
         let (place, name) = match kind.as_str() {
             "user" => (&mut entity.user, name.as_deref().map(QuotaName::user)),
             "client-id" => (

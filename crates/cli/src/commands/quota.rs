@@ -7,11 +7,10 @@ use std::process::ExitCode;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use dlog_client::{Client, QuotaTarget, QuotaValues};
-use dlog_security::UserName;
+use dlog_security::quota::{QuotaError, QuotaName};
 use serde_json::json;
 
 use super::connection::{self, EXIT_CODES, NotFound, RemoteArgs, key_value};
-use super::user::user_name;
 use crate::text::write_line;
 use crate::units;
 
@@ -57,9 +56,9 @@ enum QuotaCommand {
 /// The clients that a quota applies to. With a user and a client id, it applies to that client of that user.
 #[derive(Args, Debug)]
 struct TargetArgs {
-    /// The clients of this user.
+    /// The clients of this user; ANONYMOUS stands for those without a login.
     #[arg(long, value_name = "NAME", value_parser = user_name)]
-    user: Option<UserName>,
+    user: Option<String>,
     /// The clients of each user without a quota of its own.
     #[arg(long, conflicts_with = "user")]
     any_user: bool,
@@ -79,7 +78,7 @@ impl TargetArgs {
                 target.insert(kind.to_owned(), name);
             }
         };
-        add("user", self.user.map(String::from), self.any_user);
+        add("user", self.user, self.any_user);
         add("client-id", self.client_id, self.any_client);
         ensure!(
             !target.is_empty(),
@@ -87,6 +86,12 @@ impl TargetArgs {
         );
         Ok(target)
     }
+}
+
+/// The user of a quota, with or without `User:`, for clap.
+fn user_name(text: &str) -> Result<String, QuotaError> {
+    let name = text.strip_prefix("User:").unwrap_or(text);
+    QuotaName::user(name).map(|_| name.to_owned())
 }
 
 /// `NAME=RATE`, for clap.

@@ -36,6 +36,9 @@ enum UserCommand {
         name: UserName,
         #[command(flatten)]
         password: PasswordArgs,
+        /// Do nothing if the user exists. It keeps its password.
+        #[arg(long)]
+        if_not_exists: bool,
     },
     /// Change the password of a user. Open connections stay open; to end them, remove the user and add it again.
     Passwd {
@@ -71,13 +74,20 @@ pub fn run(arguments: UserArgs) -> Result<ExitCode> {
     connection::run(async move {
         let client = remote.connect().await?;
         match command {
-            UserCommand::Add { name, password } => {
-                if exists(&client, &name).await? {
+            UserCommand::Add {
+                name,
+                password,
+                if_not_exists,
+            } => {
+                if !exists(&client, &name).await? {
+                    set_password(&remote, &client, &name, &password, "added").await?;
+                } else if if_not_exists {
+                    print(&remote, &name, "exists", None)?;
+                } else {
                     bail!(
                         "the user {name} exists already: dlog user passwd {name} changes its password"
                     );
                 }
-                set_password(&remote, &client, &name, &password, "added").await?;
             }
             UserCommand::Passwd { name, password } => {
                 if !exists(&client, &name).await? {

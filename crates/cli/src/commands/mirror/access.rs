@@ -7,22 +7,37 @@ use dlog_view::mirrors::MissingAccess;
 use crate::commands::acl::resource_option;
 use crate::text::shell::{quoted, word};
 
-/// ACLs that deny come first, so that no client has too many rights in between.
+/// Returns the lines of a script. ACLs that deny come first, users come last, and an error ends the script. So no client has too many
+/// rights at any line. Each line can run again.
 pub(super) fn commands(missing: &MissingAccess) -> Vec<String> {
+    if missing.count() == 0 {
+        return Vec::new();
+    }
     let users = missing
         .users
         .iter()
-        .map(|name| format!("dlog user add -- {}", quoted(name)));
+        .map(|name| format!("dlog user add --if-not-exists -- {}", user(name)));
     let mut acls: Vec<_> = missing.acls.iter().collect();
     acls.sort_by_key(|it| it.permission.code());
     let quotas = missing
         .quotas
         .iter()
         .map(|(entity, name, value)| quota(entity, name, value));
-    users
+    std::iter::once("set -e".to_owned())
         .chain(acls.into_iter().map(acl))
         .chain(quotas)
+        .chain(users)
         .collect()
+}
+
+/// Quotes the name of a user. Commands remove one `User:` before a name.
+fn user(name: &str) -> String {
+    let prefix = if name.starts_with("User:") {
+        "User:"
+    } else {
+        ""
+    };
+    quoted(&format!("{prefix}{name}"))
 }
 
 fn acl(acl: &Acl) -> String {
@@ -36,21 +51,22 @@ fn acl(acl: &Acl) -> String {
     if acl.pattern_type == PatternType::Prefixed {
         line += " --prefixed";
     }
-    if let AclHost::Address(address) = acl.host {
-        line += &format!(" --host {address}");
+    if acl.host != AclHost::Any {
+        line += &format!(" --host {}", acl.host);
     }
     line
 }
 
 fn quota(entity: &QuotaEntity, name: &str, value: &str) -> String {
-    let option = |name: &Option<QuotaName>, any: &str, named: &str| match name {
-        None => String::new(),
-        Some(QuotaName::Any) => format!(" --{any}"),
-        Some(QuotaName::Named(name)) => format!(" --{named}={}", quoted(name)),
-    };
+    let option =
+        |name: &Option<QuotaName>, any: &str, named: &str, quote: fn(&str) -> String| match name {
+            None => String::new(),
+            Some(QuotaName::Any) => format!(" --{any}"),
+            Some(QuotaName::Named(name)) => format!(" --{named}={}", quote(name)),
+        };
     let (user, client) = (
-        option(&entity.user, "any-user", "user"),
-        option(&entity.client_id, "any-client", "client-id"),
+        option(&entity.user, "any-user", "user", user),
+        option(&entity.client_id, "any-client", "client-id", quoted),
     );
     format!(
         "dlog quota set{user}{client} {}={}",
