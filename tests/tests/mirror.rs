@@ -1,6 +1,8 @@
 //! `dlog mirror` between two of our clusters: `moves` has cut-overs, `sources` has sources that change or fail, and `refusals` has
 //! bad input.
 
+mod access;
+mod links;
 mod moves;
 mod refusals;
 mod sources;
