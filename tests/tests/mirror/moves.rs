@@ -199,7 +199,7 @@ fn a_dry_run_prints_commands_that_add_the_quotas_of_the_source() {
         target.try_run("mirror cutover old --dry-run")
     })
     .unwrap();
-    assert!(commands.starts_with("dlog quota set"), "{commands}");
+    assert!(commands.contains("\ndlog quota set"), "{commands}");
     let script = format!("dlog() {{ {:?} \"$@\"; }}\n{commands}", binary().unwrap());
     let mut shell = Command::new("bash");
     must(
