@@ -8,6 +8,7 @@ use std::sync::Arc;
 use dlog_backup::topic::Source;
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_client::{Client, ClientError, ConfigResource, Position, TopicInfo};
+use uuid::Uuid;
 
 use super::{Shared, owned, recreated, tiered};
 use crate::{Feature, Features};
@@ -251,7 +252,7 @@ impl Admin {
         recreated::delete_by_id(&self.shared, client, topic.id).await;
         for _ in 0..if restores { RESTORE_ATTEMPTS } else { 0 } {
             self.shared.pause(500).await;
-            let result = self.restore().await;
+            let result = self.restore(topic.id).await;
             tracing::info!(topic = self.topic, ?result, "a restore was asked for");
             if result.is_ok() {
                 return;
@@ -265,9 +266,9 @@ impl Admin {
     }
 
     /// Begins to restore the last state of the deleted topic, or its state in the newest backup.
-    async fn restore(&self) -> Result<StoreResult, ClientError> {
+    async fn restore(&self, id: Uuid) -> Result<StoreResult, ClientError> {
         let ask = |task| tiered::ask(self.shared.clone(), task);
-        let mut source = Source::Deleted;
+        let mut source = Source::Id(id);
         if self.shared.below(3) == 0
             && let StoreResult::Backups(mut list) = ask(StoreTask::ListBackups).await?
             && let Some(backup) = list.backups.pop()
