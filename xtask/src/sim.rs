@@ -8,7 +8,7 @@ use dlog_test_clients::steps::{Steps, cargo};
 #[derive(Clone, Debug, Args)]
 pub struct SimOptions {
     /// Arguments of the simulator: `--seed N`, `--seeds K`, `--minutes M`, `--work SECONDS`, `--history FILE`, `--trace FILE`,
-    /// `--lost-disks`, `--mirror`, `--tiered`, `--planted FAULT` to put a fault into the server, or `--all-planted` to search for each of these faults;
+    /// `--without FEATURE`, a preset such as `--tiered`, `--planted FAULT` to put a fault into the server, or `--all-planted` to search for each of these faults;
     /// `--help` lists them.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,

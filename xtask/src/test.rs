@@ -202,7 +202,8 @@ fn long(steps: &mut Steps) {
     containers::run(steps, &parsed(""), archive::make);
     kubernetes::run(steps, &parsed(""));
     for arguments in [
-        "--minutes 15",
+        "--minutes 20 --work 10",
+        "--minutes 10 --plain",
         "--minutes 10 --lost-disks --work 5",
         "--minutes 10 --tiered --work 5",
         "--minutes 5 --mirror --work 5",
