@@ -354,8 +354,8 @@ fn exit_codes_and_messages() {
     let missing = folder.path().join("missing");
     let missing = missing.to_str().unwrap();
     let cases: &[(&[&str], &[u8], i32, &str)] = &[
-        (&["topic", "create", "t"], b"", 4, "TopicAlreadyExists"),
-        (&["topic", "create", "a b"], b"", 1, "InvalidTopicException"),
+        (&["topic", "create", "t"], b"", 4, "already exists"),
+        (&["topic", "create", "a b"], b"", 1, "name is invalid"),
         (
             &["topic", "create", "u", "-c", "no.such=1"],
             b"",
@@ -374,17 +374,12 @@ fn exit_codes_and_messages() {
             2,
             "0 is not in 1..",
         ),
-        (
-            &["topic", "describe", "none"],
-            b"",
-            3,
-            "UnknownTopicOrPartition",
-        ),
+        (&["topic", "describe", "none"], b"", 3, "does not exist"),
         (
             &["topic", "alter", "none", "-p", "9"],
             b"",
             3,
-            "UnknownTopicOrPartition",
+            "does not exist",
         ),
         (&["topic", "alter", "t"], b"", 2, "--reset <NAME>"),
         (
@@ -399,19 +394,14 @@ fn exit_codes_and_messages() {
             1,
             "the number can only grow",
         ),
-        (
-            &["topic", "delete", "none"],
-            b"",
-            3,
-            "UnknownTopicOrPartition",
-        ),
+        (&["topic", "delete", "none"], b"", 3, "does not exist"),
         (
             &["topic", "list", down[0], down[1]],
             b"",
             5,
             "cannot reach 127.0.0.1:1",
         ),
-        (&["consume", "none"], b"", 3, "UnknownTopicOrPartition"),
+        (&["consume", "none"], b"", 3, "does not exist"),
         (
             &["consume", "t", "-p", "2"],
             b"",
@@ -449,7 +439,7 @@ fn exit_codes_and_messages() {
             &["consume", "t", "--from", "7", "-p", "0", "--follow"],
             b"",
             1,
-            "OffsetOutOfRange",
+            "deleted, or never written",
         ),
         (
             &["consume", "t", "--template", "%q"],
@@ -464,7 +454,7 @@ fn exit_codes_and_messages() {
             5,
             "is the broker running",
         ),
-        (&["produce", "none"], b"x\n", 3, "UnknownTopicOrPartition"),
+        (&["produce", "none"], b"x\n", 3, "does not exist"),
         (
             &["produce", "t", "-p", "2"],
             b"x\n",
@@ -504,23 +494,13 @@ fn exit_codes_and_messages() {
             5,
             "cannot reach",
         ),
-        (
-            &["bench", "fetch", "none"],
-            b"",
-            3,
-            "UnknownTopicOrPartition",
-        ),
-        (
-            &["bench", "produce", "none"],
-            b"",
-            3,
-            "UnknownTopicOrPartition",
-        ),
+        (&["bench", "fetch", "none"], b"", 3, "does not exist"),
+        (&["bench", "produce", "none"], b"", 3, "does not exist"),
         (
             &["bench", "produce", "small", "--seconds", "1"],
             b"",
             1,
-            "MessageTooLarge",
+            "max.message.bytes",
         ),
         (&["nonsense"], b"", 2, "unrecognized subcommand"),
         (&["man", "nonsense"], b"", 2, "there is no command nonsense"),
@@ -566,7 +546,7 @@ fn a_record_that_is_refused_is_counted_and_the_others_are_sent() {
     let output = child.wait_with_output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("MessageTooLarge"), "{said}");
+    assert!(said.contains("max.message.bytes"), "{said}");
     let report = &json_lines(&String::from_utf8(output.stdout).unwrap()).unwrap()[0];
     assert_eq!(
         (&report["records"], &report["failed"]),

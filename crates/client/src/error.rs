@@ -1,10 +1,14 @@
 //! The errors of this client. Each message says what to do about it where that is known.
 
+mod words;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 
 use dlog_protocol::ProtocolError;
 use dlog_storage::record::RecordError;
+
+pub use words::explain_code;
 
 /// Result of a client operation.
 pub type Result<T, E = ClientError> = std::result::Result<T, E>;
@@ -63,7 +67,7 @@ pub enum ClientError {
         api: ApiKey,
     },
     /// The broker refused the request.
-    #[error("{what}: {} ({code}){}", name(*code), detail(message.as_deref()))]
+    #[error("{what}: {}", words::reason(*code, message.as_deref()))]
     Refused {
         /// The operation, with its topic and partition.
         what: String,
@@ -73,7 +77,7 @@ pub enum ClientError {
         message: Option<String>,
     },
     /// The broker refused some records of a batch, and has written none of the batch.
-    #[error("{what}: {} ({code}){}", name(*code), detail(message.as_deref()))]
+    #[error("{what}: {}", words::reason(*code, message.as_deref()))]
     RefusedRecords {
         /// The operation, with its topic and partition.
         what: String,
@@ -160,20 +164,6 @@ impl ClientError {
                 .is_some_and(|error| error.is_retriable()),
         }
     }
-}
-
-fn name(code: i16) -> String {
-    match ResponseError::try_from_code(code) {
-        Some(error) => format!("{error:?}"),
-        None => "unknown error".to_owned(),
-    }
-}
-
-fn detail(message: Option<&str>) -> String {
-    message
-        .filter(|text| !text.is_empty())
-        .map(|text| format!(": {text}"))
-        .unwrap_or_default()
 }
 
 /// A hint for the first request on a connection. A server that starts accepts connections, and answers later.

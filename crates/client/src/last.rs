@@ -2,15 +2,13 @@
 //! gaps, and each transaction marker takes an offset.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use futures_util::future::join_all;
-use tokio::time::Instant;
 
-use crate::cluster::{Client, RETRY_DELAY};
+use crate::cluster::Client;
 use crate::consumer::{ConsumerConfig, Offsets, Position};
 use crate::error::{ClientError, Result};
-use crate::fetcher::Fetcher;
+use crate::ranges::RangeReader;
 
 impl Client {
     /// For each partition, the offset of the first of the last `count` records, or of the first record if there are fewer. The
@@ -122,30 +120,14 @@ impl Client {
             committed_only: committed,
             ..ConsumerConfig::default()
         };
-        let mut fetcher = Fetcher::new(self.clone(), config);
-        let name: Arc<str> = topic.into();
-        for (partition, (start, _)) in between {
-            fetcher.read((name.clone(), *partition), *start);
-        }
+        let ranges = between.iter().map(|(at, (start, end))| (*at, *start..*end));
+        let mut reader = RangeReader::new(self.clone(), topic, ranges, config);
         let mut newest: BTreeMap<i32, VecDeque<i64>> =
             between.keys().map(|at| (*at, VecDeque::new())).collect();
-        let until = Instant::now() + self.timeout();
-        while !fetcher.is_empty() {
-            let polled = fetcher.poll().await;
-            // An answer has room for some partitions only. While others have records, an empty partition may still have some.
-            let has_records = polled.has_records();
-            if !has_records && !polled.failed.is_empty() {
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
-            let failed = polled.failed.into_iter().map(|(_, error)| error);
-            if let Some(error) =
-                { failed }.find(|error| !error.is_retriable() || Instant::now() >= until)
-            {
-                return Err(error);
-            }
-            for (at, fetched) in polled.fetched {
-                let end = between.get(&at.1).map_or(0, |(_, end)| *end);
-                let offsets = newest.entry(at.1).or_default();
+        while let Some(answers) = reader.read(self.timeout()).await? {
+            for fetched in answers {
+                let end = between.get(&fetched.partition).map_or(0, |(_, end)| *end);
+                let offsets = newest.entry(fetched.partition).or_default();
                 for record in fetched.records(topic) {
                     let offset = record?.offset;
                     if offset < end {
@@ -154,12 +136,6 @@ impl Client {
                     if offsets.len() as i64 > count {
                         offsets.pop_front();
                     }
-                }
-                // Compaction may have removed the last records before the end. The broker then has nothing more to send.
-                let is_over = !has_records && !fetched.has_moved() && fetched.end >= end;
-                let next = fetched.next_offset();
-                if next >= end || (is_over && !self.may_be_offloaded(topic, at.1, next).await) {
-                    fetcher.stop(&at);
                 }
             }
         }

@@ -2,7 +2,7 @@
 //! Kafka broker.
 //!
 //! * [`Client`]: the cluster, its metadata, and administration.
-//! * [`Producer`], [`Consumer`]: write and read one topic. Keys go to the same partition as with Java's client.
+//! * [`Producer`], [`Consumer`]: write and read one topic. By default, keys go to the same partition as with Java's client.
 //! * [`GroupConsumer`]: shares the partitions of its topics with the other members of its group.
 //! * [`Pool`]: clients for a port that serves many callers.
 //! * [`Connection`]: single requests to one broker, for everything else.
@@ -27,6 +27,7 @@ mod pending_starts;
 mod pool;
 mod producer;
 mod quotas;
+mod ranges;
 mod requests;
 mod transactions;
 mod users;
@@ -41,7 +42,7 @@ pub use cluster::{
 pub use connection::{Connection, Submitted};
 pub use consumer::{Consumer, ConsumerConfig, Fetched, Position};
 pub use coordinator::CoordinatorKind;
-pub use error::{ClientError, Result};
+pub use error::{ClientError, Result, explain_code};
 pub use fetcher::{FetchAt, FetchResult, Fetcher, Polled, TopicPartition};
 pub use group_consumer::{GroupConsumer, GroupConsumerConfig, GroupEvent, Subscription};
 pub use groups::{
@@ -56,6 +57,7 @@ pub use producer::{
     Resumption,
 };
 pub use quotas::{QuotaTarget, QuotaValues};
+pub use ranges::RangeReader;
 pub use requests::MAX_ANSWER_BYTES;
 pub use transactions::{ActiveProducer, ListedTransaction, TransactionFilter, TransactionInfo};
 pub use users::UserInfo;

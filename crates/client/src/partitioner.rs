@@ -1,5 +1,37 @@
-//! Chooses the partition of a key exactly as Java's clients do: murmur2 of the key's bytes with their seed, made positive,
-//! modulo the number of partitions.
+//! Chooses the partition of a key exactly as other clients do: a hash of the key's bytes, modulo the number of partitions.
+
+/// The hash that chooses the partition of a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Partitioner {
+    /// The default of Java, franz-go, KafkaJS and kafka-python.
+    #[default]
+    Murmur2,
+    /// The default of librdkafka. An empty key goes to partition 0; librdkafka chooses a random one.
+    Crc32,
+    /// The default of Sarama.
+    Fnv1a,
+}
+
+impl Partitioner {
+    /// All partitioners.
+    pub const ALL: &[Self] = &[Self::Murmur2, Self::Crc32, Self::Fnv1a];
+
+    /// The partition of a key; `partitions` is at least 1.
+    pub fn partition(self, key: &[u8], partitions: i32) -> i32 {
+        let count = partitions.max(1);
+        match self {
+            Self::Murmur2 => partition_for_key(key, count),
+            Self::Crc32 => (crc32fast::hash(key) % count.cast_unsigned()).cast_signed(),
+            Self::Fnv1a => (fnv1a(key).cast_signed() % count).abs(),
+        }
+    }
+}
+
+fn fnv1a(bytes: &[u8]) -> u32 {
+    let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+    bytes.iter().fold(0x811c_9dc5, step)
+}
 
 /// Java's `Utils.murmur2` (Austin Appleby's MurmurHash2, 32 bits, seed 0x9747b28c).
 pub fn murmur2(bytes: &[u8]) -> u32 {
@@ -24,7 +56,7 @@ pub fn murmur2(bytes: &[u8]) -> u32 {
     hash ^ hash >> 15
 }
 
-/// The partition of a key; `partitions` is at least 1.
+/// The partition of a key with Java's client; `partitions` is at least 1.
 pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
     let positive = (murmur2(key) & 0x7fff_ffff) as i32;
     positive % partitions.max(1)

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Client;
 use crate::error::{ClientError, Result};
-use crate::partitioner::partition_for_key;
+use crate::partitioner::Partitioner;
 use sending::{Outcome, Sending, within};
 
 pub use conditional::Conditional;
@@ -130,6 +130,7 @@ pub struct Producer {
     client: Client,
     topic: String,
     partitions: i32,
+    partitioner: Partitioner,
     config: ProducerConfig,
     /// The initial producer id and epoch of each partition.
     identity: Option<ProducerIdentity>,
@@ -179,6 +180,7 @@ impl Producer {
             client,
             topic: topic.to_owned(),
             partitions,
+            partitioner: Partitioner::default(),
             config,
             identity,
             gathering: HashMap::new(),
@@ -200,6 +202,11 @@ impl Producer {
     /// Sets a callback for batches that are still being sent again after a second. It gets the error of the last attempt.
     pub fn on_delay(&mut self, tell: impl Fn(&ClientError) + Send + Sync + 'static) {
         self.on_delay = Some(Arc::new(tell));
+    }
+
+    /// Sets the partitioner for the keys of further records.
+    pub fn set_partitioner(&mut self, partitioner: Partitioner) {
+        self.partitioner = partitioner;
     }
 
     /// Number of partitions of the topic.
@@ -270,7 +277,7 @@ impl Producer {
                 })
             }
             (Some(partition), _) => Ok(partition),
-            (None, Some(key)) => Ok(partition_for_key(key, self.partitions)),
+            (None, Some(key)) => Ok(self.partitioner.partition(key, self.partitions)),
             (None, None) => Ok(self.sticky),
         }
     }

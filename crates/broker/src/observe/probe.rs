@@ -53,7 +53,7 @@ enum ProbeError {
     Slow,
     #[error(transparent)]
     Client(#[from] dlog_client::ClientError),
-    #[error("{what} failed with {error:?}")]
+    #[error("{what} failed: {}", dlog_client::explain_code(error.code()))]
     Refused {
         what: &'static str,
         error: ResponseError,

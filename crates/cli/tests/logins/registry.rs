@@ -298,7 +298,7 @@ async fn a_foreign_topic_needs_read_and_an_owned_one_needs_alter_on_the_cluster(
         billing.delete_topic("_schemas").await,
     ] {
         let error = result.unwrap_err().to_string();
-        assert!(error.contains("TopicAuthorizationFailed"), "{error}");
+        assert!(error.contains("access to the topic is denied"), "{error}");
     }
     write_directly(admin, Some(1)).await.unwrap();
 }

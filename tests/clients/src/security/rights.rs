@@ -21,7 +21,7 @@ use crate::users::PASSWORD;
 use crate::{grpc, retry};
 
 /// The status of a denied call, and the error of a denied record.
-const GRPC_DENIALS: [&str; 2] = ["PERMISSION_DENIED", "TopicAuthorizationFailed"];
+const GRPC_DENIALS: [&str; 2] = ["PERMISSION_DENIED", "access to the topic is denied"];
 const WRITE_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn run(programs: &Programs, folder: &Path) -> Result<()> {

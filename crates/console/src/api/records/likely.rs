@@ -2,18 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use dlog_client::partitioner::partition_for_key;
+use dlog_client::partitioner::Partitioner;
 
 /// The partitions of a key with Java and franz-go (murmur2), librdkafka (CRC-32), and Sarama (FNV-1a).
 pub(super) fn likely_partitions(key: &[u8], partitions: i32) -> BTreeSet<i32> {
-    let count = partitions.max(1);
-    let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
-    let fnv = key.iter().fold(0x811c_9dc5, step);
-    BTreeSet::from([
-        partition_for_key(key, count),
-        (crc32fast::hash(key) % count.cast_unsigned()).cast_signed(),
-        (fnv.cast_signed() % count).abs(),
-    ])
+    Partitioner::ALL
+        .iter()
+        .map(|it| it.partition(key, partitions))
+        .collect()
 }
 
 #[cfg(test)]
