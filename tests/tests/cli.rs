@@ -140,6 +140,60 @@ fn lines_of_standard_input_and_of_files() {
 }
 
 #[test]
+fn tombstones_go_to_the_partitions_of_their_keys() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_server, cli) = started(folder.path());
+    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    let run = |line, input: &str| cli.run_with(&words(line), input.as_bytes());
+    let tombstones = || {
+        let all = run("consume t --from beginning --template %k@%p%S\\n", "").unwrap();
+        let mut found: Vec<_> = all.lines().filter_map(|it| it.strip_suffix("-1")).collect();
+        found.sort_unstable();
+        found.join(" ")
+    };
+    run(
+        "topic create t -p 7 -c cleanup.policy=compact -c dlog.append.condition=optional",
+        "",
+    )
+    .unwrap();
+    // murmur2 chooses partition 4 for abc, 0 for foobar and 3 for 21.
+    run("produce t -k : -p 1", "abc:v\n").unwrap();
+    let erase = "produce t -k : --null-marker NULL";
+    let error = run(erase, "abc:v\nabc:NULL\nfoobar:NULL\nno separator\n").unwrap_err();
+    assert_eq!(tombstones(), "abc@1 abc@4 foobar@0");
+    assert!(error.to_string().contains("--skip 3 "), "{error}");
+
+    // A key that another client writes during the run is found, too.
+    let mut child = cli
+        .command(&words(erase))
+        .unwrap()
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut input = child.stdin.take().unwrap();
+    input.write_all(b"21:NULL\n").unwrap();
+    wait_for("the first tombstone", || {
+        tombstones().contains("21@3").then_some(())
+    })
+    .unwrap();
+    run("produce t -k : -p 6", "21:v\nfoobar:v\n").unwrap();
+    input.write_all(b"21:NULL\n").unwrap();
+    drop(input);
+    assert!(child.wait().unwrap().success());
+    run(
+        "produce t -k : --null-marker NULL --expect-offset 3",
+        "foobar:NULL\n",
+    )
+    .unwrap();
+    run(
+        "produce t -k : --null-marker NULL --partitioner murmur2",
+        "21:NULL\n",
+    )
+    .unwrap();
+    assert_eq!(tombstones(), "21@3 21@3 21@6 abc@1 abc@4 foobar@0 foobar@6");
+}
+
+#[test]
 fn keys_nulls_headers_and_every_format() {
     let folder = tempfile::tempdir().unwrap();
     let (_server, cli) = started(folder.path());

@@ -10,6 +10,7 @@ mod encoding;
 mod input;
 mod source;
 mod splitter;
+mod tombstones;
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -19,8 +20,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use clap::Args;
 use clap::builder::TypedValueParser as _;
+use clap::{Args, ValueEnum};
+use dlog_client::partitioner::Partitioner;
 use dlog_client::{Client, Outgoing, Producer, ProducerConfig};
 use dlog_storage::record::{Compression, Header};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -38,6 +40,7 @@ use crate::units::bytes_in;
 use encoding::SchemaArgs;
 use input::{Input, Parsed, Parser};
 use source::{Place, Source};
+use tombstones::KeySearch;
 
 /// A pause of the input after which the gathered records are sent.
 const INPUT_PAUSE: Duration = Duration::from_millis(5);
@@ -50,6 +53,7 @@ const EXAMPLES: &str = "Examples:
   dlog produce orders --key-separator : orders.txt
   dlog consume orders --from beginning --json | dlog produce copy --input json
   dlog produce users --key-separator : --null-marker NULL   # the line k:NULL deletes k
+  dlog produce users --key-separator : --partitioner crc32  # places keys as librdkafka does
   dlog produce orders orders.jsonl --schema                 # encodes JSON with the subject orders-value
   echo paid | dlog produce payments --expect-offset 7       # only if the log ends at 7";
 
@@ -75,9 +79,13 @@ pub struct ProduceArgs {
     /// Format of the input.
     #[arg(long, value_enum, default_value_t = Input::Text)]
     input: Input,
-    /// Partition; without it the key decides, as with Java's client (murmur2).
+    /// Partition; without it the key decides.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
+    /// Hash that chooses the partition of a key. Without it: murmur2, but a tombstone for a compacted topic goes to the
+    /// partitions that have its key.
+    #[arg(long, value_enum, value_name = "HASH", conflicts_with = "partition")]
+    partitioner: Option<KeyHash>,
     /// A header of every record, name=value; may be repeated.
     #[arg(short = 'H', long = "header", value_parser = key_value, value_name = "NAME=VALUE")]
     headers: Vec<(String, String)>,
@@ -112,7 +120,37 @@ pub struct ProduceArgs {
     schemas: SchemaArgs,
 }
 
+/// The values of `--partitioner`. The aliases are the clients, and the values of librdkafka's setting.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum KeyHash {
+    /// As Java, franz-go, KafkaJS and kafka-python.
+    #[value(aliases = ["java", "murmur2_random"])]
+    Murmur2,
+    /// As librdkafka: kcat, and Confluent's clients for Python, Go and .NET.
+    #[value(aliases = ["librdkafka", "consistent", "consistent_random"])]
+    Crc32,
+    /// As Sarama.
+    #[value(aliases = ["sarama", "fnv1a_random"])]
+    Fnv1a,
+}
+
 impl ProduceArgs {
+    /// The producer for the topic, and the search for the keys of its tombstones.
+    async fn producer(
+        &self,
+        client: Client,
+        config: ProducerConfig,
+    ) -> Result<(Producer, KeySearch<'_>)> {
+        let mut producer = Producer::new(client.clone(), &self.topic, config).await?;
+        producer.set_partitioner(match self.partitioner {
+            None | Some(KeyHash::Murmur2) => Partitioner::Murmur2,
+            Some(KeyHash::Crc32) => Partitioner::Crc32,
+            Some(KeyHash::Fnv1a) => Partitioner::Fnv1a,
+        });
+        let keys = KeySearch::new(client, self, producer.partitions());
+        Ok((producer, keys))
+    }
+
     fn config(&self) -> Result<ProducerConfig> {
         let (codec, level) = (self.compression, self.compression_level);
         codec.check_level(level)?;
@@ -195,17 +233,19 @@ async fn produce(arguments: &ProduceArgs) -> Result<ExitCode> {
     if let Some(expected) = arguments.expect_offset {
         return conditional::produce(client, arguments, &parser, config, expected).await;
     }
-    let mut producer = Producer::new(client, &arguments.topic, config).await?;
+    let (mut producer, keys) = arguments.producer(client, config).await?;
     let progress = progress(arguments);
     report_delays(&mut producer, progress.clone());
     let mut sending = Sending {
         arguments,
         producer,
+        keys,
         headers: arguments.headers(),
         parser: &parser,
         skipped: 0,
         pace: arguments.rate.map(Pace::new),
         sent: 0,
+        copies: 0,
         acknowledged: 0,
         began: Instant::now(),
         progress,
@@ -327,12 +367,15 @@ impl Pace {
 struct Sending<'a> {
     arguments: &'a ProduceArgs,
     producer: Producer,
+    keys: KeySearch<'a>,
     headers: Vec<Header>,
     parser: &'a Parser,
     /// Records that were read and skipped (`--skip`).
     skipped: u64,
     pace: Option<Pace>,
     sent: u64,
+    /// The sent records that repeat a tombstone in a further partition.
+    copies: u64,
     acknowledged: u64,
     began: Instant,
     progress: ProgressBar,
@@ -383,6 +426,7 @@ impl Sending<'_> {
                 reading.await
             }
         };
+        self.keys.paused();
         if let Some(pace) = &mut self.pace {
             pace.paused(Instant::now());
         }
@@ -427,7 +471,22 @@ impl Sending<'_> {
                 .collect();
             &all
         };
-        let record = self.arguments.outgoing(parsed, headers);
+        let mut record = self.arguments.outgoing(parsed, headers);
+        let mut partitions = self
+            .keys
+            .partitions_for(&record, &mut self.producer)
+            .await?;
+        record.partition = partitions.pop().or(record.partition);
+        for partition in partitions.into_iter().map(Some) {
+            self.producer
+                .send(Outgoing {
+                    partition,
+                    ..record
+                })
+                .await?;
+            self.sent += 1;
+            self.copies += 1;
+        }
         self.producer.send(record).await?;
         self.sent += 1;
         if self.sent.is_multiple_of(1024) {
@@ -475,9 +534,10 @@ impl Sending<'_> {
             ));
         }
         let is_repeatable = !self.arguments.files.is_empty();
-        if failed == 0 && acknowledged > 0 && (done.is_err() || interrupted && is_repeatable) {
+        let of_input = acknowledged.saturating_sub(self.copies);
+        if failed == 0 && of_input > 0 && (done.is_err() || interrupted && is_repeatable) {
             let wrong = done.as_ref().err().and_then(|error| error.downcast_ref());
-            connection::note(&how_to_continue(self.skipped, acknowledged, wrong));
+            connection::note(&how_to_continue(self.skipped, of_input, wrong));
         }
         done?;
         ensure!(

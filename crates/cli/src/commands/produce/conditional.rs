@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
-use dlog_client::{Client, Conditional, ConfigResource, Producer, ProducerConfig};
+use dlog_client::{Client, Conditional, ConfigResource, ProducerConfig};
 use dlog_metadata::configs::topic::asks_for_conditions;
 use kafka_protocol::ResponseError;
 use serde_json::json;
@@ -27,11 +27,18 @@ pub(super) async fn produce(
     let topic = &arguments.topic;
     check_topic(&client, topic).await?;
     let input = read_all(arguments, parser).await?;
-    let records = input
-        .iter()
-        .map(|parsed| arguments.outgoing(parsed, &parsed.headers));
-    let records: Vec<_> = records.collect();
-    let mut producer = Producer::new(client, topic, config).await?;
+    let (mut producer, mut keys) = arguments.producer(client, config).await?;
+    let mut records = Vec::with_capacity(input.len());
+    for parsed in &input {
+        let mut record = arguments.outgoing(parsed, &parsed.headers);
+        let partitions = keys.partitions_for(&record, &mut producer).await?;
+        ensure!(
+            partitions.len() <= 1,
+            "an offset belongs to one partition, but the key of a tombstone is in {partitions:?}: name the partition"
+        );
+        record.partition = partitions.first().copied().or(record.partition);
+        records.push(record);
+    }
     report_delays(&mut producer, progress(arguments));
     let (written, log_end) = match producer.append_at(expected, &records).await? {
         Conditional::Written => (records.len(), expected + records.len() as i64),
