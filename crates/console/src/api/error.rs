@@ -63,6 +63,10 @@ impl ApiError {
         self.error
     }
 
+    pub(super) fn into_message(self) -> String {
+        self.message
+    }
+
     /// Whether the request was refused, as opposed to a failure of the cluster.
     pub(super) fn is_refusal(&self) -> bool {
         self.status.is_client_error()

@@ -1,11 +1,11 @@
 // Users with different rights, on three nodes whose ACLs count.
 
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import description from "../../openapi.json";
-import type { History, NodeList, Overview, TopicDetails } from "../src/api/types";
+import type { History, NodeList, Overview, Produced, TopicDetails } from "../src/api/types";
 import { button, check, go, open, proxy, rows, shows } from "./browser";
 import { api, Cluster, request } from "./cluster";
 import { openShop } from "./shop";
@@ -285,6 +285,20 @@ const LISTS = [
 ];
 /** With their rights, these get as far as the check of their values. Other tests make their changes. */
 const REFUSED = /^(post \/(moves|mirror\/.*|topics\/t\/trim|transaction\/abort)|delete \/group\?.*|\w+ \/nodes\/0\/removal)$/;
+
+test("a user without READ writes a tombstone, and gets a warning", async () => {
+  await cluster.run(["topic", "create", "erased", "--partitions", "2", "--config", "cleanup.policy=compact"]);
+  await acl("add", "probe", "write", "--topic", "erased");
+  const answer = await api<Produced>(cluster.node(1), "topics/erased/records", { records: [{ key: "k" }] }, as("probe"));
+  expect(answer).toMatchObject({ batches: [{ records: 1 }], warning: expect.stringContaining("needs READ") });
+  const login = join(cluster.folder, "probe.properties");
+  writeFileSync(login, readFileSync(join(cluster.folder, "client.properties"), "utf8").replace("=admin", "=probe"), {
+    mode: 0o600,
+  });
+  const flags = `-k : --null-marker NULL -b ${cluster.bootstrap()} --command-config ${login}`;
+  expect(await cluster.shell(`echo k:NULL | dlog produce erased ${flags} 2>&1`)).toMatch("without READ on erased");
+  await acl("remove", "probe", "write", "--topic", "erased");
+});
 
 test("the matrix has each request of the API", () => {
   const tested = [...MATRIX.map(([line]) => line.split("?")[0]), ...LISTS, "post /session", "delete /session"];

@@ -1,14 +1,14 @@
 //! Decides whether a record matches a query.
 
 use std::borrow::Cow;
-use std::fmt;
+use std::cmp::Ordering;
 
 use dlog_schemas::Part;
-use serde::de::{MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer as _};
-use serde_json::value::RawValue;
+use serde::Deserialize;
 
+use super::decimal::Decimal;
 use super::decoding::{Lazy, bytes_of};
+use super::path::Path;
 use super::text;
 use crate::api::error::{ApiError, Result};
 use crate::api::wire::{check_count, check_name};
@@ -16,7 +16,7 @@ use crate::api::wire::{check_count, check_name};
 /// Limit of filters in a query.
 const MAX_FILTERS: usize = 16;
 
-/// Limit of the names in the paths of all JSON fields. Each name takes one pass over a value.
+/// Limit of the names in the paths of all JSON fields. Each name takes one or two passes over a value.
 const MAX_PATH_NAMES: usize = 16;
 
 /// A condition on a record. A key or a value matches by its bytes, or by its decoded JSON.
@@ -25,10 +25,11 @@ const MAX_PATH_NAMES: usize = 16;
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct Filter {
     pub(super) field: Field,
-    /// The name of a header, or the path of a JSON field, such as `customer.id` or `items.0.price`.
+    /// The name of a header, or the path of a JSON field, such as `customer.id`, `items[0].price` or `items[*].sku`.
     pub(super) name: Option<String>,
     pub(super) test: Test,
-    /// Numbers in JSON are compared as they are written: `1.10` is not `1.1`.
+    /// `is` compares numbers in JSON as they are written: `1.10` is not `1.1`. `equal` and the tests after it compare their values.
+    /// These tests are for headers and JSON fields, and a record without the field passes none.
     #[serde(default)]
     pub(super) text: String,
     /// Whether `text` has the bytes as hex.
@@ -44,6 +45,10 @@ pub(super) struct Filter {
 struct Condition {
     filter: Filter,
     bytes: Vec<u8>,
+    /// Set if the text is a number.
+    number: Option<Decimal>,
+    /// Empty unless the field is JSON.
+    path: Path,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -67,6 +72,18 @@ pub(super) enum Test {
     Has,
     /// The field is null.
     Null,
+    Equal,
+    NotEqual,
+    Less,
+    AtMost,
+    Greater,
+    AtLeast,
+}
+
+impl Test {
+    fn is_comparison(self) -> bool {
+        !matches!(self, Self::Is | Self::Has | Self::Null)
+    }
 }
 
 /// All conditions of a query.
@@ -95,13 +112,16 @@ impl Matcher {
                 ));
             }
         }
-        check_count("names in paths", path_names(&filters), MAX_PATH_NAMES)?;
+        let case_passes = 2 * filters.iter().filter(|it| it.ignores_case).count();
+        let conditions: Vec<_> = filters
+            .into_iter()
+            .map(Condition::new)
+            .collect::<Result<_>>()?;
+        let path_names = conditions.iter().map(|it| it.path.steps()).sum();
+        check_count("names in paths", path_names, MAX_PATH_NAMES)?;
         Ok(Self {
-            passes: path_names(&filters) + 2 * filters.iter().filter(|it| it.ignores_case).count(),
-            conditions: filters
-                .into_iter()
-                .map(Condition::new)
-                .collect::<Result<_>>()?,
+            passes: path_names + case_passes,
+            conditions,
             from_ms,
             until_ms,
         })
@@ -151,7 +171,23 @@ impl Condition {
             })?,
             (true, true) => return Err(ApiError::invalid("a filter with hex cannot ignore case")),
         };
-        Ok(Self { filter, bytes })
+        if filter.test.is_comparison()
+            && (filter.name.is_none() || filter.is_hex || filter.ignores_case)
+        {
+            return Err(ApiError::invalid(
+                "a comparison needs a header or a JSON field, and cannot use hex or ignore case",
+            ));
+        }
+        let path = match (filter.field, &filter.name) {
+            (Field::Json, Some(name)) => parse_path(name)?,
+            _ => Path::default(),
+        };
+        Ok(Self {
+            number: Decimal::parse(&bytes),
+            filter,
+            bytes,
+            path,
+        })
     }
 
     fn decodes(&self) -> bool {
@@ -173,10 +209,13 @@ impl Condition {
             Field::Json => {
                 let decoded = lazy.part(Part::Value).decoded();
                 let value = decoded.map(|it| it.json.as_bytes()).or(record.value);
-                let field = value.and_then(|value| json_field(value, name));
-                field.is_some_and(|field| self.passes_json(field.get()))
+                value.is_some_and(|value| self.passes_field(value))
             }
         }
+    }
+
+    fn passes_field(&self, json: &[u8]) -> bool {
+        self.path.any(json, &|field| self.passes_json(field))
     }
 
     fn passes_part(&self, part: Part, lazy: &mut Lazy<'_>) -> bool {
@@ -200,85 +239,117 @@ impl Condition {
             (Test::Is, Some(bytes)) if ignores_case => text::lowercase(bytes) == self.bytes,
             (Test::Is, Some(bytes)) => bytes == self.bytes,
             (Test::Has, Some(bytes)) => text::contains(bytes, &self.bytes, ignores_case),
+            (_, Some(bytes)) => match Decimal::from_binary(bytes) {
+                Some(number) => self.accepts(self.order_of_number(&number)),
+                None => self.accepts(self.order_of_text(bytes)),
+            },
         }
     }
 
-    /// A string is compared without its quotes and escapes. All other values are compared as they are written.
+    /// Whether a comparison holds. `order` is `None` for a field of another type than the filter's text.
+    fn accepts(&self, order: Option<Ordering>) -> bool {
+        use Test::{AtLeast, AtMost, Equal, Greater, Less, NotEqual};
+        let test = self.filter.test;
+        match order {
+            Some(Ordering::Less) => matches!(test, Less | AtMost | NotEqual),
+            Some(Ordering::Equal) => matches!(test, AtMost | Equal | AtLeast),
+            Some(Ordering::Greater) => matches!(test, Greater | AtLeast | NotEqual),
+            None => test == NotEqual,
+        }
+    }
+
+    fn order_of_number(&self, number: &Decimal) -> Option<Ordering> {
+        Some(number.compare(self.number.as_ref()?))
+    }
+
+    /// A number in a text is ordered by its value. Equality needs the same text, because `007` may be an id.
+    fn order_of_text(&self, text: &[u8]) -> Option<Ordering> {
+        if self.number.is_none() || matches!(self.filter.test, Test::Equal | Test::NotEqual) {
+            return Some(text.cmp(&self.bytes));
+        }
+        self.order_of_number(&Decimal::parse(text)?)
+    }
+
+    /// A string is compared without its quotes and escapes.
     fn passes_json(&self, written: &str) -> bool {
         if self.filter.test == Test::Null {
             return written == "null";
+        }
+        if self.filter.test.is_comparison() && !written.starts_with('"') {
+            return self.accepts(match Decimal::parse(written.as_bytes()) {
+                Some(number) => self.order_of_number(&number),
+                None => (written == self.filter.text).then_some(Ordering::Equal),
+            });
         }
         let text = serde_json::from_str(written).map_or(Cow::Borrowed(written), Cow::<str>::Owned);
         self.passes(Some(text.as_bytes()))
     }
 }
 
-fn path_names(filters: &[Filter]) -> usize {
-    let of_json = filters.iter().filter(|it| it.field == Field::Json);
-    of_json
-        .flat_map(|it| it.name.as_deref())
-        .map(|path| path.split('.').count())
-        .sum()
-}
-
-fn json_field<'a>(value: &'a [u8], path: &str) -> Option<&'a RawValue> {
-    let (mut outer, mut found) = (value, None);
-    for name in path.split('.') {
-        let inner = serde_json::Deserializer::from_slice(outer)
-            .deserialize_any(Member(name))
-            .ok()??;
-        (outer, found) = (inner.get().as_bytes(), Some(inner));
-    }
-    found
-}
-
-/// Finds a field of an object by its name, or an item of an array by its index. It keeps none of the others.
-struct Member<'n>(&'n str);
-
-impl<'de> Visitor<'de> for Member<'_> {
-    type Value = Option<&'de RawValue>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object or an array")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
-        let mut found = None;
-        while let Some((name, value)) = fields.next_entry::<String, &RawValue>()? {
-            found = (name == self.0).then_some(value).or(found);
-        }
-        Ok(found)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
-        let (wanted, mut index, mut found) = (self.0.parse::<usize>().ok(), 0, None);
-        while let Some(item) = items.next_element()? {
-            found = (wanted == Some(index)).then_some(item).or(found);
-            index += 1;
-        }
-        Ok(found)
-    }
+fn parse_path(text: &str) -> Result<Path> {
+    check_name("the path of a filter", text)?;
+    Path::parse(text).ok_or_else(|| {
+        ApiError::invalid(format!(
+            r#"the path {text} is not supported: write it as customer.id, items[0].sku, items[*].sku or labels["a.b"]"#
+        ))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn condition(field: Field, name: Option<&str>, test: Test, text: &str) -> Result<Condition> {
+        Condition::new(Filter {
+            field,
+            name: name.map(str::to_owned),
+            test,
+            text: text.to_owned(),
+            is_hex: false,
+            ignores_case: false,
+        })
+    }
+
+    fn passes(value: &[u8], path: &str, test: Test, text: &str) -> bool {
+        condition(Field::Json, Some(path), test, text)
+            .unwrap()
+            .passes_field(value)
+    }
+
+    #[test]
+    fn comparisons_order_numbers_by_value_and_text_by_bytes() {
+        use Test::{AtLeast, AtMost, Equal, Greater, Less, NotEqual};
+        for (field, text, expected) in [
+            ("9", "10", &[NotEqual, Less, AtMost][..]),
+            ("10.0", "10", &[Equal, AtMost, AtLeast]),
+            (r#""19.99""#, "5", &[NotEqual, Greater, AtLeast]),
+            (r#""007""#, "7", &[NotEqual, AtMost, AtLeast]),
+            (r#""2026-02-01""#, "2026-11", &[NotEqual, Less, AtMost]),
+            (r#""paid""#, "paid", &[Equal, AtMost, AtLeast]),
+            (r#""none""#, "5", &[NotEqual]),
+            ("null", "5", &[NotEqual]),
+            ("null", "null", &[Equal, AtMost, AtLeast]),
+            ("true", "a", &[NotEqual]),
+        ] {
+            let value = format!(r#"{{"a": {field}}}"#).into_bytes();
+            for test in [Equal, NotEqual, Less, AtMost, Greater, AtLeast] {
+                assert_eq!(
+                    passes(&value, "a", test, text),
+                    expected.contains(&test),
+                    "{field} {test:?} {text}"
+                );
+                assert!(!passes(&value, "missing", test, text));
+            }
+        }
+        let header = condition(Field::Header, Some("tries"), Greater, "2").unwrap();
+        assert!(header.passes(Some(b"10")) && header.passes(Some(&[0, 0, 0, 3])));
+        assert!(!header.passes(Some(&[0xff; 8])) && !header.passes(Some(b"many")));
+        assert!(condition(Field::Value, None, NotEqual, "a").is_err());
+    }
+
     #[test]
     fn json_fields_are_compared_as_they_are_written() {
         let value = br#" {"id": 9007199254740993, "price": 1.10, "to": {"name": "J\u00fcrgen", "tags": [null, "a"]}}"#;
-        let passes = |value: &[u8], name: &str, test, text: &str| {
-            let filter = Filter {
-                field: Field::Json,
-                name: None,
-                test,
-                text: text.to_owned(),
-                is_hex: false,
-                ignores_case: false,
-            };
-            let filter = Condition::new(filter).unwrap();
-            json_field(value, name).is_some_and(|field| filter.passes_json(field.get()))
-        };
         assert!(passes(value, "id", Test::Is, "9007199254740993"));
         assert!(!passes(value, "id", Test::Is, "9007199254740992"));
         assert!(

@@ -2,20 +2,23 @@
 //!
 //! * `query`: browses, searches and tails. `reading` sends its fetches. `scan` and `lane` decide what to fetch and what to deliver.
 //!   `cursor` carries the state to the next request. `filter` and `shown` match and preview records. `likely` has the
-//!   partitions that a search for a key reads first. `text` finds text in bytes.
-//! * `download`: one whole record. `produce`: new records.
+//!   partitions that a search for a key reads first. `text` finds text in bytes, `path` finds JSON fields, and `decimal` compares numbers.
+//! * `download`: one whole record. `produce`: new records. `holders` finds the partitions for their tombstones.
 //! * `decoding` and `encoding`: keys and values with schemas.
 //!
 //! Invariants: the server keeps no state between requests. A cursor covers only delivered records and records that did not match, so
 //! each record is delivered once. Records are unpacked on blocking threads.
 
 mod cursor;
+mod decimal;
 mod decoding;
 pub(super) mod download;
 mod encoding;
 mod filter;
+mod holders;
 mod lane;
 mod likely;
+mod path;
 pub(super) mod produce;
 pub(super) mod query;
 mod reading;

@@ -1,15 +1,18 @@
 //! Writes records.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::Json;
 use bytes::Bytes;
+use dlog_client::partitioner::Partitioner;
 use dlog_client::{Client, ClientError, Outgoing, Producer, ProducerConfig};
 use dlog_schemas::Part;
 use dlog_storage::record::Header;
 use serde::{Deserialize, Serialize};
 
 use super::encoding::{ChosenSchema, Encoder};
+use super::holders::{self, Holders};
 use super::text::from_hex;
 use crate::api::caller::{Caller, Changer};
 use crate::api::error::{ApiError, Result};
@@ -31,6 +34,18 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 pub(in crate::api) struct NewRecords {
     /// At most 100, with 1 MiB together.
     records: Vec<NewRecord>,
+    partitioner: Option<KeyHash>,
+}
+
+/// The hash that chooses the partition of a key: that of Java, librdkafka or Sarama. Without it: `murmur2`, but a tombstone for a
+/// compacted topic goes to the partitions that have its key.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+enum KeyHash {
+    Murmur2,
+    Crc32,
+    Fnv1a,
 }
 
 /// Key and value are text, hex, or null.
@@ -46,7 +61,7 @@ struct NewRecord {
     value_schema: Option<ChosenSchema>,
     #[serde(default)]
     headers: Vec<NewHeader>,
-    /// Without it the key decides, as with Java's client.
+    /// Without it the key decides.
     partition: Option<i32>,
 }
 
@@ -63,6 +78,9 @@ struct NewHeader {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(in crate::api) struct Produced {
     batches: Vec<ProducedBatch>,
+    /// Set if a tombstone may not have deleted its key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 /// Records with consecutive offsets.
@@ -75,6 +93,7 @@ struct ProducedBatch {
     records: usize,
 }
 
+#[derive(Clone)]
 struct Ready {
     key: Option<Bytes>,
     value: Option<Bytes>,
@@ -92,7 +111,7 @@ pub(in crate::api) async fn produce(
 ) -> Result<Json<Produced>> {
     check_name("the name", &name)?;
     check_count("records", new.records.len(), MAX_RECORDS)?;
-    let records = to_bytes(&caller, &name, new.records).await?;
+    let mut records = to_bytes(&caller, &name, new.records).await?;
     check_count(
         "bytes of records",
         records.iter().map(Ready::bytes).sum(),
@@ -101,7 +120,18 @@ pub(in crate::api) async fn produce(
     if records.is_empty() {
         return Err(ApiError::invalid("the request has no records"));
     }
-    let delivered = caller.change(|client| send(client, &name, &records)).await;
+    let (partitioner, warning) = match new.partitioner {
+        None => (
+            Partitioner::Murmur2,
+            place_tombstones(&caller, &name, &mut records).await?,
+        ),
+        Some(KeyHash::Murmur2) => (Partitioner::Murmur2, None),
+        Some(KeyHash::Crc32) => (Partitioner::Crc32, None),
+        Some(KeyHash::Fnv1a) => (Partitioner::Fnv1a, None),
+    };
+    let delivered = caller
+        .change(|client| send(client, &name, partitioner, &records))
+        .await;
     caller.log_records(&name, records.len(), &delivered);
     let batches = delivered?.into_iter().map(|batch| ProducedBatch {
         partition: batch.partition,
@@ -109,12 +139,66 @@ pub(in crate::api) async fn produce(
         records: batch.records,
     });
     let batches = batches.collect();
-    Ok(Json(Produced { batches }))
+    Ok(Json(Produced { batches, warning }))
+}
+
+/// In a compacted topic, replaces each tombstone by one for each partition that has its key. Returns a warning if one may miss its key.
+async fn place_tombstones(
+    caller: &Caller,
+    name: &str,
+    records: &mut Vec<Ready>,
+) -> Result<Option<String>> {
+    let keys = records
+        .iter()
+        .filter(|it| it.needs_search())
+        .filter_map(|it| it.key.clone());
+    let mut holders: Holders = keys.map(|key| (key, BTreeSet::new())).collect();
+    let Some(topic) = caller.node().image().topic(name).cloned() else {
+        return Ok(None);
+    };
+    let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    if holders.is_empty() || count == 1 || !caller.node().has_policy(&topic, "compact") {
+        return Ok(None);
+    }
+    let failure = holders::search(caller, &topic, &mut holders).await?;
+    let mut warning = failure
+        .map(|reason| format!("a tombstone may have missed partitions with its key: {reason}"));
+    for record in std::mem::take(records) {
+        if let Some(key) = &record.key
+            && let Some(partitions) = holders.get_mut(key)
+        {
+            if record.value.is_some() {
+                partitions.insert(
+                    record
+                        .partition
+                        .unwrap_or_else(|| Partitioner::Murmur2.partition(key, count)),
+                );
+            } else if partitions.is_empty() {
+                warning.get_or_insert_with(|| {
+                    "no partition has a value for the key of a tombstone".to_owned()
+                });
+            } else if record.needs_search() {
+                records.extend(partitions.iter().map(|at| Ready {
+                    partition: Some(*at),
+                    ..record.clone()
+                }));
+                continue;
+            }
+        }
+        records.push(record);
+    }
+    check_count(
+        "bytes of records, with a tombstone for each partition of its key",
+        records.iter().map(Ready::bytes).sum(),
+        MAX_BYTES,
+    )?;
+    Ok(warning)
 }
 
 async fn send(
     client: Client,
     topic: &str,
+    partitioner: Partitioner,
     records: &[Ready],
 ) -> dlog_client::Result<Vec<dlog_client::Delivered>> {
     let config = ProducerConfig {
@@ -125,6 +209,7 @@ async fn send(
         ..ProducerConfig::default()
     };
     let mut producer = Producer::new(client, topic, config).await?;
+    producer.set_partitioner(partitioner);
     for record in records {
         let outgoing = Outgoing {
             key: record.key.as_deref(),
@@ -153,6 +238,11 @@ async fn send(
 }
 
 impl Ready {
+    /// Whether it is a tombstone without a partition.
+    fn needs_search(&self) -> bool {
+        self.value.is_none() && self.partition.is_none()
+    }
+
     fn bytes(&self) -> usize {
         let headers = self
             .headers

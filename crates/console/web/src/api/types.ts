@@ -31,11 +31,12 @@ export type Before =
     };
 export type DecodedFormat = "avro" | "protobuf" | "json_schema" | "internal";
 export type Field = "key" | "value" | "header" | "json";
-export type Test = "is" | "has" | "null";
+export type Test = "is" | "has" | "null" | "equal" | "not_equal" | "less" | "at_most" | "greater" | "at_least";
 export type GapReason = "deleted" | "too_large" | "unreadable" | "undecoded" | "open_transaction" | "unavailable";
 export type GroupOrder = "lag" | "records" | "name" | "state" | "members";
 export type HistoryGapReason = "started" | "not_recorded" | "silent";
 export type HistorySpan = "hour" | "day";
+export type KeyHash = "murmur2" | "crc32" | "fnv1a";
 export type NodeContact = "asking" | "answers" | "silent" | "older_release";
 export type NodeState = "serving" | "starting" | "stopping" | "down";
 export type Origin = "node" | "cluster" | "start" | "default";
@@ -490,6 +491,7 @@ export interface NewRecord {
   value_schema?: ChosenSchema | null;
 }
 export interface NewRecords {
+  partitioner?: KeyHash | null;
   records: NewRecord[];
 }
 export interface NewTopic {
@@ -622,6 +624,7 @@ export interface Preview {
 }
 export interface Produced {
   batches: ProducedBatch[];
+  warning?: string | null;
 }
 export interface ProducedBatch {
   offset: Long;

@@ -3,8 +3,10 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { Failure, now } from "../../api/client";
+import type { Filter } from "../../api/types";
 import { setQuery, zone } from "../../frame/state";
 import type { Query } from "../../lib/address";
+import { parseComparison, wordsOf } from "../../lib/comparison";
 import { hexOfInteger, parsePartitions, parseWhole } from "../../lib/format";
 import { parseTime, timeText } from "../../lib/time";
 import { Icon } from "../../parts/icon";
@@ -20,7 +22,7 @@ const KINDS = new Map<string, [string, string?]>([
   ["key.long", ["Key is the 64-bit integer", "81734"]],
   ["key.hex", ["Key is the hex", "00ff"]],
   ["key.has", ["Key has", "c-81"]],
-  ["json", ["JSON field", "customer.id=c-81734"]],
+  ["json", ["JSON field", "items[0].price>=10"]],
   ["header", ["Header", "trace-id=4bf92f"]],
   ["from", ["From time", "13:45 or -10m"]],
   ["until", ["Until time", "2026-12-26 13:45"]],
@@ -31,23 +33,39 @@ const KINDS = new Map<string, [string, string?]>([
   ["committed", ["Only committed transactions"]],
 ]);
 
+/** As `filterOf`, but `null` for a wrong comparison. */
+export function validFilter(name: string, text: string): Filter | null | undefined {
+  try {
+    return filterOf(name, text);
+  } catch {
+    return null;
+  }
+}
+
+/** A field has one value, so an equality replaces an earlier one. */
+function comparisonParams(field: "json" | "header", expression: string, params: Params): Query {
+  const added = parseComparison(field, expression);
+  const isEquality = (it?: Filter | null): boolean =>
+    it?.field === field && it.name === added.name && ["is", "equal"].includes(it.test);
+  const replaced = Object.entries(params).filter(([name, text]) => added.test === "equal" && isEquality(validFilter(name, text)));
+  return { ...Object.fromEntries(replaced.map(([name]) => [name, null])), [`${field}:${expression.trim()}`]: "" };
+}
+
 /** The parameters for the text of a filter. Throws an error that says what to write. */
-function paramsOf(kind: string, text: string): Query {
+function paramsOf(kind: string, text: string, params: Params): Query {
   if (!KINDS.get(kind)?.[1]) return { [kind]: true };
   if (kind === "from" || kind === "until") return { [kind]: new Date(parseTime(text, zone.value, now())).toISOString() };
   if (kind === "offset") return { offset: parseWhole(text, "The offset"), order: "oldest" };
   if (kind === "key.long") return { "key.hex": hexOfInteger(text) };
   if (kind === "partitions") parsePartitions(text, MAX_PARTITIONS);
-  if (kind !== "json" && kind !== "header") return { [kind]: text };
-  const [, name, value] = /^\s*([^=]+?)\s*=\s*(.*)$/.exec(text) ?? [];
-  if (!name) throw new Error(`Write the name, = and the value, as in ${KINDS.get(kind)?.[1]}.`);
-  return { [`${kind}.${name}`]: value };
+  return kind === "json" || kind === "header" ? comparisonParams(kind, text, params) : { [kind]: text };
 }
 
 /** The title and the text of a parameter, if it is a filter. */
 function described(name: string, text: string): [string, string?] | undefined {
-  const filter = filterOf(name, text);
-  if (filter?.name) return [`${KINDS.get(filter.field)?.[0]} ${filter.name} is`, text];
+  const filter = validFilter(name, text);
+  if (filter === null) return [name, text || undefined];
+  if (filter?.name) return [`${KINDS.get(filter.field)?.[0]} ${filter.name} ${wordsOf(filter.test)}`, filter.text];
   if (name === "key.long") return undefined;
   const [title, example] = KINDS.get(name) ?? (filter ? ["Value is", text] : []);
   const ms = name === "from" || name === "until" ? Date.parse(text) : Number.NaN;
@@ -81,7 +99,7 @@ export function Filters({ params }: { params: Params }): JSX.Element {
   const add = (event: SubmitEvent): void => {
     event.preventDefault();
     try {
-      setQuery({ ...paramsOf(kind, text), record: null });
+      setQuery({ ...paramsOf(kind, text, params), record: null });
       setText("");
       setFailure(undefined);
     } catch (error) {

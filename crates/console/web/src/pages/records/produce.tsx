@@ -6,6 +6,7 @@ import { useOnce } from "../../api/poll";
 import { SUBJECT_LIST, type SubjectList } from "../../api/registry";
 import type {
   ChosenSchema,
+  KeyHash,
   NewHeader,
   NewRecord,
   Preview,
@@ -18,7 +19,7 @@ import { dlog } from "../../frame/state";
 import { hexOf, parsePairs, parseWhole, sentence } from "../../lib/format";
 import { type Change, ChangeDialog, Dialog, Field } from "../../parts/dialog";
 import { Failed, Warning } from "../../parts/layout";
-import { encodingOf, recordFields, type Start, schemaHeader, startOf } from "./draft";
+import { encodingOf, keepsBytes, recordFields, type Start, schemaHeader, startOf } from "./draft";
 import { DraftField } from "./draft-field";
 import { field as fieldOf } from "./save";
 
@@ -35,6 +36,34 @@ export function headersOf({ headers }: ShownRecord): NewHeader[] {
       throw new Error("The name of a header is not text. Save the results, and use dlog produce --input json.");
     return { key: key.text, ...fieldOf("value", value) };
   });
+}
+
+const KEY_HASHES: [KeyHash, string][] = [
+  ["murmur2", "Java"],
+  ["crc32", "librdkafka"],
+  ["fnv1a", "Sarama"],
+];
+
+/** The options of a field that `hashOf` reads. */
+export function KeyHashOptions(): JSX.Element {
+  return (
+    <>
+      <option value="key">By the key</option>
+      {KEY_HASHES.map(([hash, client]) => (
+        <option key={hash} value={hash}>
+          By the key, always as {client} ({hash})
+        </option>
+      ))}
+    </>
+  );
+}
+
+export function hashOf(option: string): KeyHash | undefined {
+  return KEY_HASHES.find(([hash]) => hash === option)?.[0];
+}
+
+export function withWarning(report: string, warning?: string | null): string {
+  return warning ? `${report} ${sentence(warning)}` : report;
 }
 
 const PARTS = ["key", "value"] as const;
@@ -64,26 +93,25 @@ async function isWritten(topic: string, record: NewRecord, sinceMs: number): Pro
   return false;
 }
 
-function writing(topic: string, record: NewRecord): Change {
+function writing(topic: string, record: NewRecord, partitioner?: KeyHash): Change {
   const sentMs = now();
   let produced: Produced | undefined;
   return {
     send: async () => {
-      produced = await change<Produced>("POST", topicPath(topic, "/records"), { body: { records: [record] } });
+      produced = await change<Produced>("POST", topicPath(topic, "/records"), { body: { records: [record], partitioner } });
     },
     isMade: () => isWritten(topic, record, sentMs),
     done: () => {
       written.value++;
-      const [batch] = produced?.batches ?? [];
-      return batch
-        ? `The record is written to partition ${batch.partition}, offset ${batch.offset}.`
-        : "The answer was lost, but the topic has such a record now.";
+      if (!produced) return "The answer was lost, but the topic has such a record now.";
+      const places = produced.batches.map(({ partition, offset }) => `partition ${partition}, offset ${offset}`);
+      return withWarning(`The record is written to ${places.join(" and to ")}.`, produced.warning);
     },
   };
 }
 
 /** The command that encodes lines in the same way. */
-function encodeCommand(topic: string, key?: ChosenSchema, value?: ChosenSchema): string | undefined {
+function encodeCommand(topic: string, key?: ChosenSchema, value?: ChosenSchema, partitioner?: KeyHash): string | undefined {
   // The end of a subject such as `a:1` would be read as a version.
   const word = ({ subject, version }: ChosenSchema): string =>
     version || /:(\d+|latest)$/.test(subject) ? `${subject}:${version ?? "latest"}` : subject;
@@ -92,6 +120,7 @@ function encodeCommand(topic: string, key?: ChosenSchema, value?: ChosenSchema):
     "--schema": value && word(value),
     "--message": value?.message ?? undefined,
     "--key-schema": key && word(key),
+    "--partitioner": key && partitioner,
     "--key-separator": key && "\\t",
   });
 }
@@ -138,17 +167,23 @@ function ProduceForm({ topic, like, subjects, starts, failure, onClose }: Props 
   const outdated = [keyChoice && schemaHeader("key"), valueChoice && schemaHeader("value")];
   const headers = like ? headersOf(like) : [];
   const headerLines = headers.map(({ key, value }) => `${key}=${value?.replace(/[\r\n]/g, " ") ?? ""}`).join("\n");
+  // Another key may belong in another partition.
+  const isSameKey = like?.key ? keepsBytes(drafts.key, starts.key) : drafts.key.form === "null";
+  const [typedPartition, setTypedPartition] = useState<string>();
+  const partition = typedPartition ?? (like && isSameKey ? String(like.partition) : "");
   const prepare = (field: (name: string) => string): Change => {
     const given =
       field("headers") === headerLines ? headers : parsePairs(field("headers"), "header").map(([key, value]) => ({ key, value }));
-    return writing(topic, {
+    const record = {
       ...recordFields("key", drafts.key, starts.key),
       ...recordFields("value", drafts.value, starts.value),
       headers: given.filter(({ key }) => !outdated.includes(key)),
-      partition: field("partition").trim() ? Number(parseWhole(field("partition"), "The partition")) : null,
-    });
+      partition: partition.trim() ? Number(parseWhole(partition, "The partition")) : null,
+    };
+    return writing(topic, record, hashOf(field("hash")));
   };
-  const command = (): string | undefined => encodeCommand(topic, keyChoice, valueChoice);
+  const command = (field: (name: string) => string): string | undefined =>
+    encodeCommand(topic, keyChoice, valueChoice, hashOf(field("hash")));
   return (
     <ChangeDialog title={`Produce to ${topic}`} submit="Produce" prepare={prepare} command={command} onClose={onClose}>
       {failure && <Warning>The schemas of this topic are unknown, so nothing is encoded. {sentence(failure.message)}</Warning>}
@@ -167,9 +202,24 @@ function ProduceForm({ topic, like, subjects, starts, failure, onClose }: Props 
           <textarea name="headers" rows={2} defaultValue={headerLines} />
         </Field>
         <Field label="Partition" hint="Without it the key decides.">
-          <input name="partition" inputmode="numeric" defaultValue={like ? String(like.partition) : ""} />
+          <input
+            name="partition"
+            inputmode="numeric"
+            value={partition}
+            onInput={(event) => setTypedPartition(event.currentTarget.value)}
+          />
         </Field>
       </div>
+      {!partition.trim() && drafts.key.form !== "null" && (
+        <Field
+          label="Placement"
+          hint="By default as Java does it. A tombstone for a compacted topic goes to the partitions that have its key."
+        >
+          <select name="hash" aria-label="Placement">
+            <KeyHashOptions />
+          </select>
+        </Field>
+      )}
       {headers.some((header) => header.value == null || /[\r\n]/.test(header.value)) && (
         <Warning>Some headers are not text, or have several lines. They stay as they are unless you edit the headers.</Warning>
       )}

@@ -3,6 +3,7 @@
 import { topicPath } from "../../api/client";
 import type { Filter, Order, RecordQuery, ShownRecord } from "../../api/types";
 import { curl, dlog } from "../../frame/state";
+import { parseComparison } from "../../lib/comparison";
 import { parsePartitions, parseWhole } from "../../lib/format";
 import { parseTime } from "../../lib/time";
 
@@ -10,14 +11,20 @@ export const MAX_PARTITIONS = 1000;
 
 export type Params = Record<string, string>;
 
-/** The filter of a parameter such as `key`, `key.hex`, `value.has`, `value.like`, `value.null`, `header.trace-id` or `json.customer.id`. */
+/**
+ * The filter of a parameter such as `key`, `key.hex`, `value.has`, `value.like`, `value.null`, `header.trace-id` or `json.customer.id`.
+ * A comparison is all in the name, as in `json:total>5`, so that a field can have several. Throws an error for a wrong one.
+ */
 export function filterOf(name: string, text: string): Filter | undefined {
   if (name === "key.hex") return { field: "key", test: "is", text, is_hex: true };
   if (name === "value.like") return { field: "value", test: "has", text, ignores_case: true };
   const [, field, test = "is"] = /^(key|value)(?:\.(has|null))?$/.exec(name) ?? [];
   if (field) return { field, test, text } as Filter;
-  const [, named, rest] = /^(header|json)\.(.+)$/s.exec(name) ?? [];
-  return named ? ({ field: named, name: rest, test: "is", text } as Filter) : undefined;
+  const [, named, mark, rest = ""] = /^(header|json)([.:])(.+)$/s.exec(name) ?? [];
+  if (named !== "header" && named !== "json") return undefined;
+  if (mark === "." && !/[<>]|!$/.test(rest)) return { field: named, name: rest, test: "is", text };
+  // An address that was typed by hand is split at the first `=`.
+  return { field: named, ...parseComparison(named, text ? `${rest}=${text}` : rest) };
 }
 
 export function orderOf(params: Params): Order {
