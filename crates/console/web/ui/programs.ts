@@ -33,7 +33,7 @@ export type Task =
   /** It stays open until a line arrives on standard input. */
   | { kind: "transact"; id: string; topics: string[] }
   /** Writes one record for each key, in the partition that the library chooses. */
-  | { kind: "keys"; topic: string; keys: string[] }
+  | { kind: "keys"; topic: string; keys: string[]; partitioner?: string }
   /** Writes a record in a transaction that is aborted, and one in a transaction that is committed. */
   | { kind: "abort"; topic: string }
   | { kind: "avro"; topic: string; schema: object; value: string };

@@ -1,8 +1,8 @@
 // Records as real clients write them: other partitioners, escapes, integer keys, transactions and dead letters.
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
-import type { GroupList, RecordAnswer } from "../src/api/types";
-import { button, check, go, open, rows, shows } from "./browser";
+import type { GroupList, Produced, RecordAnswer } from "../src/api/types";
+import { button, check, go, loseAnswer, open, rows, shows } from "./browser";
 import { api, Cluster } from "./cluster";
 import { librdkafka } from "./programs";
 
@@ -20,6 +20,113 @@ beforeAll(async () => {
   await vi.waitFor(() => expect(writer.lines.toSorted()).toEqual(["written keys", "written transactions"]), 120_000);
 });
 afterAll(() => cluster.stop());
+
+/** The records of a topic in a template of `dlog consume`, sorted. */
+async function printed(topic: string, template: string): Promise<string[]> {
+  const text = await cluster.run(["consume", topic, "--from", "beginning", "--template", `${template}\\n`]);
+  return text.split("\n").filter(Boolean).sort();
+}
+
+test.each([
+  ["crc32", undefined],
+  ["murmur2", "murmur2_random"],
+  ["fnv1a", "fnv1a_random"],
+])("the partitioner %s places keys as librdkafka does", async (hash, partitioner) => {
+  const keys = Array.from({ length: 100 }, (_, at) => `${"ü".repeat(at % 9)}${at}`);
+  await cluster.run(["topic", "create", hash, "--partitions", "7"]);
+  const writer = await librdkafka(cluster, [{ kind: "keys", topic: hash, keys, partitioner }]);
+  await expect.poll(() => writer.lines).toEqual(["written keys"]);
+  const expected = await printed(hash, "%k %p");
+  const records = keys.map((key) => ({ key, value: "v" }));
+  await cluster.produce(hash, records, ["--partitioner", hash]);
+  await api(cluster.node(1), `topics/${hash}/records`, { records, partitioner: hash });
+  expect(await printed(hash, "%k %p")).toEqual(expected.flatMap((line) => [line, line, line]));
+});
+
+test("a tombstone goes to the partitions of its key", async () => {
+  await cluster.run(["topic", "create", "users", "--partitions", "7", "--config", "cleanup.policy=compact"]);
+  const writer = await librdkafka(cluster, [{ kind: "keys", topic: "users", keys: KEYS }]);
+  await expect.poll(() => writer.lines).toEqual(["written keys"]);
+  await cluster.run(["topic", "alter", "users", "--partitions", "9"]);
+  await cluster.produce("users", [{ key: "c-1", value: "moved", partition: 8 }]);
+  const values = await printed("users", "%k %p -1");
+  const page = await open(url("#/topics/users/records?key=c-2"));
+  await rows(page, "Records").getByRole("link").click();
+  await button(page, "Produce again…").click();
+  await page.locator("textarea[name=key]").fill("c-1");
+  await button(page.getByLabel("Form of the value"), "Null").click();
+  await check(page, "tombstone");
+  await button(page, "Produce").click();
+  await shows(page, "The record is written to partition");
+  const erase = (keys: string[]) =>
+    api<Produced>(cluster.node(1), "topics/users/records", { records: keys.map((key) => ({ key })) });
+  expect((await erase(KEYS.slice(1, 3))).warning).toBeUndefined();
+  await cluster.produce(
+    "users",
+    KEYS.slice(3).map((key) => ({ key, value: null })),
+  );
+  expect((await printed("users", "%k %p %S")).filter((line) => line.endsWith(" -1"))).toEqual(values);
+  expect((await erase(["unknown"])).warning).toMatch("no partition has a value");
+});
+
+test("filters evaluate comparisons and paths, and refuse other notations", async () => {
+  const carts = ["paid", "open", "open", "open", "lost", "open"].map((state, at) => ({
+    value: JSON.stringify({ state, total: 4 * at, items: [{ sku: at === 2 ? "b" : "a" }] }),
+    headers: { tries: String(at) },
+  }));
+  await cluster.produce("carts", carts);
+  const page = await open(url("#/topics/carts/records?value.has=state!=paid"));
+  const add = async (label: string, text: string, expected: string) => {
+    await page.getByLabel("Kind of filter").selectOption({ label });
+    await page.getByLabel(label, { exact: true }).fill(text);
+    await button(page, "Add filter").click();
+    await shows(page, expected);
+  };
+  await shows(page, "choose the filter “JSON field”");
+  await go(page, "#/topics/carts/records?json.state!=paid");
+  await shows(page, "5 records. All");
+  await add("JSON field", 'state != "lost"', "4 records. All");
+  await add("JSON field", "items[0].sku=b", "1 record. All");
+  await add("JSON field", "items[0].sku=a", "3 records. All");
+  await add("JSON field", "$.total >= 5", "2 records. All");
+  await add("Header", "tries<5", "1 record. All");
+  await add("JSON field", "state=~op", "Write a name, one of");
+  await check(page, "comparisons");
+  await add("JSON field", "items[0:2].sku=a", "items[0:2].sku is not supported");
+});
+
+test("each dead letter goes back to its own topic and partition", async () => {
+  await cluster.run(["topic", "create", "bills", "--partitions", "4"]);
+  const spring = [
+    // A preview has 32 headers.
+    ...Array.from({ length: 32 }, () => ({ key: "retry_topic-attempts", value_hex: "00000004" })),
+    { key: "kafka_original-topic", value: "mails" },
+    { key: "kafka_original-partition", value_hex: "00000002" },
+    { key: "kafka_exception-message", value: "failed" },
+    { key: "trace", value: "7" },
+  ];
+  const connect = (partition: string) => ({ "__connect.errors.topic": "bills", "__connect.errors.partition": partition });
+  await cluster.produce(
+    "failed",
+    [connect("3"), spring, connect("1"), {}].map((headers, at) => ({ key: "k", value: `v${at}`, headers })),
+  );
+  const page = await open(url("#/topics/failed"));
+  await button(page, "Select all 4").click();
+  await button(page, "Send 4 to…").click();
+  await shows(page.getByRole("dialog"), /2 records to bills.*1 record to mails.*leaves out 1 record/s);
+  await check(page, "send-back");
+  await button(page, "Send").click();
+  await shows(page.getByRole("alert"), "There is no topic mails.");
+  expect(await printed("bills", "%v")).toEqual([]);
+  await cluster.run(["topic", "create", "mails", "--partitions", "4"]);
+  await loseAnswer(page, "POST", /mails\/records$/, false);
+  await button(page, "Send").click();
+  await shows(page, "2 records sent so far.");
+  await button(page, "Send again anyway").click();
+  await shows(page, "3 records sent to bills, mails.");
+  expect(await printed("bills", "%v %p")).toEqual(["v0 3", "v2 1"]);
+  expect(await printed("mails", "%v %p %h")).toEqual(["v1 2 trace=7"]);
+});
 
 test("the keys of librdkafka are found first, and those of other partitioners later", async () => {
   await cluster.produce(
@@ -101,11 +208,11 @@ test("dead letters are shown whole, and sent to another topic", async () => {
   await button(page, "Produce").click();
   await shows(page, "written to partition 0, offset 130");
   await shows(page, "100 records.");
-  await button(page, "Continue").click();
-  await shows(page, "131 records.");
   await page.getByLabel("Select partition 0, offset 1", { exact: true }).check();
-  await button(page, "Select all 131").click();
+  await shows(page, "Send 1 to…");
+  await button(page, "Select all").click();
   await button(page, "Send 131 to…").click();
+  await button(page, "To one topic").click();
   await check(page, "send");
   await page.getByRole("dialog").getByLabel("Topic", { exact: true }).fill("retired");
   await button(page, "Send").click();

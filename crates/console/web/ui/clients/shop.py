@@ -83,7 +83,7 @@ def transact(task):
 
 
 def keys(task):
-    producer = Producer(BASE)
+    producer = Producer(BASE | {name: task[name] for name in task.keys() & {"partitioner"}})
     for key in task["keys"]:
         producer.produce(task["topic"], json.dumps({"customer": key, "name": "Müller"}), key)
     producer.flush()

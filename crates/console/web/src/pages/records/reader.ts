@@ -32,6 +32,8 @@ export interface Reader extends Results {
   source: string;
   stop: () => void;
   resume: () => void;
+  /** Reads on until the query is finished or the page is full. Returns the records, unless the reading was stopped. */
+  readAll: () => Promise<ShownRecord[] | undefined>;
   restart: () => void;
 }
 
@@ -77,9 +79,10 @@ export async function readOn(
   results: Results,
   stop: AbortSignal,
   show: (results: Results) => void,
+  maxCount = results.count + PAGE_ROWS,
 ): Promise<void> {
   const isLive = query.order === "live";
-  const wanted = isLive ? Infinity : results.count + PAGE_ROWS;
+  const wanted = isLive ? Infinity : maxCount;
   let [last, pauseMs] = [results, 0];
   while (last.count < wanted && last.answer?.cursor !== null) {
     await pause(pauseMs, stop);
@@ -102,16 +105,23 @@ export function useReader(topic: string, query: RecordQuery, writes = 0): Reader
   const source = JSON.stringify([topic, query, restarts, writes]);
   const [state, setState] = useState({ source, results: NOTHING, isReading: true });
   const running = useRef(new AbortController());
-  const begin = (results: Results): void => {
+  const begin = async (results: Results, maxCount?: number): Promise<ShownRecord[] | undefined> => {
     running.current.abort();
     running.current = new AbortController();
     const { signal } = running.current;
-    setState({ source, results, isReading: true });
-    const reading = readOn(topic, query, results, signal, (results) => setState({ source, results, isReading: true }));
-    void reading.then(() => signal.aborted || setState((last) => ({ ...last, isReading: false })));
+    let latest = results;
+    const show = (results: Results): void => {
+      latest = results;
+      setState({ source, results, isReading: true });
+    };
+    show(results);
+    await readOn(topic, query, results, signal, show, maxCount);
+    if (signal.aborted) return undefined;
+    setState((last) => ({ ...last, isReading: false }));
+    return latest.records;
   };
   useEffect(() => {
-    begin(NOTHING);
+    void begin(NOTHING);
     return () => running.current.abort();
   }, [source]);
   const { results, isReading } = state.source === source ? state : { results: NOTHING, isReading: true };
@@ -123,7 +133,8 @@ export function useReader(topic: string, query: RecordQuery, writes = 0): Reader
       running.current.abort();
       setState((last) => ({ ...last, isReading: false }));
     },
-    resume: () => begin(results),
+    resume: () => void begin(results),
+    readAll: () => begin(results, MAX_ROWS),
     restart: () => setRestarts((count) => count + 1),
   };
 }

@@ -1,44 +1,21 @@
-// Sends copies of records to a topic, for example dead letters back to their source.
+// The dialog that sends copies of records to a topic, or dead letters back to their sources.
 
 import type { JSX } from "preact";
-import { useEffect, useMemo, useRef } from "preact/hooks";
-import { change, readIfExists, topicPath } from "../../api/client";
-import type { NewRecord, ShownRecord } from "../../api/types";
-import { counted, sizeText } from "../../lib/format";
-import { type Change, ChangeDialog, Field } from "../../parts/dialog";
-import { Warning } from "../../parts/layout";
-import { headersOf, MAX_BYTES, written } from "./produce";
-import { bytesOf, field, wholeRecord } from "./save";
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { useOnce } from "../../api/poll";
+import type { ShownRecord } from "../../api/types";
+import { counted, listed } from "../../lib/format";
+import { type Change, ChangeDialog, Dialog, Field } from "../../parts/dialog";
+import { Failed, Pick, Warning } from "../../parts/layout";
+import { byTarget, type Copy, copyId, type Letter, lettersOf, MAX_RECORDS, type Progress, sendCopies } from "./copies";
+import { hashOf, KeyHashOptions, withWarning, written } from "./produce";
 
-/** The limit of records in one request. */
-const MAX_RECORDS = 100;
-/** The headers in which Spring and Kafka Connect name the source of a dead letter. */
-const SOURCE_HEADERS = ["kafka_dlt-original-topic", "__connect.errors.topic"];
-
-function checkSize(record: ShownRecord): ShownRecord {
-  if (bytesOf(record) <= MAX_BYTES) return record;
-  throw new Error(
-    `Offset ${record.offset} has more than ${sizeText(MAX_BYTES)}. Save the results, and use dlog produce --input json.`,
-  );
-}
-
-/** The first records, as many as fit into one request. */
-async function firstBatch(topic: string, records: ShownRecord[]): Promise<ShownRecord[]> {
-  const batch: ShownRecord[] = [];
-  let room = MAX_BYTES;
-  for (const preview of records.slice(0, MAX_RECORDS)) {
-    const record = checkSize(await wholeRecord(topic, preview));
-    room -= bytesOf(record);
-    if (room < 0) break;
-    batch.push(record);
-  }
-  return batch;
-}
-
-function copyOf(record: ShownRecord, keepsPartition: boolean): NewRecord {
-  const partition = keepsPartition ? record.partition : null;
-  return { ...field("key", record.key), ...field("value", record.value), headers: headersOf(record), partition };
-}
+const WAYS = [
+  ["back", "Back to the source"],
+  ["topic", "To one topic"],
+] as const;
+/** The topics that the report of a success names. */
+const MAX_NAMED_TOPICS = 5;
 
 interface Props {
   topic: string;
@@ -47,61 +24,107 @@ interface Props {
   onClose: () => void;
 }
 
-export function SendDialog({ topic, records, onDone, onClose }: Props): JSX.Element {
-  // A further attempt continues behind the records that were acknowledged.
-  const sent = useRef({ target: "", count: 0 });
+/** `placement` is a value of the field *Partition*. Without `topic`, the letters that have a source go there. */
+function copiesOf(letters: Letter[], placement: string, topic?: string): Copy[] {
+  return letters.flatMap(({ record, source }) => {
+    const target = topic ?? source?.topic;
+    const partition = { same: record.partition, source: source?.partition }[placement];
+    return target === undefined ? [] : [{ record, source, target, partition }];
+  });
+}
+
+function report(copies: Copy[], { sent, warning }: Progress): string {
+  const count = copies.filter((it) => sent.has(copyId(it))).length;
+  const targets = byTarget(copies).map(([target]) => target);
+  const part = count < copies.length ? `Cancelled: ${count} of ` : "";
+  const names = listed(targets.slice(0, MAX_NAMED_TOPICS), targets.length);
+  return withWarning(`${part}${counted(copies.length, "record")} sent to ${names}.`, warning);
+}
+
+export function SendDialog(props: Props): JSX.Element {
   const closed = useMemo(() => new AbortController(), []);
   useEffect(() => () => closed.abort(), []);
-  const inOrder = records.toSorted(
-    (one, other) => one.partition - other.partition || Number(BigInt(one.offset) - BigInt(other.offset)),
+  const progress = useMemo((): Progress => ({ sent: new Set(), stop: closed.signal }), []);
+  const { data, failure } = useOnce(() => lettersOf(props.topic, props.records, closed.signal), []);
+  const title = `Send ${counted(props.records.length, "record")}`;
+  if (data) return <SendForm {...props} title={title} letters={data} progress={progress} />;
+  return (
+    <Dialog title={title} onClose={props.onClose}>
+      <div>{failure ? <Failed action="Cannot read the headers" failure={failure} /> : "Reading the headers…"}</div>
+    </Dialog>
   );
-  const source = records[0]?.headers.find(({ key }) => SOURCE_HEADERS.includes(key.text ?? ""))?.value?.text;
+}
+
+function Sources({ letters }: { letters: Letter[] }): JSX.Element {
+  const copies = copiesOf(letters, "source");
+  return (
+    <>
+      <div class="well">
+        {byTarget(copies).map(([target, own]) => (
+          <p key={target}>
+            {counted(own.length, "record")} to <b class="name">{target}</b>
+          </p>
+        ))}
+      </div>
+      {copies.length < letters.length && (
+        <Warning>This leaves out {counted(letters.length - copies.length, "record")} whose headers name no source.</Warning>
+      )}
+    </>
+  );
+}
+
+interface FormProps extends Props {
+  title: string;
+  letters: Letter[];
+  progress: Progress;
+}
+
+function SendForm({ topic, records, title, letters, progress, onDone, onClose }: FormProps): JSX.Element {
+  const hasSources = letters.some((it) => it.source);
+  const [way, setWay] = useState<"back" | "topic">(hasSources ? "back" : "topic");
+  // The form shows the progress after each attempt.
+  const [sentCount, setSentCount] = useState(0);
   const prepare = (given: (name: string) => string): Change => {
-    const [target, keepsPartition] = [given("topic").trim(), given("partition") === "same"];
-    inOrder.forEach(checkSize);
-    if (sent.current.target !== target) sent.current = { target, count: 0 };
-    const progress = sent.current;
+    const copies = copiesOf(letters, given("partition"), way === "topic" ? given("topic").trim() : undefined);
     return {
-      send: async () => {
-        if (!(await readIfExists(topicPath(target), { limit: 0 }))) throw new Error(`There is no topic ${target}.`);
-        while (progress.count < inOrder.length && !closed.signal.aborted) {
-          const batch = await firstBatch(topic, inOrder.slice(progress.count));
-          await change("POST", topicPath(target, "/records"), {
-            body: { records: batch.map((it) => copyOf(it, keepsPartition)) },
-          });
-          progress.count += batch.length;
-        }
-      },
+      send: () => sendCopies(topic, copies, progress, hashOf(given("partition"))).finally(() => setSentCount(progress.sent.size)),
       isMade: () => Promise.reject(new Error("A copy cannot be told from an equal record.")),
       done: () => {
-        if (target === topic) written.value++;
+        if (copies.some((it) => it.target === topic)) written.value++;
         onDone();
-        const part = progress.count < inOrder.length ? `Cancelled: ${progress.count} of ` : "";
-        return `${part}${counted(inOrder.length, "record")} sent to ${target}.`;
+        return report(copies, progress);
       },
     };
   };
   return (
-    <ChangeDialog
-      title={`Send ${counted(records.length, "record")} to a topic`}
-      submit="Send"
-      prepare={prepare}
-      onClose={onClose}
-    >
-      <Field label="Topic" hint="The copies have the same keys, values and headers, and a new time. The originals stay.">
-        <input name="topic" required autocomplete="off" autocapitalize="none" defaultValue={source ?? ""} />
-      </Field>
+    <ChangeDialog title={title} submit="Send" prepare={prepare} onClose={onClose}>
+      {hasSources && (
+        <div class="row">
+          <Pick label="Target" options={WAYS} value={way} onPick={setWay} />
+        </div>
+      )}
+      {way === "back" ? (
+        <Sources letters={letters} />
+      ) : (
+        <Field label="Topic">
+          <input name="topic" required autocomplete="off" autocapitalize="none" />
+        </Field>
+      )}
       <Field label="Partition">
-        <select name="partition">
-          <option value="key">By the key, as with Java's client</option>
+        <select key={way} name="partition">
+          {way === "back" && <option value="source">The original one, if a header names it</option>}
+          <KeyHashOptions />
           <option value="same">The same number as here</option>
         </select>
       </Field>
+      <small>
+        The copies have the same keys, values and headers, and a new time. The originals stay.
+        {hasSources && " A copy for its source loses Spring's retry headers."}
+      </small>
       {records.some((it) => it.uncommitted) && <Warning>Some records are not committed. All readers get their copies.</Warning>}
-      {sent.current.count > 0 && (
+      {sentCount > 0 && (
         <Warning>
-          {counted(sent.current.count, "record")} sent to {sent.current.target} so far. Another attempt continues there, and may
-          repeat up to {MAX_RECORDS}.
+          {counted(sentCount, "record")} sent so far. Another attempt continues there, and may repeat up to {MAX_RECORDS}.
         </Warning>
       )}
     </ChangeDialog>

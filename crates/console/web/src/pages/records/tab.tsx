@@ -9,11 +9,11 @@ import { whole } from "../../lib/format";
 import { lacks } from "../../parts/dialog";
 import { Action, Failed, Panel, Pick, Warning } from "../../parts/layout";
 import { Details } from "./details";
-import { Filters } from "./filters";
+import { Filters, validFilter } from "./filters";
 import { Histogram } from "./histogram";
 import { ProduceDialog, written } from "./produce";
 import { orderOf, type Params, recordCommand, recordQuery } from "./query";
-import { type Reader, useReader } from "./reader";
+import { MAX_ROWS, type Reader, useReader } from "./reader";
 import { saveRecords } from "./save";
 import { SchemaButton } from "./schema-dialog";
 import { pastedSchemas, schemaChanges } from "./schemas";
@@ -52,6 +52,8 @@ export function RecordsTab({ topic }: { topic: TopicDetails }): JSX.Element {
 function emptyText(topic: string, { answer }: Reader, query: RecordQuery): JSX.Element | string {
   if (query.order === "live") return "Waiting for new records.";
   if (answer?.cursor !== null) return answer ? "No match so far." : " ";
+  if (query.filters?.some((it) => it.field === "value" && validFilter(`json:${it.text}`, "")))
+    return "No record has this text. To compare a field, choose the filter “JSON field”.";
   if (query.filters?.length || query.from_ms || query.until_ms || query.from_offset || query.partitions)
     return "No record matches.";
   return (
@@ -76,6 +78,25 @@ function useSelection({ source }: Reader): {
     set(others.length < records.size ? others : [...others, one]);
   };
   return { records, set, toggle };
+}
+
+interface SelectAllProps {
+  reader: Reader;
+  isLive: boolean;
+  onSelect: (all: ShownRecord[]) => void;
+}
+
+/** Selects all results. It first reads those that the list lacks. */
+function SelectAll({ reader, isLive, onSelect }: SelectAllProps): JSX.Element | null {
+  const hasMore = !isLive && reader.answer?.cursor !== null;
+  const readsMore = hasMore && reader.count < MAX_ROWS;
+  const select = async (): Promise<void> => {
+    const all = readsMore ? await reader.readAll() : reader.records;
+    if (all) onSelect(all);
+  };
+  if (reader.count === 0) return null;
+  const which = hasMore || reader.count > MAX_ROWS ? "these" : "all";
+  return <Action onClick={select}>{readsMore ? "Select all" : `Select ${which} ${whole(reader.records.length)}`}</Action>;
 }
 
 function Records({
@@ -107,12 +128,10 @@ function Records({
     <>
       <div class="row tools">
         <Pick label="Order" options={ORDERS} value={order} onPick={(order) => setQuery({ order, record: null })} />
+        {!unreadable && <SelectAll reader={reader} isLive={order === "live"} onSelect={selection.set} />}
         {selection.records.size > 0 && (
           <>
             <Action onClick={() => setSending([...selection.records.values()])}>Send {whole(selection.records.size)} to…</Action>
-            <button type="button" onClick={() => selection.set(reader.records)}>
-              Select all {whole(reader.records.length)}
-            </button>
             <button type="button" onClick={() => selection.set([])}>
               Select none
             </button>
@@ -127,6 +146,9 @@ function Records({
           Save results
         </button>
       </div>
+      {selection.records.size >= MAX_ROWS && (reader.answer?.cursor || reader.count > MAX_ROWS) && (
+        <Warning>The page keeps {whole(MAX_ROWS)} records, and the search may have more. Narrow it by time or offset.</Warning>
+      )}
       {saving !== "busy" && <Failed action="The results are not saved" failure={saving} />}
       {unreadable ? (
         <Warning>The records are not shown. {unreadable}.</Warning>

@@ -1,0 +1,99 @@
+// Writes copies of records to their targets.
+
+import { change, readIfExists, topicPath } from "../../api/client";
+import type { KeyHash, NewRecord, Produced, ShownRecord, TopicDetails } from "../../api/types";
+import { isRetryHeader, type Source, sourceOf } from "../../lib/dead-letters";
+import { sizeText } from "../../lib/format";
+import { headersOf, MAX_BYTES } from "./produce";
+import { bytesOf, field, wholeRecord } from "./save";
+import { recordId } from "./table";
+
+/** The limit of records in one request. */
+export const MAX_RECORDS = 100;
+
+export interface Letter {
+  record: ShownRecord;
+  source?: Source;
+}
+
+export interface Copy extends Letter {
+  target: string;
+  /** Without it the key decides. */
+  partition?: number;
+}
+
+/** The state of a dialog's attempts. A further attempt continues behind the copies that were acknowledged. */
+export interface Progress {
+  /** By `copyId`. */
+  sent: Set<string>;
+  warning?: string | null;
+  stop: AbortSignal;
+}
+
+export function copyId({ record, target }: Copy): string {
+  return `${target}/${recordId(record)}`;
+}
+
+/** The records with their sources, in the order of each partition. A record is read again if its preview lacks headers. */
+export async function lettersOf(topic: string, records: ShownRecord[], stop: AbortSignal): Promise<Letter[]> {
+  const inOrder = records.toSorted(
+    (one, other) => one.partition - other.partition || Number(BigInt(one.offset) - BigInt(other.offset)),
+  );
+  const letters: Letter[] = [];
+  for (const record of inOrder) {
+    stop.throwIfAborted();
+    const { headers } = record.headers.length < record.header_count ? await wholeRecord(topic, record) : record;
+    letters.push({ record, source: sourceOf(headers) });
+  }
+  return letters;
+}
+
+export function byTarget(copies: Copy[]): [string, Copy[]][] {
+  const targets = new Set(copies.map((it) => it.target));
+  return [...targets].map((target) => [target, copies.filter((it) => it.target === target)]);
+}
+
+function checkSize(record: ShownRecord): ShownRecord {
+  if (bytesOf(record) <= MAX_BYTES) return record;
+  throw new Error(
+    `Offset ${record.offset} has more than ${sizeText(MAX_BYTES)}. Save the results, and use dlog produce --input json.`,
+  );
+}
+
+async function checkTarget(target: string, copies: Copy[]): Promise<void> {
+  const found = await readIfExists<TopicDetails>(topicPath(target), { limit: 0 });
+  if (!found) throw new Error(`There is no topic ${target}.`);
+  if (found.missing_rights.includes("WRITE")) throw new Error(`Sending needs WRITE on the topic ${target}.`);
+  const outside = copies.find(({ partition = 0 }) => partition >= found.partition_count);
+  if (outside) throw new Error(`The topic ${target} has no partition ${outside.partition}. Choose the partition by the key.`);
+}
+
+/** The first copies, as many as fit into one request. */
+async function firstBatch(topic: string, copies: Copy[]): Promise<NewRecord[]> {
+  const batch: NewRecord[] = [];
+  let room = MAX_BYTES;
+  for (const { record: preview, source, target, partition } of copies.slice(0, MAX_RECORDS)) {
+    const record = checkSize(await wholeRecord(topic, preview));
+    room -= bytesOf(record);
+    if (room < 0) break;
+    const headers = headersOf(record).filter(({ key }) => target !== source?.topic || !isRetryHeader(key));
+    batch.push({ ...field("key", record.key), ...field("value", record.value), headers, partition });
+  }
+  return batch;
+}
+
+/** Checks all targets, and then sends the copies that `progress` lacks. `topic` has the originals. */
+export async function sendCopies(topic: string, copies: Copy[], progress: Progress, partitioner?: KeyHash): Promise<void> {
+  for (const { record } of copies) checkSize(record);
+  const targets = byTarget(copies.filter((it) => !progress.sent.has(copyId(it))));
+  for (const [target, rest] of targets) await checkTarget(target, rest);
+  for (const [target, rest] of targets) {
+    while (rest.length > 0) {
+      const records = await firstBatch(topic, rest);
+      if (progress.stop.aborted) return;
+      const { warning } = await change<Produced>("POST", topicPath(target, "/records"), { body: { records, partitioner } });
+      progress.warning ??= warning;
+      for (const copy of rest.splice(0, records.length)) progress.sent.add(copyId(copy));
+    }
+  }
+}
