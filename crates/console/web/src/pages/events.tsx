@@ -24,10 +24,10 @@ function textOf({ kind, node, controller, setting, count, topic_count }: EventRo
     node_ended: `The process of node ${node} ended`,
     node_silent: `Node ${node} stopped answering`,
     node_started: `Node ${node} started`,
-    node_restarted: `Node ${node} started again before it was fenced`,
+    node_restarted: `Node ${node} started again before it was marked as down`,
     node_serves: `Node ${node} began to serve`,
     node_stopping: `Node ${node} began to stop`,
-    node_fenced: `The controller${controller == null ? "" : `, node ${controller},`} fenced node ${node}`,
+    node_fenced: `The controller${controller == null ? "" : `, node ${controller},`} marked node ${node} as down`,
     node_leaving: `The removal of node ${node} began, with ${replicas}`,
     node_stays: `The removal of node ${node} was cancelled`,
     node_removed: `Node ${node} left the cluster`,
@@ -50,7 +50,7 @@ function textOf({ kind, node, controller, setting, count, topic_count }: EventRo
     quotas_changed: "Quotas changed",
     gap_start: `Earlier events are missing: node ${node} started`,
     gap_snapshot: `Events are missing: node ${node} loaded a snapshot of the metadata`,
-    gap_fenced: `Events are missing: node ${node} was fenced`,
+    gap_fenced: `Events are missing: node ${node} was marked as down`,
     gap_dropped: "Earlier events were dropped",
   };
   return texts[kind] ?? kind;

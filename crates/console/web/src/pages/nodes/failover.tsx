@@ -25,7 +25,7 @@ const BEGINNINGS: Record<string, [string, string]> = {
   node_ended: ["is gone", "Its port refuses connections."],
   node_silent: ["stops responding", "The controller got its last answer then."],
   node_stopping: ["begins to stop", "It hands over its partitions."],
-  node_restarted: ["has started again", "It was not fenced, so no node knows when its process ended."],
+  node_restarted: ["has started again", "The controller had not noticed its absence, so the time of its end is unknown."],
   node_fenced: ["is lost", "The time is unknown."],
 };
 
@@ -39,23 +39,24 @@ interface Step {
 function stepsOf(it: FailoverSteps, own: NodePartitions | undefined): Step[] {
   const [verb, text] = BEGINNINGS[it.cause] ?? [];
   const isAway = it.serves_ms == null && it.removed_ms == null;
+  const node = `Node ${it.node}`;
   const steps: (Step | false)[] = [
-    { title: `Node ${it.node} ${verb}`, text, atMs: it.began_ms },
+    { title: `${node} ${verb}`, text, atMs: it.began_ms },
     it.fenced_ms != null && {
-      title: "The controller fences it",
-      text: it.controller == null ? "" : `That is node ${it.controller}.`,
+      title: `${node} is marked as down`,
+      text: `The controller${it.controller == null ? "" : `, node ${it.controller},`} takes node ${it.node} out of service.`,
       atMs: it.fenced_ms,
     },
     it.moved > 0 && { title: "New leaders", text: `For ${counted(it.moved, "partition")}.`, atMs: it.new_leaders_ms },
-    it.started_ms != null && { title: "It has started again", text: "It opens its logs.", atMs: it.started_ms },
-    it.removed_ms != null && { title: "It has left the cluster", atMs: it.removed_ms },
-    (isAway || it.serves_ms != null) && { title: "It serves again", atMs: it.serves_ms },
+    it.started_ms != null && { title: `${node} has started again`, text: "It opens its logs.", atMs: it.started_ms },
+    it.removed_ms != null && { title: `${node} has left the cluster`, atMs: it.removed_ms },
+    (isAway || it.serves_ms != null) && { title: `${node} serves again`, atMs: it.serves_ms },
     own !== undefined && {
-      title: "It is in sync",
+      title: `${node} is in sync`,
       text: `${whole(own.in_sync)} of ${counted(own.replicas, "replica")}.`,
       atMs: it.in_sync_ms,
     },
-    own !== undefined && it.moved > 0 && { title: "It leads again", atMs: it.leads_ms },
+    own !== undefined && it.moved > 0 && { title: `${node} leads again`, atMs: it.leads_ms },
   ];
   const order = (step: Step): number => Number(step.atMs ?? Number.MAX_SAFE_INTEGER);
   return steps.filter((step) => step !== false).sort((one, other) => order(one) - order(other));
@@ -77,7 +78,7 @@ function Steps({ steps }: { steps: Step[] }): JSX.Element {
   return (
     <ol class="steps" aria-label="Steps">
       {steps.map(({ title, text, atMs }, at) => (
-        <li key={title} class={atMs == null ? "open-step" : undefined}>
+        <li key={at} class={atMs == null ? "open-step" : undefined}>
           <code class="dim">
             {atMs == null ? "not yet" : timeText(Number(atMs), zone.value, now())}
             {atMs != null && at > 0 && ` +${after(Number(atMs) - firstMs)}`}
