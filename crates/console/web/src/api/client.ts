@@ -2,11 +2,12 @@
 
 import { signal } from "@preact/signals";
 import { type Query, queryText } from "../lib/address";
+import { transfer } from "../lib/transfer";
 import type { ApiError } from "./types";
 
-/** The time limit of a request that only reads. */
+/** The limit of silence in a request that only reads. */
 const READ_TIMEOUT_MS = 5000;
-/** The time limit of a change or a download. The node gives up earlier. */
+/** The limit of silence in a change or a download. The node gives up earlier. */
 const LONG_TIMEOUT_MS = 40_000;
 
 /** The codes of `Failure` for the registry's errors, by `error_code` or else by the HTTP status. */
@@ -90,18 +91,17 @@ function failureOf(status: number, body: ArrayBuffer): Failure {
 }
 
 async function send(method: string, path: string, options: Options): Promise<ArrayBuffer> {
-  const timeout = AbortSignal.timeout(options.timeoutMs ?? READ_TIMEOUT_MS);
   const hasBody = options.body !== undefined;
   let answer: Response | undefined;
   let body: ArrayBuffer | undefined;
   try {
-    answer = await fetch(apiAddress(path, options.query), {
+    const request: RequestInit = {
       method,
       headers: hasBody ? { "content-type": "application/json" } : {},
       body: hasBody ? JSON.stringify(options.body) : null,
-      signal: options.signal ? AbortSignal.any([options.signal, timeout]) : timeout,
-    });
-    body = await answer.arrayBuffer();
+      signal: options.signal,
+    };
+    [answer, body] = await transfer(apiAddress(path, options.query), request, options.timeoutMs ?? READ_TIMEOUT_MS);
   } catch {
     options.signal?.throwIfAborted();
   }
