@@ -162,6 +162,11 @@ test("a subject shows the difference of two versions and its topics, and its lev
   await button(page, "Save").click();
   await shows(page, "all versions must read each other's data");
   expect(await cluster.run(["schema", "level", "orders-value"])).toContain("FULL_TRANSITIVE");
+  await button(page, "Change…").click();
+  await page.getByRole("dialog").getByRole("combobox").selectOption({ label: "The default" });
+  await button(page, "Save").click();
+  await shows(page, "has the default level");
+  expect(await cluster.run(["schema", "level", "orders-value"])).toContain("BACKWARD");
 });
 
 test("names and documentation stay text, and a deletion needs a confirmation", async () => {

@@ -59,6 +59,8 @@ export interface SchemaVersion extends VersionName, SchemaSource {
 export interface Verdict {
   is_compatible: boolean;
   messages: string[];
+  /** The keywords that the validation of records does not check. */
+  warnings?: string[];
 }
 
 /** The path of a subject below a route such as `subjects` or `config`. */

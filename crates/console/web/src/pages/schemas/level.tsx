@@ -29,6 +29,13 @@ async function ownLevel(subject: string): Promise<string> {
   return (await readIfExists<Config>(subjectPath("config", subject)))?.compatibilityLevel ?? "";
 }
 
+/** DELETE removes all settings of a subject, also its alias and its rules. */
+async function resetLevel(path: string): Promise<void> {
+  const names = Object.keys((await readIfExists<Config>(path)) ?? {});
+  if (names.every((name) => name === "compatibilityLevel")) await change("DELETE", path);
+  else await change("PUT", path, { body: { compatibility: null } });
+}
+
 export function Level({ subject, blocked }: { subject: string; blocked?: string }): JSX.Element {
   const { data, failure } = usePoll<Config>(subjectPath("config", subject), { defaultToGlobal: true }, INTERVAL_MS);
   const [isChanging, setIsChanging] = useState(false);
@@ -56,7 +63,7 @@ function LevelDialog({ subject, onClose }: { subject: string; onClose: () => voi
   const [picked, setPicked] = useState<string>();
   const [level, path] = [picked ?? own ?? "", subjectPath("config", subject)];
   const prepare = (): Change => ({
-    send: () => (level ? change("PUT", path, { body: { compatibility: level } }) : change("DELETE", path)),
+    send: () => (level ? change("PUT", path, { body: { compatibility: level } }) : resetLevel(path)),
     isMade: async () => (await ownLevel(subject)) === level,
     done: () => `${subject} has ${level ? `the level ${level}` : "the default level"}.`,
   });

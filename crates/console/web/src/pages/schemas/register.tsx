@@ -17,7 +17,7 @@ import { dlog, goTo } from "../../frame/state";
 import { subjectHref } from "../../lib/address";
 import { parsePairs, whole } from "../../lib/format";
 import { type Change, ChangeDialog, Field } from "../../parts/dialog";
-import { Failed } from "../../parts/layout";
+import { Failed, Warning } from "../../parts/layout";
 import { Flag } from "../../parts/values";
 import { readableText, referenceText } from "./text";
 
@@ -48,7 +48,8 @@ function editableText(source: SchemaSource): string {
 
 function formatOf({ format, schema }: Inputs): SchemaType {
   if (format) return format;
-  if (!/^\s*($|[{["])/.test(schema)) return "PROTOBUF";
+  const afterComments = schema.replace(/^(\s+|\/\/[^\n]*|\/\*.*?\*\/)*/s, "");
+  if (!/^($|[{["])/.test(afterComments)) return "PROTOBUF";
   return /"(\$schema|properties)"\s*:|"type"\s*:\s*"object"/.test(schema) && !/"fields"\s*:\s*\[/.test(schema) ? "JSON" : "AVRO";
 }
 
@@ -64,7 +65,9 @@ function sourceOf(inputs: Inputs): SchemaSource {
 }
 
 async function versionWith(subject: string, source: SchemaSource): Promise<number | undefined> {
-  return (await readIfExists<SchemaVersion>(subjectPath("subjects", subject), undefined, source))?.version;
+  const found = await readIfExists<SchemaVersion>(subjectPath("subjects", subject), undefined, source);
+  // The registry also searches other contexts. It names the default context without a prefix.
+  return found?.subject === subject.replace(/^:\.:/, "") ? found.version : undefined;
 }
 
 async function checked(subject: string, body: SchemaSource, signal: AbortSignal): Promise<Check> {
@@ -182,6 +185,9 @@ export function RegisterDialog({ subject: given, like, onClose }: Props): JSX.El
       <Fields inputs={inputs} isNew={!given} set={(changes) => setInputs((last) => ({ ...last, ...changes }))} />
       <div class="verdict" aria-live="polite">
         {plan && <Result check={plan} />}
+        {plan?.warnings?.slice(0, LISTED_REASONS).map((text) => (
+          <Warning key={text}>{text}</Warning>
+        ))}
         {isFilled && !plan && !failure && <p class="dim">Checking the schema…</p>}
         <Failed action="The check failed" failure={failure} />
       </div>
