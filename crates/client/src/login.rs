@@ -86,7 +86,7 @@ pub(crate) async fn log_in(
             let reason = "this port takes no logins: use that of a listener with SASL, or security.protocol=PLAINTEXT or SSL";
             return Err(failed(reason.to_owned()));
         }
-        Some(error) => return Err(failed(format!("{error:?}"))),
+        Some(error) => return Err(failed(crate::explain_code(error.code()))),
     }
     let send = async |message: Vec<u8>| -> Result<SaslAuthenticateResponse> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(message));
@@ -97,7 +97,10 @@ pub(crate) async fn log_in(
             None => Ok(answer),
             Some(error) => {
                 let message = answer.error_message.filter(|message| !message.is_empty());
-                let reason = message.map_or_else(|| format!("{error:?}"), |text| text.to_string());
+                let reason = message.map_or_else(
+                    || crate::explain_code(error.code()),
+                    |text| text.to_string(),
+                );
                 Err(failed(reason))
             }
         }
