@@ -243,7 +243,8 @@ impl Lane {
                     "the mirror lacks the right READ at the source".to_owned(),
                 )),
                 Outcome::Refused(error) => Err(Setback::Wait(format!(
-                    "the source refuses the fetch: {error}"
+                    "the source refuses the fetch: {}",
+                    dlog_client::explain_code(error.code())
                 ))),
                 Outcome::Skipped => Ok(()),
                 Outcome::Failed(reason) => Err(Setback::Wait(reason)),
