@@ -143,9 +143,7 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
     for topic in old.topics().filter(|topic| is_recovered(&topic.name)) {
         let mut facts = facts_of(topic);
         if source.keeps_records && !COORDINATOR_TOPICS.contains(&&*topic.name) {
-            facts
-                .configs
-                .insert("retention.ms".to_owned(), "-1".to_owned());
+            lift_retention(&mut facts.configs);
         }
         let replicas = old
             .restore(topic.id)
@@ -180,6 +178,19 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
     let mut image = MetadataImage::default();
     records.iter().try_for_each(|record| image.apply(record))?;
     Ok(image)
+}
+
+/// Removes the limits of age and size from the settings of a topic.
+fn lift_retention(configs: &mut BTreeMap<String, String>) {
+    let is_paused = configs.get("remote.log.copy.disable");
+    let is_paused = is_paused.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    for limit in ["retention.ms", "retention.bytes"] {
+        configs.insert(limit.to_owned(), "-1".to_owned());
+        if is_paused {
+            // That setting requires equal limits.
+            configs.insert(format!("local.{limit}"), "-2".to_owned());
+        }
+    }
 }
 
 /// The mirrors of a recovered cluster. They are paused.

@@ -193,3 +193,32 @@ impl Archive {
         index_in(&end, segment).map_err(self.unusable(name))
     }
 }
+
+/// The size of the batches of a listed segment, from the batch with an offset on. An offset inside the segment costs two small reads.
+///
+/// # Errors
+/// As [`Archive::read_index`].
+pub async fn bytes_from(
+    archive: &Archive,
+    name: &str,
+    segment: &RemoteSegment,
+    offset: i64,
+) -> Result<u64> {
+    if offset <= segment.name.base_offset {
+        return Ok(segment.content.batch_bytes);
+    }
+    let index = archive.read_index(name, segment).await?;
+    let at = index.chunk_at(offset);
+    let Some(chunk) = index.chunks.get(at) else {
+        return Ok(0);
+    };
+    let position = index.position_of(at);
+    let bytes = archive.read_bytes(name, position..chunk.end).await?;
+    object::check_bytes(&bytes, chunk.end - position, chunk.crc32c)
+        .map_err(archive.unusable(name))?;
+    let earlier = headers(&bytes)
+        .flatten()
+        .take_while(|(it, _)| it.next_offset() <= offset);
+    let skipped = earlier.last().map_or(0, |(_, place)| place.end as u64);
+    Ok(segment.content.batch_bytes - position - skipped)
+}

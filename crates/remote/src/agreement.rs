@@ -78,6 +78,33 @@ pub fn compare<E>(
     })
 }
 
+/// The sizes of remote segments, compared with the same offsets of a log that was compacted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SizeMatch {
+    /// Each segment has the size of its offsets in the log.
+    Equal,
+    /// The segments are larger in sum: they have records that compaction has removed from the log.
+    Larger,
+    /// The segments differ in another way. Usually they come from a replica that was compacted further.
+    Different,
+}
+
+impl SizeMatch {
+    /// Compares pairs of sizes: the bytes in a segment, and those in the log.
+    pub fn of(sizes: &[(u64, u64)]) -> Self {
+        let mut excesses = sizes
+            .iter()
+            .map(|(stored, local)| i128::from(*stored) - i128::from(*local));
+        if excesses.clone().sum::<i128>() > 0 {
+            Self::Larger
+        } else if excesses.all(|excess| excess == 0) {
+            Self::Equal
+        } else {
+            Self::Different
+        }
+    }
+}
+
 /// Whether all segments must be replaced by a new copy of the log.
 pub fn needs_whole_copy(manifest: &Manifest, log: &LogFacts, limits: &Limits, now_ms: i64) -> bool {
     // A deposed leader has deleted records that this log keeps.
@@ -86,7 +113,9 @@ pub fn needs_whole_copy(manifest: &Manifest, log: &LogFacts, limits: &Limits, no
     let is_bloated = log.is_compacted
         && manifest.size_bytes() >= least_bytes.max(2 * log.size_bytes)
         && now_ms.saturating_sub(manifest.origin.copied_whole_ms) >= limits.periods.day_ms();
-    log.has_passed(manifest.remote_end()) || lacks_start || is_bloated
+    // A truncation has taken records that had replaced values of the remaining segments.
+    let lacks_values = manifest.origin.compacted_before > manifest.remote_end();
+    log.has_passed(manifest.remote_end()) || lacks_start || lacks_values || is_bloated
 }
 
 #[cfg(test)]
@@ -136,6 +165,18 @@ mod tests {
                 |segment: &RemoteSegment| Ok::<_, ()>(segment.end_offset <= same_until);
             let found = compare(&manifest(), epoch_end, marks, has_last_batch).unwrap();
             assert_eq!((found.common_end, found.is_lost, found.tail_end), expected);
+        }
+    }
+
+    #[test]
+    fn segments_equal_a_log_only_if_each_one_does() {
+        for (sizes, expected) in [
+            ([(5, 5), (7, 7)], SizeMatch::Equal),
+            ([(9, 5), (6, 7)], SizeMatch::Larger),
+            ([(6, 5), (6, 7)], SizeMatch::Different),
+            ([(4, 5), (7, 7)], SizeMatch::Different),
+        ] {
+            assert_eq!(SizeMatch::of(&sizes), expected);
         }
     }
 
@@ -207,5 +248,8 @@ mod tests {
                 "{log:?}"
             );
         }
+        let mut truncated = manifest();
+        truncated.origin.compacted_before = 31;
+        assert!(needs_whole_copy(&truncated, &log, &limits, 0));
     }
 }

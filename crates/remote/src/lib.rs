@@ -51,7 +51,7 @@ mod released;
 mod tail;
 mod writer;
 
-pub use agreement::{Agreement, LogFacts, compare, needs_whole_copy};
+pub use agreement::{Agreement, LogFacts, SizeMatch, compare, needs_whole_copy};
 pub use backup::{
     Backup, BackupKind, BackupPart, DeletedMark, MetadataFooter, PartEntry, PartitionCopy,
     PartitionId, Piece, RecoveredMark, ReleasedPiece, StoreMark,

@@ -360,6 +360,12 @@ impl Manifest {
         }
     }
 
+    /// Makes the segments after the released ones garbage, in a change that uploads their offsets again.
+    pub fn retire_unreleased(&mut self, now_ms: i64) {
+        let count = self.segments.len();
+        self.retire(self.released.len().min(count)..count, now_ms);
+    }
+
     /// Lists segments in place of those with their offsets. They are named for this change, and must be uploaded before this
     /// manifest is written. They may begin before the log start, which then falls. Those that replace released segments need
     /// their releases. A segment in which they begin counts only up to there.

@@ -41,13 +41,20 @@ impl Chain {
             let same_end = by_end.entry(candidate.segment.end_offset).or_default();
             same_end.push(candidate);
         }
+        let lengths = candidates.iter().map(|it| {
+            it.segment
+                .end_offset
+                .saturating_sub(it.segment.name.base_offset)
+        });
+        let longest = lengths.fold(0, i64::max);
         let (mut links, mut end, mut last) = (Vec::<StoredSegment>::new(), offsets.end, None);
         while end > offsets.start {
-            let link = Self::best(&by_end, end, last).unwrap_or_else(|| {
-                let before = by_end.range(..end).next_back();
-                let start = before.map_or(offsets.start, |(end, _)| offsets.start.max(*end));
-                missing(start..end, links.last())
-            });
+            let link =
+                Self::best(&by_end, end..end.saturating_add(longest), last).unwrap_or_else(|| {
+                    let before = by_end.range(..end).next_back();
+                    let start = before.map_or(offsets.start, |(end, _)| offsets.start.max(*end));
+                    missing(start..end, links.last())
+                });
             (end, last) = (link.segment.name.base_offset, link.previous);
             links.push(link);
         }
@@ -55,20 +62,28 @@ impl Chain {
         Self { links }
     }
 
-    /// The best segment for the offsets before `end`. One that ends there must have this last batch. One that goes on counts only
-    /// up to there.
+    /// The best segment for the offsets before the first of `ends`, among those with these ends. One that ends there must have
+    /// this last batch. One that goes on counts only up to there.
     fn best(
         by_end: &BTreeMap<i64, Vec<&StoredSegment>>,
-        end: i64,
+        ends: Range<i64>,
         last: Option<LastBatch>,
     ) -> Option<StoredSegment> {
-        let found = by_end.range(end..).find_map(|(own_end, same_end)| {
-            let fitting = same_end.iter().filter(|it| {
+        let (end, rank) = (ends.start, |it: &&StoredSegment| {
+            (it.lender.is_none(), it.written_ms)
+        });
+        let mut best_of_each_end = by_end.range(ends).filter_map(|(own_end, same_end)| {
+            let fitting = same_end.iter().copied().filter(|it| {
                 let is_linked = last.is_none_or(|last| last == it.segment.content.last);
                 it.segment.name.base_offset < end && (is_linked || *own_end > end)
             });
-            fitting.max_by_key(|it| (it.lender.is_none(), it.written_ms))
+            fitting.max_by_key(rank)
         });
+        let found = match last {
+            Some(_) => best_of_each_end.next(),
+            // An older copy may have records that compaction has removed.
+            None => best_of_each_end.rev().max_by_key(rank),
+        };
         let mut link = StoredSegment::clone(found?);
         link.segment.end_offset = end;
         Some(link)
@@ -197,6 +212,16 @@ mod tests {
         assert_eq!(ids(&listed(&candidates, 0..30)), expected);
         let chain = Chain::find(&candidates, 0..30);
         assert!(chain.covers(&(2..20)) && !chain.covers(&(2..21)));
+    }
+
+    #[test]
+    fn the_newest_copy_comes_before_a_segment_that_names_no_previous_batch() {
+        let candidates = [
+            stored(1, 0..16, None),
+            stored(2, 0..20, None),
+            stored(3, 15..20, None),
+        ];
+        assert_eq!(ids(&listed(&candidates, 0..20)), [(2, 0..15), (3, 15..20)]);
     }
 
     #[test]

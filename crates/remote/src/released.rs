@@ -119,6 +119,35 @@ impl Manifest {
         })
     }
 
+    /// The release for new segments in place of those with these offsets. `None` if they are not released.
+    ///
+    /// `aborted` has the committed aborts of the log, and `stable` is its last stable offset from a moment earlier. The log knows
+    /// the outcomes before that offset. It may have lost later markers, so the releases keep those outcomes.
+    pub fn release_of_replacement(
+        &self,
+        offsets: &Range<i64>,
+        stable: i64,
+        mut aborted: Vec<Aborted>,
+    ) -> Option<Release> {
+        let replaced = self.released_from(offsets.start);
+        let replaced = replaced.take_while(|it| it.segment.name.base_offset < offsets.end);
+        let decided_at = replaced.clone().map(|it| it.release.decided_at).max()?;
+        for earlier in replaced.flat_map(|it| &it.release.aborted_later) {
+            let is_same = |it: &Aborted| {
+                (it.producer_id, it.first_offset) == (earlier.producer_id, earlier.first_offset)
+            };
+            if earlier.first_offset.max(self.log_start()) >= stable && !aborted.iter().any(is_same)
+            {
+                aborted.push(*earlier);
+            }
+        }
+        Some(Release {
+            decided_at,
+            aborted_later: aborted,
+            ..Release::default()
+        })
+    }
+
     /// Releases the first segment that is not released yet, if there is one.
     pub fn release_next(&mut self, release: Release) {
         if !self.unreleased().is_empty() {
@@ -240,6 +269,31 @@ mod tests {
             producer_id: 1,
         });
         assert_eq!(Release::new(10, 13, aborted).aborted_later, aborted[1..2]);
+    }
+
+    #[test]
+    fn a_replacement_keeps_an_abort_whose_marker_the_log_has_lost() {
+        let abort_at = |last_offset| Aborted {
+            first_offset: 4,
+            last_offset,
+            producer_id: 1,
+        };
+        let mut manifest = manifest(&[Some(true); 2]);
+        manifest.release_next(Release::new(10, 20, [abort_at(15)]));
+        assert_eq!(
+            manifest.release_of_replacement(&(10..20), 20, Vec::new()),
+            None
+        );
+        manifest.retire_unreleased(0);
+        for (stable, in_log, expected) in [
+            (4, vec![], vec![abort_at(15)]),
+            (4, vec![abort_at(12)], vec![abort_at(12)]),
+            // Compaction has removed the transaction.
+            (20, vec![], vec![]),
+        ] {
+            let release = manifest.release_of_replacement(&(0..10), stable, in_log);
+            assert_eq!(release, Some(Release::new(10, 20, expected)));
+        }
     }
 
     #[test]

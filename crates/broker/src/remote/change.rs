@@ -6,12 +6,14 @@ use std::sync::Arc;
 use dlog_backup::OpenManifest;
 use dlog_objects::Store;
 use dlog_remote::{
-    EpochStart, Limits, Manifest, Observed, Progress, SegmentName, Wanted, names, needs_whole_copy,
+    EpochStart, Limits, Manifest, Observed, Progress, SegmentName, SizeMatch, Wanted, names,
+    needs_whole_copy,
 };
 use dlog_storage::planted::{Fault, is_planted};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
+use super::compacted::Comparison;
 use super::led::{Led, Listed};
 use super::upload::Added;
 use super::{Failed, Remote, Session, around, read, replace};
@@ -125,6 +127,13 @@ impl<'a> Change<'a> {
     /// Reads the manifest, compares it with the log, and makes it known.
     pub(super) async fn reload(&self) -> Result<OpenManifest, Failed> {
         let (open, tail_end) = self.load().await?;
+        if self
+            .led
+            .manifest()
+            .is_none_or(|known| known.change() != open.stored().change())
+        {
+            self.led.state.lock().comparison = None;
+        }
         self.publish(&open, tail_end).await?;
         Ok(open)
     }
@@ -293,7 +302,10 @@ impl<'a> Change<'a> {
             )
         };
         let stored = open.stored();
-        let is_whole = is_flagged || needs_whole_copy(stored, &facts, &self.limits, now_ms);
+        let is_whole = is_flagged
+            || needs_whole_copy(stored, &facts, &self.limits, now_ms)
+            || self.has_erased_copies(stored).await?;
+        let compaction_version = led.log.compaction_version();
         let start = self.agreed_start(stored, log.start);
         let mut is_changed = is_tidied
             || is_whole
@@ -315,8 +327,13 @@ impl<'a> Change<'a> {
         }
         self.commit(open, &progress, log.end).await?;
         let mut known = led.state.lock();
-        known.needs_whole_copy &= !is_whole;
-        known.is_copied_as_tiered |= is_whole && !facts.is_compacted && known.tiering.is_tiered();
+        if is_whole {
+            known.needs_whole_copy = false;
+            known.comparison = Some(Comparison {
+                compaction_version,
+                result: SizeMatch::Equal,
+            });
+        }
         if added.count > 0 {
             known
                 .progress
@@ -364,8 +381,8 @@ impl<'a> Change<'a> {
             draft.clear(self.led.log.local_start_offset());
         } else if draft.has_released() {
             let local = self.led.log.local_start_offset()..draft.released_end();
-            self.replace(draft, local.clone()).await?;
-            draft.truncate(local.end, now_ms);
+            self.replace(draft, local).await?;
+            draft.retire_unreleased(now_ms);
         } else {
             draft.restart_at(start, now_ms);
         }
@@ -374,15 +391,12 @@ impl<'a> Change<'a> {
             takes_rest: true,
         });
         let added = self.add_segments(draft, end, wanted, false).await?;
+        let remote_end = draft.remote_end();
         let (facts, origin) = (read::facts(&self.led.log), &mut draft.origin);
         if is_at_once && facts.has_passed(end) && !is_planted(Fault::CompactionDuringCopy) {
             return Err(Failed::Changed);
         }
-        origin.compacted_before = if facts.is_compacted {
-            facts.holes_before
-        } else {
-            facts.deleted_before
-        };
+        origin.compacted_before = facts.holes_before.min(remote_end);
         (origin.deleted_before, origin.copied_whole_ms) = (facts.deleted_before, now_ms);
         Ok(added)
     }

@@ -13,6 +13,7 @@ use dlog_storage::{Log, Overdue, Role};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
+use super::compacted::Comparison;
 use super::retention::Offloaded;
 use super::{Failed, Remote, Session, around, periods};
 use crate::cluster::message::remote::{CopyState, NodeCopies, NotedEnd};
@@ -49,8 +50,8 @@ pub(super) struct LedState {
     pub(super) flushed_ms: i64,
     /// The segments cannot be continued, or some are missing.
     pub(super) needs_whole_copy: bool,
-    /// Whether this leader has copied the whole log since the topic became tiered. Compaction cannot have changed it since.
-    pub(super) is_copied_as_tiered: bool,
+    /// The last comparison of the listed segments with the log, if that was compacted.
+    pub(super) comparison: Option<Comparison>,
     /// A backup has found objects missing. The next change compares the store with the manifest.
     pub(super) needs_inspection: bool,
     /// The number of changes that have failed in a row, and the last reason.
@@ -119,7 +120,7 @@ impl Led {
             deletion_ms: now_ms,
             flushed_ms: now_ms,
             needs_whole_copy: false,
-            is_copied_as_tiered: false,
+            comparison: None,
             needs_inspection: false,
             failure: None,
             tiering,
@@ -196,7 +197,10 @@ impl Led {
             || self.has_work_for_tiering(&led, listed)
             || garbage.is_some_and(|(since_ms, store_ms)| store_ms - since_ms >= delay_ms)
             || (self.is_copied
-                && (led.needs_whole_copy || has_other_topic || led.progress.is_due(limits, now_ms)))
+                && (led.needs_whole_copy
+                    || self.may_have_erased_copies(&led, &listed.manifest)
+                    || has_other_topic
+                    || led.progress.is_due(limits, now_ms)))
     }
 
     /// The tail end, if tails may continue the segments. The second value says whether it lies beyond the segments.
@@ -308,6 +312,7 @@ impl Session {
                 && it.log_start() <= start
                 && !known.needs_whole_copy
                 && !known.needs_inspection
+                && !led.may_have_erased_copies(&known, it)
         });
         let failure = known.failure.clone();
         drop(known);

@@ -18,6 +18,7 @@
 //!
 //! * `store_id`: makes sure that all nodes have the same store. `stale`: compares the log of a doubtful leader before it serves.
 //! * `replace`: uploads segments again; `release`: releases segments, and offloads local ones; `retention`: finds the due ones.
+//! * `compacted`: makes sure that the segments of a log that was compacted equal that log.
 //! * `reader`: reads offloaded records. `mend`: repairs a manifest, and gives up lost records.
 //!
 //! `dlog-remote` makes the decisions, and `dlog-backup` reads and writes the objects.
@@ -26,6 +27,7 @@
 
 mod attach;
 mod change;
+mod compacted;
 mod compare;
 mod complete;
 mod led;

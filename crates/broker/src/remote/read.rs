@@ -45,13 +45,6 @@ pub(super) fn aborted(
     }
 }
 
-/// The size of the batches with these offsets.
-pub(super) fn size_bytes(log: &Log, offsets: &Range<i64>) -> Result<u64, StorageError> {
-    // Appends between the two calls count as part of the range.
-    let behind = log.size_from(offsets.end)?;
-    Ok(log.size_from(offsets.start)?.saturating_sub(behind))
-}
-
 /// Whether the log has the last batch of a segment, as far as that can be told.
 pub(super) fn has_last_batch(log: &Log, segment: &RemoteSegment) -> Result<bool, Failed> {
     let (offset, last) = (segment.end_offset - 1, segment.content.last);

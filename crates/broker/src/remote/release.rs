@@ -2,8 +2,6 @@
 //!
 //! *A local segment leaves the disk only if the stored manifest has released its records, and their objects were just seen.*
 
-use std::ops::Range;
-
 use dlog_backup::Error;
 use dlog_objects::Store;
 use dlog_remote::{Decided, Manifest, Release, RemoteSegment};
@@ -59,15 +57,6 @@ impl Led {
         }
     }
 
-    /// Whether the log may no longer name the aborted transactions that segments leave open. Compaction removes those with their
-    /// records, which an earlier copy still has. Each segment comes with the offset at which it is decided.
-    fn may_lack_aborts(&self, due: &[(Range<i64>, i64)]) -> bool {
-        let holes_before = self.log.holes_before();
-        let mut compacted = due.iter().filter(|(it, _)| it.start < holes_before);
-        compacted.any(|(it, decided_at)| *decided_at > it.end)
-            && !self.state.lock().is_copied_as_tiered
-    }
-
     /// Whether segments may be released at all. Before the first release, the segments must never need a whole copy again.
     fn may_release(&self, draft: &Manifest) -> bool {
         let known = self.state.lock();
@@ -100,11 +89,7 @@ impl Change<'_> {
             if due.is_empty() || !self.session.check_store_id(self.remote).await? {
                 return Ok(has_released);
             }
-            if self.led.may_lack_aborts(&due) {
-                self.led.state.lock().needs_whole_copy = true;
-                return Ok(has_released);
-            }
-            let led = self.led.clone();
+            let (from, led) = (due[0].0.start, self.led.clone());
             let releases = self.session.read(self.remote, move || {
                 let releases = due.into_iter().map(|(offsets, decided_at)| {
                     let local = offsets.start.max(led.log.log_start_offset())..offsets.end;
@@ -117,10 +102,12 @@ impl Change<'_> {
                 let releases: Result<Vec<_>, Failed> = releases.collect();
                 led.check_leads().and(releases)
             });
-            releases
-                .await?
-                .into_iter()
-                .for_each(|it| draft.release_next(it));
+            let releases = releases.await?;
+            // This comes last, because compaction removes aborted transactions from the log with their records.
+            if !self.require_equal(draft, from).await? {
+                return Ok(has_released);
+            }
+            releases.into_iter().for_each(|it| draft.release_next(it));
             has_released = true;
         }
     }
@@ -138,6 +125,7 @@ impl Change<'_> {
         if end <= log.local_start_offset()
             || !self.session.may_delete(self.remote)
             || !(is_unchecked || self.has_objects_until(stored, end).await?)
+            || !self.require_equal(stored, log.local_start_offset()).await?
         {
             return Ok(());
         }

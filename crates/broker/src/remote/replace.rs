@@ -82,16 +82,21 @@ impl Change<'_> {
                 || (needs_index && segment.content.summary.is_none());
             (is_unusable && !local.is_empty() && local.end <= log.end).then_some(local)
         });
-        // The segments before a replaced one may have values whose tombstones the log has lost.
-        let deleted_before = self.led.log.deleted_before();
-        if !self.led.log.has_offloaded() && due.iter().any(|(_, it)| it.start < deleted_before) {
-            self.led.state.lock().needs_whole_copy = true;
+        let Some(from) = due.first().map(|(_, offsets)| offsets.start) else {
+            return Ok(false);
+        };
+        // The other segments may have values whose tombstones the log has lost, or lack tombstones for values of the log.
+        if !self.require_equal(draft, from).await? {
             return Ok(false);
         }
-        for (_, offsets) in &due {
-            self.replace(draft, offsets.clone()).await?;
+        for (_, offsets) in due {
+            self.replace(draft, offsets).await?;
         }
-        Ok(!due.is_empty())
+        // Compaction may have changed the log meanwhile.
+        if !self.require_equal(draft, from).await? {
+            return Err(Failed::Changed);
+        }
+        Ok(true)
     }
 
     fn is_broken(&self, segment: &RemoteSegment) -> bool {
@@ -129,30 +134,29 @@ impl Change<'_> {
         if offsets.is_empty() {
             return Ok(());
         }
-        let replaced = draft.released_from(offsets.start);
-        let replaced = replaced.take_while(|it| it.segment.name.base_offset < offsets.end);
-        let decided_at = replaced.map(|it| it.release.decided_at).max();
+        // In this order: the markers of all stable transactions are before a later high watermark.
+        let (log, own) = (self.led.log.clone(), offsets.clone());
+        let (stable, committed) = (log.last_stable_offset(), log.high_watermark());
+        let aborted = move || read::aborted(&log, &own, committed);
+        let aborted = self.session.read(self.remote, aborted).await?;
+        let release = draft.release_of_replacement(&offsets, stable, aborted);
         let all = Wanted {
             most: u64::MAX,
             takes_rest: true,
         };
-        let place = Place::Replacing(decided_at.unwrap_or(0));
+        let place = Place::Replacing(if release.is_some() { committed } else { 0 });
         let (segments, _) = self.upload(draft, offsets, all, place).await?;
-        let led = self.led.clone();
-        let new = self.session.read(self.remote, move || {
-            let with_release = |segment: RemoteSegment| {
-                let Some(decided_at) = decided_at else {
-                    return Ok((segment, None));
-                };
-                let aborted = read::aborted(&led.log, &segment.offsets(), decided_at)?;
-                Ok((
-                    segment,
-                    Some(Release::new(segment.end_offset, decided_at, aborted)),
-                ))
+        let new = segments.into_iter().map(|segment| {
+            let own = |all: &Release| {
+                Release::new(
+                    segment.end_offset,
+                    all.decided_at,
+                    all.aborted_later.iter().copied(),
+                )
             };
-            segments.into_iter().map(with_release).collect()
+            (segment, release.as_ref().map(own))
         });
-        Ok(draft.replace(new.await?, self.store_ms())?)
+        Ok(draft.replace(new.collect(), self.store_ms())?)
     }
 
     /// Replaces a borrowed segment by a copy. Returns `false` if the lender has lost it.

@@ -108,6 +108,11 @@ impl RestoredLog {
         Ok(self.partition.while_following(self.epoch, |log| {
             begin_at(log, copy.offsets.start)?;
             log.advance_high_watermark(log.log_end_offset())?;
+            let config = log.config();
+            if config.cleanup.compact && config.cleanup.delete && config.retention_bytes.is_some() {
+                // The original may have been compacted up to its end. The limit of the size now waits for the same compaction.
+                log.allow_holes_before(log.log_end_offset())?;
+            }
             // The source of a mirror still owns the later offsets, and ends the open transactions.
             if !is_mirrored {
                 let leaves_gap = self.restore.leaves_gap && !is_planted(Fault::ReusedOffsets);

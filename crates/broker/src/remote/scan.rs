@@ -82,7 +82,6 @@ fn find_led(remote: &Remote, session: &Session, topics: &mut Topics) -> Vec<Arc<
                 true => before.remove(&partition.key()).inspect(|led| {
                     let mut known = led.state.lock();
                     (known.topic, known.tiering) = (facts.clone(), tiering);
-                    known.is_copied_as_tiered &= tiering.is_tiered();
                 }),
                 false => {
                     Led::new(remote, partition, facts.clone(), (is_copied, tiering)).map(Arc::new)

@@ -91,7 +91,7 @@ impl Change<'_> {
             let last = segments.last().or(before);
             let rest = last.map_or(offsets.start, |last| last.end_offset)..offsets.end;
             let (log, own) = (self.led.log.clone(), rest.clone());
-            let size = move || Ok(read::size_bytes(&log, &own)?);
+            let size = move || Ok(log.size_between(own.start, own.end)?);
             let waiting_bytes = self.session.read(self.remote, size).await?;
             let is_full = waiting_bytes >= segment_bytes;
             added.has_backlog = is_full;

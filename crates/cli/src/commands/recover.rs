@@ -49,7 +49,7 @@ pub struct RecoverArgs {
     /// store.
     #[arg(long)]
     read_only: bool,
-    /// Set retention.ms=-1 on all topics. Otherwise retention deletes the old records of a backup within minutes.
+    /// Set retention.ms=-1 and retention.bytes=-1 on all topics. Otherwise retention deletes the old records of a backup within minutes.
     #[arg(long)]
     keep_records: bool,
     /// Go on although the old cluster has written to the store within the last two minutes, or the store is full or read-only.

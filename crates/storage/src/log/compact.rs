@@ -111,6 +111,11 @@ impl LogCore {
         self.compaction_limit.load(Ordering::Acquire) < self.high_watermark()
     }
 
+    /// A number that changes whenever compaction replaces segments. It begins at 0 when the log is opened.
+    pub fn compaction_version(&self) -> u64 {
+        self.compaction_version.load(Ordering::SeqCst)
+    }
+
     /// End of the section that earlier runs have compacted.
     pub fn compacted_before(&self) -> i64 {
         self.compacted_before.load(Ordering::Acquire)
@@ -450,7 +455,9 @@ impl LogCore {
         let segments = self.segments.load();
         let at = segments.containing(new.base_offset());
         let next = segments.with(at..at + old.len(), [new]);
+        self.compaction_version.fetch_add(1, Ordering::SeqCst);
         self.segments.store(Arc::new(next));
+        self.compaction_version.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Whether the log was not truncated since the run began and still has these segments.

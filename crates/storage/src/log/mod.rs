@@ -326,6 +326,8 @@ pub struct LogCore {
     deleted_before: AtomicI64,
     /// Compaction leaves records from this offset on as they are.
     compaction_limit: AtomicI64,
+    /// Rises before and after compaction replaces segments.
+    compaction_version: AtomicU64,
     /// Bytes appended since the log was opened.
     appended_bytes: AtomicU64,
     /// Value of `appended_bytes` when retention last ran.

@@ -143,6 +143,7 @@ impl Log {
             holes_before: AtomicI64::new(recovered.checkpoint.holes_before),
             compacted_before: AtomicI64::new(recovered.checkpoint.compacted_before),
             compaction_limit: AtomicI64::new(i64::MAX),
+            compaction_version: AtomicU64::new(0),
             deleted_before: AtomicI64::new(recovered.checkpoint.deleted_before),
             appended_bytes: AtomicU64::new(0),
             appended_before: AtomicU64::new(u64::MAX),

@@ -203,14 +203,34 @@ impl LogCore {
     /// An I/O error or [`StorageError::Damaged`].
     pub fn size_from(&self, offset: i64) -> Result<u64> {
         self.retry_if_replaced(|segments| {
-            let Some((segment, frame)) =
-                self.frame_at(segments, offset.max(self.local_start_offset()))?
-            else {
-                return Ok(0);
-            };
-            let before = segments.bytes_before(segments.containing(segment.base_offset()));
-            Ok(segments.bytes().saturating_sub(before + frame.position))
+            let before = self.bytes_before(segments, offset)?;
+            Ok(before.map_or(0, |before| segments.bytes().saturating_sub(before)))
         })
+    }
+
+    /// The size of the log from the batch with the offset `from` up to the batch with the offset `to`, in bytes.
+    ///
+    /// # Errors
+    /// As [`Self::size_from`].
+    pub fn size_between(&self, from: i64, to: i64) -> Result<u64> {
+        self.retry_if_replaced(|segments| {
+            // An append publishes its bytes before its offsets.
+            let total = {
+                let _writer = self.writer.lock();
+                segments.bytes()
+            };
+            let start = self.bytes_before(segments, from)?.unwrap_or(total);
+            let end = self.bytes_before(segments, to)?.unwrap_or(total);
+            Ok(end.saturating_sub(start))
+        })
+    }
+
+    /// The size of the segments up to the batch with this offset. `None` at the end of the log.
+    fn bytes_before(&self, segments: &SegmentList, offset: i64) -> Result<Option<u64>> {
+        let found = self.frame_at(segments, offset.max(self.local_start_offset()))?;
+        Ok(found.map(|(segment, frame)| {
+            segments.bytes_before(segments.containing(segment.base_offset())) + frame.position
+        }))
     }
 
     /// Runs a read on the current segment list. Tries again when the read failed and the list has changed

@@ -255,6 +255,19 @@ impl LogCore {
         Ok(report)
     }
 
+    /// The bytes that the limit of the size ignores. They are copies from a compacted log, and this log has not compacted them yet.
+    /// A copy can be much larger than its original, whose live keys were within the limit.
+    fn uncounted_bytes(&self, config: &LogConfig) -> Result<u64> {
+        let (from, to) = (
+            self.compacted_before(),
+            self.holes_before().min(self.log_end_offset()),
+        );
+        if config.cleanup.compact && config.retention_bytes.is_some() && from < to {
+            return self.size_between(from, to);
+        }
+        Ok(0)
+    }
+
     /// The segments that retention deletes. This opens no segment: the manifest has the facts about sealed segments, and
     /// the writer those about the active one. The offloaded segments come first.
     pub(super) fn expired(
@@ -294,7 +307,10 @@ impl LogCore {
             })
         });
         let earlier_bytes: u64 = offloaded.iter().map(|it| it.size_bytes).sum();
-        let total_bytes = earlier_bytes + segments.bytes();
+        let total_bytes = earlier_bytes
+            + segments
+                .bytes()
+                .saturating_sub(self.uncounted_bytes(config)?);
         let found = expired(earlier.chain(facts), total_bytes, config, now_ms)?;
         self.tidy_manifest(checkpoint, was_learned);
         Ok(found)
