@@ -24,6 +24,19 @@ pub(crate) struct Expired {
     pub(crate) next_ms: Option<i64>,
 }
 
+/// The time from which the local retention counts the age of a segment, Unix ms. Producers choose timestamps, so it is at most the
+/// time of the last write. A segment without any usable time is due: offloading loses no record.
+pub(crate) fn local_age_from_ms(
+    max_timestamp_ms: Option<i64>,
+    written_ms: Option<i64>,
+    now_ms: i64,
+) -> i64 {
+    match written_ms {
+        Some(written_ms) => max_timestamp_ms.map_or(written_ms, |ms| ms.min(written_ms)),
+        None => max_timestamp_ms.filter(|ms| *ms <= now_ms).unwrap_or(0),
+    }
+}
+
 /// Decides over the segments of a log, from the oldest on; together they have `total_bytes`.
 pub(crate) fn expired<E>(
     segments: impl IntoIterator<Item = Result<SegmentFacts, E>>,

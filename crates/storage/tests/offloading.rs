@@ -203,3 +203,39 @@ fn retention_deletes_offloaded_segments_first_and_local_retention_ignores_them()
         (local_start, false)
     );
 }
+
+#[test]
+fn a_segment_with_a_future_timestamp_or_none_is_as_old_as_its_last_append() {
+    const HOUR_MS: i64 = 3_600_000;
+    let retention = LocalRetention {
+        ms: Some(HOUR_MS),
+        bytes: None,
+    };
+    for timestamp_ms in [-1, i64::MAX] {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || Log::open(folder.path(), config()).unwrap();
+        let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+        let check = |log: &Log| {
+            let early = log.overdue(retention, now_ms + HOUR_MS / 2).unwrap();
+            assert!(early.bytes == 0 && early.next_ms.is_some_and(|ms| ms < now_ms + 2 * HOUR_MS));
+            let late = log.overdue(retention, now_ms + 2 * HOUR_MS).unwrap();
+            assert_eq!((late.end, late.bytes), (3, log.size_bytes()));
+            log.close().unwrap();
+        };
+        let log = open();
+        for _ in 0..3 {
+            let mut batch = BatchBuilder::new();
+            batch
+                .push(timestamp_ms, None, Some(&[b'x'; 300]), &[])
+                .unwrap();
+            let mode = AppendMode::Leader {
+                leader_epoch: 0,
+                log_append_time: None,
+            };
+            log.append_batches(batch.build().unwrap(), mode).unwrap();
+        }
+        check(&log);
+        drop(log);
+        check(&open());
+    }
+}

@@ -146,3 +146,18 @@ async fn segments_of_an_unfinished_first_copy_do_not_halt_a_topic_that_becomes_t
     offload(&server, "t").await;
     assert_eq!(read(&mut client, "t", 0).await, numbered(0..30));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_with_a_future_timestamp_or_none_are_offloaded_by_age() {
+    for timestamp_ms in [now_ms() + 1_800_000, -1] {
+        let (server, mut client) = with_tiered(&bucket()).await;
+        let mut batch = dlog_storage::record::BatchBuilder::new();
+        batch.push(timestamp_ms, None, Some(b"odd"), &[]).unwrap();
+        assert_eq!(
+            client.produce("t", 0, batch.build().unwrap()).await.error,
+            0
+        );
+        offload(&server, "t").await;
+        assert_eq!(values(read(&mut client, "t", 0).await), ["odd"]);
+    }
+}

@@ -440,12 +440,11 @@ impl LogCore {
         if zeros > 0 {
             writer.written_ahead = start + len + zeros as u64;
         }
-        match group.first() {
-            Some(first) if start == 0 => {
-                active.note_first_append(self.now_ms(), first.max_timestamp_ms);
-            }
-            _ => active.note_append(self.now_ms()),
+        let now_ms = self.now_ms();
+        if let (Some(first), 0) = (group.first(), start) {
+            active.note_first_append(now_ms, first.max_timestamp_ms);
         }
+        active.note_append(now_ms);
         let mut position = start;
         for frame in group {
             frame.place.set(Place {

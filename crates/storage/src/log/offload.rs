@@ -19,7 +19,8 @@ use crate::error::{IoContext, Result, StorageError};
 use crate::leader_epoch::LeaderEpochs;
 use crate::producer_state::{self, Snapshot};
 use crate::replay::Replay;
-use crate::segment::{NO_TIMESTAMP, SegmentList};
+use crate::retention::local_age_from_ms;
+use crate::segment::{NO_TIMESTAMP, Segment, SegmentList};
 
 /// An empty file that exists while records are offloaded. A log without its checkpoint would otherwise take them for deleted.
 const MARK: &str = "offloaded";
@@ -27,7 +28,8 @@ const MARK: &str = "offloaded";
 /// The limits for the records on the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LocalRetention {
-    /// Age of the youngest record from which a segment should leave the disk, in ms.
+    /// Age of the youngest record from which a segment should leave the disk, in ms. No record counts as younger than the
+    /// last write to its segment.
     pub ms: Option<i64>,
     /// Size of the newest segments, which stay.
     pub bytes: Option<u64>,
@@ -133,7 +135,17 @@ impl LogCore {
         };
         // Taken first: later appends were not checked.
         let (checked_end, segments) = (self.log_end_offset(), self.segments.load_full());
-        let expired = self.expired(&[], &segments, &checkpoint, &config, now_ms)?;
+        let age_from_ms = |segment: &Segment, max_timestamp_ms| {
+            if segment.size() == 0 || retention.ms.is_none() {
+                return Ok(None);
+            }
+            Ok(Some(local_age_from_ms(
+                max_timestamp_ms,
+                segment.written_ms()?,
+                now_ms,
+            )))
+        };
+        let expired = self.expired(&[], &segments, &checkpoint, &config, now_ms, age_from_ms)?;
         let last = expired.count.checked_sub(1);
         let end = last.map(|last| self.end_of(&segments, last).min(checked_end));
         let end = end.filter(|end| self.may_start_at(*end));

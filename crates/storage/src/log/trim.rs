@@ -99,8 +99,14 @@ impl LogCore {
             return Ok(RetentionReport::default());
         }
         let offloaded = self.counted_as_offloaded(offloaded);
-        let Expired { count, next_ms } =
-            self.expired(&offloaded, &segments, &checkpoint, &config, now_ms)?;
+        let Expired { count, next_ms } = self.expired(
+            &offloaded,
+            &segments,
+            &checkpoint,
+            &config,
+            now_ms,
+            |_, ms| Ok(ms),
+        )?;
         if let Some(last) = offloaded[..count.min(offloaded.len())].last() {
             self.offline_on_failed_sync(self.raise_log_start(last.end_offset, &mut checkpoint))?;
         }
@@ -269,7 +275,8 @@ impl LogCore {
     }
 
     /// The segments that retention deletes. This opens no segment: the manifest has the facts about sealed segments, and
-    /// the writer those about the active one. The offloaded segments come first.
+    /// the writer those about the active one. The offloaded segments come first. `age_from_ms` gets a local segment with its
+    /// largest timestamp, and returns the time from which its age counts.
     pub(super) fn expired(
         &self,
         offloaded: &[OffloadedSegment],
@@ -277,6 +284,7 @@ impl LogCore {
         checkpoint: &Checkpoint,
         config: &LogConfig,
         now_ms: i64,
+        age_from_ms: impl Fn(&Segment, Option<i64>) -> Result<Option<i64>>,
     ) -> Result<Expired> {
         let (active, youngest) = {
             let writer = self.writer.lock();
@@ -295,7 +303,7 @@ impl LogCore {
             let youngest = youngest.map(|youngest| youngest.timestamp_ms);
             Ok::<_, StorageError>(SegmentFacts {
                 size_bytes: segment.size(),
-                max_timestamp_ms: youngest.filter(|ms| *ms > NO_TIMESTAMP),
+                max_timestamp_ms: age_from_ms(segment, youngest.filter(|ms| *ms > NO_TIMESTAMP))?,
                 is_active,
             })
         });

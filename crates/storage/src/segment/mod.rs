@@ -63,6 +63,8 @@ pub(crate) struct Segment {
     times: Mutex<Option<SegmentTimes>>,
     /// Time of the first append by the broker's clock, Unix ms; `i64::MAX` while unknown.
     first_append_ms: AtomicI64,
+    /// Time of the last append by the broker's clock, Unix ms; `i64::MAX` while unknown.
+    last_append_ms: AtomicI64,
     /// Largest timestamp of the first frame, Unix ms; `i64::MAX` while unknown.
     first_timestamp_ms: AtomicI64,
 }
@@ -112,6 +114,7 @@ impl Segment {
             stored_entries: AtomicUsize::new(NONE_STORED),
             times: Mutex::new(None),
             first_append_ms: AtomicI64::new(i64::MAX),
+            last_append_ms: AtomicI64::new(i64::MAX),
             first_timestamp_ms: AtomicI64::new(i64::MAX),
         }
     }
@@ -222,8 +225,20 @@ impl Segment {
         (first_ms < i64::MAX).then_some(first_ms)
     }
 
+    /// Time of the last append, or else that of the file, Unix ms. `None` if both are unknown.
+    pub(crate) fn written_ms(&self) -> Result<Option<i64>> {
+        match self.last_append_ms.load(Ordering::Relaxed) {
+            i64::MAX => self
+                .disk
+                .modified_ms(&self.path)
+                .context("read the time of", &self.path),
+            last_ms => Ok(Some(last_ms)),
+        }
+    }
+
     /// Notes an append to a segment whose first one may be unknown, because it was sealed since or the log was closed.
     pub(crate) fn note_append(&self, now_ms: i64) {
+        self.last_append_ms.store(now_ms, Ordering::Relaxed);
         let _ = self.first_append_ms.compare_exchange(
             i64::MAX,
             now_ms,
