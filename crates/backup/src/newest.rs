@@ -10,7 +10,7 @@ use dlog_remote::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::archive::{Archive, all};
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// Manifests by their partitions.
 pub(crate) type Manifests = BTreeMap<PartitionId, Manifest>;
@@ -72,6 +72,31 @@ impl Archive {
             .into_iter()
             .map(async |id| Ok((id, self.read_manifest(id).await?)));
         Ok(all(reads.collect()).await?.into_iter().collect())
+    }
+
+    /// The records in the segments of these manifests and in their tails, in the same order. A damaged tail counts as missing.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn readable_copies(
+        &self,
+        manifests: &BTreeMap<PartitionId, Manifest>,
+    ) -> Result<Vec<PartitionCopy>> {
+        if manifests.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut tails = self.store.list(&self.names.tails()).await?;
+        loop {
+            let error = match self.with_tails(manifests, &tails).await {
+                Ok(newest) => return Ok(newest.partitions),
+                Err(error) => error,
+            };
+            let is_named = |tail: &Listed| matches!(&error, Error::Format { url, .. } if *url == self.store.url_of(&tail.name));
+            match tails.iter().position(is_named) {
+                Some(at) if error.is_damage() => drop(tails.remove(at)),
+                _ => return Err(error),
+            }
+        }
     }
 
     /// The partitions that have a manifest among these objects.

@@ -78,6 +78,21 @@ pub fn compare<E>(
     })
 }
 
+/// The offset up to which a log has the leader epochs of a manifest. `epochs` are those of the log, each with its first offset.
+/// `None` if they have no record in common.
+pub fn common_end_by_epochs(
+    manifest: &Manifest,
+    epochs: &[(i32, i64)],
+    log_end: i64,
+) -> Option<i64> {
+    let mut next_start = log_end;
+    epochs.iter().rev().find_map(|(epoch, start)| {
+        let stored = manifest.offsets_of_epoch(*epoch);
+        let end = std::mem::replace(&mut next_start, *start).min(stored.end);
+        (end > stored.start.max(*start)).then_some(end)
+    })
+}
+
 /// The sizes of remote segments, compared with the same offsets of a log that was compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SizeMatch {
@@ -165,6 +180,23 @@ mod tests {
                 |segment: &RemoteSegment| Ok::<_, ()>(segment.end_offset <= same_until);
             let found = compare(&manifest(), epoch_end, marks, has_last_batch).unwrap();
             assert_eq!((found.common_end, found.is_lost, found.tail_end), expected);
+        }
+    }
+
+    #[test]
+    fn a_log_agrees_up_to_the_end_of_the_last_common_epoch() {
+        let mut manifest = manifest();
+        manifest.origin.epochs = [(1, 0), (3, 20)]
+            .map(|(epoch, offset)| crate::EpochStart { epoch, offset })
+            .into();
+        for (epochs, log_end, expected) in [
+            (vec![(1, 0)], 15, Some(15)),
+            (vec![(1, 0)], 25, Some(20)),
+            (vec![(1, 0), (2, 12)], 25, Some(12)),
+            (vec![(1, 0), (3, 20), (4, 25)], 25, Some(25)),
+            (vec![(2, 0)], 25, None),
+        ] {
+            assert_eq!(common_end_by_epochs(&manifest, &epochs, log_end), expected);
         }
     }
 

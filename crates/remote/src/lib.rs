@@ -51,7 +51,9 @@ mod released;
 mod tail;
 mod writer;
 
-pub use agreement::{Agreement, LogFacts, SizeMatch, compare, needs_whole_copy};
+pub use agreement::{
+    Agreement, LogFacts, SizeMatch, common_end_by_epochs, compare, needs_whole_copy,
+};
 pub use backup::{
     Backup, BackupKind, BackupPart, DeletedMark, MetadataFooter, PartEntry, PartitionCopy,
     PartitionId, Piece, RecoveredMark, ReleasedPiece, StoreMark,

@@ -17,6 +17,7 @@
 //! These modules are for tiered storage:
 //!
 //! * `store_id`: makes sure that all nodes have the same store. `stale`: compares the log of a doubtful leader before it serves.
+//! * `refill`: appends the records to such a log that only the store has.
 //! * `replace`: uploads segments again; `release`: releases segments, and offloads local ones; `retention`: finds the due ones.
 //! * `compacted`: makes sure that the segments of a log that was compacted equal that log.
 //! * `reader`: reads offloaded records. `mend`: repairs a manifest, and gives up lost records.
@@ -36,6 +37,7 @@ mod mend;
 mod pace;
 mod read;
 mod reader;
+mod refill;
 mod release;
 mod replace;
 mod restored_log;

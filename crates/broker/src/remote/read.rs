@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use dlog_backup::segments::{aborted_of, last_batch};
-use dlog_remote::{Aborted, LogFacts, RemoteSegment};
+use dlog_remote::{Aborted, LastBatch, LogFacts, RemoteSegment};
 use dlog_storage::disk::read_exact_at;
 use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::{BatchHeader, RecordError};
@@ -47,7 +47,11 @@ pub(super) fn aborted(
 
 /// Whether the log has the last batch of a segment, as far as that can be told.
 pub(super) fn has_last_batch(log: &Log, segment: &RemoteSegment) -> Result<bool, Failed> {
-    let (offset, last) = (segment.end_offset - 1, segment.content.last);
+    has_batch(log, segment.end_offset - 1, segment.content.last)
+}
+
+/// Whether the log has the batch with this last offset and this mark, as far as that can be told.
+pub(super) fn has_batch(log: &Log, offset: i64, last: LastBatch) -> Result<bool, Failed> {
     // Messages of the original format have no epoch, and become other batches with each read.
     if offset < log.local_start_offset() || last.epoch < 0 {
         return Ok(offset < log.log_end_offset());

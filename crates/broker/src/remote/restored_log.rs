@@ -57,28 +57,18 @@ impl RestoredLog {
         };
         let first_late = batches.iter().position(is_late);
         let batches = &batches[..first_late.unwrap_or(batches.len())];
-        let Some(first) = batches.first() else {
+        if batches.is_empty() {
             return Ok((0, first_late.is_none()));
-        };
+        }
         let bytes = if self.restore.cluster == remote.node.identity.cluster_id {
             with_other_producers(batches)?
         } else {
-            // The batches are consecutive slices of the piece.
-            let begin = first.bytes().as_ptr().addr() - bytes.as_ptr().addr();
-            let size_bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
-            bytes.slice(begin..begin + size_bytes)
+            slice_of(&bytes, batches)
         };
-        remote
-            .node
-            .guard
-            .admit(&remote.node, bytes.len())
-            .map_err(|_| Failed::Other("the disk is full: make room".to_owned()))?;
+        admit(remote, bytes.len())?;
         self.partition.while_following(self.epoch, |log| {
-            begin_at(log, first.header().base_offset.min(copy.offsets.start))?;
-            let holes_before = last_hole(log.log_end_offset(), batches)
-                .max(copy.holes_before.min(copy.offsets.end));
-            log.copy_compacted(holes_before, copy.deleted_before.min(copy.offsets.end))?;
-            self.append(log, bytes.clone())
+            prepare_for(log, copy, batches)?;
+            append(log, self.epoch, bytes.clone())
         })?;
         Ok((bytes.len() as u64, first_late.is_none()))
     }
@@ -132,19 +122,46 @@ impl RestoredLog {
         if let Some(header) = batch.first_chunk_mut() {
             patch_base_offset_and_epoch(header, base_offset, log.latest_epoch().unwrap_or(0));
         }
-        self.append(log, batch.into())
+        append(log, self.epoch, batch.into())
     }
+}
 
-    fn append(&self, log: &Log, batches: Bytes) -> Result<(), StorageError> {
-        let appended = log.append_batches(
-            batches,
-            AppendMode::Follower {
-                leader_epoch: self.epoch,
-            },
-        )?;
-        log.advance_high_watermark(appended.last_offset + 1)
-            .map(drop)
+/// The bytes of batches that are consecutive slices of a piece.
+pub(super) fn slice_of(piece: &Bytes, batches: &[Batch]) -> Bytes {
+    let begin = batches.first().map_or(0, |first| {
+        first.bytes().as_ptr().addr() - piece.as_ptr().addr()
+    });
+    let size_bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
+    piece.slice(begin..begin + size_bytes)
+}
+
+/// Checks that the disk has room for an append.
+pub(super) fn admit(remote: &Remote, bytes: usize) -> Result<(), Failed> {
+    let admitted = remote.node.guard.admit(&remote.node, bytes);
+    admitted
+        .map(drop)
+        .map_err(|_| Failed::Other("the disk is full: make room".to_owned()))
+}
+
+/// Lets a log accept the offsets of the next batches of a copy.
+pub(super) fn prepare_for(
+    log: &Log,
+    copy: &PartitionCopy,
+    batches: &[Batch],
+) -> Result<(), StorageError> {
+    if let Some(first) = batches.first() {
+        begin_at(log, first.header().base_offset.min(copy.offsets.start))?;
     }
+    let holes_before =
+        last_hole(log.log_end_offset(), batches).max(copy.holes_before.min(copy.offsets.end));
+    log.copy_compacted(holes_before, copy.deleted_before.min(copy.offsets.end))
+}
+
+/// Appends committed batches as a follower.
+pub(super) fn append(log: &Log, leader_epoch: i32, batches: Bytes) -> Result<(), StorageError> {
+    let appended = log.append_batches(batches, AppendMode::Follower { leader_epoch })?;
+    log.advance_high_watermark(appended.last_offset + 1)
+        .map(drop)
 }
 
 /// Joins batches, and gives them producer ids that no client has. The producers of a restored topic may still run. They begin the

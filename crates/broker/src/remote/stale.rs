@@ -2,23 +2,30 @@
 //!
 //! The metadata mark such a partition after an unclean election, and after its last in-sync replica has lost data. A log that ends
 //! or differs before the released end begins again there. So the released records stay in the partition, and keep their offsets.
+//! The log then takes the later records of the store, too.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dlog_backup::Error;
 use dlog_metadata::MetadataImage;
-use dlog_objects::Store;
-use dlog_remote::Manifest;
+use dlog_remote::{Manifest, PartitionId};
 use dlog_storage::{Log, OffloadedPrefix, Role};
 use futures_util::future::join_all;
 
-use super::{Failed, Remote, blocking, periods, read, sleep_ms};
+use super::{Failed, Remote, Session, periods, read, refill, sleep_ms};
 use crate::cluster::Command;
 use crate::cluster::tiering::TieringStep;
 use crate::partitions::{Partition, PartitionKey};
 
 /// The name of the problem.
 const WORK: &str = "stale leaders";
+
+/// Number of partitions that share one reading of the tails.
+const PARTITIONS_AT_A_TIME: usize = 512;
+
+/// A partition whose log may lack records of the store, with its manifest.
+type Behind = (Arc<Partition>, Manifest);
 
 /// Never returns.
 pub(super) async fn run(remote: &Arc<Remote>) {
@@ -49,11 +56,8 @@ fn waiting(image: &MetadataImage, node: i32) -> Vec<(PartitionKey, i32)> {
 
 async fn compare_all(remote: &Arc<Remote>, image: &MetadataImage, waiting: &[(PartitionKey, i32)]) {
     let mut problem = None;
-    for some in waiting.chunks(4 * Store::MAX_PARALLEL) {
-        let comparisons = some
-            .iter()
-            .map(|(key, epoch)| compare(remote, image, *key, *epoch));
-        let results = join_all(comparisons.collect::<Vec<_>>()).await;
+    for some in waiting.chunks(PARTITIONS_AT_A_TIME) {
+        let results = compare_and_refill(remote, image, some).await;
         let mut compared = Vec::new();
         for (((id, index), epoch), result) in some.iter().copied().zip(results) {
             let name = image
@@ -65,7 +69,7 @@ async fn compare_all(remote: &Arc<Remote>, image: &MetadataImage, waiting: &[(Pa
                 Err(Failed::Changed) => {}
                 Err(error) => {
                     problem = Some(format!(
-                        "{name}-{index} may lack offloaded records, and serves only after it has read its manifest: {error}"
+                        "{name}-{index} may lack records of the store, and serves only after it has read its manifest and these records: {error}"
                     ));
                 }
             }
@@ -81,12 +85,67 @@ async fn compare_all(remote: &Arc<Remote>, image: &MetadataImage, waiting: &[(Pa
     remote.report(WORK, problem);
 }
 
+/// The result for each partition, in their order.
+async fn compare_and_refill(
+    remote: &Arc<Remote>,
+    image: &MetadataImage,
+    waiting: &[(PartitionKey, i32)],
+) -> Vec<Result<(), Failed>> {
+    let comparisons = waiting
+        .iter()
+        .map(|(key, epoch)| compare(remote, image, *key, *epoch));
+    let (mut manifests, mut compared) = (BTreeMap::new(), Vec::new());
+    for result in join_all(comparisons.collect::<Vec<_>>()).await {
+        compared.push(result.map(|behind| {
+            let (partition, manifest) = behind?;
+            manifests.insert(PartitionId::from(partition.key()), manifest);
+            Some(partition)
+        }));
+    }
+    let copies =
+        async { Ok::<_, Failed>(session(remote)?.archive.readable_copies(&manifests).await?) };
+    let (copies, manifests) = (&copies.await.map_err(|error| error.to_string()), &manifests);
+    let mut refills = Vec::new();
+    for (behind, (_, epoch)) in compared.into_iter().zip(waiting) {
+        refills.push(async move {
+            let Some(partition) = behind? else {
+                return Ok(());
+            };
+            let (id, session) = (PartitionId::from(partition.key()), session(remote)?);
+            let copies = copies
+                .as_ref()
+                .map_err(|reason| Failed::Other(reason.clone()))?;
+            let copy = copies
+                .iter()
+                .find(|it| it.id == id)
+                .ok_or(Failed::Changed)?
+                .clone();
+            refill::run(
+                remote,
+                &session,
+                (&partition, *epoch),
+                &manifests[&id],
+                copy,
+            )
+            .await
+        });
+    }
+    join_all(refills).await
+}
+
+fn session(remote: &Remote) -> Result<Arc<Session>, Failed> {
+    remote
+        .session()
+        .ok_or_else(|| Failed::Other("this node has no dlog.remote.url".to_owned()))
+}
+
+/// Gives a log the released records. `None` if it takes no later ones from the store.
 async fn compare(
     remote: &Arc<Remote>,
     image: &MetadataImage,
     (id, index): PartitionKey,
     epoch: i32,
-) -> Result<(), Failed> {
+) -> Result<Option<Behind>, Failed> {
     let hosted = remote.partitions.topic_by_id(id);
     let partition = hosted.and_then(|topic| topic.partition(index).cloned());
     let partition = partition.ok_or(Failed::Changed)?;
@@ -94,21 +153,34 @@ async fn compare(
     // Switching tiering off is the way out if the store is gone for good.
     let is_tiered = image.topic_by_id(id).is_some_and(|topic| topic.is_tiered());
     if role == (Role::Leader { epoch }) || !is_tiered {
-        return Ok(());
+        return Ok(None);
     }
     if role != (Role::Follower { epoch }) {
         return Err(Failed::Changed);
     }
-    let session = remote.session();
-    let session =
-        session.ok_or_else(|| Failed::Other("this node has no dlog.remote.url".to_owned()))?;
+    let session = session(remote)?;
     session.check_store_id(remote).await?;
     let manifest = match session.prompt.read_manifest((id, index).into()).await {
         // The partition halts as soon as it serves.
-        Err(error @ Error::Format { .. }) if error.is_damage() => return Ok(()),
+        Err(error @ Error::Format { .. }) if error.is_damage() => return Ok(None),
         manifest => manifest?,
     };
-    blocking(&remote.node, move || adopt(&partition, epoch, &manifest)).await
+    let adopted = move || {
+        adopt(&partition, epoch, &manifest)?;
+        let log = partition.online_log()?;
+        // A log takes no batches of later epochs than its own. Offloaded records that the manifest lacks halt the partition.
+        let may_continue = manifest.exists()
+            && manifest.leader_epoch() <= epoch
+            && !is_newer(log, &manifest)
+            && (!log.has_offloaded() || log.local_start_offset() <= manifest.released_end());
+        Ok(may_continue.then_some((partition, manifest)))
+    };
+    session.read(remote, adopted).await
+}
+
+/// Whether a later leader than the manifest's has written to a log. It may have acknowledged these records, so the log wins.
+fn is_newer(log: &Log, manifest: &Manifest) -> bool {
+    log.epoch_at(log.log_end_offset() - 1) > Some(manifest.leader_epoch())
 }
 
 /// Resets a log that lacks released records.
@@ -127,9 +199,9 @@ fn adopt(partition: &Partition, epoch: i32, manifest: &Manifest) -> Result<(), F
 /// Whether a log has all released records, or wins against them.
 fn has_released(log: &Log, manifest: &Manifest) -> Result<bool, Failed> {
     let released_end = manifest.released_end();
-    // A later leader than the manifest's may have acknowledged records. The released ones that it contradicts are held.
-    let is_newer = log.epoch_at(log.log_end_offset() - 1) > Some(manifest.leader_epoch());
-    if !manifest.has_released() || log.log_start_offset() >= released_end || is_newer {
+    // The released records that a newer log contradicts are held.
+    if !manifest.has_released() || log.log_start_offset() >= released_end || is_newer(log, manifest)
+    {
         return Ok(true);
     }
     for segment in manifest

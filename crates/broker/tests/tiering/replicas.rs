@@ -204,3 +204,33 @@ async fn an_idle_follower_offloads_after_its_disk_has_refused_that() {
     std::fs::remove_dir(obstacle).unwrap();
     until("the next attempt", || local_start(&nodes, 1) == 30).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_winner_of_an_unclean_election_takes_all_records_from_the_store() {
+    // The winner has the records before `own_end`. The last ones are only in tails.
+    for (own_end, offloaded_end) in [(0, 30), (0, 0), (2, 0)] {
+        let bucket = bucket();
+        let mut nodes = with_follower(&bucket).await;
+        let mut client = nodes.client(0).await;
+        write(&mut client, "t", 0..own_end).await;
+        let stale = nodes.kill(1);
+        until_in_sync(&nodes, 1).await;
+        write(&mut client, "t", own_end..offloaded_end).await;
+        if offloaded_end > 0 {
+            offload(nodes.node(0), "t").await;
+        }
+        let (first, end) = (own_end.max(offloaded_end), offloaded_end + 5);
+        write(&mut client, "t", first..end).await;
+        bucket.until_copied(nodes.node(0)).await;
+        let old = nodes.kill(0);
+
+        nodes.revive_in(bucket.env(), 1, stale).await;
+        until("the new leader", || nodes.leads(1, "t")).await;
+        let mut client = nodes.client(1).await;
+        write(&mut client, "t", end..40).await;
+        assert_eq!(read(&mut client, "t", 0).await, numbered(0..40));
+        nodes.revive_in(bucket.env(), 0, old).await;
+        until_in_sync(&nodes, 2).await;
+        assert!(bucket.names("/lost-").is_empty());
+    }
+}

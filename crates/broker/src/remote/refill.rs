@@ -1,0 +1,172 @@
+//! Appends the records that only the store has to the log of a stale leader, before it serves. Otherwise new records would get
+//! their offsets.
+//!
+//! The log takes them as a follower would, and loses its records that a later leader has replaced. *It changes only after the first
+//! new batch was downloaded and checked.* Each step can be repeated after a crash.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dlog_backup::Archive;
+use dlog_backup::segments::last_batch;
+use dlog_remote::{Manifest, PartitionCopy, Piece, common_end_by_epochs};
+use dlog_storage::{Log, OffloadedPrefix, StorageError};
+
+use super::restored_log::{admit, append, prepare_for, slice_of};
+use super::{Failed, Remote, Session, read, stale};
+use crate::partitions::Partition;
+
+/// The change of a log before its first new batch.
+enum Start {
+    /// The log keeps its records before the next offset.
+    Truncate,
+    /// The log begins again after the released records.
+    After(OffloadedPrefix),
+    /// The log begins again with the first batch.
+    Empty,
+}
+
+/// The refill of one log.
+struct Refill {
+    partition: Arc<Partition>,
+    epoch: i32,
+    copy: PartitionCopy,
+    /// The first offset that the log lacks.
+    next: i64,
+    /// `None` after the first append.
+    start: Option<Start>,
+}
+
+/// Continues a log that has all released records of a manifest. It ends before a damaged object, and the log wins from there on.
+pub(super) async fn run(
+    remote: &Arc<Remote>,
+    session: &Session,
+    (partition, epoch): (&Arc<Partition>, i32),
+    manifest: &Manifest,
+    mut copy: PartitionCopy,
+) -> Result<(), Failed> {
+    let log = partition.online_log()?.clone();
+    copy.offsets.start = copy.offsets.start.max(log.log_start_offset());
+    let ((from, start), mut pieces) = (
+        plan(&log, manifest, &copy),
+        std::mem::take(&mut copy.pieces),
+    );
+    // The piece that ends there has the last common batch.
+    let first_end = if from > log.local_start_offset() {
+        from
+    } else {
+        from + 1
+    };
+    // Records beyond the copy are given up only where the leader epochs show that they were replaced.
+    let kept_end = if matches!(start, Start::Truncate) {
+        from
+    } else {
+        from.max(log.log_end_offset())
+    };
+    let is_behind = kept_end < copy.offsets.end;
+    pieces.retain(|piece| is_behind && piece.offsets.end >= first_end);
+    let mut refill = Refill {
+        partition: partition.clone(),
+        epoch,
+        copy,
+        next: from,
+        start: Some(start),
+    };
+    for piece in pieces {
+        let _room = session.reserve(piece.size_bytes()).await?;
+        let (own, archive) = (remote.clone(), session.archive.clone());
+        let appended = async {
+            let bytes = archive
+                .read_bytes(&piece.object, piece.bytes.clone())
+                .await?;
+            session
+                .read(remote, move || {
+                    refill.append(&own, &archive, &piece, &bytes)
+                })
+                .await
+        };
+        refill = match appended.await {
+            Ok(Some(refill)) => refill,
+            Ok(None) => break,
+            Err(Failed::Store(error)) if error.is_damage() => {
+                tracing::warn!(event = "remote_copy_damaged", topic = %partition.topic, partition = partition.index, %error, "a new leader goes on without the records from this object on");
+                break;
+            }
+            Err(error) => return Err(error),
+        };
+    }
+    session
+        .read(remote, move || Ok(log.flush().map(drop)?))
+        .await
+}
+
+/// The first offset that a log takes from a copy, and its change before that.
+fn plan(log: &Log, manifest: &Manifest, copy: &PartitionCopy) -> (i64, Start) {
+    let (start, end) = (copy.offsets.start, log.log_end_offset());
+    let common_end = common_end_by_epochs(manifest, &log.leader_epochs(), end);
+    let common_end = common_end.unwrap_or(0).max(log.local_start_offset());
+    // The log may have values whose tombstones the copy lacks.
+    let has_missed_tombstones = common_end.max(log.deleted_before()) < copy.deleted_before;
+    let released_end = manifest.released_end().max(start);
+    if common_end > start && common_end >= released_end && !has_missed_tombstones {
+        (common_end, Start::Truncate)
+    } else if released_end > start {
+        (
+            released_end,
+            Start::After(stale::prefix_of(manifest, start)),
+        )
+    } else {
+        (start, Start::Empty)
+    }
+}
+
+impl Refill {
+    /// Appends the new batches of a piece. `None` if they do not continue the log: a restored data folder reuses leader epochs.
+    fn append(
+        mut self,
+        remote: &Remote,
+        archive: &Archive,
+        piece: &Piece,
+        bytes: &Bytes,
+    ) -> Result<Option<Self>, Failed> {
+        let batches = archive.open_piece(piece, bytes.clone())?;
+        let (old, new) =
+            batches.split_at(batches.partition_point(|it| it.header().next_offset() <= self.next));
+        if let (Some(Start::Truncate), Some(last)) = (&self.start, old.last())
+            && !read::has_batch(
+                self.partition.online_log()?,
+                last.header().last_offset(),
+                last_batch(last.header()),
+            )?
+        {
+            return Ok(None);
+        }
+        let Some(first) = new.first().map(|it| it.header().base_offset) else {
+            return Ok(Some(self));
+        };
+        if first < self.next && !matches!(self.start, Some(Start::Empty)) {
+            return Ok(None);
+        }
+        let (bytes, start) = (slice_of(bytes, new), self.start.take());
+        admit(remote, bytes.len())?;
+        self.next = self.partition.while_following(self.epoch, |log| {
+            if let Some(start) = &start {
+                self.begin(log, start, first)?;
+            }
+            prepare_for(log, &self.copy, new)?;
+            append(log, self.epoch, bytes)?;
+            log.delete_records_before(self.copy.offsets.start)?;
+            Ok(log.log_end_offset())
+        })?;
+        Ok(Some(self))
+    }
+
+    fn begin(&self, log: &Log, start: &Start, first: i64) -> Result<(), StorageError> {
+        tracing::info!(topic = %self.partition.topic, partition = self.partition.index, end = log.log_end_offset(), from = self.next, to = self.copy.offsets.end, "a new leader takes the records that it lacks from the store");
+        match start {
+            Start::Truncate => log.truncate_to(self.next).map(drop),
+            Start::After(prefix) => log.reset_after(prefix),
+            Start::Empty => log.reset_to(first.min(self.next)),
+        }
+    }
+}
