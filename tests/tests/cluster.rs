@@ -10,19 +10,25 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use dlog_storage::record::BatchBuilder;
 use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::network::Loss;
 use dlog_system_tests::process::{Guarded, must};
+use dlog_system_tests::produce::{now_ms, produce_request};
 use dlog_system_tests::server::binary;
 use dlog_system_tests::wait_for;
 use dlog_system_tests::wire::Connection;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    FindCoordinatorRequest, GroupId, OffsetCommitRequest, OffsetFetchRequest, TopicName,
+    AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, GroupId,
+    InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, TopicName,
+    TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -123,7 +129,13 @@ fn text(text: &str) -> StrBytes {
 
 /// The coordinator of the group, according to one node.
 fn coordinator(node: SocketAddr) -> Option<SocketAddr> {
-    let asked = FindCoordinatorRequest::default().with_key(text("group"));
+    coordinator_of(node, 0, "group")
+}
+
+fn coordinator_of(node: SocketAddr, kind: i8, key: &str) -> Option<SocketAddr> {
+    let asked = FindCoordinatorRequest::default()
+        .with_key_type(kind)
+        .with_key(text(key));
     let found = Connection::open(node).ok()?.call(3, &asked).ok()?;
     let at = format!("{}:{}", &*found.host, found.port);
     (found.error_code == 0).then(|| at.parse().unwrap())
@@ -180,6 +192,86 @@ fn a_coordinator_that_was_paused_does_not_tell_old_offsets() {
     let offset = topic.map(|topic| topic.partitions[0].committed_offset);
     let is_refused = response.error_code == NOT_COORDINATOR;
     assert!(is_refused || offset == Some(20), "{response:?}");
+    cluster.until_whole().unwrap();
+    cluster.stop().unwrap();
+}
+
+/// Begins a transaction of a new producer in all partitions. Returns the request that commits it.
+fn begin_transaction(coordinator: SocketAddr) -> Option<EndTxnRequest> {
+    let (mut connection, id) = (
+        Connection::open(coordinator).ok()?,
+        TransactionalId(text("writer")),
+    );
+    let init = InitProducerIdRequest::default()
+        .with_transactional_id(Some(id.clone()))
+        .with_transaction_timeout_ms(600_000);
+    let producer = connection
+        .call(4, &init)
+        .ok()
+        .filter(|it| it.error_code == 0)?;
+    let topic = AddPartitionsToTxnTopic::default()
+        .with_name(TopicName(text(TOPIC)))
+        .with_partitions(vec![0, 1, 2]);
+    let add = AddPartitionsToTxnRequest::default()
+        .with_v3_and_below_transactional_id(id.clone())
+        .with_v3_and_below_producer_id(producer.producer_id)
+        .with_v3_and_below_producer_epoch(producer.producer_epoch)
+        .with_v3_and_below_topics(vec![topic]);
+    let added = connection.call(3, &add).ok()?.results_by_topic_v3_and_below;
+    let end = EndTxnRequest::default()
+        .with_transactional_id(id)
+        .with_producer_id(producer.producer_id)
+        .with_producer_epoch(producer.producer_epoch);
+    (added[0].results_by_partition[0].partition_error_code == 0).then(|| end.with_committed(true))
+}
+
+#[test]
+fn a_leader_and_coordinator_that_was_paused_gives_a_transaction_only_retriable_errors() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(&binary().unwrap(), dir.path(), NODES).unwrap();
+    wait_for("a topic", || cluster.create_topic(TOPIC, NODES).ok()).unwrap();
+    let node = |at| SocketAddr::from((cluster.network().address(at), 9092));
+    let nodes: Vec<_> = (0..NODES).map(node).collect();
+    let coordinator = |at: usize| coordinator_of(nodes[at % NODES], 1, "writer");
+    let old = wait_for("a transaction", || {
+        coordinator(0).filter(|it| begin_transaction(*it).is_some())
+    })
+    .unwrap();
+
+    let [mut ending, mut writing] = [old; 2].map(|old| Connection::open(old).unwrap());
+    let paused = nodes.iter().position(|node| *node == old).unwrap();
+    cluster.pause(paused).unwrap();
+    let end = wait_for("a transaction elsewhere", || {
+        begin_transaction(coordinator(paused + 1).filter(|next| *next != old)?)
+    })
+    .unwrap();
+    let mut batch = BatchBuilder::new()
+        .producer(end.producer_id.0, end.producer_epoch, 0)
+        .transactional(true);
+    batch.push(now_ms(), None, Some(b"valid"), &[]).unwrap();
+    let mut produce = produce_request(TOPIC, 0, batch.build().unwrap(), 1)
+        .with_transactional_id(Some(end.transactional_id.clone()));
+    let partitions = &mut produce.topic_data[0].partition_data;
+    *partitions = [0, 1, 2]
+        .map(|index| partitions[0].clone().with_index(index))
+        .into();
+    let (produce_id, end_id) = (
+        writing.send(9, &produce).unwrap(),
+        ending.send(3, &end).unwrap(),
+    );
+    cluster.resume(paused).unwrap();
+
+    let produced = writing.receive::<ProduceRequest>(9, produce_id).unwrap();
+    let ended = ending.receive::<EndTxnRequest>(3, end_id).unwrap();
+    let codes = produced.responses[0]
+        .partition_responses
+        .iter()
+        .map(|it| it.error_code);
+    let errors: Vec<_> = codes
+        .chain([ended.error_code])
+        .filter_map(ResponseError::try_from_code)
+        .collect();
+    assert!(errors.iter().all(ResponseError::is_retriable), "{errors:?}");
     cluster.until_whole().unwrap();
     cluster.stop().unwrap();
 }

@@ -20,7 +20,7 @@ use super::permission::check_transactional_id;
 use crate::access::Rights;
 use crate::context::Context;
 use crate::internal_topics::is_internal;
-use crate::transactions::add_once;
+use crate::transactions::{add_once, verify};
 
 /// Requests come from brokers, with several transactions, from this version on.
 const BATCHED: i16 = 4;
@@ -95,11 +95,9 @@ async fn answer(
         }
     };
     if transaction.verify_only {
-        let verified = shard.read(|machine| machine.verify_partitions(&request));
+        let verified = verify(&ctx.state, &shard, &request).await;
         // The results are in the order of the request.
-        let mut codes = verified
-            .into_iter()
-            .map(|(_, result)| code(version, result));
+        let mut codes = verified.into_iter().map(|result| code(version, result));
         return results(&transaction.topics, |_, _| codes.next().unwrap_or_default());
     }
     let added = code(version, add_once(&ctx.state, &shard, request).await);

@@ -83,6 +83,11 @@ pub trait Kind: Sized + Send + Sync + 'static {
     /// Called when a new shard begins to serve. It catches up on changes that were made while no coordinator had its names.
     fn begins(_state: &Arc<CoordinatorState>, _shard: &Arc<Shard<Self>>) {}
 
+    /// Whether a reply refuses a write because of the machine's state, so that the client does not repeat it.
+    fn is_final_refusal(_reply: &<Self::Machine as StateMachine>::Reply) -> bool {
+        false
+    }
+
     /// Does work that the machine requests besides answers and writes. The shard is locked meanwhile: work that takes time is
     /// only started here, and continues elsewhere until the shard ends.
     fn work(
@@ -201,6 +206,16 @@ impl<K: Kind> Shard<K> {
         self.partition.is_in_epoch(image, self.leader_epoch)
     }
 
+    /// Has the controller confirm that no other node coordinates by now. A node that was paused or cut off lacks the changes of its
+    /// successor. A write would reveal that, but a refusal writes nothing.
+    pub(crate) async fn confirm(&self, state: &CoordinatorState) -> Result<(), K::Error> {
+        let is_alone = self.partition.standing().state.replicas.len() < 2;
+        if (is_alone || state.cluster.catch_up().await) && self.is_current(&state.image()) {
+            return Ok(());
+        }
+        Err(K::NOT_COORDINATOR)
+    }
+
     /// Waits until this node no longer leads the partition, or leads it in another epoch.
     pub async fn ended(&self) {
         self.over.cancelled().await;
@@ -259,13 +274,18 @@ impl<K: Kind> Shard<K> {
     /// # Errors
     /// [`Kind::UNAVAILABLE`] also when the write takes long: in-sync replicas may be cut off from this node, and another node may
     /// coordinate by now. Clients then look for the coordinator again. The write itself goes on.
+    /// [`Kind::NOT_COORDINATOR`] replaces a [final refusal](Kind::is_final_refusal) if this node may be deposed.
     pub async fn ask_briefly(
         self: &Arc<Self>,
         state: &Arc<CoordinatorState>,
         f: impl FnOnce(&mut K::Machine, Time, Token, &mut Vec<Effect<K>>),
     ) -> Result<Reply<K>, K::Error> {
         let answer = tokio::time::timeout(WRITE_TIMEOUT, self.ask(state, f)).await;
-        answer.unwrap_or(Err(K::UNAVAILABLE))
+        let reply = answer.unwrap_or(Err(K::UNAVAILABLE))?;
+        if K::is_final_refusal(&reply) {
+            Box::pin(self.confirm(state)).await?;
+        }
+        Ok(reply)
     }
 
     /// As [`ask`](Self::ask), with the step taken when this returns: steps that are submitted one after

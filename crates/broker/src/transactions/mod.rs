@@ -15,7 +15,7 @@ mod partitions;
 use std::sync::Arc;
 
 use dlog_transactions::{
-    Applied, TransactionConfig, TransactionCoordinator, TransactionError, TransactionLimits,
+    Applied, Reply, TransactionConfig, TransactionCoordinator, TransactionError, TransactionLimits,
     TransactionVersion, Work,
 };
 use tokio::sync::Notify;
@@ -27,8 +27,8 @@ use crate::topics::NewTopic;
 
 pub(crate) use markers::end_marker;
 pub use markers::through_groups;
-pub(crate) use partitions::add_once;
 pub use partitions::{Membership, join};
+pub(crate) use partitions::{add_once, verify};
 
 /// Name of the topic that transactions are kept in.
 pub const STATE_TOPIC: &str = dlog_backup::recovered_metadata::TRANSACTION_TOPIC;
@@ -106,6 +106,13 @@ impl Kind for TransactionKind {
         }
     }
 
+    fn is_final_refusal(reply: &Reply) -> bool {
+        match reply {
+            Reply::InitProducerId(result) | Reply::EndTxn(result) => result.is_err_and(is_final),
+            Reply::AddPartitions(result) => result.is_err_and(is_final),
+        }
+    }
+
     fn work(state: &Arc<CoordinatorState>, shard: &Arc<Shard>, work: Work) {
         match work {
             Work::WriteMarkers(markers) => {
@@ -128,6 +135,22 @@ impl Kind for TransactionKind {
             }
         }
     }
+}
+
+/// Whether an error follows from the state of a coordinator, and ends a transaction or its producer.
+fn is_final(error: TransactionError) -> bool {
+    use TransactionError::{
+        InvalidProducerIdMapping, InvalidTxnState, PolicyViolation, ProducerFenced,
+        TransactionAbortable,
+    };
+    matches!(
+        error,
+        InvalidProducerIdMapping
+            | InvalidTxnState
+            | PolicyViolation
+            | ProducerFenced
+            | TransactionAbortable
+    )
 }
 
 /// The server's settings for transactions.

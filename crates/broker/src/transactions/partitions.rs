@@ -14,7 +14,7 @@ use dlog_transactions::{
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
-use super::{Shard, elsewhere};
+use super::{Shard, elsewhere, is_final};
 use crate::coordinator::CoordinatorState;
 
 /// How partitions become part of a transaction, by the version of the client's request.
@@ -86,11 +86,24 @@ async fn join_here(
     if membership == Membership::Add {
         return vec![add(state, &shard, request).await.map_err(error_of); count];
     }
-    let verified = shard.read(|machine| machine.verify_partitions(&request));
-    let results = verified.into_iter();
+    let results = verify(state, &shard, &request).await.into_iter();
+    results.map(|result| result.map_err(error_of)).collect()
+}
+
+/// Whether each partition of a request is part of its transaction. A deposed coordinator returns no final refusal.
+pub(crate) async fn verify(
+    state: &CoordinatorState,
+    shard: &Shard,
+    request: &AddPartitions,
+) -> Vec<Result<(), TransactionError>> {
+    let verified = shard.read(|machine| machine.verify_partitions(request));
+    let mut results: Vec<_> = verified.into_iter().map(|(_, result)| result).collect();
+    if results.iter().any(|it| it.is_err_and(is_final))
+        && let Err(error) = Box::pin(shard.confirm(state)).await
+    {
+        results.fill(Err(error));
+    }
     results
-        .map(|(_, result)| result.map_err(error_of))
-        .collect()
 }
 
 /// How long, and with which pause, the addition of partitions is retried while the end of the last transaction is written: the

@@ -11,10 +11,20 @@ use super::fail;
 use crate::cluster::Cluster;
 use crate::partitions::{Partition, PartitionKey};
 
-/// Whether a refusal with this error follows from the state of producers in the log.
+/// Whether a refusal with this error follows from the state of producers, in the log or at their coordinator.
 pub(super) fn is_about_producers(code: ResponseError) -> bool {
-    use ResponseError::{InvalidTxnState, OutOfOrderSequenceNumber};
-    matches!(code, OutOfOrderSequenceNumber | InvalidTxnState)
+    use ResponseError::{
+        InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState, OutOfOrderSequenceNumber,
+        TransactionAbortable,
+    };
+    matches!(
+        code,
+        InvalidProducerEpoch
+            | InvalidProducerIdMapping
+            | InvalidTxnState
+            | OutOfOrderSequenceNumber
+            | TransactionAbortable
+    )
 }
 
 /// A refusal that follows from the content of a replicated log.

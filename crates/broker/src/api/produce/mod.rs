@@ -466,6 +466,13 @@ impl Appending<'_> {
         self.check_replicas(partition)?;
         let admitted = self.admission.of((self.topic, at));
         if let Some(Err(refusal)) = admitted {
+            if doubts::is_about_producers(refusal.code) {
+                self.doubts.extend(Doubt::of(
+                    partition,
+                    partition.leader_epoch(),
+                    (self.topic, at),
+                ));
+            }
             return Err(refusal.clone());
         }
         let settings = topic.settings.load();
