@@ -54,6 +54,23 @@ impl Kind for GroupKind {
         }
     }
 
+    fn is_final_refusal(reply: &dlog_groups::Reply) -> bool {
+        use GroupError::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
+        let dlog_groups::Reply::OffsetCommit(topics) = reply else {
+            return false;
+        };
+        let mut errors = topics
+            .iter()
+            .flat_map(|it| &it.partitions)
+            .filter_map(|it| it.1);
+        errors.any(|it| {
+            !matches!(
+                it,
+                CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator
+            )
+        })
+    }
+
     fn all_of(state: &CoordinatorState) -> &Groups {
         &state.groups
     }
