@@ -8,6 +8,7 @@ use dlog_remote::object::{self, FormatError};
 use dlog_remote::{
     Content, LastBatch, Manifest, ManifestWriter, Outcome, PartitionId, SegmentFooter,
 };
+use dlog_storage::planted::{Fault, is_planted};
 
 use crate::archive::Archive;
 use crate::error::{Error, Result};
@@ -131,6 +132,10 @@ impl OpenManifest {
         let Some(draft) = self.writer.draft() else {
             return Ok(());
         };
+        // The simulation must find planted faults by their effects.
+        if !(is_planted(Fault::WholeCopyOfReleased) || is_planted(Fault::UnheldSegments)) {
+            debug_assert_eq!(self.writer.broken_invariant(), None, "{:?}", self.id);
+        }
         let (name, bytes) = (
             archive.names.manifest(self.id),
             Bytes::from(object::seal(Vec::new(), draft)),

@@ -19,6 +19,7 @@
 //! |---|---|
 //! | [`names`], [`object`] | the names of all objects, and their common end |
 //! | `manifest`, `writer` | the content of a manifest, and the steps of a change |
+//! | `invariants` | checks a change of a manifest, for debug assertions |
 //! | `index` | the index in the footer of a remote segment |
 //! | `released` | the released segments of a manifest: the rules for releasing them, and estimates from their entries |
 //! | `rebuild` | makes a manifest from footers |
@@ -41,6 +42,7 @@
 mod agreement;
 mod backup;
 mod index;
+mod invariants;
 mod manifest;
 pub mod names;
 pub mod object;

@@ -188,6 +188,11 @@ impl Progress {
 
     fn forget_copied(&mut self) {
         let marks = self.marks();
+        debug_assert!(
+            marks.is_none_or(|it| it.remote_end <= it.tail_end),
+            "tails continue the segments: {marks:?}"
+        );
+        debug_assert!(self.arrivals.len() <= MAX_ARRIVALS);
         let copied = marks.map_or(0, |marks| marks.tail_end).max(self.seen.start);
         self.arrivals.retain(|(end, _)| *end > copied);
         if self.seen.committed

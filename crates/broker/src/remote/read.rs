@@ -98,6 +98,10 @@ pub(super) fn batches(
     mut each: impl FnMut(&BatchHeader, Range<usize>),
 ) -> Result<i64, Failed> {
     let (log, mut next) = (&led.log, offsets.start);
+    debug_assert!(
+        offsets.end <= log.high_watermark().min(log.durable_end()) || led.check_leads().is_err(),
+        "only committed and flushed records are copied: {offsets:?}"
+    );
     while next < offsets.end {
         let (mut at, room) = (out.len(), max_bytes.saturating_sub(out.len()));
         let slice = match log.read_range(next, room, ReadLimit::Acknowledged) {

@@ -89,6 +89,12 @@ impl Change<'_> {
             if due.is_empty() || !self.session.check_store_id(self.remote).await? {
                 return Ok(has_released);
             }
+            debug_assert!(
+                is_planted(Fault::UndecidedRelease)
+                    || due.iter().all(|(it, decided_at)| *decided_at == it.end
+                        || (it.end..=draft.remote_end()).contains(decided_at)),
+                "the store has the markers of released segments: {due:?}"
+            );
             let (from, led) = (due[0].0.start, self.led.clone());
             let releases = self.session.read(self.remote, move || {
                 let releases = due.into_iter().map(|(offsets, decided_at)| {
@@ -130,6 +136,7 @@ impl Change<'_> {
             return Ok(());
         }
         let (led, remote) = (led.clone(), self.remote.clone());
+        let released_end = stored.released_end();
         let offload = move || {
             // The limits may have been raised since the last look.
             let look = || {
@@ -141,9 +148,16 @@ impl Change<'_> {
                 )
             };
             let end = end.min(look()?.end);
-            let report = led
-                .partition
-                .while_leading(led.epoch, |log| log.offload_before(end))?;
+            let report = led.partition.while_leading(led.epoch, |log| {
+                let report = log.offload_before(end)?;
+                debug_assert!(
+                    is_unchecked
+                        || log.local_start_offset() <= released_end
+                        || !log.has_offloaded(),
+                    "offloaded records are released"
+                );
+                Ok(report)
+            })?;
             let report = report.ok_or(Failed::Changed)?;
             if report.segments > 0 {
                 tracing::info!(topic = %led.partition.topic, partition = led.partition.index, segments = report.segments, bytes = report.bytes, "old segments offloaded");
