@@ -247,3 +247,42 @@ fn the_plan_names_the_groups_that_look_like_kafka_streams() {
         "{plan}"
     );
 }
+
+#[test]
+fn a_restore_does_not_guess_between_deleted_topics_of_one_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let [store, data] = ["store", "data"].map(|name| dir.path().join(name).display().to_string());
+    let options = ServerOptions::new(&data).set("dlog.remote.url", &store);
+    let server = options.set("dlog.remote.tail.ms", "100").start().unwrap();
+    let cli = Cli::new(server.kafka);
+    for (backup, records) in [("first", "one\ntwo\n"), ("second", "new\n")] {
+        cli.run_with(&["produce", "t"], records.as_bytes()).unwrap();
+        cli.run(&["backup", "create", backup]).unwrap();
+        cli.run(&["topic", "delete", "t"]).unwrap();
+    }
+    for choice in [&[][..], &["--deleted"], &["--until", "-1s"]] {
+        refused(
+            cli,
+            &[&["topic", "restore", "t"], choice].concat(),
+            1,
+            "2 deleted topics",
+        );
+    }
+    let listed = cli
+        .run(&["topic", "restore", "t", "--list", "--json"])
+        .unwrap();
+    let listed: Vec<serde_json::Value> = listed.lines().map(|it| it.parse().unwrap()).collect();
+    assert!(listed[0]["size_bytes"].as_u64() > listed[1]["size_bytes"].as_u64());
+    let id = listed[0]["id"].as_str().unwrap();
+    assert!(
+        cli.run(&["topic", "restore", "--list"])
+            .unwrap()
+            .contains(id)
+    );
+    refused(cli, &["topic", "restore", "other", "--id", id], 3, "--list");
+    cli.run(&["topic", "restore", "t", "--id", id]).unwrap();
+    assert_eq!(
+        cli.run(&["consume", "t", "--from", "beginning"]).unwrap(),
+        "one\ntwo\n"
+    );
+}

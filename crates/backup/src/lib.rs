@@ -14,7 +14,7 @@
 //! | [`losses`] | the partitions whose newest state lacks records |
 //! | [`clusters`] | finds the clusters in a store, and deletes one |
 //! | [`recovery`], [`recovered_metadata`] | the plan of a recovery, and the metadata of the new cluster |
-//! | [`topic`] | the plan for the restore of one topic |
+//! | [`topic`], [`deleted`] | the plan for the restore of one topic, and the deleted topics that can be restored |
 //! | `transactions` | the transactions that a recovery may have in part |
 //! | [`streams`] | the groups whose local state outlives a recovery |
 //! | [`verify`] | reads objects, and compares them with their checksums |
@@ -28,6 +28,7 @@ mod archive;
 mod backups;
 pub mod clean;
 pub mod clusters;
+pub mod deleted;
 mod error;
 pub mod losses;
 mod manifests;

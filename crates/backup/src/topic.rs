@@ -1,34 +1,36 @@
 //! The plan for the restore of one topic into a running cluster.
 
 use dlog_metadata::MetadataImage;
-use dlog_remote::{PartitionCopy, PartitionId, TopicFacts};
+use dlog_remote::{PartitionCopy, TopicFacts};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::archive::{Archive, all};
+use crate::archive::Archive;
 use crate::backups::NewBackup;
-use crate::clusters;
 use crate::error::{Error, Result};
 use crate::losses::{Cause, Evidence, Loss};
 use crate::newest::Manifests;
 use crate::recovered_metadata::{facts_of, is_left_out};
 use crate::recovery::note_later_use;
 use crate::verify;
+use crate::{clusters, deleted};
 
 /// The state of a topic that an operator asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
-    /// The last topic of this name that was deleted. If there is none, the existing one.
+    /// The only deleted topic of this name. If there is none, the existing one.
     Newest,
-    /// The last topic of this name that was deleted.
+    /// The only deleted topic of this name.
     Deleted,
-    /// The existing topic of this name. If there is none, the last one that was deleted.
+    /// The existing topic of this name. If there is none, the only deleted one.
     Existing,
     /// The topic in the backup with this name.
     Backup(String),
     /// The records that the store had, and that a new leader lacked.
     Lost,
+    /// The deleted or existing topic of this name that has this id.
+    Id(Uuid),
 }
 
 /// The records of a topic that can be restored.
@@ -51,7 +53,7 @@ pub struct Found {
 /// Finds the records of a topic. `image` has the current metadata.
 ///
 /// # Errors
-/// When the store has no such topic, an object is missing or damaged, or the store fails.
+/// When the store has no such topic or several, an object is missing or damaged, or the store fails.
 pub async fn find(
     archive: &Archive,
     image: &MetadataImage,
@@ -117,6 +119,9 @@ fn nothing_of(name: &str, source: &Source) -> Error {
         Source::Backup(backup) => format!(
             "the backup {backup} has no topic {name}: choose a backup from the time at which the topic existed"
         ),
+        Source::Id(id) => format!(
+            "the store has no records of a topic {name} with the id {id}: `dlog topic restore --list` shows the deleted topics"
+        ),
         Source::Deleted => format!(
             "the store has no records of a deleted topic {name}: without --deleted the existing topic is restored"
         ),
@@ -177,49 +182,36 @@ async fn in_copies(
     Ok((id, facts, newest.partitions))
 }
 
-/// The manifests of the last deleted topic with this name, or of the existing one.
+/// The manifests of a deleted topic with this name, or of the existing one.
 async fn newest(
     archive: &Archive,
     image: &MetadataImage,
     name: &str,
     source: &Source,
 ) -> Result<Manifests> {
-    let existing = image.topic(name).map(|topic| topic.id);
-    let existing = existing.filter(|_| *source != Source::Deleted);
-    let prefers_existing = *source == Source::Existing;
-    let stored = archive.store.folders(&archive.names.topics()).await?;
-    let deleted = stored
-        .iter()
-        .filter_map(|id| id.parse().ok())
-        .filter(|id| image.topic_by_id(*id).is_none());
-    let candidates = deleted.chain(existing).map(async |id| {
-        let objects = archive.store.list(&archive.names.topic(id)).await?;
-        let ids = Archive::with_manifests(&objects);
-        let has_name = match Some(id) == existing {
-            true => !ids.is_empty(),
-            false => name_in(archive, &ids)
-                .await?
-                .is_some_and(|stored| stored == name),
-        };
-        // Cleaning writes segments for a deleted topic. Its first object tells its age.
-        let first_ms = objects.iter().map(|one| one.written_ms).min();
-        Ok(has_name.then_some((((Some(id) == existing) == prefers_existing, first_ms), ids)))
-    });
-    let best = all(candidates.collect()).await?.into_iter().flatten().max();
-    archive
-        .read_manifests(best.map(|(_, ids)| ids).unwrap_or_default())
-        .await
-}
-
-/// The name of a topic, by the first manifest that can be read.
-async fn name_in(archive: &Archive, ids: &[PartitionId]) -> Result<Option<String>> {
-    for id in ids {
-        match archive.read_manifest(*id).await {
-            Err(error) if error.is_damage() => {}
-            manifest => return Ok(Some(manifest?.origin.topic.name.clone())),
+    let is_chosen = |id: Uuid| !matches!(source, Source::Id(chosen) if *chosen != id);
+    let existing = match image.topic(name) {
+        Some(topic) if *source != Source::Deleted && is_chosen(topic.id) => {
+            Archive::with_manifests(&archive.store.list(&archive.names.topic(topic.id)).await?)
         }
+        _ => Vec::new(),
+    };
+    if *source != Source::Newest && !existing.is_empty() {
+        return archive.read_manifests(existing).await;
     }
-    Ok(None)
+    let mut deleted = deleted::stored(archive, image, Some(name)).await?;
+    deleted.retain(|it| is_chosen(it.id));
+    let ids = match &deleted[..] {
+        [] => existing,
+        [only] => Archive::with_manifests(&only.objects),
+        several => {
+            let count = several.len();
+            return Err(Error::Refused(format!(
+                "{count} deleted topics had the name {name}: choose one with --id ID. `dlog topic restore {name} --list` shows their ids, sizes and times"
+            )));
+        }
+    };
+    archive.read_manifests(ids).await
 }
 
 /// The next lost manifest of each partition of an existing topic.

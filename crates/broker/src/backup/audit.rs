@@ -17,6 +17,7 @@ pub(super) fn of_store_task(
     let change = match task {
         StoreTask::Status
         | StoreTask::ListBackups
+        | StoreTask::DeletedTopics(_)
         | StoreTask::TailEnds
         | StoreTask::Sizes(_)
         | StoreTask::UnknownTopic(_, false) => None,
@@ -29,6 +30,7 @@ pub(super) fn of_store_task(
             let source = match &request.source {
                 Source::Backup(name) => format!("the backup {name}"),
                 Source::Lost => "its lost records".to_owned(),
+                Source::Id(id) => format!("its copies with the id {id}"),
                 _ => "its copies".to_owned(),
             };
             let (topic, name) = (&request.topic, &request.new_name);

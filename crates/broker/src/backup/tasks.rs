@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_backup::deleted::{self, DeletedTopic};
 use dlog_backup::recovered_metadata::LEADER_EPOCH_GAP;
 use dlog_backup::topic::{self, Source};
 use dlog_backup::{BackupList, Error};
@@ -64,6 +65,8 @@ pub enum StoreTask {
     Mend(MendRequest),
     /// Return the offsets of the tiered topic with this id, which the metadata do not know. With `true`, also mark it as deleted.
     UnknownTopic(Uuid, bool),
+    /// List the deleted topics with this name, or all.
+    DeletedTopics(Option<String>),
 }
 
 /// The choices for the restore of a topic.
@@ -105,6 +108,8 @@ pub enum StoreResult {
     Mended(Vec<(i32, Result<Mended, String>)>),
     /// Of `UnknownTopic`: its name, and the offsets of its partitions.
     UnknownTopic(String, Vec<(i32, Range<i64>)>),
+    /// Of `DeletedTopics`.
+    DeletedTopics(Vec<DeletedTopic>),
 }
 
 /// A restore that has begun.
@@ -134,6 +139,7 @@ impl StoreTask {
             | Self::CreateBackup(_)
             | Self::DeleteBackup(_)
             | Self::RestoreTopic(_)
+            | Self::DeletedTopics(_)
             | Self::Mend(_)
             | Self::UnknownTopic(..) => Operation::Alter,
         }
@@ -247,6 +253,13 @@ async fn run(
         StoreTask::Sizes(topic) => StoreResult::Sizes(tiered::sizes(state, &topic).await?),
         StoreTask::Mend(request) => StoreResult::Mended(tiered::mend(state, request).await?),
         StoreTask::UnknownTopic(id, forgets) => tiered::unknown_topic(state, id, forgets).await?,
+        StoreTask::DeletedTopics(name) => {
+            state.cluster.catch_up_for_command().await;
+            let (session, image) = (session(state)?, state.image());
+            StoreResult::DeletedTopics(
+                deleted::list(&session.background, &image, name.as_deref()).await?,
+            )
+        }
         StoreTask::ListBackups => {
             StoreResult::Backups(session(state)?.background.list_backups().await?)
         }
@@ -314,7 +327,7 @@ async fn restore_topic(
         }
         Some(_) => {
             let message = format!(
-                "the topic {new_name} exists: restore it under another name with --as NAME, or delete it first"
+                "the topic {new_name} exists: restore under another name with --as NAME. `dlog topic restore {name} --list` shows the deleted topics, and --id ID chooses one"
             );
             return Err(TopicError::new(ResponseError::TopicAlreadyExists, message));
         }

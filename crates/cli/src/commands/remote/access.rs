@@ -90,6 +90,7 @@ pub async fn in_cluster(remote: &RemoteArgs, task: StoreTask) -> Result<StoreRes
         StoreTask::Status
         | StoreTask::TailEnds
         | StoreTask::Sizes(_)
+        | StoreTask::DeletedTopics(_)
         | StoreTask::Mend(_)
         | StoreTask::UnknownTopic(..)
         | StoreTask::CreateBackup(_)

@@ -11,6 +11,7 @@ use dlog_backup::topic::Source;
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_client::{Client, ClientError};
 use serde_json::json;
+use uuid::Uuid;
 
 use crate::commands::backup;
 use crate::commands::connection::{self, RemoteArgs};
@@ -25,16 +26,23 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Options of `dlog topic restore`.
 #[derive(Args, Debug)]
 pub(super) struct RestoreArgs {
-    /// The name that the topic had. Without --backup and --lost: the last deleted topic of this name, or else the existing one.
+    /// The name that the topic had. Without --backup and --lost: the deleted topic of this name, or else the existing one.
     /// With --until the existing one comes first.
-    name: String,
+    #[arg(required_unless_present = "list")]
+    name: Option<String>,
+    /// List the deleted topics of this name, or all, with their ids, sizes and times. Restores nothing.
+    #[arg(long, conflicts_with_all = ["id", "backup", "lost", "new_name", "until", "configs", "no_wait"])]
+    list: bool,
+    /// Restore the topic of this name that had this id. It is required if several were deleted.
+    #[arg(long, conflicts_with_all = ["backup", "lost"])]
+    id: Option<Uuid>,
     /// Restore the state in this backup.
     #[arg(long, value_name = "NAME", value_parser = backup::name)]
     backup: Option<String>,
     /// Restore the records that were copied, and then lost by an unclean election or with a disk. Needs --as.
     #[arg(long, conflicts_with = "backup", requires = "new_name")]
     lost: bool,
-    /// Restore the last deleted topic of this name, and never the existing one.
+    /// Restore the deleted topic of this name, and never the existing one.
     #[arg(long, conflicts_with_all = ["backup", "lost"])]
     deleted: bool,
     /// The name of the new topic; by default the old one, which must be free.
@@ -55,6 +63,8 @@ pub(super) struct RestoreArgs {
 pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<ExitCode> {
     let RestoreArgs {
         name,
+        list,
+        id,
         backup,
         lost,
         deleted,
@@ -63,9 +73,13 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
         configs,
         no_wait,
     } = arguments;
+    let name = match name {
+        Some(name) if !list => name,
+        name => return list_deleted(remote, name).await.map(|()| ExitCode::SUCCESS),
+    };
     let new_name = new_name.unwrap_or_else(|| name.clone());
-    let source = match backup {
-        Some(backup) => Source::Backup(backup),
+    let source = match backup.map(Source::Backup).or(id.map(Source::Id)) {
+        Some(source) => source,
         None if lost => Source::Lost,
         None if deleted => Source::Deleted,
         None if until.is_some() => Source::Existing,
@@ -112,7 +126,9 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
         Source::Backup(backup) => format!("{name} in the backup {backup}"),
         Source::Lost => format!("the lost records of {name}"),
         _ if begun.is_of_deleted => format!("the deleted topic {name}"),
-        Source::Newest | Source::Deleted | Source::Existing => format!("the copies of {name}"),
+        Source::Newest | Source::Deleted | Source::Existing | Source::Id(_) => {
+            format!("the copies of {name}")
+        }
     };
     // The size is that of all records, and says nothing about those before a time.
     let extent = until.map_or_else(
@@ -121,6 +137,33 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
     );
     write_line!(io::stdout(), "{result} {new_name} from {from} ({extent})")?;
     Ok(code)
+}
+
+async fn list_deleted(remote: &RemoteArgs, name: Option<String>) -> Result<()> {
+    let StoreResult::DeletedTopics(topics) =
+        access::in_cluster(remote, StoreTask::DeletedTopics(name)).await?
+    else {
+        bail!("unexpected answer");
+    };
+    if remote.json {
+        return topics.iter().try_for_each(connection::print_json);
+    }
+    if topics.is_empty() {
+        connection::note("no deleted topic was found in the store");
+        return Ok(());
+    }
+    let mut rows = vec![["name", "id", "partitions", "size", "last copied"].map(str::to_owned)];
+    rows.extend(topics.into_iter().map(|it| {
+        let (size, time) = (shown_bytes(it.size_bytes), times::shown(it.last_copied_ms));
+        [
+            it.name,
+            it.id.to_string(),
+            it.partitions.to_string(),
+            size,
+            time,
+        ]
+    }));
+    Ok(access::print_table(&rows)?)
 }
 
 /// Waits until all partitions serve. The cluster repeats what fails, so problems are shown once and end nothing.
