@@ -9,9 +9,10 @@ use dlog_metadata::configs::broker::{BrokerValues, RemoteValues, UpkeepValues};
 use super::sources::{Given, Origin};
 
 /// The settings of the buffers, each with the divisor of its share of the limit.
-const SHARES: [(&ConfigDef, u64); 3] = [
+const SHARES: [(&ConfigDef, u64); 4] = [
     (&UpkeepValues::log_cleaner_dedupe_buffer_size, 8),
     (&RemoteValues::dlog_remote_copy_buffer_bytes, 16),
+    (&RemoteValues::dlog_remote_read_buffer_bytes, 16),
     (&RemoteValues::dlog_remote_restore_buffer_bytes, 4),
 ];
 
@@ -34,24 +35,66 @@ pub fn lowered(limit_bytes: u64) -> impl Iterator<Item = Given> {
 pub fn total_bytes(values: &BrokerValues) -> u64 {
     let copy = values.remote.dlog_remote_copy_buffer_bytes;
     let restore = u64::from(values.remote.dlog_remote_restore_buffer_bytes);
+    let read = u64::from(values.remote.dlog_remote_read_buffer_bytes);
     let cleaner = values.upkeep.log_cleaner_dedupe_buffer_size;
-    cleaner.saturating_add(copy / 8 * 11 + restore / 2 * 3)
+    cleaner.saturating_add(copy / 8 * 11 + read + restore / 2 * 3)
 }
 
 #[cfg(test)]
 mod tests {
+    use dlog_metadata::configs::broker::BROKER_CONFIGS;
+
     use super::*;
     use crate::config::resolve::resolve;
+
+    fn total_with(given: Vec<Given>) -> u64 {
+        let settings = resolve(given).unwrap().server.broker.settings;
+        total_bytes(&BrokerValues::given(&settings))
+    }
+
+    /// A new setting with a large size must get a share, or a place in this list.
+    #[test]
+    fn each_large_size_is_a_buffer_with_a_share_or_known_to_be_none() {
+        const OTHERS: [&str; 9] = [
+            // The disk.
+            "dlog.disk.reserve.bytes",
+            "dlog.journal.bytes",
+            "log.index.size.max.bytes",
+            "segment.bytes",
+            // One request or answer.
+            "fetch.max.bytes",
+            "message.max.bytes",
+            "socket.request.max.bytes",
+            // Numbers of members.
+            "group.consumer.max.size",
+            "group.max.size",
+        ];
+        let buffers = BROKER_CONFIGS.iter().filter(|def| {
+            let default = def.default.and_then(|it| it.parse::<u64>().ok());
+            let ends_with = |end: &&str| def.name.ends_with(end);
+            [".bytes", ".size", ".memory"].iter().any(ends_with)
+                && default >= Some(MIN_BYTES)
+                && !OTHERS.iter().any(ends_with)
+        });
+        let mut buffers: Vec<_> = buffers.map(|def| def.name).collect();
+        let mut shared = SHARES.map(|(def, _)| def.name);
+        buffers.sort_unstable();
+        shared.sort_unstable();
+        assert_eq!(buffers, shared);
+    }
+
+    #[test]
+    fn the_total_counts_each_buffer() {
+        for given in lowered(0) {
+            let name = given.name.clone();
+            assert!(total_with(vec![given]) < total_with(Vec::new()), "{name}");
+        }
+    }
 
     #[test]
     fn the_buffers_fit_into_each_limit() {
         for limit in (4..=14).map(|power| 1 << 20 << power) {
-            let settings = resolve(lowered(limit).collect())
-                .unwrap()
-                .server
-                .broker
-                .settings;
-            let total = total_bytes(&BrokerValues::given(&settings));
+            let total = total_with(lowered(limit).collect());
             assert!(total < limit / 3 * 2, "{total} of {limit}");
         }
         assert_eq!(lowered(2 << 30).count(), 0);
