@@ -488,3 +488,19 @@ async fn a_topic_that_is_left_out_loses_its_copies_and_gets_them_again() {
         40
     );
 }
+
+/// A tiered partition takes segments without a manifest for a loss, and each topic can become tiered.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_manifest_comes_before_the_first_segment() {
+    let bucket = Bucket::new();
+    let server = bucket.start().await;
+    let mut client = server.client().await;
+    client.topic("t").await;
+    bucket.set_faults(SimFaults {
+        latency_ms: 50,
+        ..SimFaults::default()
+    });
+    client.produce("t", 0, batch(&[&"x".repeat(50_000)])).await;
+    until("a segment", || !bucket.names(SEGMENTS).is_empty()).await;
+    assert_eq!(bucket.names("manifest").len(), 1);
+}

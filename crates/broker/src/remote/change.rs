@@ -301,7 +301,10 @@ impl<'a> Change<'a> {
                 known.topic.clone(),
             )
         };
-        let stored = open.stored();
+        let (stored, wanted) = (
+            open.stored(),
+            progress.wanted_segments(&self.limits, self.remote.node.monotonic_ms()),
+        );
         let is_whole = is_flagged
             || needs_whole_copy(stored, &facts, &self.limits, now_ms)
             || self.has_erased_copies(stored).await?;
@@ -312,12 +315,16 @@ impl<'a> Change<'a> {
             || stored.log_start() < start
             || (stored.exists() && stored.origin.topic != topic);
         draft(open)?.raise_log_start(start, now_ms);
+        if !open.stored().exists() && (is_whole || wanted.is_some()) {
+            // The next change uploads. Segments without a manifest would halt the partition when its topic becomes tiered.
+            led.state.lock().needs_whole_copy |= is_whole;
+            return self.commit(open, &progress, log.end).await;
+        }
         let added = if is_whole {
             self.copy_whole(open).await?
         } else {
             let draft = draft(open)?;
             is_changed |= self.replace_some(draft, &log).await?;
-            let wanted = progress.wanted_segments(&self.limits, self.remote.node.monotonic_ms());
             let added = self.add_segments(draft, log.end, wanted, true).await?;
             is_changed |= self.release(draft).await?;
             added

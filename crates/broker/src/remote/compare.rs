@@ -65,7 +65,7 @@ impl Change<'_> {
             )))
         };
         if !open.stored().exists() {
-            // An unfinished first change from before the tiering may have left segments.
+            // An unfinished first change of an older release may have left segments.
             let never_had_one = led.manifest().is_some_and(|known| !known.exists());
             let is_new =
                 !log.has_offloaded() && (never_had_one || !archive.has_segments(led.id()).await?);
