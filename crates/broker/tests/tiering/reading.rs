@@ -198,7 +198,7 @@ async fn aborted_transactions_span_segments_and_the_local_start() {
     assert_eq!(log.local_start_offset(), 0, "the transactions are open");
     client.alter(TOPIC, "t", "local.retention.ms", "-2").await;
 
-    // The markers are younger than the local retention, and in a later segment.
+    // The markers are within the local retention, and in a later segment.
     client.alter(TOPIC, "t", "segment.ms", "1").await;
     let mut young = BatchBuilder::new();
     young
@@ -210,7 +210,10 @@ async fn aborted_transactions_span_segments_and_the_local_start() {
     );
     end(&log, 1, false);
     end(&log, 2, true);
-    client.alter(TOPIC, "t", "local.retention.ms", "1").await;
+    let kept_bytes = log.size_from(20).unwrap().to_string();
+    client
+        .alter(TOPIC, "t", "local.retention.bytes", &kept_bytes)
+        .await;
     until("the local start", || log.local_start_offset() == 20).await;
 
     let (_server, mut client) = restart(&bucket, server).await;

@@ -15,6 +15,11 @@ const SETTINGS: &[(&str, &str)] = &[
     ("min.insync.replicas", "1"),
 ];
 
+const TIERED_AND_UNCLEAN: &[(&str, &str)] = &[
+    ("remote.storage.enable", "true"),
+    ("unclean.leader.election.enable", "true"),
+];
+
 pub(super) async fn start(bucket: &Bucket, count: usize) -> Nodes {
     let mut nodes = Nodes::start_with(bucket.env(), SETTINGS).await;
     for _ in 1..count {
@@ -26,11 +31,7 @@ pub(super) async fn start(bucket: &Bucket, count: usize) -> Nodes {
 /// Three nodes. The first leads `t`, and the second follows.
 async fn with_follower(bucket: &Bucket) -> Nodes {
     let nodes = start(bucket, 3).await;
-    let settings = [
-        ("remote.storage.enable", "true"),
-        ("unclean.leader.election.enable", "true"),
-    ];
-    nodes.create_on("t", &[0, 1], &settings).await;
+    nodes.create_on("t", &[0, 1], TIERED_AND_UNCLEAN).await;
     nodes
 }
 
@@ -233,4 +234,30 @@ async fn the_winner_of_an_unclean_election_takes_all_records_from_the_store() {
         until_in_sync(&nodes, 2).await;
         assert!(bucket.names("/lost-").is_empty());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_replica_takes_all_records_from_the_store_after_the_loss_of_its_disk() {
+    let bucket = bucket();
+    let mut nodes = start(&bucket, 3).await;
+    nodes.create_on("t", &[1], TIERED_AND_UNCLEAN).await;
+    let mut client = nodes.client(1).await;
+    write(&mut client, "t", 0..10).await;
+    offload(nodes.node(1), "t").await;
+    // The open transaction keeps the next segments from being released.
+    begin(&nodes.log(1, "t").unwrap(), 1, 0, "open");
+    write(&mut client, "t", 11..60).await;
+    bucket.until_copied(nodes.node(1)).await;
+    nodes.kill(1);
+
+    nodes
+        .revive_in(bucket.env(), 1, tempfile::tempdir().unwrap())
+        .await;
+    until("the leader", || nodes.leads(1, "t")).await;
+    let log = nodes.log(1, "t").unwrap();
+    assert_eq!((log.local_start_offset(), log.log_end_offset()), (10, 60));
+    assert_eq!(
+        read(&mut nodes.client(1).await, "t", 0).await,
+        numbered(0..10)
+    );
 }
