@@ -55,7 +55,7 @@ mod tests {
     /// A new setting with a large size must get a share, or a place in this list.
     #[test]
     fn each_large_size_is_a_buffer_with_a_share_or_known_to_be_none() {
-        const OTHERS: [&str; 9] = [
+        const OTHERS: [&str; 11] = [
             // The disk.
             "dlog.disk.reserve.bytes",
             "dlog.journal.bytes",
@@ -68,6 +68,9 @@ mod tests {
             // Numbers of members.
             "group.consumer.max.size",
             "group.max.size",
+            "group.streams.max.size",
+            // No effect.
+            "transaction.state.log.load.buffer.size",
         ];
         let buffers = BROKER_CONFIGS.iter().filter(|def| {
             let default = def.default.and_then(|it| it.parse::<u64>().ok());
