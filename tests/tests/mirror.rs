@@ -1,10 +1,11 @@
-//! `dlog mirror` between two of our clusters: `moves` has cut-overs, `sources` has sources that change or fail, and `refusals` has
-//! bad input.
+//! `dlog mirror` between two of our clusters: `moves` has cut-overs, `sources` has sources that change or fail, `settings` has
+//! settings, and `refusals` has bad input.
 
 mod access;
 mod links;
 mod moves;
 mod refusals;
+mod settings;
 mod sources;
 
 use std::net::SocketAddr;
@@ -14,6 +15,8 @@ use dlog_system_tests::server::{Server, ServerOptions, on_one_port};
 use dlog_system_tests::{retry, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::tiered::QUICK;
 
 /// The commands of one cluster. Spaces separate their arguments.
 struct Side(Cli);
@@ -134,6 +137,14 @@ impl Node {
             options,
             folder,
         }
+    }
+
+    /// Starts a node that offloads at once to a store in this folder.
+    fn with_store(store: &TempDir) -> Self {
+        Self::start_with(|options| {
+            let options = options.set("dlog.remote.url", store.path().display());
+            (QUICK.iter()).fold(options, |options, (name, value)| options.set(name, value))
+        })
     }
 
     /// Kills the node, runs `meanwhile`, and starts the node again.

@@ -12,7 +12,6 @@ use dlog_system_tests::wire::Connection;
 use rustix::process::Signal;
 
 use super::*;
-use crate::tiered::QUICK;
 
 /// Runs the steps of a transaction up to `last`. Its group has the same name, and gets the offset 1.
 fn transact(node: &Node, id: &str, commits: bool, last: Step) {
@@ -323,10 +322,7 @@ fn a_recovery_from_before_the_cut_over_gives_no_offset_twice() {
 #[test]
 fn a_tiered_topic_keeps_its_last_segment_until_the_cut_over_without_being_overdue() {
     let (source, store) = (Node::start(), tempfile::tempdir().unwrap());
-    let target = Node::start_with(|options| {
-        let options = options.set("dlog.remote.url", store.path().display());
-        (QUICK.iter()).fold(options, |options, (name, value)| options.set(name, value))
-    });
+    let target = Node::with_store(&store);
     source.run("topic create t --partitions 1 --config segment.ms=1");
     target.run(&create_from(&source));
     for (count, value) in (1..).zip(["a", "b", "c"]) {

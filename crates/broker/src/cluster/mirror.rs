@@ -1,18 +1,21 @@
 //! The records that create and change mirrors, and that cut their topics over. Pure.
 
+mod topic_settings;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::Guard;
 use dlog_metadata::mirror::{Mirror, MirrorState, Mirrored};
 use dlog_metadata::record::MIRROR_VERSION;
-use dlog_metadata::{ConfigResource, MetadataImage, MetadataRecord, TopicImage, schemas_topic};
+use dlog_metadata::{MetadataImage, MetadataRecord, TopicImage, schemas_topic};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::moves::Changes;
 use super::plan::{NewTopic, Planner, TopicError, check_readers};
+use topic_settings::{Followed, wanted};
 
 type Records = Result<Vec<MetadataRecord>, TopicError>;
 
@@ -322,7 +325,8 @@ impl Planning<'_> {
             let planner = &self.planner.with_image(&image);
             let records = Planning { planner, ..*self }
                 .follow(topic)
-                .unwrap_or_default();
+                .unwrap_or_default()
+                .records;
             records.iter().try_for_each(|record| image.apply(record))?;
             all.extend(records);
         }
@@ -330,22 +334,22 @@ impl Planning<'_> {
     }
 
     /// Returns the records that make a topic here like that of the source.
-    pub(crate) fn follow(&self, source: &SourceTopic) -> Records {
+    pub(crate) fn follow(&self, source: &SourceTopic) -> Result<Followed, TopicError> {
         let image = self.planner.image;
         let Some(topic) = image.topic(&source.name) else {
             return match (
                 self.mirror.deleted.contains(&source.name),
                 self.mirror.is_finished,
             ) {
-                (true, _) => Ok(Vec::new()),
+                (true, _) => Ok(Followed::default()),
                 (false, true) => Err(refusal(
                     "the source has created it after the last cut-over: copy it with a new mirror",
                 )),
-                (false, false) => self.create(source),
+                (false, false) => self.create(source).map(Followed::from),
             };
         };
         let Some(own) = self.own(topic.id) else {
-            return self.check_foreign(topic).map(|()| Vec::new());
+            return self.check_foreign(topic).map(|()| Followed::default());
         };
         let is_same = own.source_id == source.source_id || own.source_id.is_nil();
         if !is_same
@@ -353,13 +357,16 @@ impl Planning<'_> {
             || !own.stopped.is_empty()
             || image.restore(topic.id).is_some()
         {
-            return Ok(Vec::new());
+            return Ok(Followed::default());
         }
         let settings = source
             .configs
             .iter()
             .map(|(name, value)| (&**name, &**value));
-        let mut records = settings_of(topic, settings);
+        let Followed {
+            mut records,
+            conflict,
+        } = self.take_settings(topic, wanted(settings))?;
         if let Some(old_ms) = replaced_retention(topic, source) {
             records.extend(self.change_topic(topic.id, |it| {
                 let least_ms = it
@@ -374,7 +381,7 @@ impl Planning<'_> {
                     .add_partitions(topic, source.partitions, None)?,
             );
         }
-        Ok(records)
+        Ok(Followed { records, conflict })
     }
 
     /// Fails if a topic here, which the mirror does not copy, keeps out the source's topic of the same name.
@@ -502,9 +509,13 @@ impl Planning<'_> {
                 it.ends = reached.iter().map(|(_, end)| *end).collect();
                 it.stopped.clear();
             }));
-            if *topic.name == *schemas_topic::NAME && topic.partitions.len() == 1 {
-                records.extend(settings_of(topic, schemas_topic::SETTINGS.into_iter()));
-            }
+            // Each topic is checked, because release 0.2.0 has stored the settings of the source without a check.
+            let is_registry = *topic.name == *schemas_topic::NAME && topic.partitions.len() == 1;
+            let settings = is_registry.then(|| wanted(schemas_topic::SETTINGS));
+            records.extend(
+                self.take_settings(topic, settings.unwrap_or_default())?
+                    .records,
+            );
             finished += 1;
         }
         if finished == self.topics().filter(|(_, it)| !it.state.is_done()).count() {
@@ -522,21 +533,6 @@ fn replaced_retention(topic: &TopicImage, source: &SourceTopic) -> Option<i64> {
     let is_compacted = topic.configs.get(policy)?.contains("compact");
     let old_ms = topic.configs.get(retention)?.parse().ok()?;
     (is_compacted && (has_changed(policy) || has_changed(retention))).then_some(old_ms)
-}
-
-/// Returns the records for those of these settings that the topic lacks.
-fn settings_of<'a>(
-    topic: &TopicImage,
-    settings: impl Iterator<Item = (&'a str, &'a str)>,
-) -> Vec<MetadataRecord> {
-    let changed =
-        settings.filter(|(name, value)| topic.configs.get(*name).is_none_or(|now| now != value));
-    let record = |(name, value): (&str, &str)| MetadataRecord::ConfigChanged {
-        resource: ConfigResource::Topic(topic.name.to_string()),
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-    };
-    changed.map(record).collect()
 }
 
 impl Planner<'_> {

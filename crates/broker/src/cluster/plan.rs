@@ -6,6 +6,7 @@ mod readers;
 mod request;
 mod security;
 mod tiering;
+mod topic_settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,12 +14,13 @@ use std::sync::Arc;
 use arc_swap::Guard;
 use dlog_metadata::configs::group::{GROUP_CONFIGS, GroupSettings};
 use dlog_metadata::configs::{self, ConfigError};
+use dlog_metadata::image::Configs;
 use dlog_metadata::record::{BrokerLife, PartitionChange, PartitionState};
 use dlog_metadata::{BrokerImage, ConfigResource, MetadataImage, MetadataRecord, TopicImage};
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
-use super::mirror::{MIRRORED_SETTINGS, check_not_mirrored};
+use super::mirror::check_not_mirrored;
 use crate::partitions::TopicSettings;
 use crate::settings::CurrentSettings;
 pub(crate) use readers::{check_reader, check_readers};
@@ -86,16 +88,9 @@ impl Planner<'_> {
                 partitions,
             },
         ];
-        for (name, value) in &new.configs {
-            configs::check_topic_config(name, Some(value))?;
-            readers::check_topic_setting(image, name, value)?;
-            records.push(MetadataRecord::ConfigChanged {
-                resource: ConfigResource::Topic(new.name.clone()),
-                name: name.clone(),
-                value: Some(value.clone()),
-            });
-        }
-        self.check_tiering(&new.name, None, &new.configs.iter().cloned().collect())?;
+        let settings = new.configs.iter().cloned();
+        let settings: Vec<_> = settings.map(|(name, value)| (name, Some(value))).collect();
+        records.extend(self.topic_settings(&new.name, &settings)?);
         Ok(records)
     }
 
@@ -417,16 +412,13 @@ impl Planner<'_> {
         changes: &[(String, Option<String>)],
     ) -> Result<Vec<MetadataRecord>, TopicError> {
         let check = match resource {
-            ConfigResource::Topic(name) if self.image.topic(name).is_none() => {
-                return Err(unknown_topic(name));
-            }
+            ConfigResource::Topic(name) => return self.configure_topic(name, changes),
             ConfigResource::Broker(Some(node)) if *node != asked => {
                 return Err(TopicError::new(
                     ResponseError::InvalidRequest,
                     format!("Unexpected broker id, expected {asked}, but received {node}"),
                 ));
             }
-            ConfigResource::Topic(_) => configs::check_topic_config,
             ConfigResource::Broker(_) => configs::check_broker_config,
             ConfigResource::Group(_) => configs::check_group_config,
             ConfigResource::ClientMetrics(_) => configs::check_client_metrics_config,
@@ -437,8 +429,7 @@ impl Planner<'_> {
             match check(name, value.as_deref()) {
                 // An unknown setting can be removed: tools may remove settings of an older server.
                 Err(
-                    ConfigError::UnknownTopicConfig(_)
-                    | ConfigError::UnknownBrokerConfig(_)
+                    ConfigError::UnknownBrokerConfig(_)
                     | ConfigError::UnknownGroupConfig(_)
                     | ConfigError::UnknownClientMetricsConfig(_),
                 ) if value.is_none() => continue,
@@ -453,18 +444,9 @@ impl Planner<'_> {
                 }
                 checked => checked?,
             };
-            if let (ConfigResource::Topic(_), Some(value)) = (resource, value) {
-                readers::check_topic_setting(self.image, name, value)?;
-            }
             // Tools may set the values of a file again and again.
             if set.and_then(|set| set.get(name)) == value.as_ref() {
                 continue;
-            }
-            if let ConfigResource::Topic(topic) = resource
-                && let Some(topic) = self.image.topic(topic)
-                && MIRRORED_SETTINGS.contains(&&**name)
-            {
-                check_not_mirrored(self.image, topic.id)?;
             }
             records.push(MetadataRecord::ConfigChanged {
                 resource: resource.clone(),
@@ -485,17 +467,8 @@ impl Planner<'_> {
         if let ConfigResource::Broker(_) = resource {
             return self.check_group_defaults(changes);
         }
-        let mut after = self.image.configs(resource).cloned().unwrap_or_default();
-        for (name, value) in changes {
-            match value {
-                Some(value) => after.insert(name.clone(), value.clone()),
-                None => after.remove(name),
-            };
-        }
+        let after = changed(self.image.configs(resource), changes);
         match resource {
-            ConfigResource::Topic(name) => {
-                self.check_tiering(name, self.image.configs(resource), &after)?;
-            }
             ConfigResource::Group(id) => {
                 GroupSettings::new(self.image, id, self.node_id, &self.settings.given)
                     .check(&after)?;
@@ -517,6 +490,18 @@ impl Planner<'_> {
             .check(&of_groups.collect())
             .map_err(|error| TopicError::new(ResponseError::InvalidRequest, error.to_string()))
     }
+}
+
+/// Returns the settings of a resource after these changes.
+fn changed(before: Option<&Configs>, changes: &[(String, Option<String>)]) -> Configs {
+    let mut after = before.cloned().unwrap_or_default();
+    for (name, value) in changes {
+        match value {
+            Some(value) => after.insert(name.clone(), value.clone()),
+            None => after.remove(name),
+        };
+    }
+    after
 }
 
 /// The replicas of the partition with a number, the leader first.

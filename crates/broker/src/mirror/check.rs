@@ -145,13 +145,18 @@ impl Checking<'_> {
         let added = added.filter(|(topic, _)| self.image.mirrored(topic.id).is_none());
         let changed = survey.topics.iter().map(|it| &*it.name);
         let names = changed.chain(added.map(|(topic, _)| &*topic.name));
-        for name in names.filter(|name| is_meant(name)) {
+        for name in names.filter(|name| is_meant(name) && !survey.refused.contains_key(*name)) {
             check.refusals.push(format!(
                 "{name} is new at the source, or has changed there: try again in 30 s, when the mirror has followed"
             ));
         }
         for (name, reason) in survey.refused.iter().filter(|(name, _)| is_meant(name)) {
-            check.notes.push(skipped_line(self.image, name, reason));
+            let line = skipped_line(self.image, name, reason);
+            if check.topics.contains(name) {
+                check.refusals.push(line);
+            } else {
+                check.notes.push(line);
+            }
         }
         for name in self.mirror.deleted.iter().filter(|name| is_meant(name)) {
             check

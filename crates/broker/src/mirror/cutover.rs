@@ -14,6 +14,7 @@ use super::Handle;
 use super::control::check_committed;
 use super::groups::{self, Pass};
 use super::source::{Mark, SourceClient, SourceError};
+use super::survey::Survey;
 use crate::cluster::message::mirror::{MirrorAnswer, MirrorRequest};
 use crate::cluster::mirror::MirrorStep;
 use crate::partitions::PartitionKey;
@@ -26,6 +27,9 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The time between two looks at the source.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The age at which a cut-over that waits for its leaders reads the settings of the source again.
+const MAX_SETTINGS_AGE: Duration = Duration::from_secs(2);
 
 /// The most writers that a failure names.
 const MAX_NAMED_WRITERS: usize = 5;
@@ -55,6 +59,8 @@ struct Draining<'a> {
     kept: Option<SourceClient>,
     /// The ends of the source, and the time since when they have stood still.
     quiet: Option<(Ends, Instant)>,
+    /// The time when the topics have last taken the settings of the source.
+    followed_at: Option<Instant>,
     /// The last obstacle besides the quiet time.
     obstacle: Obstacle,
 }
@@ -68,6 +74,7 @@ pub(super) async fn drain(handle: &Handle, mirror: &Mirror, attempt: Uuid) {
         attempt,
         kept: None,
         quiet: None,
+        followed_at: None,
         obstacle,
     };
     if timeout(DEADLINE, draining.run()).await.is_ok() {
@@ -119,6 +126,7 @@ impl Draining<'_> {
         if since.elapsed() < QUIET_TIME {
             return Ok(());
         }
+        self.follow_settings(&source, topics).await?;
         let seal = |keys: Vec<PartitionKey>| {
             MirrorRequest::Seal(
                 self.attempt,
@@ -151,6 +159,31 @@ impl Draining<'_> {
             reached,
         )
         .await
+    }
+
+    /// Takes the settings that the source has changed since the checks.
+    async fn follow_settings(
+        &mut self,
+        source: &SourceClient,
+        topics: &[(&TopicImage, &Mirrored)],
+    ) -> Result<(), Obstacle> {
+        if self
+            .followed_at
+            .is_some_and(|at| at.elapsed() < MAX_SETTINGS_AGE)
+        {
+            return Ok(());
+        }
+        let survey = Survey::of_changes(self.handle, source, self.mirror).await?;
+        survey.apply(self.handle).await?;
+        for (topic, _) in topics {
+            if let Some(reason) = survey.refused.get(&*topic.name) {
+                return Err(
+                    format!("{} no longer follows the source: {reason}", topic.name).into(),
+                );
+            }
+        }
+        self.followed_at = Some(Instant::now());
+        Ok(())
     }
 
     async fn failure(&self) -> String {

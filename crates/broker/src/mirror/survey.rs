@@ -13,7 +13,7 @@ use regex::RegexSet;
 
 use super::Handle;
 use super::source::{SourceClient, SourceError, topic_name};
-use crate::cluster::mirror::{MIRRORED_SETTINGS, MirrorStep, Planning, SourceTopic};
+use crate::cluster::mirror::{MIRRORED_SETTINGS, MirrorStep, Planning, SourceTopic, refusal};
 use crate::internal_topics::is_internal;
 use crate::topics::TopicError;
 
@@ -153,7 +153,11 @@ impl Survey {
             mirror,
         };
         self.topics.retain(|topic| match planning.follow(topic) {
-            Ok(records) => !records.is_empty(),
+            Ok(followed) => {
+                let conflict = followed.conflict.map(refusal);
+                errors.extend(conflict.map(|error| (topic.name.clone(), error)));
+                !followed.records.is_empty()
+            }
             Err(error) => {
                 errors.push((topic.name.clone(), error));
                 false
