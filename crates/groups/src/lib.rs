@@ -81,7 +81,9 @@ pub use consumer::{
     ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, ConsumerMemberDescription,
     JOIN_EPOCH, LEAVE_EPOCH, NamedTopic, STATIC_LEAVE_EPOCH, VisibleTopics,
 };
-pub use coordinator::{Applied, AssignedMember, GroupCoordinator, GroupFigures, GroupProgress};
+pub use coordinator::{
+    Applied, AssignedMember, CopyOutcome, GroupCoordinator, GroupFigures, GroupProgress, OffsetCopy,
+};
 pub use dlog_coordination::partition_for_name as partition_for_group;
 pub use error::{CodecError, GroupError, PersistError};
 pub use group::GroupState;

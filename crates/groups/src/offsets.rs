@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::codec::OffsetCommitValue;
+use crate::codec::{OffsetCommitValue, Origin};
+use crate::error::CodecError;
 
 /// An offset as it is kept in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +18,7 @@ pub(crate) struct CommittedOffset {
     pub(crate) commit_timestamp_ms: i64,
     optional: Option<Box<OptionalFields>>,
     pub(crate) leader_epoch: i32,
+    pub(crate) origin: Origin,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +29,12 @@ struct OptionalFields {
 }
 
 impl CommittedOffset {
-    pub(crate) fn new(value: &OffsetCommitValue<'_>) -> Self {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        OffsetCommitValue::decode_with_origin(bytes)
+            .map(|(value, origin)| Self::new(&value, origin))
+    }
+
+    pub(crate) fn new(value: &OffsetCommitValue<'_>, origin: Origin) -> Self {
         let plain =
             value.metadata.is_empty() && value.expire_timestamp_ms == -1 && value.topic_id.is_nil();
         let optional = (!plain).then(|| {
@@ -42,6 +49,7 @@ impl CommittedOffset {
             commit_timestamp_ms: value.commit_timestamp_ms,
             optional,
             leader_epoch: value.leader_epoch,
+            origin,
         }
     }
 

@@ -4,6 +4,7 @@
 
 mod common;
 mod consumer_seeds;
+mod copies;
 mod errors;
 mod golden;
 mod golden_consumer;

@@ -31,6 +31,11 @@ impl TopicCatalog for Topics {
         self.image.topic_by_id(id).map(|topic| topic.name.clone())
     }
 
+    fn is_mirrored(&self, name: &str) -> bool {
+        let topic = self.image.topic(name);
+        topic.is_some_and(|it| self.image.mirrored(it.id).is_some())
+    }
+
     fn each_name(&self, visit: &mut dyn FnMut(&str)) {
         self.image.topics().for_each(|topic| visit(&topic.name));
     }

@@ -30,6 +30,7 @@ pub use modern::{
     TargetEpochValue, TargetMemberValue, TopicPartitions,
 };
 pub use offset::OffsetCommitValue;
+pub(crate) use offset::Origin;
 pub use share::{
     ShareCurrentValue, ShareEpochValue, ShareMemberValue, SharePartitionsOf,
     ShareStatePartitionsValue,

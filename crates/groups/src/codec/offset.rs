@@ -9,6 +9,17 @@ use dlog_coordination::{CodecError, FieldReader, FieldWriter};
 const FLEXIBLE: i16 = 4;
 /// The tag of the topic's id.
 const TOPIC_ID: u32 = 0;
+/// The tag of the [`Origin`]. Kafka's tags are far below.
+const ORIGIN: u32 = 10_000;
+
+/// The writer of an offset in a mirrored topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The topic was not mirrored, or release 0.2.0 has written the offset.
+    Unknown = 0,
+    Mirror = 1,
+    Client = 2,
+}
 
 /// A committed offset as it is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +41,10 @@ pub struct OffsetCommitValue<'a> {
 impl<'a> OffsetCommitValue<'a> {
     /// Reads a value of any version.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, CodecError> {
+        Self::decode_with_origin(bytes).map(|(value, _)| value)
+    }
+
+    pub(crate) fn decode_with_origin(bytes: &'a [u8]) -> Result<(Self, Origin), CodecError> {
         let mut reader = FieldReader::plain(bytes);
         let version = reader.i16("value version")?;
         if !(0..=4).contains(&version) {
@@ -55,13 +70,22 @@ impl<'a> OffsetCommitValue<'a> {
             },
             topic_id: Uuid::nil(),
         };
+        // Version 1 has no tags, and no mirror writes it.
+        let mut origin = if version == 1 {
+            Origin::Client
+        } else {
+            Origin::Unknown
+        };
         reader.tagged(|tag, bytes| {
-            if tag == TOPIC_ID {
-                value.topic_id = FieldReader::flexible(bytes).uuid("topic id")?;
+            match (tag, bytes) {
+                (TOPIC_ID, _) => value.topic_id = FieldReader::flexible(bytes).uuid("topic id")?,
+                (ORIGIN, [1]) => origin = Origin::Mirror,
+                (ORIGIN, [2]) => origin = Origin::Client,
+                _ => {}
             }
             Ok(())
         })?;
-        Ok(value)
+        Ok((value, origin))
     }
 
     /// The version Kafka 4.3 writes: 1 when the commit carries its own expiry, else 4.
@@ -71,6 +95,14 @@ impl<'a> OffsetCommitValue<'a> {
 
     /// Writes the value in `version`; fields that the version does not have are dropped.
     pub fn encode(&self, version: i16) -> Result<Bytes, CodecError> {
+        self.encode_with_origin(version, Origin::Unknown)
+    }
+
+    pub(crate) fn encode_with_origin(
+        &self,
+        version: i16,
+        origin: Origin,
+    ) -> Result<Bytes, CodecError> {
         if !(0..=4).contains(&version) {
             return Err(CodecError::UnknownVersion {
                 what: "offset commit value",
@@ -89,10 +121,14 @@ impl<'a> OffsetCommitValue<'a> {
         if version == 1 {
             writer.i64(self.expire_timestamp_ms);
         }
-        if version >= FLEXIBLE && !self.topic_id.is_nil() {
-            writer.tagged(&[(TOPIC_ID, self.topic_id.as_bytes())]);
-        } else {
-            writer.end();
+        if version >= FLEXIBLE {
+            let tags: [(u32, &[u8]); 2] = [
+                (TOPIC_ID, self.topic_id.as_bytes()),
+                (ORIGIN, &[origin as u8]),
+            ];
+            let first = usize::from(self.topic_id.is_nil());
+            let end = if origin == Origin::Unknown { 1 } else { 2 };
+            writer.tagged(&tags[first..end]);
         }
         Ok(writer.finish()?)
     }

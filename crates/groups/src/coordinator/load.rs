@@ -3,7 +3,7 @@
 use dlog_coordination::Phase;
 
 use crate::api::{Effect, Reply, Time, WriteId};
-use crate::codec::{GroupMetadataValue, OffsetCommitValue, RecordKey, kind};
+use crate::codec::{GroupMetadataValue, RecordKey, kind};
 use crate::config::{ConsumerSettings, ShareSettings};
 use crate::error::{CodecError, GroupError, PersistError};
 use crate::group::Group;
@@ -46,16 +46,13 @@ impl GroupCoordinator {
                 group,
                 topic,
                 partition,
-            } => {
-                let offset = value.map(OffsetCommitValue::decode).transpose()?;
-                match offset.as_ref().map(CommittedOffset::new) {
-                    Some(offset) => {
-                        let here = self.writes.behind_all();
-                        self.restore_offset(group, topic, partition, here, offset);
-                    }
-                    None => self.forget_offset(group, topic, partition),
+            } => match value.map(CommittedOffset::decode).transpose()? {
+                Some(offset) => {
+                    let here = self.writes.behind_all();
+                    self.restore_offset(group, topic, partition, here, offset);
                 }
-            }
+                None => self.forget_offset(group, topic, partition),
+            },
             RecordKey::Group { group: group_id } => {
                 let value = value.map(decode_group).transpose()?;
                 self.restored_group(group_id).restore_classic(value);

@@ -4,6 +4,7 @@
 mod admin;
 mod checks;
 mod consumer;
+mod copies;
 mod expiry;
 mod figures;
 mod heartbeat;
@@ -30,6 +31,7 @@ use crate::modern::{NoTopics, TopicCatalog};
 use crate::offsets::TopicNames;
 use crate::step::{Step, Writes};
 
+pub use copies::{CopyOutcome, OffsetCopy};
 pub use figures::GroupFigures;
 pub use load::Applied;
 pub use progress::{AssignedMember, GroupProgress};

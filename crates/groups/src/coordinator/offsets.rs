@@ -7,7 +7,7 @@ use crate::api::{
     CommitPartition, Effect, FetchedOffset, GroupRecord, OffsetCommit, OffsetDelete, Reply, Time,
     Token, TopicResult,
 };
-use crate::codec::{OffsetCommitValue, RecordKey};
+use crate::codec::{OffsetCommitValue, Origin, RecordKey};
 use crate::error::GroupError;
 use crate::group::{Group, GroupState};
 use crate::offsets::CommittedOffset;
@@ -62,12 +62,12 @@ impl GroupCoordinator {
             let fits = self.metadata_fits(&partition.metadata);
             (!fits).then_some(GroupError::OffsetMetadataTooLarge)
         });
-        let (changes, records) = self.commit_records(request, &results, time);
+        let (changes, records) = self.commit_records(request, &results, Origin::Client, time);
         Some((results, changes, records))
     }
 
     /// Checks whether the sender may commit, and creates the group for a simple consumer.
-    fn admit_commit(
+    pub(super) fn admit_commit(
         &mut self,
         request: &OffsetCommit,
         transactional: bool,
@@ -100,10 +100,11 @@ impl GroupCoordinator {
         }
     }
 
-    fn commit_records(
+    pub(super) fn commit_records(
         &mut self,
         request: &OffsetCommit,
         results: &[TopicResult],
+        writer: Origin,
         time: Time,
     ) -> (Vec<OffsetChange>, Vec<GroupRecord>) {
         let expire_timestamp_ms = request
@@ -112,6 +113,8 @@ impl GroupCoordinator {
         let (mut changes, mut records) = (Vec::new(), Vec::new());
         for (topic, result) in request.topics.iter().zip(results) {
             let name = self.names.intern(&topic.topic);
+            let is_marked = writer == Origin::Mirror || self.topics.is_mirrored(&name);
+            let origin = if is_marked { writer } else { Origin::Unknown };
             for (partition, (_, error)) in topic.partitions.iter().zip(&result.partitions) {
                 if error.is_some() {
                     continue;
@@ -125,7 +128,7 @@ impl GroupCoordinator {
                     topic_id: topic.topic_id,
                 };
                 let bytes = value
-                    .encode(value.preferred_version())
+                    .encode_with_origin(value.preferred_version(), origin)
                     .expect("the metadata was bounded when it came in");
                 let key = offset_key(&request.group_id, &name, partition.partition);
                 records.push(GroupRecord {
@@ -135,7 +138,7 @@ impl GroupCoordinator {
                 changes.push(OffsetChange::set(
                     name.clone(),
                     partition.partition,
-                    CommittedOffset::new(&value),
+                    CommittedOffset::new(&value, origin),
                 ));
             }
         }
@@ -293,7 +296,7 @@ impl GroupCoordinator {
     }
 
     /// Whether the partition has an offset that is committed or being written.
-    fn has_offset(&self, group: &Group, topic: &str, partition: i32) -> bool {
+    pub(super) fn has_offset(&self, group: &Group, topic: &str, partition: i32) -> bool {
         let mut open = self.writes.open_offsets(&group.id);
         group.offsets.get(topic, partition).is_some()
             || group.transactional.has(topic, partition)
@@ -374,7 +377,7 @@ fn offset_key(group: &str, topic: &str, partition: i32) -> bytes::Bytes {
         .expect("group id and topic were bounded when they came in")
 }
 
-fn results_of(
+pub(super) fn results_of(
     request: &OffsetCommit,
     error_of: impl Fn(&CommitPartition) -> Option<GroupError>,
 ) -> Vec<TopicResult> {

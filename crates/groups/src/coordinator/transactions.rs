@@ -10,7 +10,7 @@ use std::sync::Arc;
 use dlog_coordination::TransactionMarker;
 
 use crate::api::{Effect, OffsetCommit, Producer, Reply, Time, Token, WriteId};
-use crate::codec::{OffsetCommitValue, RecordKey};
+use crate::codec::RecordKey;
 use crate::error::{CodecError, GroupError, PersistError};
 use crate::offsets::CommittedOffset;
 use crate::step::{OffsetChange, OffsetsThen, Purpose};
@@ -190,7 +190,7 @@ impl GroupCoordinator {
                 },
                 Some(value),
             ) => {
-                let offset = CommittedOffset::new(&OffsetCommitValue::decode(value)?);
+                let offset = CommittedOffset::decode(value)?;
                 let change = OffsetChange::set(topic.into(), partition, offset);
                 let group_id = self.restored_group(group).id.clone();
                 let write = self.writes.found_next();

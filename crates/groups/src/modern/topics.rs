@@ -28,6 +28,11 @@ pub trait TopicCatalog: fmt::Debug + Send + Sync {
 
     /// Calls `visit` with the name of each topic, in a fixed order.
     fn each_name(&self, visit: &mut dyn FnMut(&str));
+
+    /// Whether a mirror copies the topic of this name, with the offsets of its groups.
+    fn is_mirrored(&self, _name: &str) -> bool {
+        false
+    }
 }
 
 /// The catalog before the shell has set one.

@@ -18,6 +18,7 @@ pub struct Topics {
     version: u64,
     ids: u128,
     topics: BTreeMap<String, TopicInfo>,
+    pub are_mirrored: bool,
 }
 
 impl Topics {
@@ -80,6 +81,10 @@ impl TopicCatalog for Topics {
     fn name_of(&self, id: Uuid) -> Option<Arc<str>> {
         let mut found = self.topics.iter().filter(|(_, topic)| topic.id == id);
         found.next().map(|(name, _)| name.as_str().into())
+    }
+
+    fn is_mirrored(&self, _name: &str) -> bool {
+        self.are_mirrored
     }
 
     fn each_name(&self, visit: &mut dyn FnMut(&str)) {
