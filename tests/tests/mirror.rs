@@ -1,9 +1,11 @@
 //! `dlog mirror` between two of our clusters: `moves` has cut-overs, `sources` has sources that change or fail, `settings` has
-//! settings, and `refusals` has bad input.
+//! settings, `offsets` has groups, `patterns` has the choice of topics, and `refusals` has bad input.
 
 mod access;
 mod links;
 mod moves;
+mod offsets;
+mod patterns;
 mod refusals;
 mod settings;
 mod sources;
@@ -12,7 +14,10 @@ use std::net::SocketAddr;
 
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::server::{Server, ServerOptions, on_one_port};
+use dlog_system_tests::transactions::{Protocol, Step, Transaction};
+use dlog_system_tests::wire::Connection;
 use dlog_system_tests::{retry, wait_for};
+use kafka_protocol::protocol::{Request, StrBytes};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -90,6 +95,18 @@ impl Side {
         retry(text, find).unwrap();
     }
 
+    /// Waits until a dry run with these options passes, and has all these texts.
+    #[track_caller]
+    fn await_checks(&self, options: &str, texts: &[&str]) {
+        let command = format!("mirror cutover old --dry-run --json {options}");
+        let find = || {
+            let checks = self.try_run(command.trim_end())?;
+            anyhow::ensure!(texts.iter().all(|text| checks.contains(text)), "{checks}");
+            Ok(())
+        };
+        retry("the checks", find).unwrap();
+    }
+
     /// Returns the offset of a group in its first partition.
     fn offset_of(&self, group: &str) -> Option<i64> {
         let described = self
@@ -147,6 +164,11 @@ impl Node {
         })
     }
 
+    fn call<R: Request>(&self, version: i16, request: &R) -> R::Response {
+        let mut connection = Connection::open(self.server.kafka).unwrap();
+        connection.call(version, request).unwrap()
+    }
+
     /// Kills the node, runs `meanwhile`, and starts the node again.
     fn restarted(self, meanwhile: impl FnOnce()) -> Self {
         self.server.kill().unwrap();
@@ -163,6 +185,15 @@ impl std::ops::Deref for Node {
 
     fn deref(&self) -> &Side {
         &self.side
+    }
+}
+
+/// Runs the steps of a transaction up to `last`. Its group has the same name, and gets the offset 1.
+fn transact(node: &Node, id: &str, commits: bool, last: Step) {
+    let mut connection = Connection::open(node.server.kafka).unwrap();
+    let mut transaction = Transaction::new(Protocol::V1, id, "orders", 1, commits);
+    for step in Step::of(Protocol::V1).into_iter().filter(|it| *it <= last) {
+        transaction.run(&mut connection, step).unwrap();
     }
 }
 

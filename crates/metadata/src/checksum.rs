@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::image::{MetadataError, MetadataImage, Result};
+use crate::mirror::{SeenAtSource, SeenOfTopic};
 use crate::record::MetadataRecord;
 use crate::snapshot;
 
@@ -27,11 +28,7 @@ impl Checksum {
     pub fn of(image: &MetadataImage) -> Result<Self> {
         let mut crc = 0;
         for mut change in snapshot::changes(image) {
-            for record in &mut change {
-                if let MetadataRecord::BrokerRegistered { run, .. } = record {
-                    *run = None;
-                }
-            }
+            change.iter_mut().for_each(drop_newer_fields);
             let text = serde_json::to_vec(&change)
                 .map_err(|error| MetadataError::Encoding(error.to_string()))?;
             crc = crc32c::crc32c_append(crc, &text);
@@ -45,6 +42,19 @@ impl Checksum {
     /// Whether two images certainly differ. Checksums of different versions cannot be compared.
     pub fn contradicts(&self, other: &Self) -> bool {
         self.version == other.version && self.crc32c != other.crc32c
+    }
+}
+
+fn drop_newer_fields(record: &mut MetadataRecord) {
+    match record {
+        MetadataRecord::BrokerRegistered { run, .. } => *run = None,
+        MetadataRecord::MirrorChanged {
+            mirror: Some(it), ..
+        } => it.seen = SeenAtSource::default(),
+        MetadataRecord::MirroredChanged {
+            mirrored: Some(it), ..
+        } => it.seen = SeenOfTopic::default(),
+        _ => {}
     }
 }
 
@@ -117,6 +127,28 @@ mod tests {
             crc32c: 0,
         };
         assert!(!newer.contradicts(&sum(run, "t")));
+    }
+
+    #[test]
+    fn what_a_mirror_has_seen_does_not_count() {
+        let sum = |seen: &str| {
+            let id = Uuid::from_u128(9);
+            let text = format!(
+                r#"[{{"type":"mirror_changed","name":"m","mirror":{{"id":"{id}","cluster_id":"c","deleted":[],"seen":{seen},
+                "plan":{{"source":{{"file":"f"}},"topics":[],"exclude":[],"groups":[]}},"is_paused":false,"is_finished":false}}}},
+                {{"type":"mirrored_changed","topic_id":"{id}","mirrored":{{"mirror":"m","source_id":"{id}","state":"copying",
+                "stopped":[],"complete_ms":0,"may_lack_tombstones":false,"ends":[],"seen":{seen}}}}}]"#
+            );
+            let mut image = image(None, "t");
+            for record in serde_json::from_str::<Vec<MetadataRecord>>(&text).unwrap() {
+                image.apply(&record).unwrap();
+            }
+            Checksum::of(&image).unwrap()
+        };
+        assert_eq!(
+            sum("{}"),
+            sum(r#"{"left_out":{"topics":[]},"missed":[[0,[3,5]]]}"#)
+        );
     }
 
     /// If this fails, the encoding of records has changed. Raise [`VERSION`]. Otherwise nodes of this release and the last

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::MetadataRecord;
+use crate::image::Configs;
 use crate::restore::OFFSET_GAP;
 
 /// How the nodes reach a source. It has no secret.
@@ -58,6 +59,77 @@ pub struct Mirror {
     pub deleted: BTreeSet<String>,
     /// The reason why its last cut-over has failed.
     pub failure: Option<String>,
+    /// What it has last read at the source.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub seen: SeenAtSource,
+}
+
+/// The facts about a source that a cut-over needs after its loss. Release 0.2.0 drops them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SeenAtSource {
+    /// The settings that the mirror has given to each group.
+    pub group_settings: BTreeMap<String, Configs>,
+    /// What the mirror does not copy.
+    pub left_out: LeftOut,
+}
+
+/// The parts of a source that a mirror does not copy. A list is `None` until the source has answered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LeftOut {
+    /// Topics and their settings.
+    pub topics: Option<Vec<Omission>>,
+    /// Groups and their settings.
+    pub groups: Option<Vec<Omission>>,
+    /// Settings of the servers, users, ACLs and quotas.
+    pub cluster: Option<Vec<Omission>>,
+}
+
+/// Things of one kind that are left out for the same reason.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Omission {
+    /// Their kind, such as `topic`. Without one, `reason` is a whole sentence.
+    pub noun: String,
+    /// The first of their names.
+    pub names: Vec<String>,
+    /// Their number.
+    pub count: usize,
+    /// The rest of a sentence that begins with one of them.
+    pub reason: String,
+}
+
+/// The start offsets of share groups in one topic: for each group, its partitions with their offsets.
+pub type ShareStarts = BTreeMap<String, Vec<(i32, i64)>>;
+
+/// As [`SeenAtSource`], for one topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SeenOfTopic {
+    /// The settings that the topic has only while the source sets them.
+    pub optional_settings: BTreeSet<String>,
+    /// The start offsets that share groups get at a cut-over without the source.
+    pub share_starts: ShareStarts,
+    /// For each partition, the start and the end of the offsets among which the source has deleted records before their copy.
+    #[serde(with = "pairs")]
+    pub missed: BTreeMap<i32, (i64, i64)>,
+}
+
+impl SeenOfTopic {
+    /// Widens the missed offsets of a partition.
+    pub fn add_missed(&mut self, index: i32, (start, end): (i64, i64)) {
+        let known = self.missed.entry(index).or_insert((start, end));
+        *known = (known.0.min(start), known.1.max(end));
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Mirror {
@@ -138,6 +210,9 @@ pub struct Mirrored {
     /// After a recovery, the lost cluster may have given the offsets before these to producers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub used_ends: Vec<i64>,
+    /// What the mirror has last read of it at the source.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub seen: SeenOfTopic,
 }
 
 impl Mirrored {
@@ -192,19 +267,19 @@ impl Mirrored {
 mod pairs {
     use std::collections::BTreeMap;
 
-    use serde::{Deserialize as _, Deserializer, Serializer};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     pub(super) fn serialize<S: Serializer>(
-        map: &BTreeMap<i32, String>,
+        map: &BTreeMap<i32, impl Serialize>,
         to: S,
     ) -> Result<S::Ok, S::Error> {
         to.collect_seq(map)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+    pub(super) fn deserialize<'de, D: Deserializer<'de>, V: Deserialize<'de>>(
         from: D,
-    ) -> Result<BTreeMap<i32, String>, D::Error> {
-        Vec::<(i32, String)>::deserialize(from).map(BTreeMap::from_iter)
+    ) -> Result<BTreeMap<i32, V>, D::Error> {
+        Vec::<(i32, V)>::deserialize(from).map(BTreeMap::from_iter)
     }
 }
 
@@ -226,6 +301,7 @@ mod tests {
             may_lack_tombstones: false,
             ends: ends.to_vec(),
             used_ends: Vec::new(),
+            seen: SeenOfTopic::default(),
         };
         let recovered = |it: &Mirrored| it.recovered([5, 20].into_iter());
         let closing = recovered(&mirrored(MirrorState::Closing, &[9, 9]));

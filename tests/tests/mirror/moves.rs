@@ -7,20 +7,9 @@ use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::process::{Guarded, must, signal};
 use dlog_system_tests::produce::IdempotentProducer;
 use dlog_system_tests::server::binary;
-use dlog_system_tests::transactions::{Protocol, Step, Transaction};
-use dlog_system_tests::wire::Connection;
 use rustix::process::Signal;
 
 use super::*;
-
-/// Runs the steps of a transaction up to `last`. Its group has the same name, and gets the offset 1.
-fn transact(node: &Node, id: &str, commits: bool, last: Step) {
-    let mut connection = Connection::open(node.server.kafka).unwrap();
-    let mut transaction = Transaction::new(Protocol::V1, id, "orders", 1, commits);
-    for step in Step::of(Protocol::V1).into_iter().filter(|it| *it <= last) {
-        transaction.run(&mut connection, step).unwrap();
-    }
-}
 
 /// Writes with the next producer id of a node, from sequence number 0. Returns the offsets.
 fn write_idempotently(node: &Node) -> Vec<i64> {
@@ -52,7 +41,7 @@ fn records_settings_and_offsets_move_and_late_records_are_reported() {
     );
     target.refused("mirror delete old", "still copies");
 
-    // The mirror never lowers an offset.
+    // The mirror changes no offset that was committed here.
     target.commit("ahead", "orders", 4);
     source.commit("ahead", "orders", 2);
     source.commit("kept", "orders", 3);
@@ -220,7 +209,11 @@ fn a_dry_run_names_the_records_that_retention_may_delete() {
     target.run(&create_from(&source));
     target.await_records("t", &ABC);
     let checks = || target.try_run("mirror cutover old --dry-run --json");
-    assert!(!retry("the checks", checks).unwrap().contains("retention"));
+    assert!(
+        !retry("the checks", checks)
+            .unwrap()
+            .contains("its retention")
+    );
 
     // Retention by size keeps the only segment at the source. The restart copies the setting at once.
     source.run("topic alter t --config retention.bytes=1");
@@ -343,4 +336,88 @@ fn a_tiered_topic_keeps_its_last_segment_until_the_cut_over_without_being_overdu
     target.run("topic alter t --config local.retention.ms=2");
     await_local_start(3);
     assert_eq!(target.records("t"), ABC);
+}
+
+#[test]
+fn only_a_transaction_in_its_own_topics_delays_a_cut_over() {
+    let (source, target) = (Node::start(), Node::start());
+    source.run("topic create orders t --partitions 2");
+    for topic in ["orders", "t"] {
+        source.commit("open", topic, 0);
+    }
+    transact(&source, "open", true, Step::Commit);
+    target.run(&create_from(&source));
+    target.run("mirror cutover old --topics t");
+    assert_eq!(target.offset_of("open"), Some(0));
+    target.await_checks(
+        "",
+        &[
+            "orders has an open transaction at the source",
+            "the group open delays the cut-over",
+            "transactional ids are not copied",
+        ],
+    );
+}
+
+#[test]
+fn a_topic_that_monitors_the_source_is_copied_only_by_its_name() {
+    let (source, target) = (Node::start(), Node::start());
+    source.run("topic create t __amazon_msk_canary --partitions 1");
+    target.run(&create_from(&source));
+    assert!(!target.run("topic list").contains("canary"));
+    target.await_status("__amazon_msk_canary is not mirrored: it monitors the source");
+    source.produce("t", "a");
+    target.await_records("t", &ABC[..1]);
+    source.produce("t", "b");
+    target.await_checks("", &["t has just got records at the source"]);
+
+    target.run("mirror alter old --topics t,__amazon_msk_canary");
+    retry("the topic", || {
+        target.try_run("topic describe __amazon_msk_canary")
+    })
+    .unwrap();
+    target.refused(
+        "mirror cutover old --dry-run",
+        "never stops getting records",
+    );
+}
+
+#[test]
+fn a_dead_broker_of_the_source_does_not_block_the_cut_over() {
+    let (dir, target) = (tempfile::tempdir().unwrap(), Node::start());
+    let mut cluster = Cluster::start_here(&binary().unwrap(), dir.path(), 3, &[]).unwrap();
+    cluster.until_whole().unwrap();
+    let source = Side::at(cluster.address(0));
+    source.run("topic create t --partitions 1");
+    source.produce("t", "a b c");
+    source.commit("g", "t", 2);
+    target.run(&format!("mirror create old --from {}", cluster.address(0)));
+    cluster.kill(2).unwrap();
+    target.await_checks(
+        "",
+        &[
+            "t lacks a replica at the source",
+            "t has 3 replicas at the source, and 1 here",
+        ],
+    );
+    retry("the cut-over", || target.try_run("mirror cutover old")).unwrap();
+    assert_eq!(target.records("t"), ABC);
+    assert_eq!(target.offset_of("g"), Some(2));
+}
+
+/// The steps of "Failover and failback" in docs/MIGRATION.md.
+#[test]
+fn a_failback_keeps_the_offsets_of_the_standby() {
+    let (first, standby) = copied();
+    standby.run("mirror cutover old --source-is-lost --yes");
+    first.produce("t", "stranded");
+    standby.produce("t", "d e");
+    standby.commit("g", "t", 1_000_000_004);
+    standby.run("mirror delete old");
+    first.run("topic delete t");
+    first.run(&create_from(&standby));
+    first.run("mirror cutover old");
+    assert_eq!(first.records("t"), standby.records("t"));
+    assert_eq!(first.offset_of("g"), Some(1_000_000_004));
+    first.produce("t", "f");
 }

@@ -1,6 +1,59 @@
 //! Settings of the source. A target that restarts reads them at once.
 
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+
 use super::*;
+
+/// Kafka's type of a resource, and its name.
+type Resource = (i8, &'static str);
+
+const TOPIC: Resource = (2, "t");
+const GROUP: Resource = (32, "jobs");
+
+/// Sets or removes a setting.
+fn set(node: &Node, (kind, resource): Resource, name: &'static str, value: Option<&'static str>) {
+    let config = AlterableConfig::default()
+        .with_name(StrBytes::from_static_str(name))
+        .with_config_operation(value.is_none().into())
+        .with_value(value.map(StrBytes::from_static_str));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(StrBytes::from_static_str(resource))
+        .with_configs(vec![config]);
+    let answer = node.call(
+        1,
+        &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]),
+    );
+    assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
+}
+
+fn value(node: &Node, (kind, resource): Resource, name: &'static str) -> String {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(StrBytes::from_static_str(resource))
+        .with_configuration_keys(Some(vec![StrBytes::from_static_str(name)]));
+    let answer = node.call(
+        4,
+        &DescribeConfigsRequest::default().with_resources(vec![resource]),
+    );
+    answer.results[0].configs[0]
+        .value
+        .as_ref()
+        .unwrap()
+        .to_string()
+}
+
+#[track_caller]
+fn await_value(node: &Node, resource: Resource, name: &'static str, expected: &str) {
+    wait_for(name, || {
+        (value(node, resource, name) == expected).then_some(())
+    })
+    .unwrap();
+}
 
 #[test]
 fn a_tiered_topic_that_the_source_compacts_loses_no_key() {
@@ -30,8 +83,7 @@ fn a_tiered_topic_that_the_source_compacts_loses_no_key() {
     let target = target.restarted(|| ());
     target.await_status("t no longer follows the source");
     target.run("mirror cutover old --source-is-lost --yes");
-    let described = target.run("topic describe t").replace(' ', "");
-    assert!(described.contains("retention.ms=-1"), "{described}");
+    assert_eq!(value(&target, TOPIC, "retention.ms"), "-1");
     assert_eq!(target.records("t"), ABC);
 }
 
@@ -44,4 +96,76 @@ fn a_cut_over_takes_the_settings_that_change_while_it_waits() {
         source.run("topic alter t -c retention.ms=987654321");
     });
     assert!(target.run("topic describe t").contains("987654321"));
+}
+
+#[test]
+fn a_standby_checks_appends_as_its_source_does() {
+    let (source, target) = (Node::start(), Node::start());
+    source.run("topic create t --partitions 1");
+    source.produce("t", "a b c");
+    source.run("topic alter t -c dlog.append.condition=required -c dlog.schema.check=id");
+    target.run(&create_from(&source));
+    target.await_records("t", &ABC);
+    assert_eq!(value(&target, TOPIC, "dlog.schema.check"), "id");
+    target.refused("topic alter t -c dlog.schema.check=off", "mirror old");
+    target.run("topic alter t -c dlog.schema.check.key=id");
+
+    let target = target.restarted(|| set(&source, TOPIC, "dlog.schema.check", None));
+    await_value(&target, TOPIC, "dlog.schema.check", "off");
+    assert_eq!(value(&target, TOPIC, "dlog.schema.check.key"), "id");
+    target.run("mirror cutover old --source-is-lost --yes");
+    let error = format!("{:#}", target.try_produce("t", "stale").unwrap_err());
+    assert!(error.contains("expected"), "{error}");
+}
+
+#[test]
+fn a_group_follows_the_settings_that_were_not_changed_here() {
+    let source = Node::start_with(|it| it.set("group.share.max.delivery.count.limit", 20));
+    let target = Node::start();
+    source.run("topic create t");
+    let [isolation, lock] = ["share.isolation.level", "share.record.lock.duration.ms"];
+    set(&source, GROUP, isolation, Some("read_committed"));
+    set(&source, GROUP, lock, Some("20000"));
+    set(&source, GROUP, "share.delivery.count.limit", Some("20"));
+    target.run(&create_from(&source));
+    await_value(&target, GROUP, isolation, "read_committed");
+    set(&target, GROUP, lock, Some("25000"));
+    set(&source, GROUP, isolation, None);
+    await_value(&target, GROUP, isolation, "read_uncommitted");
+    assert_eq!(value(&target, GROUP, lock), "25000");
+    target.await_checks(
+        "",
+        &[
+            "lock.duration.ms: it was changed here",
+            "count.limit: the limits of this cluster",
+        ],
+    );
+}
+
+#[test]
+fn all_that_is_not_copied_is_named_also_after_the_loss_of_the_source() {
+    let source = Node::start_with(|it| {
+        it.set("allow.everyone.if.no.acl.found", true)
+            .set("transaction.max.timeout.ms", 3_600_000)
+    });
+    let target = Node::start();
+    source.run("topic create t -c unclean.leader.election.enable=true");
+    source.run("quota set --any-user producer_byte_rate=1000");
+    set(&source, GROUP, "streams.num.standby.replicas", Some("1"));
+    set(&source, (16, "apps"), "interval.ms", Some("1000"));
+    target.run(&create_from(&source));
+    let texts = [
+        "allow.everyone.if.no.acl.found is true at the source, and false here",
+        "transaction.max.timeout.ms has another value at the source",
+        "t has settings that are not copied: unclean.leader.election.enable",
+        "the group jobs does not get the source's streams.num.standby.replicas",
+        "the client metrics subscription apps is not copied",
+    ];
+    target.await_checks("", &texts);
+    texts.iter().for_each(|text| target.await_status(text));
+    source.server.kill().unwrap();
+    let target = target.restarted(|| ());
+    target.await_status("cannot reach");
+    target.await_checks("--source-is-lost", &texts);
+    target.await_checks("--source-is-lost", &["lacks 1 of the quotas"]);
 }

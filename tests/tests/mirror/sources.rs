@@ -8,6 +8,8 @@ use std::thread;
 use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::process::must;
 use dlog_system_tests::server::binary;
+use kafka_protocol::messages::FetchResponse;
+use kafka_protocol::protocol::{Decodable as _, Encodable as _};
 
 use super::*;
 
@@ -40,6 +42,10 @@ fn deletions_new_partitions_and_new_topics_are_followed() {
             .unwrap()
             .contains("mirror_records_missed")
     );
+    let missed = "deleted before their copy, among the offsets 3 to 5 of partition 0";
+    target.await_checks("", &[missed]);
+    target.run("mirror cutover old --source-is-lost --yes");
+    target.restarted(|| ()).await_status(missed);
 }
 
 #[test]
@@ -189,8 +195,11 @@ fn a_batch_that_exceeds_a_segment_refuses_the_cut_over_and_names_the_way_out() {
     target.refused("mirror cutover old --dry-run", "t-0 does not advance");
 }
 
-/// Passes the answers of a broker on. `change` gets each frame with its length.
-fn relay(mut broker: &TcpStream, mut client: &TcpStream, change: fn(&mut [u8])) -> io::Result<()> {
+/// Changes a frame, which begins with its length.
+type Change = fn(&mut Vec<u8>);
+
+/// Passes the answers of a broker on.
+fn relay(mut broker: &TcpStream, mut client: &TcpStream, change: Change) -> io::Result<()> {
     loop {
         let mut frame = vec![0; 4];
         broker.read_exact(&mut frame)?;
@@ -202,7 +211,7 @@ fn relay(mut broker: &TcpStream, mut client: &TcpStream, change: fn(&mut [u8])) 
 }
 
 /// Starts a source that clients reach through a proxy, which changes its answers.
-fn behind_proxy(change: fn(&mut [u8])) -> Node {
+fn behind_proxy(change: Change) -> Node {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let advertised = format!("PLAINTEXT://{}", proxy.local_addr().unwrap());
     let source = Node::start_with(|it| it.set("advertised.listeners", advertised));
@@ -224,10 +233,10 @@ fn find(frame: &[u8], text: &[u8]) -> Option<usize> {
 
 #[test]
 fn damaged_batches_and_oversized_answers_are_refused() {
-    let damage: fn(&mut [u8]) = |frame| _ = find(frame, b"secret").map(|at| frame[at] ^= 1);
-    let oversize: fn(&mut [u8]) = |frame| _ = find(frame, b"secret").map(|_| frame[0] = 0x7f);
+    let damage: Change = |frame| _ = find(frame, b"secret").map(|at| frame[at] ^= 1);
+    let oversize: Change = |frame| _ = find(frame, b"secret").map(|_| frame[0] = 0x7f);
     // The base offset lies 67 bytes before the value of the first record, outside of the checksum.
-    let shift: fn(&mut [u8]) = |frame| _ = find(frame, b"secret").map(|at| frame[at - 64] ^= 1);
+    let shift: Change = |frame| _ = find(frame, b"secret").map(|at| frame[at - 64] ^= 1);
     for (change, reason) in [
         (damage, "damaged batch"),
         (oversize, "invalid answer"),
@@ -242,6 +251,54 @@ fn damaged_batches_and_oversized_answers_are_refused() {
         target.await_status(reason);
         assert_eq!(target.records("t"), ABC);
     }
+}
+
+/// Removes the batches with the word `secret` from an answer to the mirror, as Kafka's compaction does with a last batch.
+fn remove_secret(frame: &mut Vec<u8>) {
+    const HEADER_BYTES: usize = 9;
+    if find(frame, b"secret").is_none() {
+        return;
+    }
+    let mut body = bytes::Bytes::from(frame.split_off(HEADER_BYTES));
+    let mut answer = FetchResponse::decode(&mut body, 13).unwrap();
+    for it in answer
+        .responses
+        .iter_mut()
+        .flat_map(|it| &mut it.partitions)
+    {
+        it.records
+            .take_if(|records| find(records, b"secret").is_some());
+    }
+    answer.encode(frame, 13).unwrap();
+    let length = u32::try_from(frame.len() - 4).unwrap();
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+}
+
+#[test]
+fn a_last_offset_without_a_batch_is_skipped_only_in_a_compacted_topic() {
+    let (source, target) = (behind_proxy(remove_secret), Node::start());
+    source.run("topic create t --partitions 1 -c cleanup.policy=compact");
+    source.run("topic create plain --partitions 1");
+    let write =
+        |node: &Node, line: &[u8]| node.0.run_with(&["produce", "t", "-k", ":"], line).unwrap();
+    write(&source, b"1:a");
+    target.run(&create_from(&source));
+    target.await_records("t", &ABC[..1]);
+    write(&source, b"2:secret");
+    source.commit("g", "t", 2);
+    source.produce("plain", "secret");
+    target.await_offset("g", 2);
+    target.await_status("the source sends no batch for the offsets 0 to 1");
+    target.refused("mirror cutover old --dry-run", "plain-0 does not advance");
+
+    // A new leader compares its last offset with the source.
+    let target = target.restarted(|| ());
+    retry("the cut-over", || {
+        target.try_run("mirror cutover old --topics t")
+    })
+    .unwrap();
+    write(&target, b"3:c");
+    assert_eq!(target.records("t"), ["0/0=a", "0/2=c"]);
 }
 
 #[test]

@@ -1,12 +1,16 @@
 //! The records that create and change mirrors, and that cut their topics over. Pure.
 
+mod alter;
+mod group_settings;
+mod invariants;
 mod topic_settings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::Guard;
-use dlog_metadata::mirror::{Mirror, MirrorState, Mirrored};
+use dlog_metadata::image::Configs;
+use dlog_metadata::mirror::{LeftOut, Mirror, MirrorState, Mirrored, SeenOfTopic, ShareStarts};
 use dlog_metadata::record::MIRROR_VERSION;
 use dlog_metadata::{MetadataImage, MetadataRecord, TopicImage, schemas_topic};
 use kafka_protocol::ResponseError;
@@ -15,7 +19,9 @@ use uuid::Uuid;
 
 use super::moves::Changes;
 use super::plan::{NewTopic, Planner, TopicError, check_readers};
-use topic_settings::{Followed, wanted};
+pub use alter::PlanChange;
+pub(crate) use topic_settings::OPTIONAL_SETTINGS;
+use topic_settings::{Followed, optional_settings, wanted};
 
 type Records = Result<Vec<MetadataRecord>, TopicError>;
 
@@ -76,6 +82,16 @@ pub enum MirrorStep {
         /// The time, Unix ms.
         at_ms: i64,
     },
+    /// Change the rate or the patterns. A controller of release 0.2.0 does not know it; only the controller sends the later steps.
+    Alter(PlanChange),
+    /// Give groups these settings, which are all that they have at the source.
+    GroupSettings(BTreeMap<String, Configs>),
+    /// Store the start offsets of the share groups in a topic.
+    ShareStarts(Uuid, ShareStarts),
+    /// Add to the missed offsets of the partitions of a topic.
+    Missed(Uuid, Vec<(i32, (i64, i64))>),
+    /// Store what the mirror does not copy.
+    LeftOut(LeftOut),
 }
 
 /// A topic as the source has it.
@@ -89,7 +105,7 @@ pub struct SourceTopic {
     pub new_id: Uuid,
     /// The number of its partitions.
     pub partitions: i32,
-    /// Its values of the [mirrored settings](MIRRORED_SETTINGS).
+    /// Its values of the [mirrored settings](MIRRORED_SETTINGS), and of the optional ones that it sets.
     pub configs: BTreeMap<String, String>,
     /// The time when the source was asked, Unix ms.
     pub seen_ms: i64,
@@ -152,7 +168,8 @@ impl MirrorChange {
                 name: &self.name,
                 mirror,
             }
-            .step(step),
+            .step(step)
+            .inspect(|records| invariants::assert_kept(planner.image, records)),
             (MirrorStep::Delete, _) => Ok(Vec::new()),
             _ => Err(unknown_mirror(&self.name)),
         }
@@ -172,6 +189,7 @@ impl MirrorChange {
                 source = Some(&new.plan.source);
                 format!("created it for the topics {}", new.plan.topics.join(", "))
             }
+            MirrorStep::Alter(change) => format!("changed {change}"),
             MirrorStep::Delete => "deleted it".to_owned(),
             MirrorStep::Pause => "paused it".to_owned(),
             MirrorStep::Resume => "resumed it".to_owned(),
@@ -246,6 +264,17 @@ impl Planning<'_> {
                 topics,
                 at_ms,
             } => self.finish(*from, topics, *at_ms)?,
+            MirrorStep::Alter(change) => self.change(|it| change.apply(&mut it.plan)),
+            MirrorStep::GroupSettings(source) => self.group_settings(source).records,
+            MirrorStep::ShareStarts(topic, starts) => {
+                self.change_topic(*topic, |it| it.seen.share_starts.clone_from(starts))
+            }
+            MirrorStep::Missed(topic, missed) => self.change_topic(*topic, |it| {
+                for (index, offsets) in missed {
+                    it.seen.add_missed(*index, *offsets);
+                }
+            }),
+            MirrorStep::LeftOut(all) => self.change(|it| it.seen.left_out.clone_from(all)),
         })
     }
 
@@ -359,47 +388,35 @@ impl Planning<'_> {
         {
             return Ok(Followed::default());
         }
-        let settings = source
-            .configs
-            .iter()
-            .map(|(name, value)| (&**name, &**value));
-        let Followed {
-            mut records,
-            conflict,
-        } = self.take_settings(topic, wanted(settings))?;
-        if let Some(old_ms) = replaced_retention(topic, source) {
-            records.extend(self.change_topic(topic.id, |it| {
-                let least_ms = it
-                    .earlier_retention
-                    .map_or(old_ms, |(ms, _)| ms.min(old_ms));
-                it.earlier_retention = Some((least_ms, source.seen_ms));
-            }));
-        }
+        let mut followed = self.follow_settings(topic, own, source)?;
         if usize::try_from(source.partitions).is_ok_and(|count| count > topic.partitions.len()) {
-            records.push(
+            followed.records.push(
                 self.planner
                     .add_partitions(topic, source.partitions, None)?,
             );
         }
-        Ok(Followed { records, conflict })
+        Ok(followed)
     }
 
     /// Fails if a topic here, which the mirror does not copy, keeps out the source's topic of the same name.
     fn check_foreign(&self, topic: &TopicImage) -> Result<(), TopicError> {
         let image = self.planner.image;
         let owner = image.ever_mirrored(topic.id).map(|it| &it.mirror);
-        let is_meant = owner.is_some()
+        let owners_source = owner
+            .and_then(|it| image.mirror(it))
+            .map(|it| &it.cluster_id);
+        let is_meant = owners_source == Some(&self.mirror.cluster_id)
             || self.mirror.is_finished
             || self.mirror.deleted.contains(&*topic.name);
+        let place = owner
+            .map(|it| format!(" in the mirror {it}"))
+            .unwrap_or_default();
         let message = match image.mirror(self.name) {
             Some(_) if is_meant => return Ok(()),
-            Some(_) => "another topic of this name exists here".to_owned(),
+            Some(_) => format!("another topic of this name exists here{place}"),
             None => format!(
-                "the topic {} exists here{}: leave it out with --exclude, or delete it if its records are not needed",
-                topic.name,
-                owner
-                    .map(|it| format!(" in the mirror {it}"))
-                    .unwrap_or_default()
+                "the topic {} exists here{place}: leave it out with --exclude, or delete it if its records are not needed",
+                topic.name
             ),
         };
         Err(TopicError::new(ResponseError::TopicAlreadyExists, message))
@@ -413,6 +430,8 @@ impl Planning<'_> {
             assignments: Vec::new(),
             configs: source.configs.clone().into_iter().collect(),
         };
+        let mut seen = SeenOfTopic::default();
+        seen.optional_settings = optional_settings(source);
         let mirrored = Mirrored {
             mirror: self.name.to_owned(),
             source_id: source.source_id,
@@ -424,6 +443,7 @@ impl Planning<'_> {
             may_lack_tombstones: false,
             ends: Vec::new(),
             used_ends: Vec::new(),
+            seen,
         };
         let mut records = self.planner.create(&new, source.new_id)?;
         records.push(mirrored.into_record(source.new_id));
@@ -508,6 +528,7 @@ impl Planning<'_> {
                 it.state = MirrorState::Done { at_ms };
                 it.ends = reached.iter().map(|(_, end)| *end).collect();
                 it.stopped.clear();
+                it.seen.share_starts.clear();
             }));
             // Each topic is checked, because release 0.2.0 has stored the settings of the source without a check.
             let is_registry = *topic.name == *schemas_topic::NAME && topic.partitions.len() == 1;
@@ -524,15 +545,6 @@ impl Planning<'_> {
         records.extend(changes.into_records());
         Ok(records)
     }
-}
-
-/// Returns the `delete.retention.ms` of a compacted topic, if the source has changed it or the cleanup policy.
-fn replaced_retention(topic: &TopicImage, source: &SourceTopic) -> Option<i64> {
-    let [policy, retention] = ["cleanup.policy", "delete.retention.ms"];
-    let has_changed = |name| topic.configs.get(name) != source.configs.get(name);
-    let is_compacted = topic.configs.get(policy)?.contains("compact");
-    let old_ms = topic.configs.get(retention)?.parse().ok()?;
-    (is_compacted && (has_changed(policy) || has_changed(retention))).then_some(old_ms)
 }
 
 impl Planner<'_> {

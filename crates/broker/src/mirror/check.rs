@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dlog_client::{PartitionInfo, TopicInfo};
 use dlog_metadata::mirror::{Mirror, MirrorState, Mirrored};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::acl::Resource;
@@ -10,14 +11,19 @@ use uuid::Uuid;
 
 use super::groups::{self, Pass};
 use super::leader::Reports;
-use super::source::{SourceClient, SourceError};
-use super::status::{MaySee, lag_of, skipped_line};
+use super::omissions::{self, Omissions};
+use super::source::{Mark, SourceClient, SourceError, explain};
+use super::source_groups::Listing;
+use super::status::{MaySee, lag_of, missed_line, skipped_reason};
 use super::survey::{Patterns, Survey};
-use super::{Handle, tombstones};
+use super::{Handle, inventory, tombstones};
 use crate::cluster::message::mirror::{Committed, MirrorAnswer, MirrorRequest};
 use crate::reconcile::settings_of;
 
 const NO_GROUPS: &str = "the source shows no group with offsets in these topics: if it has some, check --groups, and the right DESCRIBE on them";
+
+/// A topic whose last record at the source is younger than this may have producers, in ms.
+const RECENT_WRITE_MS: i64 = 30_000;
 
 /// The checks of some topics.
 pub(super) struct Checking<'a> {
@@ -48,6 +54,7 @@ impl Checking<'_> {
                 false => check.refusals.extend(findings),
             }
             let notes = &mut check.notes;
+            notes.extend(missed_line(topic, mirrored, &reports));
             if let Some(lag @ 1..) = lag_of(reports.of(topic)) {
                 notes.push(format!("{} lacks {lag} offsets of the source", topic.name));
             }
@@ -62,6 +69,17 @@ impl Checking<'_> {
         }
         check.notes.extend(self.expired().await);
         if is_source_lost {
+            check
+                .notes
+                .extend(inventory::stored_lines(self.mirror, self.may_see));
+            // The groups may have lacked their offsets long before the loss.
+            let findings = reports.findings.unwrap_or_default();
+            let age_s = findings
+                .offsets_ms
+                .map(|at_ms| (self.handle.state().now_ms() - at_ms) / 1000);
+            check.notes.extend(age_s.map(|age_s| {
+                format!("the last complete copy of the offsets of groups is {age_s} s old")
+            }));
             return check;
         }
         if self.mirror.is_paused {
@@ -69,7 +87,7 @@ impl Checking<'_> {
                 "the mirror is paused: run `dlog mirror resume {}`",
                 self.handle.name
             ));
-        } else if let Err(error) = self.ask_source(&reports, &mut check).await {
+        } else if let Err(error) = Box::pin(self.ask_source(&reports, &mut check)).await {
             check.refusals.push(format!(
                 "{error}; if the source is gone for good, add --source-is-lost"
             ));
@@ -113,20 +131,80 @@ impl Checking<'_> {
         check: &mut CutoverCheck,
     ) -> Result<(), SourceError> {
         let source = SourceClient::open(&self.handle.all, self.mirror).await?;
-        for (name, found) in source.topics(Some(&check.topics)).await? {
-            let is_partial = |it: &dlog_client::PartitionInfo| it.in_sync.len() < it.replicas.len();
-            check.refusals.extend(match found {
-                Ok(topic) => topic
-                    .partitions
-                    .into_iter()
-                    .find(is_partial)
-                    .map(|it| format!("{name}-{} lacks a replica at the source", it.index)),
-                Err(error) => Some(format!("at the source: {}", super::source::explain(&error))),
-            });
+        let mut theirs = Vec::new();
+        for found in source.topics(Some(&check.topics)).await?.into_values() {
+            match found {
+                Ok(topic) => theirs.push(topic),
+                Err(error) => check
+                    .refusals
+                    .push(format!("at the source: {}", explain(&error))),
+            }
         }
+        // The source commits without a dead replica, and the cut-over needs only its leaders.
+        let mut partial = Omissions::default();
+        let is_partial = |it: &PartitionInfo| it.in_sync.len() < it.replicas.len();
+        for topic in theirs
+            .iter()
+            .filter(|it| it.partitions.iter().any(is_partial))
+        {
+            partial.add(
+                omissions::TOPIC,
+                &topic.name,
+                "lacks a replica at the source",
+            );
+        }
+        self.add_notes(partial, check);
+        self.find_writers(&source, &Vec::from_iter(&theirs), reports, check)
+            .await?;
         self.compare_topics(&source, check).await?;
         self.compare_groups(&source, reports, check).await?;
-        super::access::compare(&source, self.image.security(), check).await;
+        let found = inventory::of_cluster(self.handle, &source, self.mirror, check).await?;
+        self.add_notes(found, check);
+        Ok(())
+    }
+
+    fn add_notes(&self, found: Omissions, check: &mut CutoverCheck) {
+        check
+            .notes
+            .extend(omissions::lines(&found.into_list(), self.may_see));
+    }
+
+    /// Names what would keep the cut-over waiting. Producers may run during a dry run, so they only get a note.
+    async fn find_writers(
+        &self,
+        source: &SourceClient,
+        theirs: &[&TopicInfo],
+        reports: &Reports,
+        check: &mut CutoverCheck,
+    ) -> Result<(), SourceError> {
+        // In this order, only an open transaction makes the second offset the lower one.
+        let high = source.marks(theirs, Mark::HighWatermark).await?;
+        let stable = source.marks(theirs, Mark::LastStable).await?;
+        let (recent_ms, mut found) = (
+            self.handle.state().now_ms() - RECENT_WRITE_MS,
+            Omissions::default(),
+        );
+        for (topic, _) in self.topics {
+            let name = &topic.name;
+            if self.patterns.avoids(name) {
+                check.refusals.push(format!("{name} monitors the source, and never stops getting records: delete it here, or leave it out with --topics"));
+            }
+            for it in reports.of(topic).flatten() {
+                let key = (name.clone(), it.key.1);
+                if stable.get(&key) < high.get(&key) {
+                    found.add(
+                        omissions::TOPIC,
+                        name,
+                        "has an open transaction at the source: the cut-over fails unless it ends",
+                    );
+                } else if it.open_transactions > 0 && stable.get(&key) == Some(&it.end) {
+                    check.refusals.push(format!("{name}-{} lacks the end of a transaction, which the source has removed: run `dlog mirror restart {name}`", key.1));
+                } else if it.grown_ms > Some(recent_ms) {
+                    found.add(omissions::TOPIC, name, "has just got records at the source: the cut-over fails unless its producers have stopped");
+                }
+            }
+        }
+        self.add_notes(found, check);
         Ok(())
     }
 
@@ -136,7 +214,7 @@ impl Checking<'_> {
         source: &SourceClient,
         check: &mut CutoverCheck,
     ) -> Result<(), SourceError> {
-        let survey = Survey::of_changes(self.handle, source, self.mirror).await?;
+        let mut survey = Survey::of_changes(self.handle, source, self.mirror).await?;
         let is_meant =
             |name: &str| self.patterns.has(name) && (self.may_see)(Resource::topic(name));
         // The mirror may have added a topic since those of the cut-over were chosen. The survey then does not name it.
@@ -150,19 +228,18 @@ impl Checking<'_> {
                 "{name} is new at the source, or has changed there: try again in 30 s, when the mirror has followed"
             ));
         }
-        for (name, reason) in survey.refused.iter().filter(|(name, _)| is_meant(name)) {
-            let line = skipped_line(self.image, name, reason);
-            if check.topics.contains(name) {
-                check.refusals.push(line);
-            } else {
-                check.notes.push(line);
+        for name in &check.topics {
+            if let Some(reason) = survey.refused.remove(name) {
+                check.refusals.push(format!(
+                    "{name} {}",
+                    skipped_reason(self.handle, name, &reason)
+                ));
             }
         }
-        for name in self.mirror.deleted.iter().filter(|name| is_meant(name)) {
-            check
-                .notes
-                .push(format!("{name} is not mirrored: it was deleted here"));
-        }
+        check
+            .notes
+            .extend(inventory::deleted_lines(self.mirror, self.may_see));
+        self.add_notes(inventory::of_topics(self.handle, &survey), check);
         Ok(())
     }
 
@@ -173,33 +250,45 @@ impl Checking<'_> {
         check: &mut CutoverCheck,
     ) -> Result<(), SourceError> {
         let ids: Vec<_> = self.topics.iter().map(|(topic, _)| topic.id).collect();
-        let listed = groups::list(source, self.mirror).await?;
-        let results: BTreeMap<_, _> =
-            groups::copy(self.handle, source, (&listed, reports), Pass::Check(&ids)).await?;
+        let listing = Listing::of(source, self.mirror).await?;
+        let results =
+            groups::copy(self.handle, source, (&listing, reports), Pass::Check(&ids)).await?;
         if results.is_empty() {
             check.notes.push(NO_GROUPS.to_owned());
         }
-        for group in listed
+        let mut found =
+            inventory::of_groups(self.handle, source, self.mirror, (&listing, &results)).await?;
+        for group in listing
+            .groups
             .iter()
-            .filter(|it| (self.may_see)(Resource::group(&it.group)))
+            .filter(|it| results.contains_key(&it.group))
         {
-            let (name, result) = (&group.group, results.get(&group.group));
-            let is_active = !["", "empty", "dead"].contains(&&*group.state.to_lowercase());
-            if result.is_some() && is_active {
-                check.notes.push(format!(
-                    "the group {name} runs at the source: stop it first, or it reads records again"
-                ));
+            if !["", "empty", "dead"].contains(&&*group.state.to_lowercase()) {
+                found.add(
+                    omissions::GROUP,
+                    &group.group,
+                    "runs at the source: stop it first, or it reads records again",
+                );
             }
-            check.notes.extend(match result {
-                Some(Committed::Ahead) => Some(format!(
-                    "the group {name} is ahead here, and keeps those offsets"
-                )),
-                Some(Committed::Runs) => Some(format!(
-                    "the group {name} has members here, so it does not get the offsets of the source"
-                )),
-                _ => None,
-            });
         }
+        for (name, result) in &results {
+            if let Committed::Failed(reason) = result {
+                found.add(
+                    omissions::GROUP,
+                    name,
+                    &format!("delays the cut-over, which fails if this lasts: {reason}"),
+                );
+            }
+        }
+        if results
+            .values()
+            .any(|it| matches!(it, Committed::Refused(_)))
+        {
+            check
+                .refusals
+                .push("a group does not get its offsets: its note has the reason".to_owned());
+        }
+        self.add_notes(found, check);
         Ok(())
     }
 

@@ -8,13 +8,15 @@ use dlog_metadata::MetadataImage;
 use dlog_metadata::mirror::{Mirror, MirrorState, Mirrored};
 use tokio::time::{Instant, sleep};
 
-use super::groups::{self, Pass};
+use super::groups::{self, Pass, check_committed};
 use super::leader::Reports;
 use super::source::{Mark, SourceClient, SourceError};
+use super::source_groups::Listing;
 use super::survey::Survey;
 use super::tombstones::{self, Reached};
-use super::{Handle, cutover, status};
-use crate::cluster::message::mirror::{Committed, Findings};
+use super::{Handle, cutover, group_settings, inventory, status};
+use crate::cluster::message::mirror::Findings;
+use crate::cluster::mirror::MirrorStep;
 use crate::reconcile::settings_of;
 
 /// The time between two looks at the metadata of this cluster.
@@ -22,6 +24,9 @@ const TICK: Duration = Duration::from_millis(200);
 
 const OFFSETS_INTERVAL: Duration = Duration::from_secs(5);
 const TOPICS_INTERVAL: Duration = Duration::from_secs(30);
+
+/// One of this many copies of offsets stores the progress of share groups.
+const SHARE_PROGRESS_ROUNDS: u32 = 6;
 
 /// The time after a cut-over in which the source is watched for late records, in ms.
 const WATCH_MS: i64 = 24 * 3_600_000;
@@ -117,9 +122,9 @@ impl Handle {
     }
 
     async fn watch_topics(&self) {
-        let (mut next, mut kept) = (Instant::now(), None);
+        let mut kept = None;
         loop {
-            let (image, mirror) = self.turn(next).await;
+            let (image, mirror) = self.turn(Instant::now()).await;
             let looking = async {
                 let watched = self.watched(&image);
                 if mirror.is_paused || (mirror.is_finished && watched.is_empty()) {
@@ -134,13 +139,20 @@ impl Handle {
             };
             let result = looking.await;
             let error = self.error_of(result, &mut kept);
-            next = Instant::now()
+            let next = Instant::now()
                 + if error.is_some() || mirror.is_paused {
                     OFFSETS_INTERVAL
                 } else {
                     TOPICS_INTERVAL
                 };
             self.note(|it| it.topics_error = error);
+            let is_unaltered = || {
+                self.mirror(&self.state().image())
+                    .is_some_and(|it| it.plan == mirror.plan)
+            };
+            while Instant::now() < next && is_unaltered() {
+                sleep(TICK).await;
+            }
         }
     }
 
@@ -150,12 +162,9 @@ impl Handle {
         mirror: &Mirror,
     ) -> Result<(), SourceError> {
         let survey = Survey::of_changes(self, source, mirror).await?;
-        survey
-            .apply(self)
-            .await
-            .map_err(|error| SourceError::Unavailable(error.message))?;
-        self.note(|it| it.skipped = survey.refused);
-        Ok(())
+        survey.apply(self).await?;
+        self.note(|it| it.skipped.clone_from(&survey.refused));
+        inventory::store(self, source, mirror, &survey).await
     }
 
     /// Returns the topics whose cut-over is recent, by name.
@@ -202,7 +211,7 @@ impl Handle {
 
     async fn watch_progress(&self) {
         let (mut next, mut kept) = (Instant::now(), None);
-        loop {
+        for round in (0..SHARE_PROGRESS_ROUNDS).cycle() {
             let (image, mirror) = self.turn(next).await;
             next = Instant::now() + OFFSETS_INTERVAL;
             let reports = self.reports().await;
@@ -211,11 +220,15 @@ impl Handle {
                 .metrics
                 .show(&status::of(self, &image, &mirror, &reports, &|_| true));
             self.note_compacted(&image, &reports).await;
+            self.note_missed(&reports).await;
+            let pass = Pass::Periodic {
+                stores_progress: round == 0,
+            };
             let is_copying = image
                 .topics_of_mirror(&self.name)
                 .any(|(_, it)| it.state.is_fetching());
             let result = match is_copying && !mirror.is_paused {
-                true => self.copy_offsets(&mut kept, &mirror, &reports).await,
+                true => self.copy_offsets(&mut kept, &mirror, &reports, pass).await,
                 false => {
                     kept = None;
                     Ok(())
@@ -231,13 +244,31 @@ impl Handle {
         kept: &mut Option<SourceClient>,
         mirror: &Mirror,
         reports: &Reports,
+        pass: Pass<'_>,
     ) -> Result<(), SourceError> {
         let (began_ms, source) = (self.state().now_ms(), self.client(kept, mirror).await?);
-        let listed = groups::list(&source, mirror).await?;
-        let results = groups::copy(self, &source, (&listed, reports), Pass::Periodic).await?;
+        let listing = Listing::of(&source, mirror).await?;
+        let settings = group_settings::copy(self, &source, mirror, &listing).await;
+        let results = groups::copy(self, &source, (&listing, reports), pass).await?;
         check_committed(&results)?;
         self.note(|it| (it.offsets_ms, it.groups) = (Some(began_ms), results.len()));
-        Ok(())
+        settings
+    }
+
+    /// Stores the offsets that the source has deleted before their copy. A leader forgets them at its restart.
+    pub(super) async fn note_missed(&self, reports: &Reports) {
+        let image = self.state().image();
+        let steps = image
+            .topics_of_mirror(&self.name)
+            .filter_map(|(topic, mirrored)| {
+                let missed = reports.missed(topic, mirrored);
+                (missed != mirrored.seen.missed)
+                    .then(|| MirrorStep::Missed(topic.id, Vec::from_iter(missed)))
+            });
+        for step in steps.collect::<Vec<_>>() {
+            // The next round tries again.
+            _ = self.submit(step).await;
+        }
     }
 
     /// Stores up to which time compacted topics are complete, and whether they have fallen too far behind.
@@ -261,14 +292,4 @@ impl Handle {
             _ = self.submit(step).await;
         }
     }
-}
-
-/// Fails if a coordinator has failed.
-pub(super) fn check_committed(results: &BTreeMap<String, Committed>) -> Result<(), SourceError> {
-    results.iter().try_for_each(|(group, result)| match result {
-        Committed::Failed(reason) => Err(SourceError::Unavailable(format!(
-            "the offsets of the group {group} were not stored: {reason}"
-        ))),
-        _ => Ok(()),
-    })
 }

@@ -87,7 +87,7 @@ pub(super) async fn run(handle: Handle) {
         paid_until: Instant::now(),
         events: JoinSet::new(),
     };
-    let mut next_tick = Instant::now();
+    let (mut next_tick, mut last_rate) = (Instant::now(), None);
     loop {
         let image = copier.handle.state().image();
         let Some(mirror) = copier.handle.mirror(&image) else {
@@ -97,6 +97,10 @@ pub(super) async fn run(handle: Handle) {
             copier.stop_lanes().await;
             copier.find_lanes(&copier.handle.state().image());
             next_tick = Instant::now() + TICK;
+        }
+        if std::mem::replace(&mut last_rate, mirror.plan.rate) != mirror.plan.rate {
+            // The debt of a low rate may last for hours.
+            copier.paid_until = Instant::now();
         }
         let rate = mirror.plan.rate.map(|rate| share_of(rate, &image));
         copier.ask_for_metadata(mirror);

@@ -10,11 +10,11 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::Handle;
-use super::control::check_committed;
-use super::groups::{self, Pass};
+use super::groups::{self, Pass, check_committed};
 use super::source::{Mark, SourceClient, SourceError};
+use super::source_groups::Listing;
 use super::survey::Survey;
+use super::{Handle, group_settings, share_starts};
 use crate::cluster::message::mirror::{MirrorAnswer, MirrorRequest};
 use crate::cluster::mirror::MirrorStep;
 use crate::partitions::PartitionKey;
@@ -134,9 +134,8 @@ impl Draining<'_> {
             )
         };
         let reached = ask_leaders(self.handle, topics, &ends, seal).await?;
-        let ids: Vec<_> = topics.iter().map(|(topic, _)| topic.id).collect();
         let (listed, reports) = (
-            groups::list(&source, self.mirror).await?,
+            Listing::of(&source, self.mirror).await?,
             self.handle.reports().await,
         );
         if ends.keys().any(|key| {
@@ -147,8 +146,16 @@ impl Draining<'_> {
         }) {
             return Err("a leader here has not reported its end".into());
         }
+        self.handle.note_missed(&reports).await;
+        group_settings::copy(self.handle, &source, self.mirror, &listed).await?;
         check_committed(
-            &groups::copy(self.handle, &source, (&listed, &reports), Pass::Final(&ids)).await?,
+            &groups::copy(
+                self.handle,
+                &source,
+                (&listed, &reports),
+                Pass::Final(self.attempt),
+            )
+            .await?,
         )?;
         look(&source, topics, Some(&ends)).await?;
         finish(
@@ -324,6 +331,7 @@ pub(super) async fn close(handle: &Handle) {
         topics.into_iter().partition(|(_, it)| it.ends.is_empty());
     if !unknown.is_empty() {
         let reports = handle.reports().await;
+        handle.note_missed(&reports).await;
         for (topic, mirrored) in unknown {
             let highest = reports.of(topic).map(|it| {
                 let it = it.filter(|it| it.is_closing)?;
@@ -343,6 +351,7 @@ pub(super) async fn close(handle: &Handle) {
     let ends: Ends = ends.collect();
     if !known.is_empty()
         && let Ok(reached) = ask_leaders(handle, &known, &ends, MirrorRequest::Close).await
+        && share_starts::apply(handle, &known).await
     {
         _ = finish(handle, MirrorState::Closing, reached).await;
     }

@@ -1,26 +1,19 @@
-//! Copies the offsets of groups. The controller's node reads them at the source, and each coordinator raises its own.
+//! Copies the offsets of groups. The controller's node reads them at the source, and sends them to the coordinators here.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dlog_client::{CommittedOffsets, ListedGroup};
-use dlog_groups::{
-    CommitPartition, CommitTopic, GroupCoordinator, GroupError, OffsetCommit, Reply,
-};
-use dlog_metadata::MetadataImage;
-use dlog_metadata::mirror::Mirror;
-use futures_util::future::join_all;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use dlog_client::ClientError;
+use dlog_metadata::mirror::MirrorState;
+use futures_util::{StreamExt as _, stream};
+use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
-use super::Handle;
 use super::leader::Reports;
 use super::source::{SourceClient, SourceError};
-use super::survey::Patterns;
+use super::source_groups::{Listing, Offsets, Reader, Scope, same_topics};
+use super::{Handle, share_starts};
 use crate::cluster::message::mirror::{Committed, GroupOffsets, MirrorAnswer, MirrorRequest};
-use crate::coordinator::CoordinatorState;
-use crate::groups::{Shard, confirmed_shard_of};
-use crate::share::{persister, setup};
+use crate::partitions::PartitionKey;
 
 /// The most requests for groups that wait at the source.
 const PARALLEL_GROUPS: usize = 16;
@@ -28,60 +21,225 @@ const PARALLEL_GROUPS: usize = 16;
 /// The most groups in one request to a coordinator.
 const GROUPS_AT_ONCE: usize = 100;
 
+const IN_TRANSACTION: &str = "an open transaction at the source has its offsets in these topics";
+const DENIED: &str = "the mirror lacks the right DESCRIBE on it at the source; `dlog mirror alter --groups` can leave it out";
+
+/// The result for each group that has offsets in mirrored topics.
+pub(super) type Results = BTreeMap<String, Committed>;
+
 /// The kind of a copy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pass<'a> {
     /// The regular one.
-    Periodic,
+    Periodic {
+        /// Whether the start offsets of share groups are also stored if they have only risen.
+        stores_progress: bool,
+    },
     /// It only compares the offsets in these topics.
     Check(&'a [Uuid]),
-    /// The last one of these topics. It fails while a transaction at the source has offsets of a group.
-    Final(&'a [Uuid]),
+    /// The last one of the cut-over with this id.
+    Final(Uuid),
 }
 
-/// Returns the groups of the source that a mirror takes.
-pub(super) async fn list(
-    source: &SourceClient,
-    mirror: &Mirror,
-) -> Result<Vec<ListedGroup>, SourceError> {
-    let patterns = Patterns::new(&mirror.plan.groups).map_err(SourceError::Unavailable)?;
-    // This checks the cluster id.
-    source.topics(Some(&[])).await?;
-    let mut groups = Vec::new();
-    for broker in source.client.cluster().await?.brokers {
-        groups.extend(source.client.groups_at(broker.id).await?);
-    }
-    groups.retain(|it| patterns.has(&it.group));
-    Ok(groups)
+/// A group whose offsets are read.
+#[derive(Default)]
+struct Candidate {
+    is_share_group: bool,
+    /// The partitions in which it has offsets from earlier copies.
+    copied: BTreeSet<PartitionKey>,
 }
 
-/// Whether a group of the source has offsets of another kind.
-fn is_share_group(group: &ListedGroup) -> bool {
-    group.kind.eq_ignore_ascii_case("share")
+struct Copying<'a> {
+    source: &'a SourceClient,
+    scope: Scope<'a>,
+    /// The offsets that a group may have in each partition, so that no consumer resets. A partition with a problem has none,
+    /// because its offsets at the source may stand for other records.
+    bounds: BTreeMap<PartitionKey, (i64, i64)>,
+    pass: Pass<'a>,
 }
 
-/// Copies the offsets of groups. Returns the result for each one that has offsets in mirrored topics.
+/// Copies the offsets of groups.
 pub(super) async fn copy(
     handle: &Handle,
     source: &SourceClient,
-    (groups, reports): (&[ListedGroup], &Reports),
+    (listing, reports): (&Listing, &Reports),
     pass: Pass<'_>,
-) -> Result<BTreeMap<String, Committed>, SourceError> {
-    // A share group forgets its acknowledgements when its start is set, so that happens only once.
-    let groups = groups
-        .iter()
-        .filter(|it| pass != Pass::Periodic || !is_share_group(it));
-    let groups: Vec<_> = groups.cloned().collect();
-    let is_final = matches!(pass, Pass::Final(_));
-    let reading = stream::iter(groups).map(|group| read(source.clone(), group, is_final));
-    let found: Vec<_> = reading.buffered(PARALLEL_GROUPS).try_collect().await?;
-    let (state, image) = (handle.state(), handle.state().image());
-    let (mut results, mut by_node) = (BTreeMap::new(), BTreeMap::<i32, Vec<_>>::new());
-    for (group, offsets) in found {
-        let wanted = translate(&image, (&handle.name, reports), group, offsets, pass);
-        if wanted.offsets.is_empty() {
-            continue;
+) -> Result<Results, SourceError> {
+    let image = handle.state().image();
+    let topics = image
+        .topics_of_mirror(&handle.name)
+        .filter(|(topic, it)| match pass {
+            Pass::Periodic { .. } => it.state.is_fetching(),
+            Pass::Check(ids) => it.state.is_fetching() && ids.contains(&topic.id),
+            Pass::Final(attempt) => it.state == MirrorState::Draining { attempt },
+        });
+    let scope: Scope<'_> = topics
+        .map(|(topic, it)| (&*topic.name, (&**topic, it)))
+        .collect();
+    if scope.is_empty() {
+        return Ok(Results::new());
+    }
+    let candidates = candidates(handle, listing, &scope).await;
+    let bounds = bounds(&scope, reports);
+    let copying = Copying {
+        source,
+        scope,
+        bounds,
+        pass,
+    };
+    let (all, mut results) = copying.read_all(candidates).await?;
+    let (shares, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.is_share_group);
+    results.extend(send(handle, others).await);
+    match pass {
+        Pass::Periodic { stores_progress } => {
+            share_starts::store(handle, &copying.scope, (listing, &shares), stores_progress)
+                .await?;
+            results.extend(shares.into_iter().map(|it| (it.group, Committed::Done)));
         }
+        // A share group gets its start only once, so that waits until nothing else delays the cut-over.
+        Pass::Final(_) if check_committed(&results).is_err() => {}
+        Pass::Check(_) | Pass::Final(_) => results.extend(send(handle, shares).await),
+    }
+    Ok(results)
+}
+
+fn bounds(scope: &Scope<'_>, reports: &Reports) -> BTreeMap<PartitionKey, (i64, i64)> {
+    let sound = scope.values().flat_map(|(topic, mirrored)| {
+        let all = reports.of(topic).flatten();
+        all.filter(|it| it.problem.is_none() && !mirrored.stopped.contains_key(&it.key.1))
+    });
+    sound.map(|it| (it.key, (it.start, it.committed))).collect()
+}
+
+/// Returns the listed groups, and those with earlier copies. A list lacks the groups of a dead broker and those without a right,
+/// so only the coordinator's answer shows that a group was deleted.
+async fn candidates(
+    handle: &Handle,
+    listing: &Listing,
+    scope: &Scope<'_>,
+) -> BTreeMap<String, Candidate> {
+    let mut all = BTreeMap::<String, Candidate>::new();
+    for (_, answer) in handle
+        .all
+        .ask_all(&MirrorRequest::Copied(handle.name.to_string()))
+        .await
+    {
+        let Some(MirrorAnswer::Copied(groups)) = answer else {
+            continue;
+        };
+        for (group, topics) in groups {
+            let keys = topics
+                .iter()
+                .flat_map(|(id, indexes)| indexes.iter().map(|index| (*id, *index)));
+            all.entry(group).or_default().copied.extend(keys);
+        }
+    }
+    for (group, starts) in share_starts::stored(scope.values()) {
+        let candidate = all.entry(group).or_default();
+        candidate.is_share_group = true;
+        candidate.copied.extend(starts.iter().map(|(key, ..)| *key));
+    }
+    all.retain(|group, _| listing.patterns.has(group));
+    for it in &listing.groups {
+        all.entry(it.group.clone()).or_default().is_share_group =
+            it.kind.eq_ignore_ascii_case("share");
+    }
+    all
+}
+
+impl Copying<'_> {
+    /// Returns the changes of the groups, and the results of those that the source does not reveal.
+    async fn read_all(
+        &self,
+        candidates: BTreeMap<String, Candidate>,
+    ) -> Result<(Vec<GroupOffsets>, Results), SourceError> {
+        let (mut all, mut results) = (Vec::new(), Results::new());
+        let read = |(group, it): (String, _)| async move { (self.read(&group, it).await, group) };
+        let mut reading = stream::iter(candidates)
+            .map(read)
+            .buffered(PARALLEL_GROUPS)
+            .boxed();
+        while let Some((read, group)) = reading.next().await {
+            match read.as_ref().err().and_then(ClientError::response_error) {
+                Some(ResponseError::UnstableOffsetCommit) => {
+                    drop(results.insert(group, Committed::Failed(IN_TRANSACTION.to_owned())))
+                }
+                Some(ResponseError::GroupAuthorizationFailed) => {
+                    drop(results.insert(group, Committed::Refused(DENIED.to_owned())))
+                }
+                _ => all.push(read?),
+            }
+        }
+        // The source may have created a topic again since the leaders have reported.
+        let ids: BTreeSet<_> = all
+            .iter()
+            .flat_map(|it| &it.offsets)
+            .map(|((id, _), ..)| *id)
+            .collect();
+        let count = ids.len();
+        let same = same_topics(&*self.source.client.any().await?, &self.scope, ids).await?;
+        if same.len() < count && matches!(self.pass, Pass::Final(_)) {
+            return Err(SourceError::Unavailable(
+                "a broker of the source lacks a topic of the cut-over".to_owned(),
+            ));
+        }
+        all.retain_mut(|it| {
+            it.offsets.retain(|((id, _), ..)| same.contains(id));
+            !it.offsets.is_empty() || !it.deleted.is_empty()
+        });
+        Ok((all, results))
+    }
+
+    async fn read(&self, group: &str, candidate: Candidate) -> Result<GroupOffsets, ClientError> {
+        let reader = Reader {
+            source: self.source,
+            scope: &self.scope,
+            group,
+        };
+        let found = if candidate.is_share_group {
+            reader.share_starts().await
+        } else {
+            reader
+                .committed(!matches!(self.pass, Pass::Periodic { .. }))
+                .await
+        };
+        let found = match found {
+            Err(error) if error.response_error() == Some(ResponseError::GroupIdNotFound) => {
+                Offsets::new()
+            }
+            found => found?,
+        };
+        let mut deleted = Vec::from_iter(candidate.copied);
+        deleted.retain(|key| self.bounds.contains_key(key) && !found.contains_key(key));
+        if !deleted.is_empty() {
+            // The source also drops the offsets of a deleted or hidden topic. Its copy stays, and so do its offsets.
+            let ids = deleted.iter().map(|(id, _)| *id).collect();
+            let same = same_topics(&*reader.coordinator().await?, &self.scope, ids).await?;
+            deleted.retain(|(id, _)| same.contains(id));
+        }
+        let offsets = found.into_iter().filter_map(|(key, (offset, text))| {
+            let (start, end) = self.bounds.get(&key)?;
+            Some((key, offset.min(*end).max(*start), text))
+        });
+        Ok(GroupOffsets {
+            group: group.to_owned(),
+            offsets: offsets.collect(),
+            is_share_group: candidate.is_share_group,
+            is_dry_run: matches!(self.pass, Pass::Check(_)),
+            deleted,
+            state: Some(match self.pass {
+                Pass::Final(attempt) => MirrorState::Draining { attempt },
+                Pass::Periodic { .. } | Pass::Check(_) => MirrorState::Copying,
+            }),
+        })
+    }
+}
+
+/// Sends the offsets of each group to its coordinator here.
+pub(super) async fn send(handle: &Handle, all: Vec<GroupOffsets>) -> Results {
+    let state = handle.state();
+    let (mut results, mut by_node) = (Results::new(), BTreeMap::<i32, Vec<_>>::new());
+    for wanted in all {
         let place = state.groups.place(state, &wanted.group).await;
         results.insert(
             wanted.group.clone(),
@@ -93,200 +251,22 @@ pub(super) async fn copy(
     }
     for (node, all) in &by_node {
         for groups in all.chunks(GROUPS_AT_ONCE) {
-            let Some(MirrorAnswer::Committed(each)) = handle
-                .all
-                .ask(*node, MirrorRequest::Commit(groups.to_vec()))
-                .await
-            else {
+            let request = MirrorRequest::Commit(groups.to_vec());
+            let Some(MirrorAnswer::Committed(each)) = handle.all.ask(*node, request).await else {
                 break;
             };
             results.extend(groups.iter().map(|it| it.group.clone()).zip(each));
         }
     }
-    Ok(results)
+    results
 }
 
-async fn read(
-    source: SourceClient,
-    group: ListedGroup,
-    is_stable: bool,
-) -> Result<(ListedGroup, CommittedOffsets), SourceError> {
-    let (client, name) = (&source.client, &group.group);
-    let offsets = match is_stable {
-        _ if is_share_group(&group) => client.share_offsets(name).await?,
-        true => client.stable_committed(name).await?,
-        false => client.committed(name).await?,
-    };
-    Ok((group, offsets))
-}
-
-/// Returns the offsets that a group gets here. Each lies in its log, so no consumer resets. Stopped partitions are left out,
-/// because their offsets at the source may stand for other records.
-fn translate(
-    image: &MetadataImage,
-    (mirror, reports): (&str, &Reports),
-    group: ListedGroup,
-    source: CommittedOffsets,
-    pass: Pass<'_>,
-) -> GroupOffsets {
-    let offsets = source.into_iter().filter_map(|((name, index), committed)| {
-        let id = image.topic(&name)?.id;
-        let mirrored = image
-            .mirrored(id)
-            .filter(|it| it.mirror == mirror && it.state.is_fetching())?;
-        let is_wanted = match pass {
-            Pass::Periodic => true,
-            Pass::Check(topics) | Pass::Final(topics) => topics.contains(&id),
-        };
-        let progress = reports
-            .partitions
-            .get(&(id, index))
-            .filter(|it| it.problem.is_none())?;
-        let offset = committed.offset.min(progress.committed).max(progress.start);
-        (is_wanted && !mirrored.stopped.contains_key(&index)).then_some((
-            (id, index),
-            offset,
-            committed.metadata,
-        ))
-    });
-    GroupOffsets {
-        is_share_group: is_share_group(&group),
-        group: group.group,
-        offsets: offsets.collect(),
-        is_dry_run: matches!(pass, Pass::Check(_)),
-    }
-}
-
-/// Raises the offsets of groups that this node coordinates.
-pub(super) async fn commit_all(
-    state: &Arc<CoordinatorState>,
-    groups: Vec<GroupOffsets>,
-) -> Vec<Committed> {
-    let results = join_all(groups.iter().map(|group| commit(state, group))).await;
-    let to_committed = |result: Result<Committed, GroupError>| match result {
-        Ok(committed) => committed,
-        // The last of these errors names a group of another type.
-        Err(
-            GroupError::UnknownMemberId | GroupError::NonEmptyGroup | GroupError::GroupIdNotFound,
-        ) => Committed::Runs,
-        Err(error) => Committed::Failed(error.to_string()),
-    };
-    results.into_iter().map(to_committed).collect()
-}
-
-/// *It never lowers an offset.* Otherwise it would rewind a group that has moved here and is restarting.
-async fn commit(
-    state: &Arc<CoordinatorState>,
-    wanted: &GroupOffsets,
-) -> Result<Committed, GroupError> {
-    // After this call the metadata are current, so a deposed controller changes nothing after a cut-over.
-    let shard = confirmed_shard_of(state, &wanted.group).await?;
-    let has_members = |groups: &GroupCoordinator| {
-        let progress = groups.progress(&wanted.group, 0);
-        progress.is_some_and(|it| !it.members.is_empty())
-    };
-    if wanted.is_dry_run && shard.read(has_members) {
-        return Ok(Committed::Runs);
-    }
-    if wanted.is_share_group {
-        return raise_starts(state, &shard, wanted).await;
-    }
-    let compare = |groups: &GroupCoordinator| higher_offsets(groups, &state.image(), wanted);
-    let (topics, result) = shard.read(compare)?;
-    if topics.is_empty() || wanted.is_dry_run {
-        return Ok(result);
-    }
-    let asked = shard.ask_briefly(state, |groups, time, token, effects| {
-        let commit = OffsetCommit {
-            group_id: wanted.group.clone(),
-            member_id: String::new(),
-            group_instance_id: None,
-            generation_id: -1,
-            retention_ms: None,
-            knows_member_epochs: true,
-            // Again, under the same lock as the commit.
-            topics: compare(groups)
-                .map(|(topics, _)| topics)
-                .unwrap_or_default(),
-        };
-        groups.commit_offsets(time, &commit, token, effects);
-    });
-    let Reply::OffsetCommit(results) = asked.await? else {
-        return Err(GroupError::UnknownServerError);
-    };
-    let mut errors = results
-        .iter()
-        .flat_map(|it| &it.partitions)
-        .filter_map(|(_, error)| *error);
-    errors.next().map_or(Ok(result), Err)
-}
-
-async fn raise_starts(
-    state: &Arc<CoordinatorState>,
-    shard: &Arc<Shard>,
-    wanted: &GroupOffsets,
-) -> Result<Committed, GroupError> {
-    let (group, image): (Arc<str>, _) = (wanted.group.as_str().into(), state.image());
-    let (mut starts, mut result) = (Vec::new(), Committed::Done);
-    for (part, offset, _) in wanted
-        .offsets
-        .iter()
-        .filter(|((id, _), ..)| image.mirrored(*id).is_some())
-    {
-        match persister::summary(state, &setup::key(&group, *part)).await {
-            Ok(now) if now.start_offset < *offset => starts.push((*part, *offset)),
-            Ok(now) if now.start_offset > *offset => result = Committed::Ahead,
-            Ok(_) => {}
-            Err(error) => return Ok(Committed::Failed(error.to_string())),
-        }
-    }
-    if starts.is_empty() || wanted.is_dry_run {
-        return Ok(result);
-    }
-    let failed = setup::set_starts(state, shard, &group, starts).await?;
-    Ok(failed
-        .first()
-        .map_or(result, |(_, error)| Committed::Failed(error.to_string())))
-}
-
-/// Returns the wanted offsets that are higher than those of the group, and whether the group is ahead somewhere.
-fn higher_offsets(
-    groups: &GroupCoordinator,
-    image: &MetadataImage,
-    wanted: &GroupOffsets,
-) -> Result<(Vec<CommitTopic>, Committed), GroupError> {
-    let own = groups.fetch_offsets(&wanted.group, None)?;
-    let own: BTreeMap<_, _> = own
-        .iter()
-        .map(|it| ((&*it.topic, it.partition), it.offset))
-        .collect();
-    let (mut topics, mut result) = (Vec::<CommitTopic>::new(), Committed::Done);
-    for ((id, partition), offset, metadata) in &wanted.offsets {
-        let Some(topic) = image
-            .topic_by_id(*id)
-            .filter(|_| image.mirrored(*id).is_some())
-        else {
-            continue;
-        };
-        let now = own.get(&(&*topic.name, *partition));
-        if now > Some(offset) {
-            result = Committed::Ahead;
-        } else if now < Some(offset) {
-            let raised = CommitPartition {
-                partition: *partition,
-                offset: *offset,
-                leader_epoch: -1,
-                metadata: metadata.clone(),
-            };
-            match topics.last_mut().filter(|last| last.topic_id == *id) {
-                Some(last) => last.partitions.push(raised),
-                None => topics.push(CommitTopic {
-                    topic: topic.name.to_string(),
-                    topic_id: *id,
-                    partitions: vec![raised],
-                }),
-            }
-        }
-    }
-    Ok((topics, result))
+/// Fails if the offsets of a group were not read or not stored.
+pub(super) fn check_committed(results: &Results) -> Result<(), SourceError> {
+    results.iter().try_for_each(|(group, result)| match result {
+        Committed::Failed(reason) | Committed::Refused(reason) => Err(SourceError::Unavailable(
+            format!("the offsets of the group {group} were not stored: {reason}"),
+        )),
+        _ => Ok(()),
+    })
 }

@@ -28,10 +28,18 @@ const LONG_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after an error that only new settings of the source end. Each attempt fetches the same large batch.
 const SETTINGS_PAUSE: Duration = Duration::from_secs(15);
 
+/// After this time of empty answers below its high watermark, the source has no batch for those offsets.
+const MAX_EMPTY: Duration = Duration::from_secs(3);
+
 /// The answer of the source for one partition.
 pub(super) enum Outcome {
     Records {
         bytes: Bytes,
+        start: i64,
+        high_watermark: i64,
+    },
+    /// The source has no batch from the fetch offset up to this high watermark.
+    NoBatch {
         start: i64,
         high_watermark: i64,
     },
@@ -93,6 +101,8 @@ pub(super) struct Lane {
     before_append: i64,
     /// A high watermark of the source that the log has not reached, and its time in Unix ms.
     goal: Option<(i64, i64)>,
+    /// The fetch offset and the high watermark of the last answers, if they were empty, and the time of the first one.
+    empty_since: Option<((i64, i64), Instant)>,
     answered_at: Instant,
     /// The time of its last records. The lane that has waited longest is first in a fetch, where any size fits.
     pub served_at: Instant,
@@ -121,6 +131,7 @@ impl Lane {
             resume_at: 0,
             before_append: 0,
             goal: None,
+            empty_since: None,
             answered_at: now,
             served_at: now,
             paused_until: now,
@@ -175,6 +186,14 @@ impl Lane {
         }
     }
 
+    /// Notes an answer that had room for a batch and has none, although the source ends later. Returns whether that has lasted.
+    pub(super) fn note_empty(&mut self, asked: i64, high_watermark: i64) -> bool {
+        let offsets = (asked, high_watermark);
+        self.empty_since.take_if(|(before, _)| *before != offsets);
+        let (_, since) = self.empty_since.get_or_insert((offsets, Instant::now()));
+        since.elapsed() >= MAX_EMPTY
+    }
+
     /// Whether [`Lane::follow_start`] has work, with metadata that were asked for at this time.
     pub(super) fn has_new_start(&self, confirmed_at: Instant) -> bool {
         self.source_start
@@ -195,6 +214,10 @@ impl Lane {
         let is_due = self.log.log_start_offset() < self.resume_at
             && self.resume_at <= self.log.high_watermark();
         if is_due {
+            debug_assert!(
+                self.slot.is_locked(),
+                "the lane deletes without the lock of a cut-over"
+            );
             self.log.delete_records_before(self.resume_at)?;
             self.partition.notify_deletion();
         }
@@ -216,23 +239,28 @@ impl Lane {
                     start,
                     high_watermark,
                 } => {
-                    slot.source_end = Some(high_watermark);
-                    lane.take_records(
-                        state,
-                        &Answered::read(bytes, asked, lane.log.log_end_offset())?,
-                        high_watermark,
-                    )?;
-                    if lane.doubt.is_none() {
-                        lane.note_start(start);
-                        lane.note_progress(slot, high_watermark, sent_ms);
+                    slot.note_source_end(high_watermark, sent_ms);
+                    if !bytes.is_empty() {
+                        lane.empty_since = None;
                     }
+                    let answered = Answered::read(bytes, asked, lane.log.log_end_offset())?;
+                    lane.take_records(state, slot, &answered, high_watermark)?;
+                    lane.note_answer(slot, (start, high_watermark), sent_ms);
+                    Ok(())
+                }
+                Outcome::NoBatch {
+                    start,
+                    high_watermark,
+                } => {
+                    lane.take_no_batch(state, slot, high_watermark)?;
+                    lane.note_answer(slot, (start, high_watermark), sent_ms);
                     Ok(())
                 }
                 Outcome::OutOfRange {
                     start,
                     high_watermark,
                 } => {
-                    slot.source_end = Some(high_watermark);
+                    slot.note_source_end(high_watermark, sent_ms);
                     lane.take_range(asked, start, high_watermark)
                 }
                 Outcome::Refused(error) if is_about_leaders(error) => {
@@ -299,13 +327,36 @@ impl Lane {
         Ok(())
     }
 
+    /// Kafka's compaction can remove the last batch of a log. Without compaction, missing offsets are never skipped.
+    fn take_no_batch(
+        &mut self,
+        state: &HostState,
+        slot: &mut Slot,
+        high_watermark: i64,
+    ) -> Result<(), Setback> {
+        let end = self.log.log_end_offset();
+        if end < high_watermark && !self.log.config().cleanup.compact {
+            slot.problem = Some(format!(
+                "the source sends no batch for the offsets {end} to {high_watermark}: write one more record to the partition there"
+            ));
+            self.paused_until = Instant::now() + LONG_PAUSE;
+            return Ok(());
+        }
+        let answered = Answered {
+            empty_until: Some(high_watermark),
+            ..Answered::default()
+        };
+        self.take_records(state, slot, &answered, high_watermark)
+    }
+
     fn take_records(
         &mut self,
         state: &HostState,
+        slot: &mut Slot,
         answered: &Answered,
         high_watermark: i64,
     ) -> Result<(), Setback> {
-        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        let end = self.log.log_end_offset();
         if answered.skips_beyond(end.max(self.resume_at), high_watermark) {
             return Err(Setback::Wait(format!(
                 "the source has sent a damaged batch: it begins after the high watermark {high_watermark}"
@@ -334,7 +385,7 @@ impl Lane {
             .or(empty_until)
             .filter(|next| end < self.resume_at.min(*next))
         {
-            self.skip_deleted(state, next, start < end)?;
+            self.skip_deleted(state, slot, next)?;
         }
         if let Some(next) = empty_until.filter(|next| first.is_none() && end < *next) {
             filling(&self.log, self.epoch, state.now_ms(), |filler| {
@@ -361,7 +412,7 @@ impl Lane {
 
     /// Prepares for records at `next`, after offsets that the source has deleted before they were copied. Markers may be among
     /// those, so the open transactions end here. Their records are about to be deleted too.
-    fn skip_deleted(&self, state: &HostState, next: i64, has_records: bool) -> Result<(), Setback> {
+    fn skip_deleted(&self, state: &HostState, slot: &mut Slot, next: i64) -> Result<(), Setback> {
         let (end, open) = (
             self.log.log_end_offset(),
             self.log.open_transactions().len(),
@@ -372,7 +423,9 @@ impl Lane {
                     .to_owned(),
             ));
         }
-        if has_records || end > 0 {
+        // A log that was never complete begins where the source does.
+        if end > 0 || slot.complete_ms.is_some() {
+            slot.missed = Some((slot.missed.map_or(end, |(start, _)| start), self.resume_at));
             let (topic, partition) = (&self.partition.topic, self.partition.index);
             tracing::warn!(event = "mirror_records_missed", %topic, partition, from = end, to = self.resume_at, "the source has deleted these offsets before they were copied");
         }
@@ -388,6 +441,10 @@ impl Lane {
         high_watermark: i64,
     ) -> Result<(), Setback> {
         let (bytes, end) = (answered.to_append()?, self.log.log_end_offset());
+        debug_assert!(
+            self.doubt.is_none() && self.stop.is_none(),
+            "the lane appends in doubt"
+        );
         let admitted = state.guard.admit(state, bytes.len());
         let pause =
             admitted.map_err(|_| Setback::Wait("the disk is full: make room".to_owned()))?;
@@ -404,17 +461,26 @@ impl Lane {
                 hole
             })?;
         }
-        self.log.append_batches(
+        let appended = self.log.append_batches(
             bytes,
             AppendMode::Mirror {
                 leader_epoch: self.epoch,
             },
         )?;
+        debug_assert_eq!(
+            answered.new.last().map(|it| it.header().last_offset()),
+            Some(appended.last_offset),
+            "the records have other offsets than at the source"
+        );
         (self.before_append, self.served_at) = (end, Instant::now());
         Ok(())
     }
 
-    fn note_start(&mut self, start: i64) {
+    fn note_answer(&mut self, slot: &mut Slot, (start, high_watermark): (i64, i64), sent_ms: i64) {
+        if self.doubt.is_some() {
+            return;
+        }
+        self.note_progress(slot, high_watermark, sent_ms);
         if self.source_start.is_none() && start > self.resume_at.max(self.log.log_start_offset()) {
             self.source_start = Some((start, Instant::now()));
         }

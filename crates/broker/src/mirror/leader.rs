@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dlog_metadata::mirror::MirrorState;
+use dlog_metadata::mirror::{MirrorState, Mirrored};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::patch_base_offset_and_epoch;
@@ -25,12 +25,25 @@ pub(super) struct Slot {
     sealed_for: Option<Uuid>,
     /// The leader epoch in which the log was found to continue at the source, with no doubt since.
     pub agrees_in: Option<i32>,
-    pub source_end: Option<i64>,
+    source_end: Option<i64>,
     pub complete_ms: Option<i64>,
     pub problem: Option<String>,
+    grown_ms: Option<i64>,
+    pub missed: Option<(i64, i64)>,
 }
 
 impl Slot {
+    /// Notes the high watermark in the answer to a fetch that was sent at `sent_ms`.
+    pub(super) fn note_source_end(&mut self, end: i64, sent_ms: i64) {
+        if self
+            .source_end
+            .replace(end)
+            .is_some_and(|before| before < end)
+        {
+            self.grown_ms = Some(sent_ms);
+        }
+    }
+
     /// Whether records of the source may be appended.
     pub(super) fn may_append(&self, image: &MetadataImage, topic: Uuid) -> bool {
         match image.mirrored(topic).map(|it| it.state) {
@@ -48,6 +61,22 @@ pub(super) struct Reports {
 }
 
 impl Reports {
+    /// Returns the stored and the reported offsets that the source has deleted before their copy, by partition.
+    pub(super) fn missed(
+        &self,
+        topic: &TopicImage,
+        mirrored: &Mirrored,
+    ) -> BTreeMap<i32, (i64, i64)> {
+        let mut seen = mirrored.seen.clone();
+        for (index, offsets) in self
+            .of(topic)
+            .filter_map(|it| Some((it?.key.1, it?.missed?)))
+        {
+            seen.add_missed(index, offsets);
+        }
+        seen.missed
+    }
+
     /// Returns the progress of each partition of a topic; `None` for one whose leader has not answered.
     pub(super) fn of<'a>(
         &'a self,
@@ -138,6 +167,8 @@ impl Mirrors {
             open_transactions: log.open_transactions().len(),
             is_closing: image.mirrored(key.0)?.state == MirrorState::Closing,
             problem: slot.problem.clone(),
+            grown_ms: slot.grown_ms,
+            missed: slot.missed,
         })
     }
 

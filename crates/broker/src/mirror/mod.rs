@@ -1,8 +1,10 @@
 //! Mirrors: topics that are copied from another cluster, the *source*, with their offsets and those of their groups.
 //!
-//! * `source`: the connections to the source. `survey`: its topics and settings.
+//! * `source`: the connections to the source. `survey`: its topics. `describe`: its settings. `source_groups`: its groups.
 //! * `copy`: the task of each node. It sends the fetches of `round`. `lane` applies an answer to one log, and `batches` reads it.
-//! * `leader`: what a leader reports, and its steps of a cut-over. `groups`: the copy of group offsets.
+//! * `leader`: what a leader reports, and its steps of a cut-over.
+//! * `groups`: the copy of group offsets, which `commit` stores. `share_starts`: those of share groups. `group_settings`: their settings.
+//! * `inventory`: what the source has and the mirror leaves out; `servers` has the part for the whole cluster, and `omissions` the words.
 //! * `control`: the task of the controller's node. `cutover`: its part in a cut-over. `tombstones`: whether a copy was too slow.
 //! * `operator`: the requests of `dlog mirror`. `check` and `access` precede a cut-over. `status` and `metrics` show the progress.
 //!
@@ -11,20 +13,29 @@
 //! 2. The mirror and producers never append in the same leader epoch.
 //! 3. The mirror deletes only records that the same topic has deleted at the source. Any doubt stops the partition.
 //! 4. The end of the log is the only stored position.
+//! 5. Whatever the source describes is copied, or named by the status and the checks.
 
 mod access;
 mod batches;
 mod check;
+mod commit;
 mod control;
 mod copy;
 mod cutover;
+mod describe;
+mod group_settings;
 mod groups;
+mod inventory;
 mod lane;
 mod leader;
 mod metrics;
+mod omissions;
 mod operator;
 mod round;
+mod servers;
+mod share_starts;
 mod source;
+mod source_groups;
 mod status;
 mod survey;
 mod tombstones;
@@ -42,14 +53,14 @@ use uuid::Uuid;
 
 use crate::cluster::message::mirror::{Findings, MirrorAnswer, MirrorRequest, NodeReport};
 use crate::cluster::message::{PeerAnswer, PeerRequest};
-use crate::cluster::mirror::{MirrorChange, MirrorStep};
+use crate::cluster::mirror::{MirrorChange, MirrorStep, Planning};
 use crate::cluster::{Command, Purpose};
 use crate::coordinator::CoordinatorState;
 use crate::partitions::PartitionKey;
 use crate::topics::TopicError;
 use leader::Slot;
 use metrics::MirrorMetrics;
-pub use operator::{Cutover, MirrorQuestion, MirrorReply};
+pub use operator::{Cutover, MirrorQuestion, MirrorReply, MirrorTask};
 pub(crate) use source::allowlist;
 pub use source::{ReadSourceFile, SourceFile};
 
@@ -126,7 +137,10 @@ impl Mirrors {
         match request {
             MirrorRequest::Try(source) => MirrorAnswer::Tried(source::try_all(self, &source).await),
             MirrorRequest::Commit(all) => {
-                MirrorAnswer::Committed(groups::commit_all(&self.state, all).await)
+                MirrorAnswer::Committed(commit::commit_all(&self.state, all).await)
+            }
+            MirrorRequest::Copied(name) => {
+                MirrorAnswer::Copied(commit::copied(&self.state, &name).await)
             }
             MirrorRequest::Report(name) => {
                 MirrorAnswer::Report(self.blocking(move |it| it.report(&name)).await)
@@ -195,6 +209,16 @@ impl Handle {
     /// Returns the mirror in these metadata, unless it was deleted.
     fn mirror<'a>(&self, image: &'a MetadataImage) -> Option<&'a Mirror> {
         image.mirror(&self.name).filter(|it| it.id == self.id)
+    }
+
+    /// Plans with the newest metadata of this node. `mirror` stands in for one that they lack.
+    fn planning<T>(&self, mirror: &Mirror, plan: impl FnOnce(&Planning<'_>) -> T) -> T {
+        let image = self.state().image();
+        plan(&Planning {
+            planner: &self.state().cluster.planner(&image),
+            name: &self.name,
+            mirror: self.mirror(&image).unwrap_or(mirror),
+        })
     }
 
     async fn submit(&self, step: MirrorStep) -> Result<(), TopicError> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dlog_metadata::MetadataImage;
-use dlog_metadata::mirror::{Mirror, MirrorPlan, Source};
+use dlog_metadata::mirror::{Mirror, MirrorPlan, SeenAtSource, Source};
 use dlog_metadata::record::MIRROR_VERSION;
 use dlog_security::acl::{Operation, Resource};
 use dlog_view::mirrors::{CutoverCheck, MirrorStatus};
@@ -15,9 +15,9 @@ use super::check::Checking;
 use super::source::{Mark, SourceClient, SourceError, check_name};
 use super::status::{self, MaySee};
 use super::survey::{Patterns, Survey};
-use super::{Handle, Mirrors};
+use super::{Handle, Mirrors, inventory};
 use crate::cluster::message::mirror::{MirrorAnswer, MirrorRequest};
-use crate::cluster::mirror::{MirrorStep, refusal, unknown_mirror};
+use crate::cluster::mirror::{MirrorStep, PlanChange, refusal, unknown_mirror};
 use crate::cluster::plan::check_readers;
 use crate::topics::TopicError;
 
@@ -50,6 +50,28 @@ pub enum MirrorQuestion {
     },
     /// Checks topics, and begins their cut-over.
     Cutover(Cutover),
+}
+
+/// A further request of an operator. It is sent in place of a whole `Question`, and gets [`MirrorReply::Done`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum MirrorTask {
+    /// Changes the rate or the patterns of the mirror with this name.
+    #[serde(rename = "mirror_alter")]
+    Alter(String, PlanChange),
+    /// Asks what the mirror with this name does not copy.
+    #[serde(rename = "mirror_left_out")]
+    LeftOut(String),
+}
+
+impl MirrorTask {
+    /// The operation on the cluster that the caller needs.
+    pub(crate) fn operation(&self) -> Operation {
+        match self {
+            Self::Alter(..) => Operation::Alter,
+            Self::LeftOut(_) => Operation::Describe,
+        }
+    }
 }
 
 /// A request for a cut-over.
@@ -155,6 +177,26 @@ impl Mirrors {
         Ok(MirrorReply::Done(Vec::new()))
     }
 
+    /// As [`Mirrors::answer_operator`].
+    pub(crate) async fn run_task(
+        self: &Arc<Self>,
+        task: MirrorTask,
+        may_see: MaySee<'_>,
+    ) -> Result<MirrorReply, TopicError> {
+        self.state.cluster.has_majority().await;
+        let image = self.state.image();
+        let (MirrorTask::Alter(name, _) | MirrorTask::LeftOut(name)) = &task;
+        let mirror = image.mirror(name).ok_or_else(|| unknown_mirror(name))?;
+        let MirrorTask::Alter(_, change) = &task else {
+            return Ok(MirrorReply::Done(inventory::stored_lines(mirror, may_see)));
+        };
+        check_change(&image, (name, mirror), change)?;
+        self.handle(name, mirror)
+            .submit(MirrorStep::Alter(change.clone()))
+            .await?;
+        Ok(MirrorReply::Done(Vec::new()))
+    }
+
     /// Creates a mirror with its topics, unless one of them cannot be mirrored.
     async fn create(
         self: &Arc<Self>,
@@ -170,12 +212,13 @@ impl Mirrors {
             is_finished: false,
             deleted: BTreeSet::new(),
             failure: None,
+            seen: SeenAtSource::default(),
         };
         let (handle, source) = (
             self.handle(name, &mirror),
             SourceClient::open(self, &mirror).await?,
         );
-        let mut survey = Survey::of(&handle, &source, &mirror.plan, None).await?;
+        let mut survey = Survey::of(&handle, &source, &mirror, None).await?;
         if let Some((topic, reason)) = survey.refused.first_key_value() {
             return Err(refusal(format!(
                 "{topic} cannot be mirrored: {reason}; --exclude leaves it out"
@@ -241,7 +284,7 @@ impl Mirrors {
             self.handle(mirror_name, mirror),
             SourceClient::open(self, mirror).await?,
         );
-        let mut survey = Survey::of(&handle, &source, &mirror.plan, Some(name)).await?;
+        let mut survey = Survey::of(&handle, &source, mirror, Some(name)).await?;
         let Some(new) = survey.topics.pop() else {
             let reason = survey
                 .refused
@@ -296,16 +339,11 @@ fn describe_new(survey: &Survey, patterns: &[String]) -> Result<Vec<String>, Top
         format!("{pattern} matches no topic yet: check it, and the right DESCRIBE at the source")
     });
     let notes = survey.notes.iter();
-    let notes = notes.map(|(topic, note)| format!("{topic}: {note}"));
+    let notes = notes.map(|(topic, note)| format!("{topic} {note}"));
     Ok(unused.chain(notes).collect())
 }
 
-fn check_plan(image: &MetadataImage, name: &str, plan: &MirrorPlan) -> Result<(), TopicError> {
-    check_readers(image, MIRROR_VERSION, "mirrors")?;
-    check_name("a mirror", name).map_err(invalid)?;
-    if let Source::File(name) = &plan.source {
-        check_name("a source", name).map_err(invalid)?;
-    }
+fn check_patterns(plan: &MirrorPlan) -> Result<(), TopicError> {
     let lists = [&plan.topics, &plan.exclude, &plan.groups];
     let bytes: usize = lists.into_iter().flatten().map(|it| it.len() + 1).sum();
     if bytes + plan.source.to_string().len() > MAX_PLAN_BYTES {
@@ -316,7 +354,46 @@ fn check_plan(image: &MetadataImage, name: &str, plan: &MirrorPlan) -> Result<()
     lists
         .into_iter()
         .try_for_each(|it| Patterns::new(it).map(drop))
-        .map_err(invalid)?;
+        .map_err(invalid)
+}
+
+/// New patterns must keep all topics that are being copied. Otherwise a typing error would end a copy.
+fn check_change(
+    image: &MetadataImage,
+    (name, mirror): (&str, &Mirror),
+    change: &PlanChange,
+) -> Result<(), TopicError> {
+    if mirror.is_finished {
+        return Err(refusal(format!(
+            "the mirror {name} has cut its last topic over: create a new one"
+        )));
+    }
+    let mut plan = mirror.plan.clone();
+    change.apply(&mut plan);
+    check_patterns(&plan)?;
+    let patterns = |patterns| Patterns::new(patterns).map_err(invalid);
+    let (wanted, excluded) = (patterns(&plan.topics)?, patterns(&plan.exclude)?);
+    let copied = image
+        .topics_of_mirror(name)
+        .filter(|(_, it)| !it.state.is_done());
+    match copied
+        .map(|(topic, _)| &topic.name)
+        .find(|it| !wanted.has(it) || excluded.has(it))
+    {
+        Some(topic) => Err(refusal(format!(
+            "the patterns leave out {topic}, which the mirror copies: keep it in them, cut it over, or delete it here"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn check_plan(image: &MetadataImage, name: &str, plan: &MirrorPlan) -> Result<(), TopicError> {
+    check_readers(image, MIRROR_VERSION, "mirrors")?;
+    check_name("a mirror", name).map_err(invalid)?;
+    if let Source::File(name) = &plan.source {
+        check_name("a source", name).map_err(invalid)?;
+    }
+    check_patterns(plan)?;
     if plan.rate == Some(0) {
         return Err(invalid("the rate must be above 0"));
     }

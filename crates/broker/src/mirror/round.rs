@@ -119,6 +119,9 @@ impl Round {
         let throttle = Duration::from_millis(answer.throttle_time_ms.clamp(0, 60_000) as u64);
         let mut outcomes = self.outcomes(&answer);
         self.add_ranges(&connection, &mut outcomes).await?;
+        if throttle.is_zero() {
+            self.find_missing_batches(offsets, &mut outcomes).await;
+        }
         self.connection = Some(connection);
         Ok((outcomes, throttle))
     }
@@ -189,6 +192,38 @@ impl Round {
             }
         };
         self.lanes.iter().map(outcome).collect()
+    }
+
+    /// Finds the partitions whose last offsets have no batch. A broker sends its first batch at any size, so only the partitions
+    /// before that one count. It also sends nothing while it downloads offloaded records.
+    async fn find_missing_batches(&mut self, offsets: &[i64], outcomes: &mut [Outcome]) {
+        for (((lane, _), &asked), outcome) in self.lanes.iter_mut().zip(offsets).zip(outcomes) {
+            let Outcome::Records {
+                ref bytes,
+                start,
+                high_watermark,
+            } = *outcome
+            else {
+                continue;
+            };
+            if !bytes.is_empty() {
+                return;
+            }
+            if asked < high_watermark && lane.note_empty(asked, high_watermark) {
+                let (topic, index) = (&lane.partition.topic, lane.partition.index);
+                if !self
+                    .source
+                    .client
+                    .may_be_offloaded(topic, index, asked)
+                    .await
+                {
+                    *outcome = Outcome::NoBatch {
+                        start,
+                        high_watermark,
+                    };
+                }
+            }
+        }
     }
 
     /// Asks for the start and the end of each partition whose fetch was out of range.

@@ -17,6 +17,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Mirrors;
 use crate::config::ListenerConfig;
+use crate::topics::TopicError;
 
 /// The longest wait for an answer of the source.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -105,6 +106,12 @@ pub(super) enum SourceError {
 impl From<ClientError> for SourceError {
     fn from(error: ClientError) -> Self {
         Self::Unavailable(explain(&error))
+    }
+}
+
+impl From<TopicError> for SourceError {
+    fn from(error: TopicError) -> Self {
+        Self::Unavailable(error.message)
     }
 }
 

@@ -7,6 +7,7 @@ use dlog_view::mirrors::{MirrorStatus, TopicStatus};
 
 use super::leader::Reports;
 use super::{Handle, tombstones};
+use crate::cluster::audit::listed;
 use crate::cluster::message::mirror::Progress;
 
 /// Whether the caller has DESCRIBE on a topic or a group.
@@ -19,12 +20,32 @@ pub(super) fn lag_of<'a>(partitions: impl Iterator<Item = Option<&'a Progress>>)
         .try_fold(0_i64, |sum, lag| Some(sum.saturating_add(lag?)))
 }
 
-/// Returns the line for a topic of the source that the mirror has refused.
-pub(super) fn skipped_line(image: &MetadataImage, name: &str, reason: &str) -> String {
+/// Returns the rest of a sentence about a topic of the source that the mirror has refused.
+pub(super) fn skipped_reason(handle: &Handle, name: &str, reason: &str) -> String {
+    let image = handle.state().image();
     match image.topic(name).and_then(|it| image.mirrored(it.id)) {
-        Some(_) => format!("{name} no longer follows the source: {reason}"),
-        None => format!("{name} is not mirrored: {reason}"),
+        Some(it) if it.mirror == *handle.name => format!("no longer follows the source: {reason}"),
+        _ => format!("is not mirrored: {reason}"),
     }
+}
+
+/// Returns the line for a topic whose source has deleted records before their copy.
+pub(super) fn missed_line(
+    topic: &TopicImage,
+    mirrored: &Mirrored,
+    reports: &Reports,
+) -> Option<String> {
+    let missed = reports.missed(topic, mirrored);
+    let each = missed
+        .iter()
+        .map(|(index, (start, end))| format!("{start} to {end} of partition {index}"));
+    (!missed.is_empty()).then(|| {
+        format!(
+            "{} lacks records that the source has deleted before their copy, among the offsets {}",
+            topic.name,
+            listed(each)
+        )
+    })
 }
 
 pub(super) fn of(
@@ -41,7 +62,8 @@ pub(super) fn of(
     let topics = image
         .topics_of_mirror(&handle.name)
         .filter(|(topic, _)| may_see(Resource::topic(&topic.name)));
-    let topics = topics.map(|(topic, mirrored)| TopicStatus {
+    let visible = Vec::from_iter(topics);
+    let topics = visible.iter().map(|(topic, mirrored)| TopicStatus {
         late_records: findings.late.get(&*topic.name).copied().unwrap_or(0),
         ..of_topic(topic, mirrored, reports, now_ms)
     });
@@ -51,7 +73,8 @@ pub(super) fn of(
         .skipped
         .iter()
         .filter(|(name, _)| may_see(Resource::topic(name)));
-    let skipped = skipped.map(|(name, reason)| skipped_line(image, name, reason));
+    let skipped =
+        skipped.map(|(name, reason)| format!("{name} {}", skipped_reason(handle, name, reason)));
     let mut problems: Vec<_> = [
         findings.topics_error.clone(),
         findings.offsets_error.clone(),
@@ -61,11 +84,10 @@ pub(super) fn of(
     .collect();
     problems.dedup();
     problems.extend(skipped);
-    problems.extend(
-        topics.iter().filter_map(|it| {
-            tombstones::lost(&it.name, image.mirrored(image.topic(&it.name)?.id)?)
-        }),
-    );
+    for (topic, mirrored) in visible {
+        problems.extend(tombstones::lost(&topic.name, mirrored));
+        problems.extend(missed_line(topic, mirrored, reports));
+    }
     let is_copying = image
         .topics_of_mirror(&handle.name)
         .any(|(_, it)| it.state.is_fetching());

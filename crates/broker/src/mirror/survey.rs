@@ -3,25 +3,45 @@
 use std::collections::BTreeMap;
 
 use dlog_client::TopicInfo;
+use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::check_topic_config;
-use dlog_metadata::mirror::{Mirror, MirrorPlan};
+use dlog_metadata::image::Configs;
+use dlog_metadata::mirror::Mirror;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{DescribeConfigsRequest, FetchRequest};
 use regex::RegexSet;
 
 use super::Handle;
-use super::source::{SourceClient, SourceError, topic_name};
-use crate::cluster::mirror::{MIRRORED_SETTINGS, MirrorStep, Planning, SourceTopic, refusal};
+use super::describe::{self, Kind, SetOn, SourceSettings};
+use super::source::{SourceClient, SourceError, Topics, explain, topic_name};
+use crate::cluster::mirror::{
+    MIRRORED_SETTINGS, MirrorStep, OPTIONAL_SETTINGS, SourceTopic, refusal,
+};
 use crate::internal_topics::is_internal;
 use crate::topics::TopicError;
 
 /// The most topics in one request to the source, and in one change of the metadata.
 const TOPICS_AT_ONCE: usize = 100;
 
-/// The type of resource of a topic's settings.
-const TOPIC_RESOURCE: i8 = 2;
+/// The topics to which a source and its monitoring write without end. No operator can stop those producers for a cut-over.
+const MONITORING_TOPICS: [&str; 12] = [
+    "__CruiseControlMetrics",
+    "__KafkaCruiseControlModelTrainingSamples",
+    "__KafkaCruiseControlPartitionMetricSamples",
+    "__amazon_msk_canary",
+    "__amazon_msk_canary_state",
+    "__strimzi_canary",
+    "_confluent-metrics",
+    "_confluent-telemetry-metrics",
+    "_redpanda.audit_log",
+    "strimzi.cruisecontrol.metrics",
+    "strimzi.cruisecontrol.modeltrainingsamples",
+    "strimzi.cruisecontrol.partitionmetricsamples",
+];
+
+const MONITORS_SOURCE: &str =
+    "is not mirrored: it monitors the source, so --topics takes it only by its exact name";
 
 /// The topic in which Kafka lists its offloaded segments.
 const REMOTE_METADATA_TOPIC: &str = "__remote_log_metadata";
@@ -44,12 +64,17 @@ impl Patterns {
             format!("a pattern is not a regular expression, and a comma ends each one: {reason}")
         };
         RegexSet::new(patterns).map_err(invalid)?;
-        let whole = patterns.iter().map(|pattern| format!("^(?:{pattern})$"));
+        let whole = patterns.iter().map(|pattern| anchored(pattern));
         RegexSet::new(whole).map(Self).map_err(invalid)
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
         self.0.is_match(name)
+    }
+
+    /// Whether a topic monitors the source, and no pattern is exactly its name.
+    pub(super) fn avoids(&self, topic: &str) -> bool {
+        MONITORING_TOPICS.contains(&topic) && !self.0.patterns().contains(&anchored(topic))
     }
 
     /// Returns for each pattern whether one of these names matches it.
@@ -62,56 +87,52 @@ impl Patterns {
     }
 }
 
+fn anchored(pattern: &str) -> String {
+    format!("^(?:{pattern})$")
+}
+
 /// The topics of a source that match a plan.
 #[derive(Default)]
 pub(super) struct Survey {
     pub topics: Vec<SourceTopic>,
     /// The topics that cannot be mirrored, with the reasons.
     pub refused: BTreeMap<String, String>,
-    /// The topics with settings that are left out, with these.
-    pub notes: BTreeMap<String, String>,
+    /// The topics that differ here, each with the rest of a sentence about it.
+    pub notes: Vec<(String, String)>,
+    /// The topics that the patterns leave out.
+    pub unmatched: Vec<String>,
 }
 
 impl Survey {
-    /// Asks the source for the topics of a plan, or only for one.
+    /// Asks the source for the topics of a mirror, or only for one.
     pub(super) async fn of(
         handle: &Handle,
         source: &SourceClient,
-        plan: &MirrorPlan,
+        mirror: &Mirror,
         only: Option<&str>,
     ) -> Result<Self, SourceError> {
-        let patterns = |patterns| Patterns::new(patterns).map_err(SourceError::Unavailable);
-        let (wanted, excluded) = (patterns(&plan.topics)?, patterns(&plan.exclude)?);
-        let is_wanted = |it: &TopicInfo| {
-            let is_own = it.internal || is_internal(&it.name) || it.name == REMOTE_METADATA_TOPIC;
-            !is_own
-                && wanted.has(&it.name)
-                && !excluded.has(&it.name)
-                && only.is_none_or(|only| only == it.name)
-        };
-        let seen_ms = handle.state().now_ms();
-        let all = source.topics(None).await?.into_values();
-        let topics: Vec<_> = all.filter_map(Result::ok).filter(is_wanted).collect();
-        let mut survey = Self::default();
+        let (seen_ms, mut survey) = (handle.state().now_ms(), Self::default());
+        let mut all = source.topics(None).await?;
+        all.retain(|name, _| only.is_none_or(|only| only == name));
+        let image = handle.state().image();
+        let topics = survey.select(all, &image, (&handle.name, mirror))?;
         for topics in topics.chunks(TOPICS_AT_ONCE) {
-            let (mut settings, unreadable) = (
-                settings_of(source, topics).await?,
-                unreadable(source, topics).await?,
-            );
+            let names = Vec::from_iter(topics.iter().map(|it| it.name.clone()));
+            let mut described = describe::settings(source, Kind::Topic, &names).await?;
+            for name in unreadable(source, topics).await? {
+                let reason = "the mirror lacks the right READ on it at the source";
+                described.insert(name, Err(reason.to_owned()));
+            }
             for topic in topics {
-                let settings = match unreadable.contains(&topic.name) {
-                    true => Err("the mirror lacks the right READ on it at the source".to_owned()),
-                    false => settings
-                        .remove(&topic.name)
-                        .unwrap_or_else(|| Err("the source has not described it".to_owned())),
-                };
-                match settings.and_then(|settings| mirrored_settings(&settings)) {
+                let missing = || Err("the source has not described it".to_owned());
+                let settings = described.remove(&topic.name).unwrap_or_else(missing);
+                let here = image.topic(&topic.name).map(|it| &it.configs);
+                let name = topic.name.clone();
+                match settings.and_then(|settings| mirrored_settings(&settings, here)) {
                     Ok((configs, note)) => {
-                        survey
-                            .notes
-                            .extend(note.map(|note| (topic.name.clone(), note)));
+                        survey.notes.extend(note.map(|note| (name.clone(), note)));
                         survey.topics.push(SourceTopic {
-                            name: topic.name.clone(),
+                            name,
                             source_id: topic.id,
                             new_id: handle.state().random.uuid(),
                             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
@@ -119,11 +140,49 @@ impl Survey {
                             seen_ms,
                         });
                     }
-                    Err(reason) => drop(survey.refused.insert(topic.name.clone(), reason)),
+                    Err(reason) => drop(survey.refused.insert(name, reason)),
                 }
             }
         }
         Ok(survey)
+    }
+
+    /// Returns the topics that a mirror wants, and notes the others. A topic that it copies stays, whatever the patterns are.
+    fn select(
+        &mut self,
+        all: Topics,
+        image: &MetadataImage,
+        (mirror_name, mirror): (&str, &Mirror),
+    ) -> Result<Vec<TopicInfo>, SourceError> {
+        let patterns = |patterns| Patterns::new(patterns).map_err(SourceError::Unavailable);
+        let (wanted, excluded) = (
+            patterns(&mirror.plan.topics)?,
+            patterns(&mirror.plan.exclude)?,
+        );
+        let mut topics = Vec::new();
+        for (name, found) in all {
+            let owner = image.topic(&name).and_then(|it| image.ever_mirrored(it.id));
+            let is_taken = owner.is_some_and(|it| it.mirror == mirror_name);
+            let note = match found {
+                _ if is_internal(&name) || name == REMOTE_METADATA_TOPIC => continue,
+                Ok(topic) if topic.internal => {
+                    Some("is not mirrored: it is internal at the source".to_owned())
+                }
+                _ if !is_taken && (!wanted.has(&name) || excluded.has(&name)) => {
+                    self.unmatched.push(name);
+                    continue;
+                }
+                _ if !is_taken && wanted.avoids(&name) => Some(MONITORS_SOURCE.to_owned()),
+                Err(error) => Some(format!("is not compared: {}", explain(&error))),
+                Ok(topic) => {
+                    let note = difference(image, mirror, &topic);
+                    topics.push(topic);
+                    note
+                }
+            };
+            self.notes.extend(note.map(|note| (name, note)));
+        }
+        Ok(topics)
     }
 
     /// Returns the topics of a mirror that need a change here. Those that this cluster refuses count as refused.
@@ -132,7 +191,7 @@ impl Survey {
         source: &SourceClient,
         mirror: &Mirror,
     ) -> Result<Self, SourceError> {
-        let mut survey = Self::of(handle, source, &mirror.plan, None).await?;
+        let mut survey = Self::of(handle, source, mirror, None).await?;
         let errors = survey.keep_changes(handle, mirror).into_iter();
         let reasons = errors.map(|(name, error)| (name, error.message));
         survey.refused.extend(reasons);
@@ -145,14 +204,9 @@ impl Survey {
         handle: &Handle,
         mirror: &Mirror,
     ) -> Vec<(String, TopicError)> {
-        let (image, mut errors) = (handle.state().image(), Vec::new());
-        let planner = &handle.state().cluster.planner(&image);
-        let planning = Planning {
-            planner,
-            name: &handle.name,
-            mirror,
-        };
-        self.topics.retain(|topic| match planning.follow(topic) {
+        let mut errors = Vec::new();
+        let follow = |topic: &SourceTopic| handle.planning(mirror, |it| it.follow(topic));
+        self.topics.retain(|topic| match follow(topic) {
             Ok(followed) => {
                 let conflict = followed.conflict.map(refusal);
                 errors.extend(conflict.map(|error| (topic.name.clone(), error)));
@@ -175,48 +229,30 @@ impl Survey {
     }
 }
 
-/// The effective settings of a topic at the source, each with whether it is set on the topic itself.
-type SourceSettings = BTreeMap<String, (String, bool)>;
-
-async fn settings_of(
-    source: &SourceClient,
-    topics: &[TopicInfo],
-) -> Result<BTreeMap<String, Result<SourceSettings, String>>, SourceError> {
-    const SET_ON_TOPIC: i8 = 1;
-    let resource = |topic: &TopicInfo| {
-        let resource = DescribeConfigsResource::default().with_resource_type(TOPIC_RESOURCE);
-        resource
-            .with_resource_name(topic_name(&topic.name).0)
-            .with_configuration_keys(None)
+/// Returns how a wanted topic differs here, besides its settings and the reasons for which the mirror refuses it.
+fn difference(image: &MetadataImage, mirror: &Mirror, theirs: &TopicInfo) -> Option<String> {
+    let topic = image.topic(&theirs.name)?;
+    let is_same_source = |name: &str| {
+        image
+            .mirror(name)
+            .is_some_and(|it| it.cluster_id == mirror.cluster_id)
     };
-    let request =
-        DescribeConfigsRequest::default().with_resources(topics.iter().map(resource).collect());
-    let results = source
-        .client
-        .call(&request, 4)
-        .await?
-        .results
-        .into_iter()
-        .map(|result| {
-            let settings = result.configs.iter().filter_map(|it| {
-                Some((
-                    it.name.to_string(),
-                    (
-                        it.value.as_ref()?.to_string(),
-                        it.config_source == SET_ON_TOPIC,
-                    ),
-                ))
-            });
-            let settings = match ResponseError::try_from_code(result.error_code) {
-                None => Ok(settings.collect()),
-                Some(ResponseError::TopicAuthorizationFailed) => Err(
-                    "the mirror lacks the right DESCRIBE_CONFIGS on it at the source".to_owned(),
-                ),
-                Some(error) => Err(format!("the source does not describe it: {error}")),
-            };
-            (result.resource_name.to_string(), settings)
-        });
-    Ok(results.collect())
+    let Some(mirrored) = image
+        .ever_mirrored(topic.id)
+        .filter(|it| is_same_source(&it.mirror))
+    else {
+        return mirror
+            .is_finished
+            .then(|| "exists on both sides, and no mirror copies it".to_owned());
+    };
+    if !mirrored.stopped.is_empty() {
+        return Some(
+            "takes no settings and partitions of the source while it is stopped".to_owned(),
+        );
+    }
+    let here = topic.partition(0)?.settled().count();
+    let there = theirs.partitions.first()?.replicas.len();
+    (here < there).then(|| format!("has {there} replicas at the source, and {here} here"))
 }
 
 /// Returns the topics that may not be read. Each broker checks that right first, also one that leads no partition.
@@ -248,15 +284,23 @@ async fn unreadable(
 /// are deleted*, so a topic without usable values for that is refused.
 fn mirrored_settings(
     source: &SourceSettings,
-) -> Result<(BTreeMap<String, String>, Option<String>), String> {
+    here: Option<&Configs>,
+) -> Result<(Configs, Option<String>), String> {
     let mut taken = BTreeMap::new();
-    let own = source
-        .iter()
-        .filter(|(name, (_, is_own))| *is_own && !MIRRORED_SETTINGS.contains(&name.as_str()));
-    let mut left_out: Vec<&str> = own
-        .map(|(name, _)| name.as_str())
-        .filter(|name| *name != OLD_TIMESTAMP_BOUND)
-        .collect();
+    let mut left_out = Vec::new();
+    for (name, (value, set_on)) in source {
+        let is_optional = OPTIONAL_SETTINGS.contains(&name.as_str()) && *set_on != SetOn::Nothing;
+        let is_always_taken =
+            MIRRORED_SETTINGS.contains(&name.as_str()) || name == OLD_TIMESTAMP_BOUND;
+        if is_optional && check_topic_config(name, Some(value)).is_ok() {
+            taken.insert(name.clone(), value.clone());
+        } else if *set_on == SetOn::Resource
+            && !is_always_taken
+            && here.and_then(|it| it.get(name)) != Some(value)
+        {
+            left_out.push(name.as_str());
+        }
+    }
     for (place, name) in MIRRORED_SETTINGS.into_iter().enumerate() {
         let is_bound = name.starts_with("message.timestamp.") && name.ends_with(".max.ms");
         let found = source
@@ -276,7 +320,7 @@ fn mirrored_settings(
     Ok((
         taken,
         (!left_out.is_empty())
-            .then(|| format!("these settings are not copied: {}", left_out.join(", "))),
+            .then(|| format!("has settings that are not copied: {}", left_out.join(", "))),
     ))
 }
 
@@ -287,17 +331,17 @@ mod tests {
     #[test]
     fn a_topic_takes_the_effective_settings_or_is_refused() {
         let given = [
-            ("cleanup.policy", "compact,delete", true),
-            ("retention.ms", "-1", false),
-            ("retention.bytes", "5", false),
-            ("segment.bytes", "none", false),
-            ("min.insync.replicas", "2", true),
-            (OLD_TIMESTAMP_BOUND, "9", true),
+            ("cleanup.policy", "compact,delete", SetOn::Resource),
+            ("retention.ms", "-1", SetOn::Nothing),
+            ("retention.bytes", "5", SetOn::Nothing),
+            ("segment.bytes", "none", SetOn::Nothing),
+            ("min.insync.replicas", "2", SetOn::Resource),
+            (OLD_TIMESTAMP_BOUND, "9", SetOn::Resource),
         ];
         let mut source: SourceSettings = given
-            .map(|(name, value, is_own)| (name.into(), (value.into(), is_own)))
+            .map(|(name, value, set_on)| (name.into(), (value.into(), set_on)))
             .into();
-        let (taken, note) = mirrored_settings(&source).unwrap();
+        let (taken, note) = mirrored_settings(&source, None).unwrap();
         assert_eq!(
             Vec::from_iter(taken.values()),
             ["compact,delete", "9", "9", "5", "-1"]
@@ -308,7 +352,7 @@ mod tests {
         );
         source.remove("retention.ms");
         assert!(
-            mirrored_settings(&source)
+            mirrored_settings(&source, None)
                 .unwrap_err()
                 .contains("retention.ms")
         );

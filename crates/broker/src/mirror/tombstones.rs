@@ -99,6 +99,7 @@ mod tests {
             may_lack_tombstones: false,
             ends: Vec::new(),
             used_ends: Vec::new(),
+            seen: Default::default(),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::backup::{self, StoreResult, StoreTask};
 use crate::cluster::plan::Planner;
 use crate::cluster::{Answer, Cluster, Command, SecurityChange};
 use crate::context::Context;
-use crate::mirror::{MirrorQuestion, MirrorReply};
+use crate::mirror::{MirrorQuestion, MirrorReply, MirrorTask};
 use crate::net::clients::{self, Connected};
 use crate::observe::offline;
 use crate::observe::registry::{RegistryRequest, RegistryResponse};
@@ -180,13 +180,24 @@ pub(crate) async fn answer(ctx: &Context, question: &[u8]) -> Vec<u8> {
             Ok(()) => reply(ctx, question).await,
             Err(error) => refused(error),
         },
-        Err(error) => Reply::Refused {
-            code: ResponseError::InvalidRequest.code(),
-            message: format!("this release does not know the request: {error}"),
+        Err(error) => match serde_json::from_slice(question) {
+            Ok(task) => run_mirror_task(ctx, task)
+                .await
+                .map_or_else(refused, Reply::Mirror),
+            Err(_) => Reply::Refused {
+                code: ResponseError::InvalidRequest.code(),
+                message: format!("this release does not know the request: {error}"),
+            },
         },
     };
     // This cannot fail: a reply has only numbers and texts.
     serde_json::to_vec(&reply).unwrap_or_default()
+}
+
+async fn run_mirror_task(ctx: &Context, task: MirrorTask) -> Result<MirrorReply, TopicError> {
+    ctx.rights().check(task.operation(), Resource::CLUSTER)?;
+    let may_see = |on: Resource<'_>| ctx.rights().may(Operation::Describe, on);
+    ctx.state.mirrors.run_task(task, &may_see).await
 }
 
 fn check_permission(ctx: &Context, question: &Question) -> Result<(), TopicError> {

@@ -232,7 +232,7 @@ fn print_balanced(remote: &RemoteArgs, status: &Status) -> Result<ExitCode> {
 }
 
 /// Sends a request that Kafka's protocol does not have.
-pub(super) async fn ask(client: &Client, question: &Question) -> Result<Reply> {
+pub(super) async fn ask(client: &Client, question: &impl serde::Serialize) -> Result<Reply> {
     let answer = client.call_own(KEY, serde_json::to_vec(question)?.into());
     let answer = answer.await.context(
         "the request failed; Kafka's brokers, and releases before 0.2, do not support this command",

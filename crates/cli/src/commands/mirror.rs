@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
-use dlog_broker::mirror::{Cutover, MirrorQuestion, MirrorReply, SourceFile};
+use dlog_broker::cluster::mirror::PlanChange;
+use dlog_broker::mirror::{Cutover, MirrorQuestion, MirrorReply, MirrorTask, SourceFile};
 use dlog_broker::observe::admin::{Question, Reply};
 use dlog_client::Client;
 use dlog_env::Net;
@@ -35,6 +36,7 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 const EXAMPLES: &str = "Examples:
   dlog mirror create old --from 127.0.0.1:19092
   dlog mirror create old --source production --topics 'orders-.*,_schemas' --rate 50MB
+  dlog mirror alter old --rate 200MB
   dlog mirror status
   dlog mirror cutover old --dry-run";
 
@@ -52,7 +54,14 @@ pub struct MirrorArgs {
 enum Action {
     /// Begin to copy topics and the offsets of groups. Consumers can read the topics, and producers are refused.
     Create(CreateArgs),
-    /// Show the lag of each topic, and each partition that does not advance.
+    /// Change the rate or the patterns of a mirror. A new list replaces the old one.
+    Alter {
+        /// The mirror.
+        name: String,
+        #[command(flatten)]
+        change: AlterArgs,
+    },
+    /// Show the lag of each topic, each partition that does not advance, and what is not copied.
     #[command(visible_alias = "list")]
     Status {
         /// The mirror; all without it.
@@ -106,7 +115,7 @@ struct CreateArgs {
     /// The topics to leave out.
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     exclude: Vec<String>,
-    /// The groups whose offsets are copied.
+    /// The groups whose offsets and settings are copied.
     #[arg(
         long,
         value_name = "PATTERNS",
@@ -117,6 +126,26 @@ struct CreateArgs {
     /// The most bytes a second, such as 50MB. Each node gets an equal part.
     #[arg(long, value_name = "BYTES", value_parser = bytes_in::<u64>(1..=1 << 40))]
     rate: Option<u64>,
+}
+
+#[derive(Args, Debug)]
+#[group(required = true)]
+struct AlterArgs {
+    /// The topics, as regular expressions of whole names, separated by commas. They must include those that are being copied.
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    topics: Option<Vec<String>>,
+    /// The topics to leave out; '' for none.
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    exclude: Option<Vec<String>>,
+    /// The groups whose offsets and settings are copied.
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    groups: Option<Vec<String>>,
+    /// The most bytes a second, such as 50MB.
+    #[arg(long, value_name = "BYTES", value_parser = bytes_in::<u64>(1..=1 << 40))]
+    rate: Option<u64>,
+    /// Remove the limit of the rate.
+    #[arg(long, conflicts_with = "rate")]
+    no_rate: bool,
 }
 
 #[derive(Args, Debug)]
@@ -168,9 +197,8 @@ pub fn run(arguments: MirrorArgs) -> Result<ExitCode> {
         };
         match arguments.action {
             Action::Create(new) => session.create(new).await,
-            Action::Status { name } => {
-                status::print(&session.status(name).await?, session.prints_json)
-            }
+            Action::Alter { name, change } => session.alter(&name, &change).await,
+            Action::Status { name } => session.print_status(name).await,
             Action::Pause { name } => {
                 session
                     .change(MirrorQuestion::Pause(name.clone()), "paused", &name)
@@ -227,6 +255,35 @@ impl Session {
             MirrorReply::Status(all) => Ok(all),
             _ => bail!("the broker has answered another request"),
         }
+    }
+
+    async fn print_status(&self, name: Option<String>) -> Result<()> {
+        let mut all = Vec::new();
+        for mirror in self.status(name).await? {
+            let mut notes = match ask(&self.client, &MirrorTask::LeftOut(mirror.name.clone())).await
+            {
+                Ok(Reply::Mirror(MirrorReply::Done(lines))) => lines,
+                // A node of release 0.2.0 has no such list.
+                _ => vec!["the node does not say what the mirror leaves out".to_owned()],
+            };
+            notes.retain(|note| {
+                !mirror
+                    .problems
+                    .iter()
+                    .any(|it| note.strip_prefix("the topic ") == Some(it))
+            });
+            all.push((mirror, notes));
+        }
+        status::print(&all, self.prints_json)
+    }
+
+    async fn alter(&self, name: &str, new: &AlterArgs) -> Result<()> {
+        let mut change = PlanChange::default();
+        [change.topics, change.exclude, change.groups] =
+            [&new.topics, &new.exclude, &new.groups].map(|it| it.as_deref().map(trimmed));
+        change.rate = new.rate.or(new.no_rate.then_some(0));
+        ask(&self.client, &MirrorTask::Alter(name.to_owned(), change)).await?;
+        self.report("altered", name)
     }
 
     async fn change(&self, question: MirrorQuestion, result: &str, name: &str) -> Result<()> {

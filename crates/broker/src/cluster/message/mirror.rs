@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dlog_metadata::mirror::Source;
+use dlog_metadata::mirror::{MirrorState, Source};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -22,8 +22,10 @@ pub enum MirrorRequest {
     Seal(Uuid, Vec<(PartitionKey, i64)>),
     /// End the logs of these partitions, whose source is lost.
     Close(Vec<PartitionKey>),
-    /// Raise the offsets of groups that the asked node coordinates.
+    /// Copy the offsets of groups that the asked node coordinates.
     Commit(Vec<GroupOffsets>),
+    /// List the copied offsets in the topics of the mirror with this name. Release 0.2.0 gives no answer, and deletes no offsets.
+    Copied(String),
 }
 
 /// The answer to a [`MirrorRequest`].
@@ -40,7 +42,12 @@ pub enum MirrorAnswer {
     Ready(Vec<(PartitionKey, i32)>),
     /// To `Commit`: the result for each group, in their order.
     Committed(Vec<Committed>),
+    /// To `Copied`.
+    Copied(CopiedOffsets),
 }
+
+/// The partitions in which groups have copied offsets, by group and topic.
+pub type CopiedOffsets = BTreeMap<String, BTreeMap<Uuid, Vec<i32>>>;
 
 /// Offsets of a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,6 +60,12 @@ pub struct GroupOffsets {
     pub is_share_group: bool,
     /// Whether the coordinator only compares the offsets.
     pub is_dry_run: bool,
+    /// The partitions whose offsets the source has deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleted: Vec<PartitionKey>,
+    /// Only topics in this state take the offsets, so a late request cannot undo the last copy of a cut-over. Release 0.2.0 sends none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<MirrorState>,
 }
 
 /// The result for one group.
@@ -61,12 +74,16 @@ pub struct GroupOffsets {
 pub enum Committed {
     /// The group has the offsets.
     Done,
-    /// It has these offsets, or higher ones. It has a higher one in at least one partition.
+    /// It keeps a higher offset in at least one partition.
     Ahead,
     /// It has members here, so its offsets stay.
     Runs,
     /// Its coordinator has failed, for this reason.
     Failed(String),
+    /// It keeps a lower offset of its own. Only a request with a state gets this result.
+    Behind,
+    /// It cannot get the offsets until an operator acts, for this reason. Only a request with a state gets this result.
+    Refused(String),
 }
 
 /// The progress of one mirror on one node.
@@ -101,6 +118,12 @@ pub struct Progress {
     pub is_closing: bool,
     /// The reason why the last attempt to copy has failed.
     pub problem: Option<String>,
+    /// The time when this node has last seen the high watermark of the source rise, Unix ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grown_ms: Option<i64>,
+    /// The start and the end of the offsets among which the source has deleted records before this node copied them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed: Option<(i64, i64)>,
 }
 
 /// What the controller's node has found at the source.

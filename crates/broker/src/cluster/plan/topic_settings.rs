@@ -48,9 +48,10 @@ impl Planner<'_> {
         changes: &[(String, Option<String>)],
     ) -> Result<Vec<MetadataRecord>, TopicError> {
         let topic = self.image.topic(name).ok_or_else(|| unknown_topic(name))?;
-        if self.image.mirrored(topic.id).is_some() {
+        if let Some(mirrored) = self.image.mirrored(topic.id) {
             let after = changed(Some(&topic.configs), changes);
-            let mut copied = MIRRORED_SETTINGS.into_iter();
+            let optional = mirrored.seen.optional_settings.iter().map(String::as_str);
+            let mut copied = optional.chain(MIRRORED_SETTINGS);
             if copied.any(|name| after.get(name) != topic.configs.get(name)) {
                 check_not_mirrored(self.image, topic.id)?;
             }

@@ -11,15 +11,23 @@ use crate::commands::log::render::count;
 use crate::commands::remote::access::print_table;
 use crate::text::write_line;
 
-pub(super) fn print(all: &[MirrorStatus], as_json: bool) -> Result<()> {
+/// Each mirror comes with the notes on what it does not copy.
+pub(super) fn print(all: &[(MirrorStatus, Vec<String>)], as_json: bool) -> Result<()> {
     if as_json {
-        return all.iter().try_for_each(|mirror| print_json(&json!(mirror)));
+        return all.iter().try_for_each(|(mirror, notes)| {
+            let mut object = json!(mirror);
+            object["notes"] = json!(notes);
+            print_json(&object)
+        });
     }
     if all.is_empty() {
         note("there is no mirror; `dlog mirror create` begins one");
     }
-    for mirror in all {
+    for (mirror, notes) in all {
         print_mirror(mirror)?;
+        for line in notes {
+            write_line!(io::stdout(), "note: {line}")?;
+        }
     }
     Ok(())
 }
