@@ -220,7 +220,7 @@ impl Checking<'_> {
         // The mirror may have added a topic since those of the cut-over were chosen. The survey then does not name it.
         let newest = self.handle.state().image();
         let added = newest.topics_of_mirror(&self.handle.name);
-        let added = added.filter(|(topic, _)| self.image.mirrored(topic.id).is_none());
+        let added = added.filter(|(topic, _)| self.image.ever_mirrored(topic.id).is_none());
         let changed = survey.topics.iter().map(|it| &*it.name);
         let names = changed.chain(added.map(|(topic, _)| &*topic.name));
         for name in names.filter(|name| is_meant(name) && !survey.refused.contains_key(*name)) {
