@@ -61,11 +61,14 @@ async fn answer(ctx: &Context, request: DeleteGroupsRequest) -> DeleteGroupsResp
 async fn delete(ctx: &Context, rights: &Rights<'_>, group_id: &str) -> Result<(), GroupError> {
     check_group(rights, Operation::Delete, group_id)?;
     let shard = crate::groups::shard_of(&ctx.state, group_id).await?;
+    let is_share_group = shard.read(|groups| groups.share_state_topics(group_id).is_ok());
     crate::share::setup::delete_all(&ctx.state, &shard, group_id).await?;
     let asked = shard.ask(&ctx.state, |groups, time, token, effects| {
         groups.delete_group(time, group_id, token, effects);
     });
     match asked.await? {
+        // A share group that never had a member ends with its state.
+        Reply::DeleteGroup(Err(GroupError::GroupIdNotFound)) if is_share_group => Ok(()),
         Reply::DeleteGroup(result) => result,
         _ => Err(GroupError::UnknownServerError),
     }
