@@ -172,6 +172,9 @@ fn rest(steps: &mut Steps) {
             dlog: dlog(),
         },
     );
+    steps.record("hook of the chart", |root| {
+        kubernetes::check_hook(root, &built)
+    });
     watch::run(steps, &WatchOptions::quick(program(), true));
     security::run(steps, &SecurityOptions::quick(program(), true));
     schemas::run(

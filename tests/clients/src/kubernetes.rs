@@ -80,6 +80,26 @@ pub fn check_chart(root: &Path) -> Result<Outcome> {
     passes(command.arg(programs.join("helm")))
 }
 
+/// Runs the chart's hook against real nodes and a mock of the API server.
+///
+/// # Errors
+/// When a check fails.
+pub fn check_hook(root: &Path, dlog: &Path) -> Result<Outcome> {
+    if !rustix::process::geteuid().is_root() || !is_installed("ip", "-V") {
+        return Ok(Outcome::Skipped("it needs root and iproute2".to_owned()));
+    }
+    let mut command = Command::new("unshare");
+    command.args([
+        "--net",
+        "--mount",
+        "--pid",
+        "--mount-proc",
+        "--kill-child",
+        "python3",
+    ]);
+    passes(command.arg(root.join("tests/kubernetes/hook.py")).arg(dlog))
+}
+
 fn missing() -> Option<String> {
     let mut needed = OF_DEBIAN.iter();
     if let Some((program, package, _)) = needed.find(|(name, _, flag)| !is_installed(name, flag)) {

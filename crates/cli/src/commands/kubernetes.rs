@@ -2,6 +2,7 @@
 //! So the chart needs no image besides that of the server.
 
 mod api;
+mod claims;
 mod prepare;
 mod secrets;
 

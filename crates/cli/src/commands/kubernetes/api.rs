@@ -9,7 +9,7 @@ use dlog_broker::cluster::bracketed;
 use dlog_env::https::client_builder;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Method, StatusCode, Url};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The folder at which Kubernetes mounts the service account of a pod.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -102,11 +102,30 @@ impl Api {
         accepted(status, answer).map(drop)
     }
 
-    /// Deletes an object, if it exists.
-    pub async fn delete(&self, kind: Kind, name: &str) -> Result<()> {
-        let (status, answer) = self.send(Method::DELETE, kind, Some(name), None).await?;
+    /// Sets an annotation of an object. `None` removes it.
+    pub async fn annotate(
+        &self,
+        kind: Kind,
+        name: &str,
+        annotation: &str,
+        value: Option<&str>,
+    ) -> Result<()> {
+        let patch = json!({ "metadata": { "annotations": { annotation: value } } });
+        let (status, answer) = self
+            .send(Method::PATCH, kind, Some(name), Some(&patch))
+            .await?;
+        accepted(status, answer).map(drop)
+    }
+
+    /// Deletes an object, if it exists. With `uid`, a newer object of the same name stays.
+    pub async fn delete(&self, kind: Kind, name: &str, uid: Option<&str>) -> Result<()> {
+        let options = uid.map(|uid| json!({ "preconditions": { "uid": uid } }));
+        let (status, answer) = self
+            .send(Method::DELETE, kind, Some(name), options.as_ref())
+            .await?;
         match status {
             StatusCode::NOT_FOUND => Ok(()),
+            StatusCode::CONFLICT if uid.is_some() => Ok(()),
             _ => accepted(status, answer).map(drop),
         }
     }
@@ -155,8 +174,13 @@ impl Api {
         let request = self.client.request(method.clone(), url.clone());
         let mut request = request.bearer_auth(account_file("token")?);
         if let Some(object) = object {
+            let content_type = if method == Method::PATCH {
+                "application/merge-patch+json"
+            } else {
+                "application/json"
+            };
             request = request
-                .header(CONTENT_TYPE, "application/json")
+                .header(CONTENT_TYPE, content_type)
                 .body(object.to_string());
         }
         let response = request.send().await?;

@@ -1,6 +1,6 @@
 //! `dlog kubernetes prepare`: runs before Helm changes the StatefulSet. The id of a node is the ordinal of its pod.
 //!
-//! *Each refusal comes before the first change.* A claim is deleted only when the cluster has confirmed that its node is no member.
+//! *Each refusal comes before the first change.* [`Claims`] decides which claims are deleted.
 //! An interrupted run can be repeated, also with another number of replicas.
 
 use std::time::{Duration, Instant};
@@ -10,9 +10,11 @@ use clap::Args;
 use dlog_broker::observe::admin::Question;
 use dlog_broker::observe::status::Status;
 use dlog_client::{Client, ClientError};
+use dlog_metadata::BrokerLife;
 use serde_json::Value;
 
-use super::api::{Api, CLAIMS, PODS, STATEFUL_SETS};
+use super::api::{Api, PODS, STATEFUL_SETS};
+use super::claims::{Claims, pod_name};
 use crate::commands::cluster::{ask, reasons_to_keep, status, until_gone};
 use crate::commands::connection::{RemoteArgs, key_value, note};
 
@@ -22,11 +24,11 @@ const CHECKSUM: &str = "checksum/pod";
 /// With fewer nodes each restart is an outage, so no moment is safer than another.
 const MIN_NODES_TO_CHECK: usize = 3;
 
-/// Time for which the check of a rollout is repeated. A node may just be catching up.
+/// Time for which a check of the cluster is repeated. A node may just be catching up.
 const CHECK_TIME: Duration = Duration::from_secs(20);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-const HOW_TO_FORCE: &str = "to restart the pods all the same, use helm upgrade --set rollout.force=true, or helm rollback --no-hooks";
+const HOW_TO_FORCE: &str = "to restart the pods all the same, repeat your command with all its values and flags: add --set rollout.force=true to an upgrade, or --no-hooks to a rollback that keeps replicaCount";
 
 /// Options of `dlog kubernetes prepare`.
 #[derive(Args, Debug)]
@@ -50,16 +52,6 @@ pub struct PrepareArgs {
     remote: RemoteArgs,
 }
 
-impl PrepareArgs {
-    fn pod(&self, ordinal: i32) -> String {
-        format!("{}-{ordinal}", self.name)
-    }
-
-    fn claim(&self, ordinal: i32) -> String {
-        format!("data-{}", self.pod(ordinal))
-    }
-}
-
 /// Runs `dlog kubernetes prepare`.
 pub async fn run(api: &Api, arguments: &PrepareArgs) -> Result<()> {
     let Some(set) = api.get(STATEFUL_SETS, &arguments.name).await? else {
@@ -71,7 +63,7 @@ pub async fn run(api: &Api, arguments: &PrepareArgs) -> Result<()> {
     let pods = i32::try_from(pods).context("the StatefulSet has too many replicas")?;
     let mut are_ready = Vec::new();
     for ordinal in 0..pods {
-        let pod = api.get(PODS, &arguments.pod(ordinal)).await?;
+        let pod = api.get(PODS, &pod_name(&arguments.name, ordinal)).await?;
         are_ready.push(pod.as_ref().is_some_and(is_ready));
     }
     let shrinks = arguments.replicas < pods;
@@ -113,18 +105,12 @@ async fn change(
 ) -> Result<()> {
     let nodes = before.nodes.iter().map(|node| node.id);
     let (staying, surplus): (Vec<_>, Vec<_>) = nodes.partition(|id| *id < arguments.replicas);
-    // An interrupted run may have removed nodes whose pods are still there.
-    let mut unknown = Vec::new();
-    for (ordinal, is_ready) in (0..).zip(are_ready).skip(arguments.replicas as usize) {
-        if !surplus.contains(&ordinal) {
-            ensure!(
-                !is_ready,
-                "nothing was changed, because {} serves, but is no node of the cluster {}: compare dlog cluster status --bootstrap localhost:9092 in the pods",
-                arguments.pod(ordinal),
-                before.cluster_id
-            );
-            unknown.push(ordinal);
-        }
+    let pods = are_ready.len() as i32;
+    let ordinals = (0..pods.max(arguments.replicas)).chain(surplus.iter().copied());
+    let mut claims =
+        Claims::read(api, &arguments.name, &before.cluster_id, ordinals.collect()).await?;
+    if arguments.replicas < pods || !surplus.is_empty() {
+        check_one_cluster(&arguments.name, before, are_ready, &claims)?;
     }
     if must_check {
         check_rollout(client, &staying).await?;
@@ -132,14 +118,54 @@ async fn change(
     if !surplus.is_empty() {
         check_replicas(client, staying.len()).await?;
     }
-    keep_nodes(client, before, arguments.replicas).await?;
-    remove_nodes(client, &surplus).await?;
-    for ordinal in surplus.into_iter().chain(unknown) {
-        api.delete(CLAIMS, &arguments.claim(ordinal)).await?;
-        println!("deleted the claim {}", arguments.claim(ordinal));
+    keep_nodes(client, before, arguments.replicas, &claims).await?;
+    for &node in &surplus {
+        claims.mark(node).await;
     }
-    let pods = arguments.replicas.min(are_ready.len() as i32);
-    replace_removed_pods(api, arguments, &staying, pods).await
+    remove_nodes(client, &surplus).await?;
+    let members = confirmed_members(client, &before.cluster_id, &surplus).await?;
+    claims.settle(&members, arguments.replicas).await
+}
+
+/// Fails if a ready pod does not serve this cluster. The pods then form two clusters, and `status` may be that of either.
+fn check_one_cluster(
+    set: &str,
+    status: &Status,
+    are_ready: &[bool],
+    claims: &Claims<'_>,
+) -> Result<()> {
+    for (ordinal, is_ready) in (0..).zip(are_ready) {
+        let mut nodes = status.nodes.iter();
+        let serves = nodes.any(|node| node.id == ordinal && node.life != BrokerLife::Fenced);
+        // A pod stays ready for some seconds after the removal of its node.
+        ensure!(
+            !is_ready || serves || claims.is_marked(ordinal),
+            "nothing was changed, because {} is ready, but does not serve the cluster {}: compare dlog cluster status --bootstrap localhost:9092 in the pods",
+            pod_name(set, ordinal),
+            status.cluster_id
+        );
+    }
+    Ok(())
+}
+
+/// Returns the members, once a majority of this cluster confirms that they include none of `removed`. A request can also reach a
+/// removed node, or a pod of another cluster.
+async fn confirmed_members(client: &Client, cluster_id: &str, removed: &[i32]) -> Result<Vec<i32>> {
+    let deadline = Instant::now() + CHECK_TIME;
+    loop {
+        if let Ok(status) = status(client).await
+            && status.cluster_id == cluster_id
+            && status.has_majority
+            && !status.nodes.iter().any(|node| removed.contains(&node.id))
+        {
+            return Ok(status.nodes.iter().map(|node| node.id).collect());
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "no claim was deleted, because the cluster {cluster_id} does not confirm its members: check dlog cluster status, and repeat your command"
+        );
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
 }
 
 /// Fails if a value differs from that of the installation. Kubernetes would refuse some of them only after this hook.
@@ -219,13 +245,34 @@ async fn check_replicas(client: &Client, nodes: usize) -> Result<()> {
     Ok(())
 }
 
-/// Cancels the removals that an interrupted run has begun, for nodes that are to stay now. A run removes only the highest nodes, so
-/// other removals are those of an operator.
-async fn keep_nodes(client: &Client, status: &Status, replicas: i32) -> Result<()> {
-    let leaving = status.nodes.iter().rev().take_while(|node| node.is_leaving);
-    for node in leaving.map(|node| node.id).filter(|id| *id < replicas) {
-        ask(client, &Question::Remove { node, cancel: true }).await?;
-        println!("node {node} stays");
+/// Cancels the removals that an interrupted run has begun, for nodes that are to stay now. Such nodes are marked, or are the highest
+/// ones. Other removals are those of an operator.
+async fn keep_nodes(
+    client: &Client,
+    status: &Status,
+    replicas: i32,
+    claims: &Claims<'_>,
+) -> Result<()> {
+    let highest_staying = status
+        .nodes
+        .iter()
+        .rfind(|node| !node.is_leaving)
+        .map(|node| node.id);
+    let is_of_a_run = |id| claims.is_marked(id) || Some(id) > highest_staying;
+    let leaving = status
+        .nodes
+        .iter()
+        .filter(|node| node.is_leaving)
+        .map(|node| node.id);
+    for node in leaving.filter(|&id| id < replicas && is_of_a_run(id)) {
+        match ask(client, &Question::Remove { node, cancel: true }).await {
+            Ok(_) => println!("node {node} stays"),
+            Err(refusal) => {
+                // The last step of a removal cannot be cancelled.
+                let gone = confirmed_members(client, &status.cluster_id, &[node]).await;
+                gone.map_err(|_| refusal)?;
+            }
+        }
     }
     Ok(())
 }
@@ -245,26 +292,6 @@ async fn remove_nodes(client: &Client, nodes: &[i32]) -> Result<()> {
     for &node in nodes {
         until_gone(client, node).await?;
         println!("node {node} is removed");
-    }
-    Ok(())
-}
-
-/// Deletes the pods that stay, if an earlier run has removed their nodes and deleted their claims. They return as empty nodes.
-async fn replace_removed_pods(
-    api: &Api,
-    arguments: &PrepareArgs,
-    members: &[i32],
-    pods: i32,
-) -> Result<()> {
-    for ordinal in (0..pods).filter(|ordinal| !members.contains(ordinal)) {
-        let claim = api.get(CLAIMS, &arguments.claim(ordinal)).await?;
-        if claim.is_some_and(|claim| claim["metadata"]["deletionTimestamp"].is_string()) {
-            api.delete(PODS, &arguments.pod(ordinal)).await?;
-            println!(
-                "deleted the pod {}, whose node was removed",
-                arguments.pod(ordinal)
-            );
-        }
     }
     Ok(())
 }
