@@ -158,12 +158,14 @@ def start_node() -> None:
 def add_volumes() -> None:
     """Each volume is used once. Those of the class `small` can be filled."""
     volumes = []
-    for number, storage_class in enumerate([""] * 50 + ["small"] * 3):
+    for number, storage_class in enumerate([""] * 70 + ["small"] * 3):
         path = VOLUMES / f"volume-{number}"
         path.mkdir(parents=True)
         if storage_class:
             run("mount", "--types", "tmpfs", "--options", "size=1g", "none", path)
+        # As fsGroup does on other kinds of volumes.
         os.chown(path, 1000, 1000)
+        path.chmod(0o2775)
         spec = {
             "capacity": {"storage": "100Gi"},
             "accessModes": ["ReadWriteOnce"],

@@ -44,6 +44,11 @@ class Release:
     def uids(self) -> dict[int, str]:
         return {ordinal: pod["metadata"]["uid"] for ordinal, pod in self.pods().items()}
 
+    def claims(self) -> dict[int, str]:
+        """The uids of the claims that are not deleted."""
+        claims = [claim["metadata"] for claim in self.get("pvc", f"--selector={self.selector}")["items"]]
+        return {int(it["name"].rpartition("-")[2]): it["uid"] for it in claims if "deletionTimestamp" not in it}
+
     def restarts(self) -> int:
         """The number of containers that have ended in a pod that still exists."""
         return sum(it["restartCount"] for pod in self.pods().values() for it in pod["status"].get("containerStatuses", []))

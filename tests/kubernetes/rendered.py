@@ -2,10 +2,13 @@
 
 import json
 import re
+import shutil
 import sys
+import tempfile
 import textwrap
 import tomllib
 import unittest
+from pathlib import Path
 
 from commands import CHART, ROOT, refusal, run
 
@@ -38,11 +41,21 @@ WRONG = [
     ("podAnnotations.checksum/pod=a", "podAnnotations"),
     ("config.sasl.enabled.mechanisms=PLAIN", "SCRAM-SHA-512"),
     ("rackAwareness.enabled=true,serviceAccount.create=false", "serviceAccount"),
+    ("externalAccess.loadBalancerClass=a", "externalAccess.type"),
+    ("hooks.resources.limit.cpu=1", "limit"),
+    (r"hooks.podAnnotations.dlog/dlog\.toml=a", "hooks.podAnnotations"),
+    (r"hooks.podLabels.app\.kubernetes\.io/component=broker", "hooks.podLabels"),
 ]
+
+ALL_PODS = "--set=metrics.serviceMonitor.enabled=true,rackAwareness.enabled=true"
 
 
 def render(*flags: str, values: str = "{}", name: str = "dlog") -> str:
     return run(HELM, "template", name, CHART, "--values=-", *flags, stdin=values)
+
+
+def of_kinds(rendered: str, kinds: str) -> list[str]:
+    return [it for it in rendered.split("\n---\n") if re.search(f"^kind: ({kinds})$", it, re.MULTILINE)]
 
 
 def settings(rendered: str) -> dict:
@@ -85,7 +98,7 @@ class Chart(unittest.TestCase):
         self.assertEqual(re.findall(r".*[Nn]ames?: \[?(?:1e3|off)(?![-.]).*", rendered), [])
 
     def test_lists_and_maps_can_be_null(self):
-        render("--set=tls.extraHosts=null,config=null,podLabels=null,podAnnotations=null,resources=null,enabled=true")
+        render("--set=tls.extraHosts=null,config=null,podLabels=null,podAnnotations=null,resources=null,hooks=null,openShift=null,enabled=true")
 
     def test_a_flag_overrides_a_file(self):
         rendered = render("--set", "config.num.partitions=7,config.super.users=User:b", values="config: {num.partitions: 6}")
@@ -103,9 +116,50 @@ class Chart(unittest.TestCase):
             self.assertEqual(found[0], found[1])
             return found[0]
 
-        self.assertEqual(checksum(), checksum("replicaCount=5", "rollout.force=true", "tls.extraHosts={b}"))
+        self.assertEqual(checksum(), checksum("replicaCount=5", "rollout.force=true", "tls.extraHosts={b}", "hooks.podLabels.a=b"))
         for change in ["image.tag=x", "config.num.partitions=2", "podLabels.a=b", "podAnnotations.a=b"]:
             self.assertNotEqual(checksum(), checksum(change), change)
+
+    def test_the_account_of_the_job_outlives_a_timeout(self):
+        hooks = [it for it in of_kinds(render(), "ServiceAccount|Role|RoleBinding") if "helm.sh/hook" in it]
+        self.assertEqual([re.findall("hook-delete-policy: (.*)", it) for it in hooks], [["before-hook-creation"]] * 3)
+
+    def test_each_pod_of_a_hook_takes_resources_labels_and_annotations(self):
+        hooks = {"resources": {"limits": {"cpu": "77m"}}, "podLabels": {"team": "1"}, "podAnnotations": {"owner": "no"}}
+        values = {"hooks": hooks, "resources": {"limits": {"cpu": "999m"}}, "affinity": {"nodeAffinity": {"rule": "x"}}}
+        rendered = render(ALL_PODS, values=json.dumps(values))
+        pods = [it.rpartition("\n  template:")[2] for it in of_kinds(rendered, "Job|Pod")]
+        self.assertEqual(len(pods), 3)
+        for pod in pods:
+            self.assertRegex(pod, r'(?s)labels:.*team: "1".*annotations:.*owner: "no".*spec:.*rule: x.*cpu: 77m')
+        self.assertEqual(of_kinds(rendered, "StatefulSet")[0].count("cpu: 999m"), 2, "the init container too")
+
+    def test_openshift_assigns_all_ids(self):
+        rendered = render(ALL_PODS, "--set=openShift.enabled=true,securityContext.runAsUser=5")
+        self.assertEqual(re.findall("runAsUser:|runAsGroup:|fsGroup:", rendered), [])
+        self.assertEqual(rendered.count("runAsNonRoot: true"), 4)
+
+    def test_each_load_balancer_has_the_class(self):
+        access = {"enabled": True, "type": "LoadBalancer", "host": "a{index}", "loadBalancerClass": "example.com/lb"}
+        self.assertEqual(render(values=json.dumps({"externalAccess": access})).count('loadBalancerClass: "example.com/lb"'), 3)
+
+    def test_the_chart_has_copies_and_no_links(self):
+        def contents(folder: Path, pattern: str) -> dict[str, bytes]:
+            return {path.name: path.read_bytes() for path in folder.glob(pattern)}
+
+        self.assertEqual([path for path in CHART.rglob("*") if path.is_symlink()], [])
+        for folder, pattern in [("deploy/prometheus", "alerts.yaml"), ("deploy/grafana", "dashboards/*")]:
+            self.assertTrue(contents(ROOT / folder, pattern) == contents(CHART / "files", pattern), f"{pattern}: run cargo xtask docs")
+
+    def test_missing_alerts_and_dashboards_are_refused(self):
+        with tempfile.TemporaryDirectory() as folder:
+            chart = shutil.copytree(CHART, f"{folder}/dlog", ignore=shutil.ignore_patterns("alerts.yaml", "dashboards"))
+            for name in ["prometheusRule", "dashboards"]:
+                self.assertIn("the chart lacks", refusal(lambda: run(HELM, "template", chart, f"--set=metrics.{name}.enabled=true")))
+
+    def test_the_manual_sets_no_value_without_the_others(self):
+        commands = re.findall(r"[^`\n]*--set \w[^`\n]*", (ROOT / "docs/KUBERNETES.md").read_text())
+        self.assertEqual([it for it in commands if "-f values.yaml" not in it], [])
 
     def test_long_names_stay_apart(self):
         names = [set(re.findall(r'^  name: "(.*)"', render(name="x" * 52 + end), re.MULTILINE)) for end in "ab"]

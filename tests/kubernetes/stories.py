@@ -360,7 +360,60 @@ def full_disk(namespace: str) -> None:
     load.stop()
 
 
-ALL = {story.__name__: story for story in [lifecycle, neighbours, full_disk]}
+def foreign_claims(namespace: str) -> None:
+    """The claims of a lost cluster survive the scaling of a new one."""
+    release = Release(namespace)
+    with step("five nodes lose three volumes, and three nodes found a new cluster"):
+        release.change(security={"enabled": False})
+        until("three voters", lambda: all(node["votes"] for node in release.status()["nodes"]))
+        release.change(replicaCount=5)
+        lost = release.status()["cluster_id"]
+        release.helm("uninstall", "--wait")
+        release.kubectl("delete", "pvc", "data-dlog-0", "data-dlog-1", "data-dlog-2")
+        release.change(replicaCount=3)
+    claims = release.claims()
+    assert release.status()["cluster_id"] != lost and len(claims) == 5
+    with step("an upgrade to five and its rollback keep all claims"):
+        release.begin(replicaCount=5)
+        until("the nodes of the lost cluster", lambda: all(release.kubectl("logs", f"dlog-{pod}") for pod in [3, 4]))
+        release.helm("rollback")
+        release.until_ready()
+    assert release.claims() == claims
+
+
+def timeout(namespace: str) -> None:
+    """A removal outlasts Helm's timeout. The namespace has a quota, and the user is not that of the image, as on OpenShift."""
+    release = Release(namespace)
+    head = {"apiVersion": "v1", "metadata": {"name": "limits", "namespace": namespace}}
+    apply(
+        head | {"kind": "ResourceQuota", "spec": {"hard": {"limits.cpu": "10", "limits.memory": "20Gi"}}},
+        head | {"kind": "LimitRange", "spec": {"limits": [{"type": "Container", "min": {"memory": "64Mi"}}]}},
+    )
+    with step("installation with a quota"):
+        resources = {"requests": {"cpu": "50m", "memory": "64Mi"}, "limits": {"cpu": "1", "memory": "1Gi"}}
+        values = {"resources": resources, "hooks": {"resources": resources}, "rackAwareness": {"enabled": True}}
+        release.change(replicaCount=4, podSecurityContext={"runAsUser": 54321, "runAsGroup": 0}, **values)
+        release.helm("test")
+    release.dlog("topic", "create", TOPIC, "--partitions", 4)
+    load = Load()
+    load.start(release.client())
+    before = release.claims()
+    with step("the job ends its work after the timeout", load):
+        # The job's pod cannot start before the timeout.
+        command("kubectl", "cordon", "node")
+        assert "dlog-prepare" in refusal(lambda: release.begin("--timeout=10s", replicaCount=3))
+        command("kubectl", "uncordon", "node")
+        release.kubectl("wait", "job/dlog-prepare", "--for=condition=Complete", "--timeout=240s")
+    assert set(release.claims()) == {0, 1, 2}
+    assert "dlog/removal" in release.get("pvc", "data-dlog-3")["metadata"]["annotations"]
+    with step("a rollback brings the node back with an empty volume", load):
+        release.helm("rollback")
+        release.until_ready()
+    assert len(release.status()["nodes"]) == 4 and release.claims()[3] != before[3]
+    load.stop()
+
+
+ALL = {story.__name__: story for story in [lifecycle, neighbours, full_disk, foreign_claims, timeout]}
 
 
 def run(name: str, folder: Path) -> None:

@@ -32,6 +32,7 @@ pub fn write(root: &Path) -> Result<()> {
     ] {
         fs::write(&path, wanted).with_context(|| format!("cannot write {}", path.display()))?;
     }
+    copy_into_chart(root)?;
     let describe = [
         "test",
         "--quiet",
@@ -43,6 +44,24 @@ pub fn write(root: &Path) -> Result<()> {
     cargo(root, &describe, &[("WRITE_OPENAPI", "1")])?;
     crate::web::write_types(root)?;
     write_settings(root)
+}
+
+/// Copies the alerts and the dashboards into the chart, because Flux and other tools drop symbolic links. The check of the chart
+/// compares the copies.
+fn copy_into_chart(root: &Path) -> Result<()> {
+    let files = root.join("deploy/helm/dlog/files");
+    fs::copy(
+        root.join("deploy/prometheus/alerts.yaml"),
+        files.join("alerts.yaml"),
+    )?;
+    let copies = files.join("dashboards");
+    fs::remove_dir_all(&copies)?;
+    fs::create_dir(&copies)?;
+    for dashboard in fs::read_dir(root.join("deploy/grafana/dashboards"))? {
+        let dashboard = dashboard?;
+        fs::copy(dashboard.path(), copies.join(dashboard.file_name()))?;
+    }
+    Ok(())
 }
 
 /// Writes the two lists of settings. The program's own tests check that they are up to date.

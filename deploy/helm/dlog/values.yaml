@@ -69,6 +69,8 @@ externalAccess:
   # Annotations of the services; {index} works here too.
   annotations: {}
   loadBalancerSourceRanges: []
+  # The controller of the load balancers, such as service.k8s.aws/nlb. Kubernetes cannot change it in an existing service.
+  loadBalancerClass: ""
 
 # Copies and backups in object storage.
 objectStorage:
@@ -127,8 +129,21 @@ serviceAccount:
   name: ""
   annotations: {}
 
+# The pods of the jobs and of `helm test`. They have the security contexts, nodeSelector, nodeAffinity, tolerations and priority of the nodes.
+hooks:
+  # Default: requests of 10m and 32Mi, and limits of 250m and 256Mi.
+  resources: {}
+  podAnnotations: {}
+  podLabels: {}
+
+openShift:
+  # Leave runAsUser, runAsGroup and fsGroup out of all pods, so that OpenShift assigns them.
+  enabled: false
+
+# These two values apply only to the pods of the nodes.
 podAnnotations: {}
 podLabels: {}
+
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 1000

@@ -121,7 +121,7 @@ fn fill(root: &Path, program: &Path, folder: &Path) -> Result<()> {
     )?;
     let tracked = tracked.lines().map(|name| (name, name));
     for (from, to) in tracked.chain(MOVED_FILES) {
-        copy(&root.join(from), &place(to)?).with_context(|| from.to_owned())?;
+        fs::copy(root.join(from), place(to)?).with_context(|| from.to_owned())?;
     }
     // `docker compose` reads it: the image gets the program of the archive, there is nothing to compile.
     fs::write(place("deploy/.env")?, "BROKER_PROGRAM=archive\n")?;
@@ -129,19 +129,6 @@ fn fill(root: &Path, program: &Path, folder: &Path) -> Result<()> {
         place("LICENSES-OF-DEPENDENCIES.txt")?,
         licences::text(root)?,
     )?;
-    Ok(())
-}
-
-/// Copies a file, or the target of a link. The chart has a link to the folder with the dashboards.
-fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
-    if !from.is_dir() {
-        return fs::copy(from, to).map(drop);
-    }
-    fs::create_dir(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        copy(&entry.path(), &to.join(entry.file_name()))?;
-    }
     Ok(())
 }
 

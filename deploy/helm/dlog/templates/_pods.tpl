@@ -1,9 +1,18 @@
 {{/* The pods: those of the nodes, and those that run one script. */}}
 
+{{/* Takes the context and a security context. OpenShift assigns the ids of user and groups, and refuses others. */}}
+{{- define "dlog.securityContext" -}}
+{{- if ((first .).Values.openShift).enabled }}
+{{- omit (last . | default dict) "runAsUser" "runAsGroup" "fsGroup" | toYaml }}
+{{- else }}
+{{- toYaml (last .) }}
+{{- end }}
+{{- end }}
+
 {{/* The parts that all pods share. */}}
 {{- define "dlog.podBasics" -}}
 enableServiceLinks: false
-securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+securityContext: {{- include "dlog.securityContext" (list . .Values.podSecurityContext) | nindent 2 }}
 {{- range $name := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
 {{- with get $.Values $name }}
 {{ $name }}: {{- toYaml . | nindent 2 }}
@@ -15,14 +24,30 @@ securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- define "dlog.containerBasics" -}}
 image: {{ include "dlog.image" . }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+securityContext: {{- include "dlog.securityContext" (list . .Values.securityContext) | nindent 2 }}
 terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* The labels, annotations and resources of a pod that runs a script. After --reuse-values from 0.2.0, the value hooks is missing. */}}
+{{- define "dlog.scriptLabels" -}}
+{{ merge (include "dlog.releaseLabels" . | fromYaml) ((.Values.hooks).podLabels | default dict) | toYaml }}
+{{- end }}
+
+{{- define "dlog.scriptAnnotations" -}}
+{{ include "dlog.clientAnnotation" . }}
+{{- with (.Values.hooks).podAnnotations }}
+{{ toYaml . }}
+{{- end }}
 {{- end }}
 
 {{- define "dlog.scriptResources" -}}
 resources:
+  {{- with (.Values.hooks).resources }}
+  {{- toYaml . | nindent 2 }}
+  {{- else }}
   requests: {cpu: 10m, memory: 32Mi}
-  limits: {memory: 256Mi}
+  limits: {cpu: 250m, memory: 256Mi}
+  {{- end }}
 {{- end }}
 
 {{/*
@@ -32,12 +57,18 @@ files, the source of a volume at /etc/dlog/files.
 {{- define "dlog.scriptPod" -}}
 {{ include "dlog.podBasics" .root }}
 restartPolicy: Never
+# The first process of a container ignores SIGTERM, and a replaced job must not work beside its successor.
+terminationGracePeriodSeconds: 1
+{{- with (.root.Values.affinity).nodeAffinity }}
+affinity:
+  nodeAffinity: {{- toYaml . | nindent 4 }}
+{{- end }}
 serviceAccountName: {{ .serviceAccount | default (include "dlog.serviceAccount" .root) | quote }}
 automountServiceAccountToken: {{ hasKey . "serviceAccount" }}
 containers:
   - name: dlog
     {{- include "dlog.containerBasics" .root | nindent 4 }}
-    {{- include "dlog.scriptResources" . | nindent 4 }}
+    {{- include "dlog.scriptResources" .root | nindent 4 }}
     command:
       - /bin/sh
       - -euc
@@ -118,7 +149,8 @@ topologySpreadConstraints:
 initContainers:
   - name: zone
     {{- include "dlog.containerBasics" . | nindent 4 }}
-    {{- include "dlog.scriptResources" . | nindent 4 }}
+    # It ends before the server starts, so the pod needs no more than the server's resources.
+    resources: {{- toYaml .Values.resources | nindent 6 }}
     command:
       - /bin/sh
       - -euc

@@ -26,6 +26,12 @@
 {{- range $name := list "checksum/pod" "checksum/config" "dlog/client.properties" }}
 {{- if hasKey ($v.podAnnotations | default dict) $name }}{{ fail (printf "podAnnotations: the chart sets %s itself" $name) }}{{ end }}
 {{- end }}
+{{- range $name, $_ := ($v.hooks).podAnnotations }}
+{{- if regexMatch "^(dlog/|helm.sh/hook)" $name }}{{ fail (printf "hooks.podAnnotations: %s is reserved for the chart" $name) }}{{ end }}
+{{- end }}
+{{- if eq (get (($v.hooks).podLabels | default dict) "app.kubernetes.io/component") "broker" }}
+{{- fail "hooks.podLabels: the services would send clients to a pod with the component broker" }}
+{{- end }}
 
 {{- $ofSecurity := dict "auth.password" $v.auth.password "auth.existingSecret" $v.auth.existingSecret "tls.existingSecret" $v.tls.existingSecret "tls.extraHosts" $v.tls.extraHosts "tls.certManager.issuerRef" $v.tls.certManager.issuerRef }}
 {{- range $name, $value := $ofSecurity }}
@@ -51,8 +57,10 @@
 {{- if and .enabled (eq .host "{nodeIP}") $v.security.enabled (not $v.tls.existingSecret) (not $v.tls.extraHosts) }}
 {{- fail "clients check the address in externalAccess.host: list the addresses of the machines in tls.extraHosts, or use a host name" }}
 {{- end }}
-{{- if and .loadBalancerSourceRanges (ne .type "LoadBalancer") }}
-{{- fail "externalAccess.loadBalancerSourceRanges needs externalAccess.type=LoadBalancer" }}
+{{- range $name := list "loadBalancerClass" "loadBalancerSourceRanges" }}
+{{- if and (get $v.externalAccess $name) (ne $v.externalAccess.type "LoadBalancer") }}
+{{- fail (printf "externalAccess.%s needs externalAccess.type=LoadBalancer" $name) }}
+{{- end }}
 {{- end }}
 {{- end }}
 

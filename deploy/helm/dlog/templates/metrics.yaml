@@ -50,8 +50,8 @@ spec:
   activeDeadlineSeconds: 3600
   template:
     metadata:
-      labels: {{- include "dlog.releaseLabels" . | nindent 8 }}
-      annotations: {{- include "dlog.clientAnnotation" . | nindent 8 }}
+      labels: {{- include "dlog.scriptLabels" . | nindent 8 }}
+      annotations: {{- include "dlog.scriptAnnotations" . | nindent 8 }}
     spec:
       {{- $files := dict "secret" (dict "secretName" (print $name "-metrics") "defaultMode" 0440) }}
       {{- include "dlog.scriptPod" (dict "root" . "script" (include "dlog.metricsUserScript" .) "files" $files) | nindent 6 }}
@@ -62,12 +62,14 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata: {{- include "dlog.metadata" (list . "" $metrics.prometheusRule.labels) | nindent 2 }}
-spec: {{- .Files.Get "files/alerts.yaml" | nindent 2 }}
+spec: {{- .Files.Get "files/alerts.yaml" | required "the chart lacks files/alerts.yaml" | nindent 2 }}
 {{- end }}
 {{- if $metrics.dashboards.enabled }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "dlog.metadata" (list . "-dashboards" $metrics.dashboards.labels) | nindent 2 }}
-data: {{- (.Files.Glob "files/dashboards/*.json").AsConfig | nindent 2 }}
+{{- $dashboards := .Files.Glob "files/dashboards/*.json" }}
+{{- if not $dashboards }}{{ fail "the chart lacks files/dashboards" }}{{ end }}
+data: {{- $dashboards.AsConfig | nindent 2 }}
 {{- end }}

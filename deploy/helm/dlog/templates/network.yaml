@@ -39,6 +39,9 @@ metadata:
 spec:
   type: {{ $external.type }}
   publishNotReadyAddresses: true
+  {{- with $external.loadBalancerClass }}
+  loadBalancerClass: {{ quote . }}
+  {{- end }}
   {{- with $external.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}

@@ -2,7 +2,12 @@
 {{- define "dlog.beforeChange" -}}
 helm.sh/hook: pre-install,pre-upgrade,pre-rollback
 helm.sh/hook-weight: {{ . | quote }}
-helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
+
+{{/* At a timeout Helm deletes the earlier hooks that have the policy hook-succeeded. The job goes on then, and needs its account. */}}
+{{- define "dlog.beforeJob" -}}
+{{ include "dlog.beforeChange" . }}
+helm.sh/hook-delete-policy: before-hook-creation
 {{- end }}
 
 {{- define "dlog.issuesCertificate" -}}
@@ -73,20 +78,20 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   {{- include "dlog.metadata" (list . "-prepare") | nindent 2 }}
-  annotations: {{- include "dlog.beforeChange" -1 | nindent 4 }}
+  annotations: {{- include "dlog.beforeJob" -1 | nindent 4 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   {{- include "dlog.metadata" (list . "-prepare") | nindent 2 }}
-  annotations: {{- include "dlog.beforeChange" -1 | nindent 4 }}
+  annotations: {{- include "dlog.beforeJob" -1 | nindent 4 }}
 rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name | quote }}], verbs: [get]}
   # The number of pods before the change is not known here, so these are all that replicaCount allows.
   {{- range $resource, $prefix := dict "pods" $name "persistentvolumeclaims" (print "data-" $name) }}
   - apiGroups: [""]
     resources: [{{ $resource }}]
-    verbs: [get, delete]
+    verbs: [get, delete{{ if ne $resource "pods" }}, patch{{ end }}]
     resourceNames: [{{ range until 200 }}{{ if . }}, {{ end }}{{ $prefix }}-{{ . }}{{ end }}]
   {{- end }}
   {{- if include "dlog.createsSecrets" . }}
@@ -101,7 +106,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   {{- include "dlog.metadata" (list . "-prepare") | nindent 2 }}
-  annotations: {{- include "dlog.beforeChange" 0 | nindent 4 }}
+  annotations: {{- include "dlog.beforeJob" 0 | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-prepare}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}-prepare, namespace: {{ .Release.Namespace | quote }}}
@@ -112,14 +117,15 @@ metadata:
   {{- include "dlog.metadata" (list . "-prepare") | nindent 2 }}
   annotations:
     {{- include "dlog.beforeChange" 1 | nindent 4 }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
   template:
     metadata:
-      labels: {{- include "dlog.releaseLabels" . | nindent 8 }}
+      labels: {{- include "dlog.scriptLabels" . | nindent 8 }}
       annotations:
-        {{- include "dlog.clientAnnotation" . | nindent 8 }}
+        {{- include "dlog.scriptAnnotations" . | nindent 8 }}
         dlog/dlog.toml: | {{- include "dlog.toml" . | trim | nindent 10 }}
     spec:
       {{- $settings := dict "path" "dlog.toml" "fieldRef" (dict "fieldPath" "metadata.annotations['dlog/dlog.toml']") }}

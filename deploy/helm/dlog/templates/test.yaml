@@ -11,10 +11,10 @@ dlog cluster status
 apiVersion: v1
 kind: Pod
 metadata:
-  {{- include "dlog.metadata" (list . "-test") | nindent 2 }}
+  {{- include "dlog.metadata" (list . "-test" (include "dlog.scriptLabels" . | fromYaml)) | nindent 2 }}
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
-    {{- include "dlog.clientAnnotation" . | nindent 4 }}
+    {{- include "dlog.scriptAnnotations" . | nindent 4 }}
 spec: {{- include "dlog.scriptPod" (dict "root" . "script" (include "dlog.testScript" .)) | nindent 2 }}
