@@ -5,8 +5,9 @@
 //! consume --group` of both versions take part (`own`). The program of each node is replaced with an operator's commands
 //! (`roll`), as in docs/RUNBOOKS.md. At the end the same judges as in `chaos` look for records that are lost, duplicated or
 //! reordered, for offsets of groups that went back, and for replicas that differ. If the release has logins and object storage, the
-//! nodes use both (`secured`).
+//! nodes use both (`secured`). The same holds for tiered topics, mirrors and schemas ([`features`]).
 
+pub mod features;
 mod own;
 mod release;
 mod roll;
@@ -22,7 +23,11 @@ use crate::cluster::Cluster;
 use crate::eos::programs::Programs;
 use crate::server;
 use crate::steps::{Outcome, Steps};
+use features::Features;
 use roll::Versions;
+
+/// The commit of the last release.
+pub const LAST_RELEASE: &str = "1ab28e9f";
 
 /// Number of nodes.
 const NODES: usize = 3;
@@ -31,7 +36,7 @@ const NODES: usize = 3;
 #[derive(Clone, Debug, Args)]
 pub struct UpgradeOptions {
     /// The commit of the release to start from. Its program is built once, in target/upgrade.
-    #[arg(long, default_value = "84e6af41")]
+    #[arg(long, default_value = LAST_RELEASE)]
     pub from: String,
     /// The finished program of that release, which then is not built.
     #[arg(long)]
@@ -95,7 +100,15 @@ fn one_run(
     let summary = run_on(programs, &load, start, |run| {
         let mut own = own::Ledger::new(run.cluster())?;
         let mut checks = is_secured.then(|| secured::Checks::new(&folder, versions));
-        let mut check = |cluster: &Cluster| checks.as_mut().map_or(Ok(()), |it| it.go_on(cluster));
+        let features =
+            features::are_known_to(&versions.old)?.then(|| Features::start(&versions.old, &folder));
+        let mut features = features.transpose()?;
+        let mut check = |cluster: &Cluster| {
+            if let Some(features) = &mut features {
+                features.go_on(&cluster.operator())?;
+            }
+            checks.as_mut().map_or(Ok(()), |it| it.go_on(cluster))
+        };
         check(run.cluster())?;
         for _ in 0..options.rounds {
             for (program, way) in [

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use super::features;
 use super::roll::Versions;
 use crate::cluster::Cluster;
 use crate::operator::Operator;
@@ -20,10 +21,14 @@ pub fn is_known_to(program: &Path) -> Result<bool> {
 /// Starts nodes with TLS, logins and a folder as their store.
 pub fn start(program: &Path, folder: &Path, nodes: usize) -> Result<Cluster> {
     let store = folder.join("store").display().to_string();
-    let settings = [
+    let sources = folder.display().to_string();
+    let mut settings = vec![
         ("dlog.remote.url", &*store),
         ("dlog.remote.tail.ms", "2000"),
     ];
+    if features::are_known_to(program)? {
+        settings.extend(features::settings(&sources));
+    }
     Cluster::start_secured(program, folder, nodes, &settings)
 }
 
