@@ -1,5 +1,5 @@
 //! `cargo xtask lint`: format, clippy and rustdoc with warnings denied, the fuzz targets, documents, Python, workflows, the
-//! chart, dependencies.
+//! chart, public APIs, dependencies.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use dlog_test_clients::kubernetes;
 use dlog_test_clients::steps::{Steps, cargo};
 
-use crate::{checkers, deny, docs, layers, web};
+use crate::{api, checkers, deny, docs, layers, web};
 
 /// Runs all checks that need no test run.
 pub fn run(steps: &mut Steps) {
@@ -28,6 +28,7 @@ pub fn run(steps: &mut Steps) {
         cargo(root, &arguments, &[])
     });
     steps.step("fuzz targets", check_fuzz_targets);
+    steps.step("public APIs", api::check);
     steps.step("rustdoc", |root| {
         let arguments = ["doc", "--workspace", "--no-deps", "--locked"];
         cargo(root, &arguments, &[("RUSTDOCFLAGS", "-D warnings")])

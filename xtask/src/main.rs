@@ -3,6 +3,7 @@
 //! One module per command; those that run clients are in `tests/clients`. [`steps`] runs the steps of a command, prints their
 //! progress, and ends with a summary. If a step fails, the other steps still run, and then the command fails.
 
+mod api;
 mod archive;
 mod bench;
 mod checkers;
@@ -39,6 +40,8 @@ enum Command {
     Test(test::TestOptions),
     /// Checks format, lints, documentation and dependencies.
     Lint,
+    /// Compares the public APIs of the libraries with those of the last release. It is a part of lint.
+    Api(api::ApiOptions),
     /// Updates the parts of the documents that are generated from the code.
     Docs,
     /// Checks, tests and builds the page of the console.
@@ -109,6 +112,7 @@ fn main() -> ExitCode {
     match arguments.command {
         Command::Test(options) => test::run(&mut steps, &options),
         Command::Lint => lint::run(&mut steps),
+        Command::Api(options) => steps.step("public APIs", |root| api::run(root, &options)),
         Command::Docs => steps.step("documents", docs::write),
         Command::Web => web::run(&mut steps),
         Command::Ui(options) => ui::run(&mut steps, &options),
