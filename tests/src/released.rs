@@ -15,12 +15,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+pub use dlog_test_clients::upgrade::features;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The folder of the object store, beside the data folders of a release.
 pub const STORE: &str = "store";
+
+/// The data folder of a single node that has lost its power. Only its journal has the last records.
+pub const JOURNALED: &str = "journaled";
 
 /// Flags with which a server keeps old data of a release: offsets, producers and transactional ids would expire.
 pub const KEEP_OLD: [(&str, &str); 3] = [
@@ -73,8 +77,15 @@ impl Release {
         let status = tar.arg("-C").arg(folder).args(nodes).status()?;
         ensure!(status.success(), "tar: {status}");
         let text = serde_json::to_string(seen)? + "\n";
-        std::fs::write(self.dir.join("expected.json"), text)?;
-        Ok(())
+        self.write("expected.json", &text)
+    }
+
+    /// Writes a file in the folder.
+    ///
+    /// # Errors
+    /// When it cannot be written.
+    pub fn write(&self, file: &str, text: &str) -> Result<()> {
+        std::fs::write(self.dir.join(file), text).with_context(|| file.to_owned())
     }
 
     /// What clients saw of its data.

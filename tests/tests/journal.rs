@@ -14,7 +14,7 @@ use dlog_system_tests::wait_for;
 use dlog_system_tests::wire::Connection;
 
 const TOPIC: &str = "wide";
-const PARTITIONS: i32 = 8;
+pub const PARTITIONS: i32 = 8;
 
 /// A journal that is used from the first flush on, and whose files are quickly made.
 const SETTINGS: [(&str, &str); 2] = [
@@ -61,7 +61,7 @@ fn produce(connection: &mut Connection, partitions: i32, round: usize) {
 
 /// Kills a server after a request that only the journal has synced, and removes that request from the segments, as a power loss
 /// may. Returns the number of records in each partition.
-fn lose_power(data: &Path) -> usize {
+pub fn lose_power(data: &Path) -> usize {
     let server = start(data);
     let mut connection = Connection::open(server.kafka).unwrap();
     create_topic(&mut connection, TOPIC, PARTITIONS, &[]).unwrap();
@@ -85,7 +85,7 @@ fn lose_power(data: &Path) -> usize {
     rounds
 }
 
-fn assert_has(address: SocketAddr, partition: i32, rounds: usize) {
+pub fn assert_has(address: SocketAddr, partition: i32, rounds: usize) {
     let found = read_all(&mut Connection::open(address).unwrap(), TOPIC, partition).unwrap();
     let expected: Vec<_> = (0..).zip((0..rounds).map(value)).collect();
     assert_eq!(found, expected, "partition {partition}");

@@ -12,14 +12,17 @@ use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::process::must;
 use dlog_system_tests::produce::{now_ms, produce_request, produced_at};
-use dlog_system_tests::released::{ClusterData, Release, STORE, interface, keep_all, write};
+use dlog_system_tests::released::features::{Features, MIRRORED, TYPED};
+use dlog_system_tests::released::{
+    ClusterData, JOURNALED, Release, STORE, interface, keep_all, write,
+};
 use dlog_system_tests::server::{Server, ServerOptions, binary};
 use dlog_system_tests::transactions::{Protocol, Step, Transaction};
 use dlog_system_tests::wire::Connection;
 use dlog_system_tests::{retry, users, wait_for};
 
 use crate::lost_copies::until_restored;
-use crate::tiered;
+use crate::{journal, tiered};
 
 const NAME: &str = "5f4a715";
 
@@ -156,9 +159,9 @@ fn clients_see_all_that_three_nodes_of_7db9643_stored() {
     cluster.stop().unwrap();
 }
 
-/// The data folders and the store of 84e6af41, and what clients saw of them.
-fn unpacked_84e6af41() -> (tempfile::TempDir, Release, ClusterData) {
-    let (release, folder) = (Release::named("84e6af41"), tempfile::tempdir().unwrap());
+/// The data folders and the store of a release, and what clients saw of them.
+fn unpacked(name: &str) -> (tempfile::TempDir, Release, ClusterData) {
+    let (release, folder) = (Release::named(name), tempfile::tempdir().unwrap());
     release.unpack(folder.path()).unwrap();
     let mut then = release.seen().unwrap();
     // This group had only an offset of the open transaction, which is aborted at the start.
@@ -166,28 +169,33 @@ fn unpacked_84e6af41() -> (tempfile::TempDir, Release, ClusterData) {
     (folder, release, then)
 }
 
-#[test]
-fn clients_see_all_that_three_nodes_of_84e6af41_stored_and_its_copies_go_on() {
-    let (folder, _, then) = unpacked_84e6af41();
-    let (program, store) = (
-        binary().unwrap(),
-        folder.path().join(STORE).display().to_string(),
-    );
+/// Starts three nodes on the data and the store of a release, and checks that clients see the same as then.
+fn start_and_compare(folder: &Path, then: &ClusterData) -> (Cluster, ClusterData) {
+    let [sources, store] = [folder, &folder.join(STORE)].map(|path| path.display().to_string());
     let settings = [
         &keep_all()[..],
         &tiered::QUICK,
-        &[("dlog.remote.url", &*store)],
+        &[("dlog.remote.url", &*store), ("dlog.mirror.dir", &*sources)],
     ]
     .concat();
-    let mut cluster = Cluster::start_here(&program, folder.path(), 3, &settings).unwrap();
+    let cluster = Cluster::start_here(&binary().unwrap(), folder, 3, &settings).unwrap();
     // Each replica was compacted on its own, and the records that clients saw are those of node 1.
-    wait_for("node 1 to lead the compacted topic", || {
-        must(&mut cluster.command(&["cluster", "elect"])).ok()?;
-        (cluster.partitions("compacted").ok()?[0].leader == 1).then_some(())
+    let now = retry("a read while node 1 leads the compacted topic", || {
+        must(&mut cluster.command(&["cluster", "elect"]))?;
+        let now = ClusterData::now(cluster.address(0), &then.looked_up())?;
+        let (_, _, leader, ..) = now.topics["compacted"].partitions[0];
+        anyhow::ensure!(leader == 1, "node {leader} leads it");
+        Ok(now)
     })
     .unwrap();
-    let now = ClusterData::now(cluster.address(0), &then.looked_up()).unwrap();
     assert_eq!(then.differences(&now), [""; 0]);
+    (cluster, now)
+}
+
+#[test]
+fn clients_see_all_that_three_nodes_of_84e6af41_stored_and_its_copies_go_on() {
+    let (folder, _, then) = unpacked("84e6af41");
+    let (mut cluster, now) = start_and_compare(folder.path(), &then);
     let operator = cluster.operator();
     assert_eq!(operator.run("user list --json").unwrap().lines().count(), 3);
     assert_eq!(operator.run("acl list --json").unwrap().lines().count(), 3);
@@ -207,10 +215,53 @@ fn clients_see_all_that_three_nodes_of_84e6af41_stored_and_its_copies_go_on() {
     cluster.stop().unwrap();
 }
 
-/// The newest state has no loss, and all records. The recovered cluster has all names of that release, and its users log in.
+#[test]
+fn the_tiered_topic_the_mirror_and_the_schemas_of_1ab28e9f_go_on() {
+    let (folder, release, then) = unpacked("1ab28e9f");
+    let mut features = Features::start(&binary().unwrap(), folder.path()).unwrap();
+    let (mut cluster, _) = start_and_compare(folder.path(), &then);
+    let operator = cluster.operator();
+    let schemas = operator.run("schema export").unwrap();
+    for line in release.text("schemas.txt").unwrap().lines() {
+        assert!(schemas.contains(line), "{line} is not in {schemas}");
+    }
+    for (topic, reason) in [(TYPED, "schema"), (MIRRORED, "mirror ")] {
+        let refusal = operator.produce(topic, "text").unwrap_err().to_string();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    features.go_on(&operator).unwrap();
+    operator.run("mirror cutover old").unwrap();
+    operator.produce(MIRRORED, "4").unwrap();
+    assert_eq!(operator.numbers(MIRRORED).unwrap(), [1, 2, 3, 4]);
+    retry("sound copies", || operator.run("remote verify")).unwrap();
+    cluster.stop().unwrap();
+}
+
+#[test]
+fn the_live_journal_of_1ab28e9f_is_replayed() {
+    let (folder, release, _) = unpacked("1ab28e9f");
+    let options = ServerOptions::new(folder.path().join(JOURNALED));
+    let server = options.set("log.retention.ms", -1).start().unwrap();
+    assert!(server.log().unwrap().contains("journal_replayed"));
+    let records = release.json("journaled.json").unwrap();
+    for partition in 0..journal::PARTITIONS {
+        journal::assert_has(server.kafka, partition, records);
+    }
+}
+
 #[test]
 fn the_store_of_84e6af41_is_recovered_and_its_interface_stays() {
-    let (folder, release, mut then) = unpacked_84e6af41();
+    recover_and_compare("84e6af41");
+}
+
+#[test]
+fn the_store_of_1ab28e9f_is_recovered_and_its_interface_stays() {
+    recover_and_compare("1ab28e9f");
+}
+
+/// The newest state has no loss, and all records. The recovered cluster has all names of that release, and its users log in.
+fn recover_and_compare(name: &str) {
+    let (folder, release, mut then) = unpacked(name);
     let store = folder.path().join(STORE).display().to_string();
     let program = binary().unwrap();
     must(Command::new(&program).args(["remote", "verify", "--url", &store])).unwrap();
@@ -230,6 +281,7 @@ fn the_store_of_84e6af41_is_recovered_and_its_interface_stays() {
     }
     let missing = || interface::missing(&program, &server, &release).unwrap();
     // Some metrics appear with their first measurement.
+    Cli::new(server.kafka).run(&["schema", "list"]).unwrap();
     let complete = wait_for("all names", || missing().is_empty().then_some(()));
     assert!(complete.is_ok(), "{:#?}", missing());
     server.stop().unwrap();
@@ -246,7 +298,17 @@ fn the_store_of_84e6af41_is_recovered_and_its_interface_stays() {
 fn store_a_release() {
     let name = std::env::var("RELEASE").unwrap();
     let before = Release::named("5f4a715");
-    write::store(&binary().unwrap(), &before, &Release::named(&name)).unwrap();
+    let (release, folder) = (Release::named(&name), tempfile::tempdir().unwrap());
+    let records = journal::lose_power(&folder.path().join(JOURNALED));
+    // After a power loss the machine has another boot id.
+    let running = folder.path().join(JOURNALED).join("running");
+    let mut mark = std::fs::read(&running).unwrap();
+    mark[..8].fill(b'0');
+    std::fs::write(running, mark).unwrap();
+    write::store(&binary().unwrap(), folder.path(), &before, &release).unwrap();
+    release
+        .write("journaled.json", &format!("{records}\n"))
+        .unwrap();
 }
 
 #[test]

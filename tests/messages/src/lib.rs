@@ -47,7 +47,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 /// The releases with samples, oldest first.
-const RELEASES: [&str; 2] = ["7db9643", "84e6af41"];
+const RELEASES: [&str; 3] = ["7db9643", "84e6af41", "1ab28e9f"];
 
 /// The folder with what was added since the last release.
 const NEWER: &str = "newer";

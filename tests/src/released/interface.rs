@@ -21,7 +21,7 @@ pub(super) fn keep(program: &Path, server: &Server, release: &Release) -> Result
     std::fs::create_dir_all(&release.dir)?;
     for (file, lines) in all(program, server)? {
         let text: String = lines.into_iter().map(|line| line + "\n").collect();
-        std::fs::write(release.dir.join(file), text)?;
+        release.write(file, &text)?;
     }
     Ok(())
 }

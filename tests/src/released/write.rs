@@ -22,7 +22,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::{ClusterData, KEEP_OLD, Release, STORE, interface};
+use super::features::{self, Features};
+use super::{ClusterData, JOURNALED, KEEP_OLD, Release, STORE, interface};
 use crate::cluster::until_whole;
 use crate::network::Network;
 use crate::operator::Operator;
@@ -43,13 +44,13 @@ const MEMBER: &str = "AAAAAAAAQACAAAAAAAAABw";
 const TIME_MS: i64 = 1_767_225_600_000;
 
 /// Stores the data folders of three nodes of `program`, and what clients see of them. The first node begins with the data of the
-/// release `before`; the others join it.
+/// release `before`; the others join it. `folder` has only [`JOURNALED`].
 ///
 /// # Errors
 /// When a step fails.
-pub fn store(program: &Path, before: &Release, release: &Release) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let folder = folder.path();
+pub fn store(program: &Path, folder: &Path, before: &Release, release: &Release) -> Result<()> {
+    let mut features = Features::start(program, folder)?;
+    let sources = folder.display().to_string();
     before.unpack(folder)?;
     std::fs::rename(folder.join("data"), folder.join("node-0"))?;
     std::fs::write(folder.join("admin"), format!("{ADMIN}:{PASSWORD}"))?;
@@ -69,6 +70,7 @@ pub fn store(program: &Path, before: &Release, release: &Release) -> Result<()> 
             .set("dlog.backup.interval.ms", 0);
         let options = KEEP_OLD
             .iter()
+            .chain(&features::settings(&sources))
             .fold(options, |options, (name, value)| options.set(name, value));
         match place {
             0 => options,
@@ -90,6 +92,8 @@ pub fn store(program: &Path, before: &Release, release: &Release) -> Result<()> 
     }
     cli.until_replicated()?;
     let admin = administrator(program, format!("{}:9094", network.address(0)), folder)?;
+    features.go_on(&admin)?;
+    write_schemas(&admin, folder)?;
     write_access_and_copies(&cli, &admin)?;
     // Changes the leaders, so that there are several epochs.
     nodes.remove(0).stop()?;
@@ -99,10 +103,12 @@ pub fn store(program: &Path, before: &Release, release: &Release) -> Result<()> 
     cli.run(&["cluster", "elect"])?;
     until_whole(program, &cli.bootstrap)?;
     cli.produce("packed", &["-p", "0"], "after an election\n")?;
+    features.go_on(&admin)?;
 
     let times = [0, TIME_MS, TIME_MS + 100_500, 4_000_000_000_000];
     let seen = ClusterData::now(nodes[0].kafka, &BTreeSet::from(times))?;
     interface::keep(program, &nodes[0], release)?;
+    release.write("schemas.txt", &(admin.run("schema export")? + "\n"))?;
     for node in &nodes {
         node.terminate()?;
     }
@@ -110,8 +116,11 @@ pub fn store(program: &Path, before: &Release, release: &Release) -> Result<()> 
         let (status, log) = node.wait()?;
         ensure!(status.success(), "{log}");
     }
+    features.stop()?;
     let names = (0..NODES).map(|place| format!("node-{place}"));
-    let names: Vec<_> = names.chain([STORE.to_owned()]).collect();
+    let names: Vec<_> = names
+        .chain([STORE, JOURNALED, "source"].map(str::to_owned))
+        .collect();
     release.keep(folder, &names, &seen)
 }
 
@@ -172,6 +181,34 @@ fn administrator(program: &Path, bootstrap: String, folder: &Path) -> Result<Ope
         bootstrap,
         login: Some(login),
     })
+}
+
+/// Adds schemas of the other formats, a reference, a context, a level and a deleted subject.
+fn write_schemas(admin: &Operator, folder: &Path) -> Result<()> {
+    let order = r#"syntax = "proto3"; import "money.proto"; message Order { Money price = 1; }"#;
+    for (arguments, file, text) in [
+        (
+            "money",
+            "money.proto",
+            r#"syntax = "proto3"; message Money { int64 cents = 1; }"#,
+        ),
+        ("-r money.proto=money:1 order", "order.proto", order),
+        (
+            ":.shop:cart",
+            "cart.json",
+            r#"{"type": "object", "properties": {"items": {"type": "integer"}}}"#,
+        ),
+        ("hidden", "hidden.avsc", r#""long""#),
+    ] {
+        std::fs::write(folder.join(file), text)?;
+        must(
+            admin
+                .command(&format!("schema register {arguments} {file}"))
+                .current_dir(folder),
+        )?;
+    }
+    admin.run("schema level order --set FULL_TRANSITIVE")?;
+    admin.run("schema delete hidden --yes").map(drop)
 }
 
 /// Adds users, ACLs, quotas, a topic with the gap of a restore, and a backup. Later records are only in tails.
