@@ -406,6 +406,7 @@ mod tests {
     /// The newest versions of the encoding that the releases read.
     const READ_BY_7DB9643: u32 = 3;
     const READ_BY_84E6AF41: u32 = 5;
+    const READ_BY_1AB28E9F: u32 = 9;
 
     #[test]
     fn nodes_of_released_versions_read_these_records_and_write_them() {
@@ -428,13 +429,17 @@ mod tests {
 
     #[test]
     fn a_record_that_releases_do_not_know_has_a_newer_encoding() {
-        let oldest = released("7db9643", "MetadataRecord");
-        let mut added = released("84e6af41", "MetadataRecord");
-        added.retain(|sample| oldest.iter().all(|old| old["type"] != sample["type"]));
-        assert!(!added.is_empty());
+        let added = |before, release| {
+            let known = released(before, "MetadataRecord");
+            let mut added = released(release, "MetadataRecord");
+            added.retain(|sample| known.iter().all(|old| old["type"] != sample["type"]));
+            assert!(!added.is_empty());
+            added
+        };
         for (samples, readable) in [
-            (added, READ_BY_7DB9643),
-            (newer("MetadataRecord"), READ_BY_84E6AF41),
+            (added("7db9643", "84e6af41"), READ_BY_7DB9643),
+            (added("84e6af41", "1ab28e9f"), READ_BY_84E6AF41),
+            (newer("MetadataRecord"), READ_BY_1AB28E9F),
         ] {
             for sample in samples {
                 let record: MetadataRecord = serde_json::from_value(sample).unwrap();
