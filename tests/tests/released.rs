@@ -229,6 +229,10 @@ fn the_tiered_topic_the_mirror_and_the_schemas_of_1ab28e9f_go_on() {
         let refusal = operator.produce(topic, "text").unwrap_err().to_string();
         assert!(refusal.contains(reason), "{refusal}");
     }
+    // The time since the release counts as a jump of the clock, which delays offloading.
+    operator
+        .run("config set dlog.clock.jump.delay.ms=0")
+        .unwrap();
     features.go_on(&operator).unwrap();
     operator.run("mirror cutover old").unwrap();
     operator.produce(MIRRORED, "4").unwrap();
