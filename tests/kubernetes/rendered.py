@@ -124,6 +124,9 @@ class Chart(unittest.TestCase):
         hooks = [it for it in of_kinds(render(), "ServiceAccount|Role|RoleBinding") if "helm.sh/hook" in it]
         self.assertEqual([re.findall("hook-delete-policy: (.*)", it) for it in hooks], [["before-hook-creation"]] * 3)
 
+    def test_the_job_asks_only_ready_pods(self):
+        self.assertIn("exec dlog kubernetes prepare dlog --bootstrap dlog.a.svc.cluster.local:9092", render("-n=a"))
+
     def test_each_pod_of_a_hook_takes_resources_labels_and_annotations(self):
         hooks = {"resources": {"limits": {"cpu": "77m"}}, "podLabels": {"team": "1"}, "podAnnotations": {"owner": "no"}}
         values = {"hooks": hooks, "resources": {"limits": {"cpu": "999m"}}, "affinity": {"nodeAffinity": {"rule": "x"}}}

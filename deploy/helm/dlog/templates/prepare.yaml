@@ -50,7 +50,9 @@ dlog kubernetes secrets
 {{- end }}
 {{- end }}
 {{- end }}
-exec dlog kubernetes prepare {{ $name }} --replicas {{ int .Values.replicaCount }} --checksum {{ include "dlog.nodeChecksum" . }}
+# The service leads only to ready pods. A pod with the volume of a lost cluster accepts connections, and never answers.
+exec dlog kubernetes prepare {{ $name }} --bootstrap {{ include "dlog.serviceHost" . }}:9092 \
+  --replicas {{ int .Values.replicaCount }} --checksum {{ include "dlog.nodeChecksum" . }}
 {{- if .Values.rollout.force }} --force{{ end }}
 {{- range $annotation, $value := include "dlog.fixedValues" . | fromYaml }} \
   --fixed {{ trimPrefix "dlog/" $annotation }}={{ $value }}
