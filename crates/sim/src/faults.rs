@@ -228,6 +228,13 @@ impl FaultInjector {
         is_busy
     }
 
+    /// Whether the clock of a server has ever jumped.
+    pub fn has_moved_clock(&self) -> bool {
+        self.log
+            .iter()
+            .any(|it| matches!(it.fault, Fault::Clock(_)))
+    }
+
     /// Adds a fault to the log.
     pub fn record(&mut self, at_ms: u64, fault: Fault, node: Option<usize>) {
         tracing::info!(?fault, node, "a fault begins");

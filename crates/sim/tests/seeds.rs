@@ -80,6 +80,24 @@ fn the_same_seed_gives_the_same_run_with_tiered_topics() {
     is_repeated("3", &["--tiered"]);
 }
 
+/// Such runs find erased values that return from the store, and releases that disagree with the markers of their transactions.
+#[test]
+fn topics_that_change_between_compaction_and_tiering_lose_nothing() {
+    for transactions in ["--with=transactions", "--without=transactions"] {
+        let mut command = simulation();
+        command.args([
+            "--seed=104",
+            "--seeds=2",
+            "--nodes=1",
+            "--work=3",
+            transactions,
+        ]);
+        command.arg("--with=changes,compaction,tiering");
+        command.arg("--without=mirror,recovery,accidents,restore,recreation,groups,share-groups,conditions,secure,delete-records");
+        assert!(command.status().unwrap().success());
+    }
+}
+
 /// Four seeds in a row have all accidents.
 #[test]
 fn no_accident_loses_offloaded_records() {

@@ -173,6 +173,11 @@ fn values(entries: &Entries, offsets: Range<i64>) -> BTreeMap<&[u8], &Record> {
 /// Checks that no group is ahead of its partition, and that the workers have one output for each input that they have passed.
 /// A transaction that is there in part breaks the second rule.
 fn check_atomic(ledger: &Ledger, plan: &Plan) -> Result<()> {
+    let mut incomplete = ledger.partitions().filter(|(.., it)| it.unseen_before > 0);
+    if incomplete.any(|(_, topic, _)| topic.name == OUTPUT || topic.name == OFFSETS) {
+        // The counts need each record and each marker.
+        return Ok(());
+    }
     let of_topic = |topic: &'static str| {
         let all = ledger
             .partitions()

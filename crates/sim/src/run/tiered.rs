@@ -3,8 +3,9 @@
 use anyhow::{Context as _, Result, ensure};
 
 use super::{INPUT, World};
+use crate::Feature;
 use crate::clients::tiered::{self, OFFLOADING};
-use crate::copies::Offloaded;
+use crate::copies::{Bucket, Offloaded};
 use crate::machine::Machine;
 
 /// Time limit for the cleaning, in ms. A leader finds orphans in one of seven rounds, at random, and a round takes about 2 s.
@@ -19,7 +20,15 @@ impl World {
             let configuring = tiered::configure(self.shared.clone(), topic, OFFLOADING);
             self.call("tiering a topic", configuring)?;
         }
-        topics.iter().try_for_each(|it| self.until_offloaded(it))?;
+        // After a jump of a clock, records with the time of day may count as young for an hour. Of the inputs, only gaps have it.
+        let has_gaps = self.has(Feature::Recovery) || self.is_source_lost;
+        for topic in topics {
+            if self.faults.has_moved_clock() && (topic != INPUT || has_gaps) {
+                self.wait(Bucket::CATCH_UP_MS)?;
+            } else {
+                self.until_offloaded(topic)?;
+            }
+        }
         self.check_nothing_halted()
     }
 
