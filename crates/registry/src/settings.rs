@@ -59,7 +59,7 @@ pub(crate) fn checked(scope: &str, name: &str, value: &Value) -> Result<Option<V
             ));
         }
         (ALIAS, Value::String(target)) => {
-            subject::check_subject(&subject::qualify(subject::split(scope).0, target))?
+            subject::check_subject(&subject::qualify(subject::split(scope).0, target))?;
         }
         ("normalize" | "validateNewSchemas", Value::Bool(_))
         | ("compatibilityGroup", Value::String(_)) => {}

@@ -162,10 +162,10 @@ impl Copying<'_> {
         while let Some((read, group)) = reading.next().await {
             match read.as_ref().err().and_then(ClientError::response_error) {
                 Some(ResponseError::UnstableOffsetCommit) => {
-                    drop(results.insert(group, Committed::Failed(IN_TRANSACTION.to_owned())))
+                    drop(results.insert(group, Committed::Failed(IN_TRANSACTION.to_owned())));
                 }
                 Some(ResponseError::GroupAuthorizationFailed) => {
-                    drop(results.insert(group, Committed::Refused(DENIED.to_owned())))
+                    drop(results.insert(group, Committed::Refused(DENIED.to_owned())));
                 }
                 _ => all.push(read?),
             }

@@ -96,7 +96,7 @@ impl Source {
         loop {
             match (self.attempt(target).await, pauses_ms.next()) {
                 (Err(error), Some(pause_ms)) if self.is_temporary(&error) => {
-                    tokio::time::sleep(Duration::from_millis(pause_ms)).await
+                    tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                 }
                 (result, _) => return result.with_context(|| format!("GET {target} failed")),
             }

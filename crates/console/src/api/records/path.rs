@@ -122,7 +122,7 @@ fn any(steps: &[Step], json: &str, test: &dyn Fn(&str) -> bool) -> bool {
 fn any_member(json: &str, test: &dyn Fn(i64, &str) -> bool) -> bool {
     let mut passes = false;
     let count = visit_members(json, &mut |at, _, member| {
-        passes = passes || test(at, member)
+        passes = passes || test(at, member);
     });
     count.is_some() && passes
 }

@@ -78,7 +78,7 @@ impl Automaton {
                     State::Class(class, next)
                         if letter.is_some_and(|it| self.contains(class, it)) =>
                     {
-                        following.push(next)
+                        following.push(next);
                     }
                     State::Look(look, next) if holds(look, previous, letter) => active.push(next),
                     State::Either(first, second) => active.extend([first, second]),
