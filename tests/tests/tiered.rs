@@ -113,7 +113,8 @@ fn an_operator_repairs_a_manifest_and_gives_up_a_segment() {
         repaired.contains("t-0: its manifest was rebuilt; offsets 1 to 1 are lost"),
         "{repaired}"
     );
-    assert!(failure(&admin, "consume t --from beginning --timeout 3").contains("orrupt"));
+    let refused = failure(&admin, "consume t --from beginning --timeout 3");
+    assert!(refused.contains("is damaged"), "{refused}");
     let asked = failure(&admin, "remote forget t");
     assert!(
         asked.contains("t-0: lost offsets 1 to 1") && asked.contains("--yes"),
