@@ -133,6 +133,10 @@ impl World {
             shared.ledger.lock().meet(INPUT, Feature::Groups);
             let member = |process| clients::read_in_group(shared.clone(), process, INPUT);
             working.extend((31..=33).map(|it| self.begin("a classic member", member(it))));
+            for topic in self.changing() {
+                let committing = clients::keep_position(shared.clone(), topic);
+                working.push(self.begin(&format!("the groups of {topic}"), committing));
+            }
         }
         for (feature, topic) in [(Feature::Copies, STATES), (Feature::Tiering, TRIMMED)] {
             if self.has(feature) {
