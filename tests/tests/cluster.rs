@@ -15,7 +15,7 @@ use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::network::Loss;
 use dlog_system_tests::process::{Guarded, must};
-use dlog_system_tests::produce::{now_ms, produce_request};
+use dlog_system_tests::produce::{fetch_request, now_ms, produce_request};
 use dlog_system_tests::server::binary;
 use dlog_system_tests::wait_for;
 use dlog_system_tests::wire::Connection;
@@ -26,7 +26,7 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, GroupId,
+    AddPartitionsToTxnRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest, GroupId,
     InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, TopicName,
     TransactionalId,
 };
@@ -274,6 +274,36 @@ fn a_leader_and_coordinator_that_was_paused_gives_a_transaction_only_retriable_e
     assert!(errors.iter().all(ResponseError::is_retriable), "{errors:?}");
     cluster.until_whole().unwrap();
     cluster.stop().unwrap();
+}
+
+#[test]
+fn a_leader_that_was_paused_does_not_reset_the_consumers_of_its_successor() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(&binary().unwrap(), dir.path(), NODES).unwrap();
+    wait_for("a topic", || cluster.create_topic(TOPIC, 1).ok()).unwrap();
+    let node = |at| SocketAddr::from((cluster.network().address(at), 9092));
+    let nodes: Vec<_> = (0..NODES).map(node).collect();
+    let write_at = |at: usize| {
+        let mut batch = BatchBuilder::new();
+        batch.push(now_ms(), None, Some(b"value"), &[]).unwrap();
+        let request = produce_request(TOPIC, 0, batch.build().unwrap(), -1);
+        let mut node = Connection::open(nodes[at % NODES]).ok()?;
+        let id = node.send(9, &request).ok()?;
+        let answer = node.receive::<ProduceRequest>(9, id).ok()?;
+        let written = &answer.responses[0].partition_responses[0];
+        (written.error_code == 0).then_some((at, written.base_offset + 1))
+    };
+    let (old, _) = wait_for("a leader", || (0..NODES).find_map(write_at)).unwrap();
+
+    let mut reader = Connection::open(nodes[old]).unwrap();
+    cluster.pause(old).unwrap();
+    let (_, end) = wait_for("a successor", || (old + 1..old + NODES).find_map(write_at)).unwrap();
+    let id = reader.send(4, &fetch_request(TOPIC, 0, end, 1)).unwrap();
+    cluster.resume(old).unwrap();
+
+    let answer = reader.receive::<FetchRequest>(4, id).unwrap();
+    let error = ResponseError::try_from_code(answer.responses[0].partitions[0].error_code);
+    assert_eq!(error, Some(ResponseError::NotLeaderOrFollower));
 }
 
 /// The other nodes no longer contact a removed node, so it has to notice the removal itself.

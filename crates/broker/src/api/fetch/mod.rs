@@ -5,6 +5,7 @@
 //! incremental fetches (KIP-227), which read only the partitions that have changed. `nearest` finds the replica that a client should read from, `read` evaluates, `encode` writes
 //! the response without touching record bytes. Replicas fetch through `follower`.
 
+mod doubts;
 mod empty;
 mod encode;
 mod follower;
@@ -69,7 +70,8 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
         .fetches
         .asked(|| ctx.state.monotonic_ms(), positions);
     let mut waits = Waits::default();
-    let evaluation = evaluate(&request, ctx, &plan, targets, &mut waits).await;
+    let mut evaluation = evaluate(&request, ctx, &plan, targets, &mut waits).await;
+    doubts::resolve(&ctx.state.cluster, &mut evaluation.results).await;
     let sessions = &ctx.state.fetch_sessions;
     let mut answer = sessions.settle(plan, evaluation, ctx.state.monotonic_ms());
     let leaders = name_leaders(ctx, &mut answer.results);

@@ -139,6 +139,7 @@ impl Target {
             last_stable: -1,
             log_start: -1,
             diverging: None,
+            doubted_epoch: None,
             preferred: None,
             aborted: (up_to == ReadLimit::Stable).then(Vec::new),
             records: SliceBytes::Empty,
@@ -153,7 +154,18 @@ impl Target {
             looked.error = Some(error);
             looked.aborted = None;
         }
+        if looked.diverging.is_some() || looked.error == Some(ResponseError::OffsetOutOfRange) {
+            looked.doubted_epoch = self.doubted_epoch();
+        }
         looked
+    }
+
+    /// The epoch in which this node leads, if the reader may have its position from a later leader.
+    fn doubted_epoch(&self) -> Option<i32> {
+        let partition = self.partition().filter(|it| it.leads())?;
+        let is_replicated = partition.standing().state.replicas.len() > 1;
+        let is_deleted = self.wanted.offset < partition.log().ok()?.log_start_offset();
+        (is_replicated && !is_deleted).then(|| partition.leader_epoch())
     }
 
     fn read(
@@ -347,6 +359,8 @@ pub(super) struct FetchedPartition {
     pub(super) log_start: i64,
     /// The epoch and end offset up to which the client's log may agree.
     pub(super) diverging: Option<(i32, i64)>,
+    /// The controller must confirm this leader epoch before a client gets the answer.
+    pub(super) doubted_epoch: Option<i32>,
     /// The client should read from this replica from now on.
     pub(super) preferred: Option<NodeId>,
     pub(super) records: SliceBytes,
