@@ -355,9 +355,23 @@ impl Manifest {
         };
         self.retire(kept..self.segments.len(), now_ms);
         self.log_start = self.log_start.min(offset);
-        if let Some(last) = self.segments.last_mut() {
-            last.end_offset = last.end_offset.min(offset);
+        self.cut_at(offset);
+    }
+
+    /// Ends the segment that contains an offset there. Retention would otherwise count the rest of its object, and delete too much.
+    fn cut_at(&mut self, offset: i64) {
+        let at = self.segments.partition_point(|it| it.end_offset <= offset);
+        let segment = self.segments.get_mut(at);
+        let Some(segment) = segment.filter(|it| it.name.base_offset < offset) else {
+            return;
+        };
+        if let Some(release) = self.released.get_mut(at) {
+            let until = |end: i64| u128::from(end.abs_diff(segment.name.base_offset));
+            let bytes = release.counted_bytes.unwrap_or(segment.content.batch_bytes);
+            let bytes = u128::from(bytes) * until(offset) / until(segment.end_offset);
+            release.counted_bytes = bytes.try_into().ok();
         }
+        segment.end_offset = offset;
     }
 
     /// Makes the segments after the released ones garbage, in a change that uploads their offsets again.
@@ -402,9 +416,7 @@ impl Manifest {
             });
         }
         self.retire(kept..after, now_ms);
-        if let Some(before) = self.segments[..kept].last_mut() {
-            before.end_offset = offsets.start;
-        }
+        self.cut_at(offsets.start);
         let place = kept.min(self.released.len());
         self.released
             .splice(place..place, releases.into_iter().flatten());

@@ -24,6 +24,9 @@ pub struct Release {
     /// Whether an operator has given its records up. Readers skip its offsets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_forgotten: bool,
+    /// The estimated size of the batches that count, if the object has further ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counted_bytes: Option<u64>,
 }
 
 impl Release {
@@ -51,6 +54,14 @@ impl Released<'_> {
     /// The facts from its index.
     pub fn summary(&self) -> Summary {
         self.segment.content.summary.unwrap_or_default()
+    }
+
+    /// The size of its batches for retention.
+    pub fn counted_bytes(&self) -> u64 {
+        match self.release.counted_bytes {
+            _ if self.release.is_forgotten => 0,
+            counted => counted.unwrap_or(self.segment.content.batch_bytes),
+        }
     }
 
     /// Whether it should be an object of this cluster.
@@ -259,6 +270,26 @@ mod tests {
             let found: Vec<_> = manifest.releasable(decided).map(|it| it.1).collect();
             assert_eq!(found, expected);
         }
+    }
+
+    #[test]
+    fn a_segment_that_is_cut_counts_only_for_its_remaining_offsets() {
+        let content = Content {
+            batch_bytes: 1_000,
+            ..Content::default()
+        };
+        let mut manifest = Manifest::default();
+        manifest.append(0..10, content).unwrap();
+        manifest.release_next(Release::default());
+        let counted = |it: &Manifest| Vec::from_iter(it.released().map(|it| it.counted_bytes()));
+        let rest = (
+            manifest.new_segment(4..10, content),
+            Some(Release::default()),
+        );
+        manifest.replace(vec![rest], 0).unwrap();
+        assert_eq!(counted(&manifest), [400, 1_000]);
+        manifest.truncate(1, 0);
+        assert_eq!(counted(&manifest), [100]);
     }
 
     #[test]

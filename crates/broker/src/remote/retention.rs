@@ -38,10 +38,7 @@ impl Offloaded {
         released.map(|it| OffloadedSegment {
             base_offset: it.segment.name.base_offset,
             end_offset: it.segment.end_offset,
-            size_bytes: match it.release.is_forgotten {
-                true => 0,
-                false => it.segment.content.batch_bytes,
-            },
+            size_bytes: it.counted_bytes(),
             max_timestamp_ms: it.summary().max_timestamp_ms,
         })
     }
