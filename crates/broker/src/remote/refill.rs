@@ -2,7 +2,7 @@
 //! their offsets.
 //!
 //! The log takes them as a follower would, and loses its records that a later leader has replaced. *It changes only after the first
-//! new batch was downloaded and checked.* Each step can be repeated after a crash.
+//! new batch was downloaded and checked, and all batches that replace its own.* Each step can be repeated after a crash.
 
 use std::sync::Arc;
 
@@ -12,9 +12,10 @@ use dlog_backup::segments::last_batch;
 use dlog_remote::{Manifest, PartitionCopy, Piece, common_end_by_epochs};
 use dlog_storage::{Log, OffloadedPrefix, StorageError};
 
-use super::restored_log::{admit, append, prepare_for, slice_of};
+use super::restored_log::{admit, append, placed, prepare_for, slice_of};
 use super::{Failed, Remote, Session, read, stale};
 use crate::partitions::Partition;
+use crate::partitions::filler::Filler;
 
 /// The change of a log before its first new batch.
 enum Start {
@@ -65,13 +66,57 @@ pub(super) async fn run(
     };
     let is_behind = kept_end < copy.offsets.end;
     pieces.retain(|piece| is_behind && piece.offsets.end >= first_end);
-    let mut refill = Refill {
+    if !matches!(start, Start::Truncate) && has_damage_before(session, &pieces, kept_end).await? {
+        return Ok(());
+    }
+    let refill = Refill {
         partition: partition.clone(),
         epoch,
         copy,
         next: from,
         start: Some(start),
     };
+    let has_appended = append_all(remote, session, refill, pieces).await?;
+    // The source of a mirror ends its own transactions.
+    let image = remote.cluster.image();
+    let mirrored = image.mirrored(partition.topic_id);
+    let aborts = has_appended && mirrored.is_none_or(|it| it.state.is_done());
+    let (partition, now_ms) = (partition.clone(), remote.node.now_ms());
+    let finish = move || {
+        if aborts {
+            partition.while_following(epoch, |log| abort_open(log, epoch, now_ms))?;
+        }
+        Ok(log.flush().map(drop)?)
+    };
+    session.read(remote, finish).await
+}
+
+/// Whether a piece that begins before an offset is missing or damaged.
+async fn has_damage_before(session: &Session, pieces: &[Piece], end: i64) -> Result<bool, Failed> {
+    for piece in &pieces[..pieces.partition_point(|it| it.offsets.start < end)] {
+        let _room = session.reserve(piece.size_bytes()).await?;
+        match session.archive.read_checked(&piece.object, &[piece]).await {
+            Err(error) if error.is_damage() => return Ok(true),
+            read => drop(read?),
+        }
+    }
+    Ok(false)
+}
+
+/// Aborts the open transactions, because their markers may be lost. The next commit of their producer would otherwise include them.
+fn abort_open(log: &Log, epoch: i32, now_ms: i64) -> Result<(), StorageError> {
+    let add = |marker: &[u8], base_offset| append(log, epoch, placed(marker, base_offset, epoch));
+    Filler::new(log, &add, now_ms)?.abort_open(0)
+}
+
+/// Downloads and appends pieces, up to the first damaged one. Returns whether the log has got a batch.
+async fn append_all(
+    remote: &Arc<Remote>,
+    session: &Session,
+    mut refill: Refill,
+    pieces: Vec<Piece>,
+) -> Result<bool, Failed> {
+    let (partition, mut has_appended) = (refill.partition.clone(), false);
     for piece in pieces {
         let _room = session.reserve(piece.size_bytes()).await?;
         let (own, archive) = (remote.clone(), session.archive.clone());
@@ -94,10 +139,9 @@ pub(super) async fn run(
             }
             Err(error) => return Err(error),
         };
+        has_appended = refill.start.is_none();
     }
-    session
-        .read(remote, move || Ok(log.flush().map(drop)?))
-        .await
+    Ok(has_appended)
 }
 
 /// The first offset that a log takes from a copy, and its change before that.

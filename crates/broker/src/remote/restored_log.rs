@@ -118,12 +118,18 @@ impl RestoredLog {
 
     /// Appends a batch in the leader epoch of the last record. So a consumer that has kept its position sees no truncation.
     fn append_new(&self, log: &Log, batch: &[u8], base_offset: i64) -> Result<(), StorageError> {
-        let mut batch = batch.to_vec();
-        if let Some(header) = batch.first_chunk_mut() {
-            patch_base_offset_and_epoch(header, base_offset, log.latest_epoch().unwrap_or(0));
-        }
-        append(log, self.epoch, batch.into())
+        let epoch = log.latest_epoch().unwrap_or(0);
+        append(log, self.epoch, placed(batch, base_offset, epoch))
     }
+}
+
+/// A new batch with its offset and leader epoch.
+pub(super) fn placed(batch: &[u8], base_offset: i64, epoch: i32) -> Bytes {
+    let mut batch = batch.to_vec();
+    if let Some(header) = batch.first_chunk_mut() {
+        patch_base_offset_and_epoch(header, base_offset, epoch);
+    }
+    batch.into()
 }
 
 /// The bytes of batches that are consecutive slices of a piece.

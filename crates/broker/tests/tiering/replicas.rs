@@ -255,9 +255,10 @@ async fn the_only_replica_takes_all_records_from_the_store_after_the_loss_of_its
         .await;
     until("the leader", || nodes.leads(1, "t")).await;
     let log = nodes.log(1, "t").unwrap();
-    assert_eq!((log.local_start_offset(), log.log_end_offset()), (10, 60));
+    // The last offset has the abort marker.
+    assert_eq!((log.local_start_offset(), log.log_end_offset()), (10, 61));
     assert_eq!(
         read(&mut nodes.client(1).await, "t", 0).await,
-        numbered(0..10)
+        [numbered(0..10), numbered(11..60)].concat()
     );
 }
