@@ -13,7 +13,7 @@ use dlog_remote::{Manifest, PartitionId};
 use dlog_storage::{Log, OffloadedPrefix, Role};
 use futures_util::future::join_all;
 
-use super::{Failed, Remote, Session, periods, read, refill, sleep_ms};
+use super::{Failed, Remote, Session, periods, read, refill, retry_ms, sleep_ms};
 use crate::cluster::Command;
 use crate::cluster::tiering::TieringStep;
 use crate::partitions::{Partition, PartitionKey};
@@ -24,18 +24,29 @@ const WORK: &str = "stale leaders";
 /// Number of partitions that share one reading of the tails.
 const PARTITIONS_AT_A_TIME: usize = 512;
 
+/// Longest pause after a failure. Each attempt may download records again.
+const MAX_PAUSE_TICKS: i64 = 10;
+
 /// A partition whose log may lack records of the store, with its manifest.
 type Behind = (Arc<Partition>, Manifest);
 
 /// Never returns.
 pub(super) async fn run(remote: &Arc<Remote>) {
     let mut metadata = remote.cluster.controller.watch();
+    let mut failures = 0_u32;
     loop {
         let image = metadata.borrow_and_update().image.clone();
         let waiting = waiting(&image, remote.node.node_id());
         if !waiting.is_empty() {
-            compare_all(remote, &image, &waiting).await;
-            sleep_ms(periods(&remote.node).tick_ms() / 5).await;
+            let problem = compare_all(remote, &image, &waiting).await;
+            failures = problem.as_ref().map_or(0, |_| failures.saturating_add(1));
+            remote.report(WORK, problem);
+            let tick_ms = periods(&remote.node).tick_ms();
+            let pause_ms = match failures {
+                0 => tick_ms / 5,
+                _ => retry_ms(&remote.node, failures, MAX_PAUSE_TICKS * tick_ms),
+            };
+            sleep_ms(pause_ms).await;
             continue;
         }
         remote.report(WORK, None);
@@ -54,7 +65,12 @@ fn waiting(image: &MetadataImage, node: i32) -> Vec<(PartitionKey, i32)> {
     led.collect()
 }
 
-async fn compare_all(remote: &Arc<Remote>, image: &MetadataImage, waiting: &[(PartitionKey, i32)]) {
+/// Returns the last problem.
+async fn compare_all(
+    remote: &Arc<Remote>,
+    image: &MetadataImage,
+    waiting: &[(PartitionKey, i32)],
+) -> Option<String> {
     let mut problem = None;
     for some in waiting.chunks(PARTITIONS_AT_A_TIME) {
         let results = compare_and_refill(remote, image, some).await;
@@ -82,7 +98,7 @@ async fn compare_all(remote: &Arc<Remote>, image: &MetadataImage, waiting: &[(Pa
                 .await;
         }
     }
-    remote.report(WORK, problem);
+    problem
 }
 
 /// The result for each partition, in their order.
