@@ -43,6 +43,7 @@ pub mod coordinator;
 mod deletions;
 pub mod error;
 pub mod expiry_clock;
+mod features;
 pub mod force_quorum;
 pub mod groups;
 pub mod guard;

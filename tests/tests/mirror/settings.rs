@@ -169,3 +169,22 @@ fn all_that_is_not_copied_is_named_also_after_the_loss_of_the_source() {
     target.await_checks("--source-is-lost", &texts);
     target.await_checks("--source-is-lost", &["lacks 1 of the quotas"]);
 }
+
+#[test]
+fn the_log_levels_backups_and_mirrors_of_the_source_are_named() {
+    let (first, store) = (Node::start(), tempfile::tempdir().unwrap());
+    let (source, target) = (Node::with_store(&store), Node::start());
+    first.run("topic create t --partitions 1");
+    source.run(&create_from(&first));
+    set(&source, (8, "1"), "dlog_storage", Some("ERROR"));
+    target.run(&create_from(&source));
+    let texts = [
+        "has the level ERROR at the source",
+        "the backups and deleted topics in the store of the source are not copied",
+        "the mirror old of the source is not copied",
+    ];
+    target.await_checks("", &texts);
+    texts.iter().for_each(|text| target.await_status(text));
+    source.server.kill().unwrap();
+    target.await_checks("--source-is-lost", &texts);
+}

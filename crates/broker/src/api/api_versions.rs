@@ -9,52 +9,10 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::served;
 use crate::context::Context;
+use crate::features::FEATURES;
 use crate::net::reply::{Outcome, Reply};
 use dlog_protocol::newer::{self, ExpectedNode, UnregisterController};
 use dlog_protocol::{ProtocolError, RawRequest, Served, encode_response};
-
-/// One feature: its name, the lowest and the highest supported level, and the level in use.
-pub(super) struct Feature {
-    name: &'static str,
-    pub(super) min: i16,
-    pub(super) max: i16,
-    pub(super) level: i16,
-}
-
-/// The feature with this name.
-pub(super) fn feature(name: &str) -> Option<&'static Feature> {
-    FEATURES.iter().find(|feature| feature.name == name)
-}
-
-/// Features in the sense of KIP-584, at the levels whose APIs this server has. Clients read `transaction.version` to choose their
-/// transaction protocol, and tools print `metadata.version`, which is that of Kafka 4.4 (level 33). [`super::update_features`]
-/// lists the features of Kafka that are missing here.
-static FEATURES: &[Feature] = &[
-    Feature {
-        name: "metadata.version",
-        min: 7,
-        max: 33,
-        level: 33,
-    },
-    Feature {
-        name: "group.version",
-        min: 0,
-        max: 1,
-        level: 1,
-    },
-    Feature {
-        name: "share.version",
-        min: 0,
-        max: 1,
-        level: 1,
-    },
-    Feature {
-        name: "transaction.version",
-        min: 0,
-        max: 2,
-        level: 2,
-    },
-];
 
 /// From this version on, clients send the cluster id and node id that they expect (KIP-1242).
 const EXPECTED_IDS: i16 = 5;

@@ -7,10 +7,10 @@ use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
-use super::api_versions::feature;
 use super::parts::text;
 use crate::cluster::audit::Subject;
 use crate::context::Context;
+use crate::features::feature;
 
 /// One error is for the whole request from this version on.
 const WHOLE: i16 = 2;

@@ -4,7 +4,7 @@
 //! * `copy`: the task of each node. It sends the fetches of `round`. `lane` applies an answer to one log, and `batches` reads it.
 //! * `leader`: what a leader reports, and its steps of a cut-over.
 //! * `groups`: the copy of group offsets, which `commit` stores. `share_starts`: those of share groups. `group_settings`: their settings.
-//! * `inventory`: what the source has and the mirror leaves out; `servers` has the part for the whole cluster, and `omissions` the words.
+//! * `inventory`: what the source has and the mirror leaves out; `servers` and `facilities` cover the whole cluster, and `omissions` has the words.
 //! * `control`: the task of the controller's node. `cutover`: its part in a cut-over. `tombstones`: whether a copy was too slow.
 //! * `operator`: the requests of `dlog mirror`. `check` and `access` precede a cut-over. `status` and `metrics` show the progress.
 //!
@@ -23,6 +23,7 @@ mod control;
 mod copy;
 mod cutover;
 mod describe;
+mod facilities;
 mod group_settings;
 mod groups;
 mod inventory;

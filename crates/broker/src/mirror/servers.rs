@@ -6,10 +6,10 @@ use dlog_metadata::configs::{Served, resolve_broker};
 use dlog_security::AccessMode;
 use kafka_protocol::messages::ListTransactionsRequest;
 
-use super::Handle;
 use super::describe::{self, Kind};
 use super::omissions::Omissions;
 use super::source::{SourceClient, SourceError, explain};
+use super::{Handle, facilities};
 
 const SETTING: &str = "server setting";
 
@@ -56,15 +56,21 @@ pub(super) async fn compare(
 ) -> Result<Omissions, SourceError> {
     let mut found = Omissions::default();
     match settings(source).await {
-        Ok(all) => all
-            .iter()
-            .for_each(|it| compare_setting(handle, it, &mut found)),
+        Ok((broker, all)) => {
+            for it in &all {
+                compare_setting(handle, it, &mut found);
+            }
+            Box::pin(facilities::compare(&source.client, broker, &all, &mut found)).await;
+        }
         Err(error) if error.is_retriable() => return Err(error.into()),
         Err(error) => found.add_sentence(format!(
-            "the server settings of the source, such as {ALLOW_EVERYONE}, are not compared: {}",
+            "the server settings of the source, such as {ALLOW_EVERYONE}, are not compared, nor its log levels, delegation tokens, backups and mirrors: {}",
             explain(&error)
         )),
     }
+    facilities::compare_features(&source.client, &mut found).await;
+    // This fails if the source was lost meanwhile, so that the stored list stays.
+    source.topics(Some(&[])).await?;
     let image = handle.state().image();
     for name in describe::configured(source, Kind::ClientMetrics)
         .await?
@@ -94,14 +100,15 @@ async fn shows_transactional_ids(source: &SourceClient) -> Result<bool, ClientEr
     Ok(false)
 }
 
-/// Returns the settings of the first broker that answers.
-async fn settings(source: &SourceClient) -> Result<Vec<Setting>, ClientError> {
-    let mut last = Ok(Vec::new());
+/// Returns the first broker that answers, and its settings.
+async fn settings(source: &SourceClient) -> Result<(i32, Vec<Setting>), ClientError> {
+    let mut last = Ok((-1, Vec::new()));
     for broker in source.client.cluster().await?.brokers {
         last = source
             .client
             .settings(ConfigResource::Broker(broker.id))
-            .await;
+            .await
+            .map(|all| (broker.id, all));
         if !last.as_ref().is_err_and(ClientError::is_retriable) {
             break;
         }
