@@ -2,17 +2,22 @@
 
 use dlog_client::{Client, ClientError, ConfigResource, ListedAcl, QuotaTarget};
 use dlog_metadata::security::SecurityImage;
-use dlog_security::acl::{Acl, AclFields, import};
+use dlog_security::acl::{Acl, AclFields, Permission, import};
 use dlog_security::quota::{self, QuotaEntity, QuotaName};
 use dlog_security::{AccessMode, UserName};
 use dlog_view::mirrors::CutoverCheck;
 use kafka_protocol::ResponseError;
 
+use super::facilities::feature_levels;
 use super::source::{SourceClient, explain};
 
 const MODE_IS_OFF: &str = "the source has ACLs, and the access mode here is off: run `dlog acl mode watch` before you add them, and `dlog acl mode on` afterwards";
 const MODE_IS_WATCH: &str = "the source has ACLs, and the access mode here is watch: no ACL stops a client until `dlog acl mode on`";
 const MAY_STAY_OPEN: &str = "if this cluster allows everyone on resources without ACLs, a resource whose ACLs are all left out stays open: give it another ACL";
+const IDLE_RANGE: &str = "Kafka before 4.4 matches no client with a range, and this cluster would; the source does not show a newer metadata.version";
+
+/// The `metadata.version` from which Kafka has address ranges: 4.4-IV1. Older brokers store any text as a host.
+const RANGES_LEVEL: i16 = 32;
 
 /// Adds them to a check. Those that this cluster would refuse, and lists that the source refuses, become notes.
 pub(super) async fn compare(source: &SourceClient, own: &SecurityImage, check: &mut CutoverCheck) {
@@ -30,7 +35,8 @@ pub(super) async fn compare(source: &SourceClient, own: &SecurityImage, check: &
     let acls = listed("ACLs", client.acls(&AclFields::ALL).await, &mut check.notes);
     let compares_text =
         acls.iter().any(|it| import::differs_from_java(&it.host)) && !is_dlog(client).await;
-    compare_acls(&acls, compares_text, own, check);
+    let ignores_ranges = acls.iter().any(|it| it.host.contains('/')) && !knows_ranges(client).await;
+    compare_acls(&acls, compares_text, ignores_ranges, own, check);
     for (target, values) in listed("quotas", client.quotas().await, &mut check.notes) {
         for (name, value) in values {
             match quota_of(&target, &name, value) {
@@ -70,9 +76,17 @@ async fn is_dlog(client: &Client) -> bool {
     settings.is_ok_and(|all| all.iter().any(|it| it.name.starts_with("dlog.")))
 }
 
+async fn knows_ranges(client: &Client) -> bool {
+    let levels = feature_levels(client).await.unwrap_or_default();
+    levels
+        .get("metadata.version")
+        .is_some_and(|level| *level >= RANGES_LEVEL)
+}
+
 fn compare_acls(
     listed: &[ListedAcl],
     compares_text: bool,
+    ignores_ranges: bool,
     own: &SecurityImage,
     check: &mut CutoverCheck,
 ) {
@@ -85,6 +99,11 @@ fn compare_acls(
         match found {
             _ if Acl::from_fields(fields).is_ok_and(|acl| own.acls.contains(&acl)) => {}
             Ok(acl) if own.acls.contains(&acl) => {}
+            Ok(acl) if ignores_ranges && acl.has_range() && acl.permission == Permission::Allow => {
+                left_out.push(format!(
+                    "an ACL of the source is left out, {fields}: {IDLE_RANGE}"
+                ));
+            }
             Ok(acl) => check.missing.acls.push(acl),
             Err(reason) => left_out.push(format!(
                 "an ACL of the source is left out, {fields}: {reason}"
@@ -130,4 +149,32 @@ fn quota_of(target: &QuotaTarget, name: &str, value: f64) -> Result<(QuotaEntity
     }
     let value = quota::check(name, value).map_err(|error| error.to_string())?;
     Ok((entity, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_security::acl::{Operation, PatternType, ResourceType};
+
+    use super::*;
+
+    #[test]
+    fn an_allow_for_a_range_that_the_source_ignores_is_left_out() {
+        let acls = [Permission::Deny, Permission::Allow].map(|permission| ListedAcl {
+            principal: "User:a".to_owned(),
+            resource_type: ResourceType::Topic.code(),
+            name: "t".to_owned(),
+            pattern_type: PatternType::Literal.code(),
+            permission: permission.code(),
+            operation: Operation::Write.code(),
+            host: "10.0.0.0/8".to_owned(),
+        });
+        for (ignores_ranges, count) in [(false, 2), (true, 1)] {
+            let (own, mut check) = (SecurityImage::default(), CutoverCheck::default());
+            compare_acls(&acls, false, ignores_ranges, &own, &mut check);
+            assert_eq!(check.missing.acls.len(), count);
+            assert_eq!(check.missing.acls[0].permission, Permission::Deny);
+            let is_named = check.notes.iter().any(|it| it.ends_with(IDLE_RANGE));
+            assert_eq!(is_named, ignores_ranges);
+        }
+    }
 }
