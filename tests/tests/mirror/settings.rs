@@ -188,3 +188,11 @@ fn the_log_levels_backups_and_mirrors_of_the_source_are_named() {
     source.server.kill().unwrap();
     target.await_checks("--source-is-lost", &texts);
 }
+
+#[test]
+fn a_quota_with_another_value_is_named() {
+    let (source, target) = copied();
+    source.run("quota set --any-user producer_byte_rate=5000");
+    target.run("quota set --any-user producer_byte_rate=1000");
+    target.await_checks("", &["is 5000 at the source, and stays 1000 here"]);
+}

@@ -40,11 +40,14 @@ pub(super) async fn compare(source: &SourceClient, own: &SecurityImage, check: &
     for (target, values) in listed("quotas", client.quotas().await, &mut check.notes) {
         for (name, value) in values {
             match quota_of(&target, &name, value) {
-                Ok((entity, _))
-                    if own
-                        .quotas_of(&entity)
-                        .is_some_and(|it| it.contains_key(&name)) => {}
-                Ok((entity, value)) => check.missing.quotas.push((entity, name, value)),
+                Ok((entity, value)) => match own.quotas_of(&entity).and_then(|it| it.get(&name)) {
+                    None => check.missing.quotas.push((entity, name, value)),
+                    Some(here) if *here == value => {}
+                    Some(here) => check.notes.push(format!(
+                        "the quota {name} for {} is {value} at the source, and stays {here} here",
+                        name_of(&target)
+                    )),
+                },
                 Err(reason) => check.notes.push(format!(
                     "a quota of the source for {} has no counterpart here: {reason}",
                     name_of(&target)

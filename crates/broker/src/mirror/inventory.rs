@@ -143,7 +143,7 @@ async fn list_cluster(
         }
     }
     if !notes.is_empty() {
-        found.add_sentence("some users, ACLs or quotas of the source cannot be compared or added: a dry run with the source names them");
+        found.add_sentence("some users, ACLs or quotas of the source differ here, or cannot be compared or added: a dry run with the source names them");
     }
     Ok(found)
 }
