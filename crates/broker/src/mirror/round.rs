@@ -7,6 +7,7 @@ use std::time::Duration;
 use dlog_client::Connection;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use tokio::time::Instant;
 
@@ -183,11 +184,7 @@ impl Round {
                 data,
             ) {
                 (Some(error), _) => Outcome::Refused(error),
-                (None, Some(data)) => Outcome::Records {
-                    bytes: data.records.clone().unwrap_or_default(),
-                    start: data.log_start_offset,
-                    high_watermark: data.high_watermark,
-                },
+                (None, Some(data)) => records_of(data),
                 (None, None) => Outcome::Skipped,
             }
         };
@@ -257,5 +254,35 @@ impl Round {
             }
         }
         Ok(())
+    }
+}
+
+/// Reads an answer without an error. *One that names another replica is empty although there are records*, so it must not pass for
+/// offsets that compaction has removed.
+fn records_of(data: &PartitionData) -> Outcome {
+    let bytes = data.records.clone().unwrap_or_default();
+    if bytes.is_empty() && data.preferred_read_replica.0 >= 0 {
+        let reason = "the source sends the mirror to a follower: its replica.selector.class must choose the leader for this client";
+        return Outcome::Failed(reason.to_owned());
+    }
+    Outcome::Records {
+        bytes,
+        start: data.log_start_offset,
+        high_watermark: data.high_watermark,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::BrokerId;
+
+    use super::*;
+
+    #[test]
+    fn an_answer_that_names_a_follower_is_no_gap() {
+        let empty = PartitionData::default().with_high_watermark(100);
+        assert!(matches!(records_of(&empty), Outcome::Records { .. }));
+        let redirected = empty.with_preferred_read_replica(BrokerId(2));
+        assert!(matches!(records_of(&redirected), Outcome::Failed(_)));
     }
 }
