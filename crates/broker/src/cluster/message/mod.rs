@@ -225,6 +225,7 @@ mod tests {
     use super::super::moves::Election;
     use super::super::plan::SecurityChange;
     use super::*;
+    use crate::mirror::MirrorTask;
     use crate::observe::admin::{Question, Reply};
 
     #[test]
@@ -245,6 +246,7 @@ mod tests {
     #[test]
     fn dlog_cluster_of_released_versions_reads_these_answers_and_asks_these_questions() {
         check::<Question>("Question");
+        check::<MirrorTask>("MirrorTask");
         check::<Reply>("Reply");
     }
 }
