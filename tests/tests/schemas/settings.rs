@@ -161,3 +161,21 @@ fn a_setting_works_or_is_refused() {
     registry.done("DELETE /mode?recursive=true", NONE);
     assert_eq!(registry.register("a", &wider), 2);
 }
+
+#[test]
+fn a_setting_for_an_alias_is_refused_and_names_the_target() {
+    let (_dir, _server, registry) = start();
+    let put = "PUT /config/al-value";
+    registry.done(put, &json!({"alias": "o-value", "normalize": false}));
+    for body in [
+        json!({"overrideRuleSet": rules(&[("mask", "1")])}),
+        json!({"compatibility": "BACKWARD"}),
+        json!({"alias": "o-value", "compatibility": "FULL"}),
+    ] {
+        let message = registry.refused(put, &body, 42205);
+        assert!(message.contains("'o-value'"), "{message}");
+    }
+    registry.done(put, &registry.get("/config/al-value"));
+    registry.done(put, &json!({"compatibility": null}));
+    registry.done(put, &json!({"alias": null, "compatibility": "FULL"}));
+}

@@ -22,6 +22,7 @@ pub(crate) fn set_config(access: &Access<'_>, scope: &Name, request: &Config) ->
     if let Some(Value::String(target)) = given.get(ALIAS) {
         check_alias(access, scope, target)?;
     }
+    check_effect(access, scope, &given)?;
     let old = access.state.configs().get(scope);
     let mut config = old.cloned().unwrap_or_default();
     config.extend(given.clone());
@@ -94,6 +95,31 @@ fn check_alias(access: &Access<'_>, alias: &Name, target: &str) -> Result<()> {
         return Err(Code::NotPermitted.error(format!(
             "An alias cannot stand for the alias '{target}'. Name a subject."
         )));
+    }
+    Ok(())
+}
+
+/// Refuses other settings for an alias, because those of its target apply.
+fn check_effect(access: &Access<'_>, scope: &Name, given: &Config) -> Result<()> {
+    let target = match given.get(ALIAS) {
+        Some(new) => new
+            .as_str()
+            .map(|it| subject::qualify(subject::split(scope).0, it)),
+        None => access.state.alias(scope),
+    };
+    let Some(target) = target else {
+        return Ok(());
+    };
+    // Beside the alias, clients send back the answer to a GET, and a switch that they have not set.
+    let mut current = access.state.effective_config(scope);
+    current.entry("normalize").or_insert(Value::Bool(false));
+    for (name, value) in given {
+        let is_repeated = given.contains_key(ALIAS) && current.get(name) == Some(value);
+        if name != ALIAS && !value.is_null() && !is_repeated {
+            return Err(Code::NotPermitted.error(format!(
+                "As an alias, '{scope}' uses the settings of '{target}'. Set {name} for that subject."
+            )));
+        }
     }
     Ok(())
 }
