@@ -142,3 +142,22 @@ fn a_file_that_looks_cut_gets_a_warning() {
     let export = cli.run(&["schema", "export"]).unwrap();
     assert!(looks_cut(export.lines().next().unwrap()) && !looks_cut(&export));
 }
+
+#[test]
+fn a_wrong_url_is_refused_with_the_way_out() {
+    let (_dir, server, registry) = start();
+    let http = registry.0;
+    for (url, advice) in [
+        (
+            format!("http://{http}/registry/contexts/.shop"),
+            "remove /contexts/NAME",
+        ),
+        (
+            format!("http://{http}/registry/contexts/shop/"),
+            "remove /contexts/NAME",
+        ),
+    ] {
+        let (code, output) = outcome(Cli::new(server.kafka), &["import", "--from", &url]);
+        assert!(code == 1 && output.contains(advice), "{url}: {output}");
+    }
+}

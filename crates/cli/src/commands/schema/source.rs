@@ -74,6 +74,11 @@ impl Source {
         };
         let url = Url::parse(url).ok().filter(is_root);
         let url = url.context("--from needs the URL of a registry, such as http://HOST:8081")?;
+        let mut parts = url.path().rsplit('/').filter(|part| !part.is_empty());
+        ensure!(
+            parts.nth(1) != Some("contexts"),
+            "the URL names a context, whose settings would become the global ones here; remove /contexts/NAME from it to import all contexts"
+        );
         ensure!(
             url.username().is_empty() || login.from_user.is_none() && login.from_token.is_none(),
             "the URL has a login, and so has --from-user, --from-token or their variable; remove one"
