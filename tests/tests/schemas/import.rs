@@ -156,8 +156,28 @@ fn a_wrong_url_is_refused_with_the_way_out() {
             format!("http://{http}/registry/contexts/shop/"),
             "remove /contexts/NAME",
         ),
+        (format!("https://{http}/registry"), "try http://"),
     ] {
         let (code, output) = outcome(Cli::new(server.kafka), &["import", "--from", &url]);
         assert!(code == 1 && output.contains(advice), "{url}: {output}");
+    }
+}
+
+#[test]
+fn a_port_with_another_protocol_gets_advice() {
+    let (_dir, server, _) = start();
+    let tls_alert = "\x15\x03\x03\x00\x02\x02\x32";
+    for (answer, advice) in [(tls_alert, "try https://"), ("", "the registry's port")] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let serving = thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            lines.take_while(|line| !line.is_empty()).for_each(drop);
+            stream.write_all(answer.as_bytes()).unwrap();
+        });
+        let (code, output) = outcome(Cli::new(server.kafka), &["import", "--from", &url]);
+        assert!(code == 1 && output.contains(advice), "{output}");
+        serving.join().unwrap();
     }
 }

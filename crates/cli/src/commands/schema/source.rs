@@ -103,6 +103,10 @@ impl Source {
                 (Err(error), Some(pause_ms)) if self.is_temporary(&error) => {
                     tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                 }
+                (Err(error), _) if self.received_bytes.load(Relaxed) == 0 => {
+                    let advice = advice(&format!("{error:#}"));
+                    return Err(error.context(format!("GET {target} failed{advice}")));
+                }
                 (result, _) => return result.with_context(|| format!("GET {target} failed")),
             }
         }
@@ -195,4 +199,28 @@ impl Source {
             message: message.to_owned()
         })
     }
+}
+
+/// Returns the way out of a failed first request, or an empty text. `reqwest` has no types for these causes.
+fn advice(error: &str) -> String {
+    let known = [
+        (
+            "UnknownIssuer",
+            "name the authority of the registry's certificate with --from-ca FILE",
+        ),
+        (
+            "InvalidContentType",
+            "the port seems to have no TLS; try http://",
+        ),
+        (
+            "invalid HTTP version parsed",
+            "the port seems to need TLS; try https://",
+        ),
+        (
+            "connection closed before message completed",
+            "check that the URL has the registry's port, often 8081",
+        ),
+    ];
+    let found = known.into_iter().find(|&(cause, _)| error.contains(cause));
+    found.map_or_else(String::new, |(_, advice)| format!(" ({advice})"))
 }
