@@ -181,3 +181,17 @@ fn a_port_with_another_protocol_gets_advice() {
         serving.join().unwrap();
     }
 }
+
+#[test]
+fn a_source_without_subjects_gets_a_warning() {
+    let (_dir, server, registry) = start();
+    let url = format!("http://{}/registry", registry.0);
+    let warns = || {
+        let (code, output) = outcome(Cli::new(server.kafka), &["import", "--from", &url]);
+        assert_eq!(code, 0, "{output}");
+        output.contains("lists no subject")
+    };
+    assert!(warns());
+    registry.register(":.shop:a", &record("A", &[]));
+    assert!(!warns());
+}

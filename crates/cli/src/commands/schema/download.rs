@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 
 use super::api::encoded;
 use super::source::{Refusal, Source};
+use crate::commands::connection::note;
 
 /// The most subjects that are read at one time.
 const PARALLEL_SUBJECTS: usize = 8;
@@ -59,6 +60,11 @@ pub async fn entries(source: Source) -> Result<Vec<Value>> {
         if own != defaults {
             entries.extend(config_entry(&scope, &own));
         }
+    }
+    if subjects.is_empty() {
+        note(
+            "warning: the registry lists no subject, so no schema is imported: it is empty, or the login may not read its subjects",
+        );
     }
     let (source, mut running) = (Arc::new(source), JoinSet::new());
     let mut waiting = subjects.into_iter();
