@@ -3,6 +3,7 @@
 use dlog_system_tests::command::Cli;
 
 use super::api::start;
+use super::command::outcome;
 use super::*;
 
 #[test]
@@ -178,4 +179,21 @@ fn a_setting_for_an_alias_is_refused_and_names_the_target() {
     registry.done(put, &registry.get("/config/al-value"));
     registry.done(put, &json!({"compatibility": null}));
     registry.done(put, &json!({"alias": null, "compatibility": "FULL"}));
+}
+
+#[test]
+fn a_diff_says_that_rules_or_metadata_differ() {
+    let (_dir, server, registry) = start();
+    let mut body = record("R", &["card"]);
+    registry.register("s", &body);
+    for (field, value, text) in [
+        ("ruleSet", rules(&[("mask", "1")]), "their rules"),
+        ("metadata", json!({"sensitive": ["a"]}), "their metadata"),
+    ] {
+        body[field] = value;
+        registry.register("s", &body);
+        let (code, output) = outcome(Cli::new(server.kafka), &["diff", "s"]);
+        assert!(code == 0 && output.contains(text), "{output}");
+        assert_eq!(output.lines().count(), 1, "{output}");
+    }
 }

@@ -133,10 +133,23 @@ pub async fn diff(api: &Api, DiffArgs { subject, from, to }: &DiffArgs) -> Resul
             before.to_string()
         }
     };
-    let ((old_name, old), (new_name, new)) = (
+    let ((old_name, old, old_version), (new_name, new, new_version)) = (
         side(api, subject, &from).await?,
         side(api, subject, to).await?,
     );
+    if let (Some(before), Some(after)) = (old_version, new_version) {
+        for (field, what) in [
+            ("ruleSet", "rules"),
+            ("metadata", "metadata"),
+            ("references", "references"),
+        ] {
+            if before[field] != after[field] {
+                connection::note(&format!(
+                    "the versions differ in their {what}: see `dlog schema show {subject} VERSION --json`"
+                ));
+            }
+        }
+    }
     let lines = TextDiff::from_lines(&old, &new);
     let text = lines
         .unified_diff()
@@ -148,16 +161,17 @@ pub async fn diff(api: &Api, DiffArgs { subject, from, to }: &DiffArgs) -> Resul
     }
 }
 
-/// Returns the name and the lines of a version or a file.
-async fn side(api: &Api, subject: &str, name: &str) -> Result<(String, String)> {
+/// Returns the name and the lines of a version or a file, and all fields of a version.
+async fn side(api: &Api, subject: &str, name: &str) -> Result<(String, String, Option<Value>)> {
     if name != "latest" && name.parse::<i32>().is_err() {
         let text = read_schema(Path::new(name))?;
         let text = dlog_schemas::compact_json(&text).unwrap_or(text);
-        return Ok((name.to_owned(), in_lines(&text)));
+        return Ok((name.to_owned(), in_lines(&text), None));
     }
     let found = version(api, subject, name).await?;
     let text = in_lines(found["schema"].as_str().unwrap_or_default());
-    Ok((format!("{subject} version {}", found["version"]), text))
+    let name = format!("{subject} version {}", found["version"]);
+    Ok((name, text, Some(found)))
 }
 
 fn print(text: &str) -> Result<()> {
