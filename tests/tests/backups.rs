@@ -280,6 +280,11 @@ fn a_restore_does_not_guess_between_deleted_topics_of_one_name() {
             .contains(id)
     );
     refused(cli, &["topic", "restore", "other", "--id", id], 3, "--list");
+    refused(cli, &["topic", "restore", "other"], 3, "`dlog recover`");
+    let none = cli
+        .output(&["topic", "restore", "other", "--list"])
+        .unwrap();
+    assert!(String::from_utf8_lossy(&none.stderr).contains("no deleted topic named other"));
     cli.run(&["topic", "restore", "t", "--id", id]).unwrap();
     assert_eq!(
         cli.run(&["consume", "t", "--from", "beginning"]).unwrap(),

@@ -126,7 +126,7 @@ fn nothing_of(name: &str, source: &Source) -> Error {
             "the store has no records of a deleted topic {name}: without --deleted the existing topic is restored"
         ),
         Source::Newest | Source::Existing => format!(
-            "the store has no records of a topic {name}: it had none, was not copied, was deleted longer ago than dlog.remote.delete.delay.ms, or has lost its manifests; --backup NAME may have it"
+            "the store has no records of a topic {name}: it had none, was not copied, was deleted longer ago than dlog.remote.delete.delay.ms, or has lost its manifests; --backup NAME may have it. The copies of an earlier cluster, as after the loss of the data folder, need `dlog recover`"
         ),
     })
 }

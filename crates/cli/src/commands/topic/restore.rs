@@ -140,6 +140,9 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
 }
 
 async fn list_deleted(remote: &RemoteArgs, name: Option<String>) -> Result<()> {
+    let of_name = name
+        .as_ref()
+        .map_or_else(String::new, |name| format!(" named {name}"));
     let StoreResult::DeletedTopics(topics) =
         access::in_cluster(remote, StoreTask::DeletedTopics(name)).await?
     else {
@@ -149,7 +152,7 @@ async fn list_deleted(remote: &RemoteArgs, name: Option<String>) -> Result<()> {
         return topics.iter().try_for_each(connection::print_json);
     }
     if topics.is_empty() {
-        connection::note("no deleted topic was found in the store");
+        connection::note(&format!("no deleted topic{of_name} was found in the store"));
         return Ok(());
     }
     let mut rows = vec![["name", "id", "partitions", "size", "last copied"].map(str::to_owned)];
