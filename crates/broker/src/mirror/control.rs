@@ -78,7 +78,7 @@ impl Handle {
         }
     }
 
-    fn note(&self, change: impl FnOnce(&mut Findings)) {
+    pub(super) fn note(&self, change: impl FnOnce(&mut Findings)) {
         change(self.all.findings.lock().entry(self.id).or_default());
     }
 
@@ -235,7 +235,13 @@ impl Handle {
                 }
             };
             let error = self.error_of(result, &mut kept);
-            self.note(|it| it.offsets_error = error);
+            // A cut-over without the source notes there why it waits.
+            let is_closing = image
+                .topics_of_mirror(&self.name)
+                .any(|(_, it)| it.state == MirrorState::Closing);
+            if error.is_some() || !is_closing {
+                self.note(|it| it.offsets_error = error);
+            }
         }
     }
 

@@ -351,8 +351,11 @@ pub(super) async fn close(handle: &Handle) {
     let ends: Ends = ends.collect();
     if !known.is_empty()
         && let Ok(reached) = ask_leaders(handle, &known, &ends, MirrorRequest::Close).await
-        && share_starts::apply(handle, &known).await
     {
+        if let Err(error) = share_starts::apply(handle, &known).await {
+            handle.note(|it| it.offsets_error = Some(format!("the cut-over waits: {error}")));
+            return;
+        }
         _ = finish(handle, MirrorState::Closing, reached).await;
     }
 }

@@ -11,7 +11,7 @@ use super::source::{SourceClient, SourceError};
 use super::source_groups::Listing;
 use super::status::{MaySee, skipped_reason};
 use super::survey::Survey;
-use super::{Handle, access, group_settings, servers};
+use super::{Handle, access, group_settings, servers, share_starts};
 use crate::cluster::message::mirror::Committed;
 use crate::cluster::mirror::MirrorStep;
 
@@ -101,10 +101,25 @@ pub(super) async fn store(
     let cluster = cluster.map(|it| left_out.cluster = Some(it.into_short_list()));
     let groups = list_groups(handle, source, mirror).await;
     let groups = groups.map(|it| left_out.groups = Some(it.into_short_list()));
+    keep_passed_over(handle, &mut left_out);
     if left_out != mirror.seen.left_out {
         handle.submit(MirrorStep::LeftOut(left_out)).await?;
     }
     cluster.and(groups)
+}
+
+/// Keeps the groups that a cut-over has passed over, because no later comparison finds them.
+fn keep_passed_over(handle: &Handle, left_out: &mut LeftOut) {
+    let image = handle.state().image();
+    let stored = handle
+        .mirror(&image)
+        .and_then(|it| it.seen.left_out.groups.as_deref());
+    for it in stored.unwrap_or_default() {
+        let list = left_out.groups.get_or_insert_default();
+        if it.reason.starts_with(share_starts::NOT_SET) && !list.contains(it) {
+            list.push(it.clone());
+        }
+    }
 }
 
 async fn list_groups(

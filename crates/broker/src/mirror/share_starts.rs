@@ -8,6 +8,7 @@ use dlog_metadata::TopicImage;
 use dlog_metadata::mirror::{MirrorState, Mirrored, ShareStarts};
 use uuid::Uuid;
 
+use super::omissions::{GROUP, Omissions};
 use super::source::SourceError;
 use super::source_groups::{Listing, Scope};
 use super::{Handle, groups};
@@ -17,6 +18,9 @@ use crate::partitions::PartitionKey;
 
 /// The most start offsets that are kept for one topic.
 const MAX_STARTS: usize = 10_000;
+
+/// The beginning of the reason for a group that a cut-over has passed over.
+pub(super) const NOT_SET: &str = "did not get its start offsets at the cut-over";
 
 /// Returns the stored offsets of these topics, by group.
 pub(super) fn stored<'a>(
@@ -79,8 +83,12 @@ fn merged(topic: Uuid, before: &ShareStarts, read: &[GroupOffsets]) -> (ShareSta
     (after, has_only_risen)
 }
 
-/// Gives the share groups their stored offsets in topics whose source is lost. Returns whether all coordinators have answered.
-pub(super) async fn apply(handle: &Handle, topics: &[(&TopicImage, &Mirrored)]) -> bool {
+/// Gives the share groups their stored offsets in topics whose source is lost. Fails while a coordinator fails.
+/// A group that cannot take them joins the list of what is not copied.
+pub(super) async fn apply(
+    handle: &Handle,
+    topics: &[(&TopicImage, &Mirrored)],
+) -> Result<(), SourceError> {
     let all = stored(topics.iter())
         .into_iter()
         .map(|(group, offsets)| GroupOffsets {
@@ -92,7 +100,61 @@ pub(super) async fn apply(handle: &Handle, topics: &[(&TopicImage, &Mirrored)]) 
             state: Some(MirrorState::Closing),
         });
     let results = groups::send(handle, all.collect()).await;
-    !results
-        .values()
-        .any(|it| matches!(it, Committed::Failed(_)))
+    let mut unset = passed_over(&results)?.into_short_list();
+    let image = handle.state().image();
+    let Some(mirror) = handle.mirror(&image) else {
+        return Ok(());
+    };
+    let mut left_out = mirror.seen.left_out.clone();
+    let list = left_out.groups.get_or_insert_default();
+    unset.retain(|it| !list.contains(it));
+    if !unset.is_empty() {
+        list.extend(unset);
+        handle.submit(MirrorStep::LeftOut(left_out)).await?;
+    }
+    Ok(())
+}
+
+/// Returns the groups that cannot take their offsets. Fails if another try may help one.
+fn passed_over(results: &groups::Results) -> Result<Omissions, SourceError> {
+    let mut found = Omissions::default();
+    for (group, result) in results {
+        let reason = match result {
+            Committed::Done | Committed::Ahead | Committed::Behind => continue,
+            Committed::Runs => "it had members here, or another type",
+            Committed::Refused(reason) => reason.as_str(),
+            Committed::Failed(reason) => {
+                return Err(SourceError::Unavailable(format!(
+                    "the start offsets of the group {group} were not stored: {reason}"
+                )));
+            }
+        };
+        found.add(GROUP, group, &format!("{NOT_SET}: {reason}"));
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirror::omissions::lines;
+
+    #[test]
+    fn each_group_without_its_starts_is_named_with_the_reason() {
+        let mut results = groups::Results::from([
+            ("a".to_owned(), Committed::Done),
+            ("b".to_owned(), Committed::Runs),
+            ("c".to_owned(), Committed::Refused("no right".to_owned())),
+        ]);
+        assert_eq!(
+            lines(&passed_over(&results).unwrap().into_list(), &|_| true),
+            [
+                format!("the group b {NOT_SET}: it had members here, or another type"),
+                format!("the group c {NOT_SET}: no right"),
+            ]
+        );
+        results.insert("d".to_owned(), Committed::Failed("no disk".to_owned()));
+        let error = passed_over(&results).map(drop).unwrap_err().to_string();
+        assert!(error.ends_with("group d were not stored: no disk"));
+    }
 }
