@@ -12,7 +12,9 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use tokio::time::Instant;
 
 use super::lane::{Lane, Outcome};
-use super::source::{Mark, SourceClient, SourceError, SourceKey, list_offsets, topic_name};
+use super::source::{
+    Mark, SourceClient, SourceError, SourceKey, is_local, list_offsets, topic_name,
+};
 use crate::host::HostState;
 
 /// Size limit of the records of one partition in an answer.
@@ -121,7 +123,8 @@ impl Round {
         let mut outcomes = self.outcomes(&answer);
         self.add_ranges(&connection, &mut outcomes).await?;
         if throttle.is_zero() {
-            self.find_missing_batches(offsets, &mut outcomes).await;
+            self.find_missing_batches(&connection, offsets, &mut outcomes)
+                .await?;
         }
         self.connection = Some(connection);
         Ok((outcomes, throttle))
@@ -193,8 +196,13 @@ impl Round {
 
     /// Finds the partitions whose last offsets have no batch. A broker sends its first batch at any size, so only the partitions
     /// before that one count. It also sends nothing while it downloads offloaded records.
-    async fn find_missing_batches(&mut self, offsets: &[i64], outcomes: &mut [Outcome]) {
-        for (((lane, _), &asked), outcome) in self.lanes.iter_mut().zip(offsets).zip(outcomes) {
+    async fn find_missing_batches(
+        &mut self,
+        connection: &Connection,
+        offsets: &[i64],
+        outcomes: &mut [Outcome],
+    ) -> Result<(), SourceError> {
+        for (((lane, epoch), &asked), outcome) in self.lanes.iter_mut().zip(offsets).zip(outcomes) {
             let Outcome::Records {
                 ref bytes,
                 start,
@@ -204,16 +212,11 @@ impl Round {
                 continue;
             };
             if !bytes.is_empty() {
-                return;
+                break;
             }
             if asked < high_watermark && lane.note_empty(asked, high_watermark) {
-                let (topic, index) = (&lane.partition.topic, lane.partition.index);
-                if !self
-                    .source
-                    .client
-                    .may_be_offloaded(topic, index, asked)
-                    .await
-                {
+                let key = (lane.partition.topic.clone(), lane.partition.index);
+                if is_local(connection, (key, *epoch), asked).await? {
                     *outcome = Outcome::NoBatch {
                         start,
                         high_watermark,
@@ -221,6 +224,7 @@ impl Round {
                 }
             }
         }
+        Ok(())
     }
 
     /// Asks for the start and the end of each partition whose fetch was out of range.

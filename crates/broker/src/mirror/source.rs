@@ -22,6 +22,9 @@ use crate::topics::TopicError;
 /// The longest wait for an answer of the source.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The first version of ListOffsets with [`Mark::LocalStart`]. Older brokers have no tiered storage.
+const LOCAL_STARTS: i16 = 8;
+
 const CLIENT_ID: &str = "dlog-mirror";
 
 const NOT_ALLOWED: &str = "dlog.mirror.allowed.addresses does not allow this address";
@@ -52,6 +55,8 @@ pub(super) type SourceKey = (Arc<str>, i32);
 #[derive(Clone, Copy)]
 pub(super) enum Mark {
     Start,
+    /// The first offset that is not only in tiered storage.
+    LocalStart,
     HighWatermark,
     LastStable,
 }
@@ -200,10 +205,11 @@ pub(super) async fn list_offsets(
     wanted: &[(SourceKey, i32)],
     mark: Mark,
 ) -> Result<BTreeMap<SourceKey, i64>, ClientError> {
-    let (timestamp, isolation) = match mark {
-        Mark::Start => (-2, 0),
-        Mark::HighWatermark => (-1, 0),
-        Mark::LastStable => (-1, 1),
+    let (timestamp, isolation, version) = match mark {
+        Mark::Start => (-2, 0, 7),
+        Mark::LocalStart => (-4, 0, LOCAL_STARTS),
+        Mark::HighWatermark => (-1, 0, 7),
+        Mark::LastStable => (-1, 1, 7),
     };
     let mut topics = BTreeMap::<&str, Vec<_>>::new();
     for ((name, index), epoch) in wanted {
@@ -225,7 +231,7 @@ pub(super) async fn list_offsets(
         .with_isolation_level(isolation)
         .with_topics(topics.collect());
     let mut found = BTreeMap::new();
-    for topic in connection.call(&request, 7).await?.topics {
+    for topic in connection.call(&request, version).await?.topics {
         let name: Arc<str> = topic.name.as_str().into();
         let sound = topic
             .partitions
@@ -234,6 +240,20 @@ pub(super) async fn list_offsets(
         found.extend(sound.map(|it| ((name.clone(), it.partition_index), it.offset)));
     }
     Ok(found)
+}
+
+/// Whether an offset of a partition is surely not in tiered storage. *An error is no proof of that.*
+pub(super) async fn is_local(
+    connection: &Connection,
+    wanted: (SourceKey, i32),
+    offset: i64,
+) -> Result<bool, ClientError> {
+    let newest = connection.newest::<ListOffsetsRequest>();
+    if newest.is_some_and(|version| version < LOCAL_STARTS) {
+        return Ok(true);
+    }
+    let starts = list_offsets(connection, std::slice::from_ref(&wanted), Mark::LocalStart).await?;
+    Ok(starts.get(&wanted.0).is_some_and(|start| *start <= offset))
 }
 
 /// Connects to each broker of a source. Returns its cluster id.
