@@ -196,3 +196,9 @@ fn a_quota_with_another_value_is_named() {
     target.run("quota set --any-user producer_byte_rate=1000");
     target.await_checks("", &["is 5000 at the source, and stays 1000 here"]);
 }
+
+#[test]
+fn a_source_that_hides_its_acls_is_named() {
+    let (_source, target) = copied();
+    target.await_checks("", &["the access mode of the source is off"]);
+}

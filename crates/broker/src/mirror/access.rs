@@ -13,6 +13,7 @@ use super::source::{SourceClient, explain};
 
 const MODE_IS_OFF: &str = "the source has ACLs, and the access mode here is off: run `dlog acl mode watch` before you add them, and `dlog acl mode on` afterwards";
 const MODE_IS_WATCH: &str = "the source has ACLs, and the access mode here is watch: no ACL stops a client until `dlog acl mode on`";
+pub(super) const HIDDEN_ACLS: &str = "the access mode of the source is off, which hides any ACLs that it has stored: to compare them, run `dlog acl mode watch` there";
 const MAY_STAY_OPEN: &str = "if this cluster allows everyone on resources without ACLs, a resource whose ACLs are all left out stays open: give it another ACL";
 const IDLE_RANGE: &str = "Kafka before 4.4 matches no client with a range, and this cluster would; the source does not show a newer metadata.version";
 
@@ -32,7 +33,12 @@ pub(super) async fn compare(source: &SourceClient, own: &SecurityImage, check: &
             )),
         }
     }
-    let acls = listed("ACLs", client.acls(&AclFields::ALL).await, &mut check.notes);
+    let acls = client.acls(&AclFields::ALL).await;
+    let refusal = acls.as_ref().err().and_then(ClientError::response_error);
+    if refusal == Some(ResponseError::SecurityDisabled) && is_dlog(client).await {
+        check.notes.push(HIDDEN_ACLS.to_owned());
+    }
+    let acls = listed("ACLs", acls, &mut check.notes);
     let compares_text =
         acls.iter().any(|it| import::differs_from_java(&it.host)) && !is_dlog(client).await;
     let ignores_ranges = acls.iter().any(|it| it.host.contains('/')) && !knows_ranges(client).await;

@@ -157,7 +157,8 @@ async fn list_cluster(
             found.add_sentence(format!("this cluster lacks {count} of the {what} of the source: a dry run with the source prints their commands"));
         }
     }
-    if !notes.is_empty() {
+    // Most sources in the mode off have no ACLs, so only the checks name that.
+    if notes.iter().any(|it| it != access::HIDDEN_ACLS) {
         found.add_sentence("some users, ACLs or quotas of the source differ here, or cannot be compared or added: a dry run with the source names them");
     }
     Ok(found)
