@@ -22,8 +22,11 @@ use crate::partitions::PartitionKey;
 /// The time for which the source must stand still.
 const QUIET_TIME: Duration = Duration::from_secs(10);
 
-/// The time limit of draining. Afterwards the topics return to copying.
+/// The time after which draining begins no further step, and the topics return to copying.
 const DEADLINE: Duration = Duration::from_secs(60);
+
+/// The time limit of draining that also ends a step.
+const MAX_DRAINING: Duration = Duration::from_secs(900);
 
 /// The time between two looks at the source.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -52,6 +55,24 @@ impl<T: ToString> From<T> for Obstacle {
     }
 }
 
+/// The time that counts for [`DEADLINE`]. The longest step does not: it may survey a large source over a slow link.
+#[derive(Default)]
+struct Spent {
+    counted: Duration,
+    longest: Duration,
+}
+
+impl Spent {
+    fn add_step(&mut self, time: Duration) {
+        self.counted += time.min(self.longest);
+        self.longest = time.max(self.longest);
+    }
+
+    fn is_over(&self) -> bool {
+        self.counted >= DEADLINE
+    }
+}
+
 struct Draining<'a> {
     handle: &'a Handle,
     mirror: &'a Mirror,
@@ -77,7 +98,7 @@ pub(super) async fn drain(handle: &Handle, mirror: &Mirror, attempt: Uuid) {
         followed_at: None,
         obstacle,
     };
-    if timeout(DEADLINE, draining.run()).await.is_ok() {
+    if timeout(MAX_DRAINING, draining.run()).await == Ok(true) {
         return;
     }
     let reason = draining.failure().await;
@@ -99,7 +120,9 @@ fn topics_in<'a>(
 }
 
 impl Draining<'_> {
-    async fn run(&mut self) {
+    /// Returns `false` if the time is over.
+    async fn run(&mut self) -> bool {
+        let mut spent = Spent::default();
         let state = MirrorState::Draining {
             attempt: self.attempt,
         };
@@ -107,12 +130,17 @@ impl Draining<'_> {
             let image = self.handle.state().image();
             let topics = topics_in(&image, &self.handle.name, state);
             if topics.is_empty() || !self.handle.is_controller() {
-                return;
+                return true;
             }
+            if spent.is_over() {
+                return false;
+            }
+            let began = Instant::now();
             if let Err(obstacle) = self.step(&topics).await {
                 self.obstacle = obstacle;
             }
             sleep(LOOK_INTERVAL).await;
+            spent.add_step(began.elapsed());
         }
     }
 
@@ -357,5 +385,21 @@ pub(super) async fn close(handle: &Handle) {
             return;
         }
         _ = finish(handle, MirrorState::Closing, reached).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_longest_step_does_not_count_for_the_deadline() {
+        let mut spent = Spent::default();
+        for time in [QUIET_TIME, DEADLINE * 3, LOOK_INTERVAL] {
+            spent.add_step(time);
+            assert!(!spent.is_over());
+        }
+        spent.add_step(DEADLINE);
+        assert!(spent.is_over());
     }
 }
