@@ -158,3 +158,14 @@ fn iam_and_oauth_get_a_way_out() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn a_mirror_of_an_http_port_is_told_to_use_the_port_for_kafka() {
+    let node = Node::start();
+    let mut words = node.server.ready.split_whitespace();
+    let address = words.find_map(|word| word.strip_prefix("http=")).unwrap();
+    node.refused(
+        &format!("mirror create old --from {address}"),
+        "use the port for Kafka clients",
+    );
+}

@@ -78,7 +78,7 @@ pub(super) fn explain(error: &ClientError) -> String {
     let text = match error {
         ClientError::Malformed { address, .. } | ClientError::Disconnected { address, .. } => {
             format!(
-                "{address} has ended the connection or sent an invalid answer: check its address, TLS and login"
+                "{address} has ended the connection or sent an invalid answer: check its address, TLS and login, and use the port for Kafka clients"
             )
         }
         ClientError::Unreachable { address, reason } => format!("cannot reach {address}: {reason}"),
