@@ -30,8 +30,8 @@ use crate::units::bytes_in;
 /// The time between two looks at a cut-over.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The longest wait for the end of a cut-over. Each new controller begins its minute again.
-const MAX_WAIT: Duration = Duration::from_secs(300);
+/// The longest wait for the end of a cut-over. A controller tries for up to 15 minutes, and each new one begins again.
+const MAX_WAIT: Duration = Duration::from_secs(1_200);
 
 const EXAMPLES: &str = "Examples:
   dlog mirror create old --from 127.0.0.1:19092
