@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_remote::names::{self, Names};
-use dlog_remote::{Manifest, PartitionCopy, PartitionId, Piece, object};
+use dlog_remote::{Manifest, PartitionCopy, PartitionId, Piece, SegmentFooter, object};
 use dlog_storage::record::Batch;
 use dlog_storage::record::control::EndTxnMarker;
 
@@ -128,8 +128,10 @@ impl Offloaded {
             );
             listed.insert(names.manifest(id));
         }
+        // The objects of a lost cluster stay.
+        let own = names.topics();
         let is_counted = |name: &&String| {
-            let id = names::parse_partition(name);
+            let id = names::parse_partition(name).filter(|_| name.starts_with(&own));
             id.is_some_and(|id| {
                 image
                     .topic_by_id(id.topic)
@@ -160,7 +162,8 @@ fn check_releases(copy: &PartitionCopy, objects: &Objects) -> Result<()> {
             }
             if let Some(marker) = EndTxnMarker::from_batch(&batch)? {
                 for (first, piece) in open.remove(&producer).unwrap_or_default() {
-                    check_release(piece, producer, first..offset, !marker.committed)?;
+                    let object = &objects[&*piece.object];
+                    check_release(piece, object, producer, first..offset, !marker.committed)?;
                 }
             } else if piece.released.is_some() {
                 open.entry(producer).or_default().push((offset, piece));
@@ -178,6 +181,7 @@ fn check_releases(copy: &PartitionCopy, objects: &Objects) -> Result<()> {
 /// Checks the release of a segment. `offsets` reaches from one of its batches to the marker of that batch.
 fn check_release(
     piece: &Piece,
+    object: &[u8],
     producer: i64,
     offsets: Range<i64>,
     is_aborted: bool,
@@ -191,8 +195,14 @@ fn check_release(
         return Ok(());
     };
     let release = &released.release;
-    let mut listed = release.aborted_later.iter();
-    let is_listed = listed.any(|it| it.producer_id == producer && it.first_offset <= start);
+    let mut listed = release.aborted_later.clone();
+    if release.counted_bytes.is_some() {
+        // The marker may be in the part of the object that no longer counts.
+        let (footer, _) = object::open::<SegmentFooter>(object)?;
+        listed.extend(footer.index.into_iter().flat_map(|it| it.aborted));
+    }
+    let mut listed = listed.iter().filter(|it| it.producer_id == producer);
+    let is_listed = listed.any(|it| (it.first_offset..it.last_offset).contains(&start));
     ensure!(
         is_listed == is_aborted,
         "a reader of committed records gets the wrong outcome for offset {start}, whose marker is at {marker}: {release:?}"
