@@ -20,14 +20,22 @@ afterAll(() => cluster.stop());
 
 test("the live tail counts each record once while a node is killed", async () => {
   const [seconds, burst] = [IS_FULL ? 60 : 8, 5000];
-  const page = await open(`${cluster.node(1).url}#/topics/payments/records?order=live`);
   const seen: string[] = [];
-  page.on("response", async (answer) => {
-    // The last answer may be lost when the page closes.
-    const body: RecordAnswer | undefined = answer.url().endsWith("/query")
-      ? await answer.json().catch(() => undefined)
-      : undefined;
-    seen.push(...(body?.records ?? []).map((it) => it.value?.text ?? ""));
+  const page = await open(`${cluster.node(1).url}#/topics/payments/records?order=live`, {}, async (empty) => {
+    await empty.exposeFunction("noteAnswer", (text: string) => {
+      const body: Partial<RecordAnswer> = JSON.parse(text);
+      seen.push(...(body.records ?? []).map((it) => it.value?.text ?? ""));
+    });
+    // The browser's own copy of an answer is sometimes gone before the test reads it.
+    await empty.addInitScript(() => {
+      const original = window.fetch;
+      window.fetch = async (...request) => {
+        const answer = await original(...request);
+        const copy = answer.url.endsWith("/query") ? answer.clone().text() : undefined;
+        copy?.then(Reflect.get(window, "noteAnswer"), () => undefined);
+        return answer;
+      };
+    });
   });
   await shows(page, "The tail is at the end.");
   const producer = cluster.begin(["produce", "payments", "--key-separator", ":"]);
