@@ -42,7 +42,8 @@ pub const SEARCHES: &[Search] = &[
     (Fault::ConditionOutsideLock,    "--nodes 3 --work 5 --plain",       1..=20),
     (Fault::UnchangedProducerIds,    "--nodes 1 --work 2 --mirror",      1..=100),
     (Fault::AppendAfterCutover,      "--nodes 1 --work 2 --mirror",      1..=100),
-    (Fault::CutoverBeforeCommit,     "--nodes 3 --work 2 --mirror",      1..=500),
+    // The last commit of a group waits for the same slow disk as the records, and hides the fault.
+    (Fault::CutoverBeforeCommit,     "--nodes 3 --work 2 --mirror --without transactions", 1..=1000),
     (Fault::FollowedRecreatedTopic,  "--nodes 1 --work 2 --mirror",      1..=100),
     (Fault::DeletionBeforeRelease,   "--nodes 1 --work 3 --tiered",      1..=20),
     (Fault::UndecidedRelease,        "--nodes 1 --work 5 --tiered",      1..=100),

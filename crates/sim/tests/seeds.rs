@@ -80,6 +80,15 @@ fn the_same_seed_gives_the_same_run_with_tiered_topics() {
     is_repeated("3", &["--tiered"]);
 }
 
+#[test]
+fn the_same_seed_gives_the_same_changes_of_topics() {
+    let features = [
+        "--with=tiering,compaction,transactions,groups,retention,growth,restore,lookups",
+        "--without=mirror,recovery,accidents,secure",
+    ];
+    is_repeated("1", &features);
+}
+
 /// Such runs find erased values that return from the store, and releases that disagree with the markers of their transactions.
 #[test]
 fn topics_that_change_between_compaction_and_tiering_lose_nothing() {
