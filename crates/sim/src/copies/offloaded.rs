@@ -170,7 +170,12 @@ fn check_releases(copy: &PartitionCopy, objects: &Objects) -> Result<()> {
             }
         }
     }
-    match open.values().flatten().next() {
+    // A restore lists released segments before their markers are copied again. Their releases say so.
+    let claims_marker = |(_, piece): &&(i64, &Piece)| {
+        let mut releases = piece.released.iter();
+        releases.any(|it| it.release.decided_at <= copy.offsets.end)
+    };
+    match open.values().flatten().find(claims_marker) {
         Some((offset, _)) => {
             bail!("offset {offset} is released, but the store lacks the outcome of its transaction")
         }
