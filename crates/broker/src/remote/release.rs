@@ -109,6 +109,10 @@ impl Change<'_> {
                 led.check_leads().and(releases)
             });
             let releases = releases.await?;
+            // The log forgets the transactions of deleted records, but a follower that still has them may lead next.
+            if from.max(draft.log_start()) < self.led.log.log_start_offset() {
+                return Ok(has_released);
+            }
             // This comes last, because compaction removes aborted transactions from the log with their records.
             if !self.require_equal(draft, from).await? {
                 return Ok(has_released);

@@ -262,3 +262,21 @@ async fn the_only_replica_takes_all_records_from_the_store_after_the_loss_of_its
         [numbered(0..10), numbered(11..60)].concat()
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_transaction_that_only_the_leader_has_deleted_is_not_released() {
+    let bucket = bucket();
+    let mut nodes = with_follower(&bucket).await;
+    let (mut client, log) = (nodes.client(0).await, nodes.log(0, "t").unwrap());
+    write(&mut client, "t", 0..10).await;
+    offload(nodes.node(0), "t").await;
+    begin(&log, 1, 0, "open");
+    write(&mut client, "t", 11..60).await;
+    crate::restores::backup(nodes.node(0), "copied").await;
+
+    // The follower stays in sync for a moment, and may lead next.
+    let _folder = nodes.kill(1);
+    log.delete_records_before(60).unwrap();
+    let manifest = until_manifest(&bucket, nodes.node(0), |it| it.released_end() > 10).await;
+    assert!(manifest.log_start() > 10, "{manifest:?}");
+}
