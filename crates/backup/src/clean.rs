@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
 use dlog_remote::{
-    BackupKind, LastBatch, PartitionCopy, PartitionId, Periods, Piece, Tail, join, names,
+    BackupKind, LastBatch, PartitionCopy, PartitionId, Periods, Piece, Tail, join, names, object,
 };
 use dlog_storage::planted::{Fault, is_planted};
 use uuid::Uuid;
@@ -274,6 +275,40 @@ fn readable<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(Error::Format { .. }) => Ok(None),
         result => result.map(Some),
+    }
+}
+
+impl Archive {
+    /// Reads the bytes of a piece from the listed segments. The cleaning may delete a tail between the plan of a restore and its
+    /// start. `None` if the segments do not have exactly these bytes.
+    ///
+    /// # Errors
+    /// When an object is damaged, or the store fails.
+    pub async fn read_from_segments(
+        &self,
+        id: PartitionId,
+        piece: &Piece,
+    ) -> Result<Option<Bytes>> {
+        let listed = PartitionCopy::of_manifest(&self.names, id, &self.read_manifest(id).await?);
+        let (end, size_bytes) = (piece.offsets.end, piece.size_bytes() as usize);
+        let count = listed.pieces.partition_point(|it| it.offsets.start < end);
+        let mut bytes = Vec::new();
+        // The piece may begin with batches from before its offsets.
+        for segment in listed.pieces[..count].iter().rev() {
+            let mut earlier = Vec::new();
+            for batch in self.read_piece(segment).await? {
+                if batch.header().next_offset() <= end {
+                    earlier.extend_from_slice(batch.bytes());
+                }
+            }
+            bytes = [earlier, bytes].concat();
+            if bytes.len() >= size_bytes {
+                break;
+            }
+        }
+        let bytes = bytes.split_off(bytes.len().saturating_sub(size_bytes));
+        let checked = object::check_bytes(&bytes, piece.size_bytes(), piece.crc32c);
+        Ok(checked.is_ok().then(|| bytes.into()))
     }
 }
 

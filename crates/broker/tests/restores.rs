@@ -268,6 +268,39 @@ async fn a_changed_or_truncated_segment_is_found_and_stops_its_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_segments_have_the_tails_that_were_deleted_after_the_plan_of_a_restore() {
+    let bucket = Bucket::new();
+    let (server, mut client) = with_records(&bucket).await;
+    backup(&server, "flushed").await;
+    write(&mut client, "t", 30..31).await;
+    bucket.until_copied(&server).await;
+    delete_topic(&server).await;
+    let (archive, image) = (bucket.archive(&server), server.broker.state().image());
+    let found = dlog_backup::topic::find(&archive, &image, "t", &Source::Newest).await;
+    let mut copy = found.unwrap().partitions.remove(0);
+    let mut tail = copy.pieces.pop().unwrap();
+    let bytes = archive.read_bytes(&tail.object, tail.bytes.clone()).await;
+    client
+        .alter(BROKER, "", "dlog.remote.copy.max.age.ms", "100")
+        .await;
+    let is_gone = || {
+        !bucket
+            .names("/tails/")
+            .iter()
+            .any(|it| **it == *tail.object)
+    };
+    until("the tail to go", is_gone).await;
+
+    let read = archive.read_from_segments(copy.id, &tail).await;
+    assert_eq!(read.unwrap(), Some(bytes.unwrap()));
+    tail.crc32c ^= 1;
+    assert_eq!(
+        archive.read_from_segments(copy.id, &tail).await.unwrap(),
+        None
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_topic_comes_back_after_its_tails_are_gone_and_not_after_the_delay() {
     let bucket = Bucket::new();
     let (server, mut client) = with_records(&bucket).await;

@@ -356,7 +356,10 @@ impl Shared {
         pieces.retain(|piece| piece.offsets.end > end);
         let (copy, (sender, mut downloads)) = (Arc::new(copy), mpsc::channel(PIECES_AHEAD));
         let mut ahead = JoinSet::new();
-        ahead.spawn(self.clone().download_all(archive.clone(), pieces, sender));
+        ahead.spawn(
+            self.clone()
+                .download_all(archive.clone(), copy.id, pieces, sender),
+        );
         while let Some((piece, mut download, _room)) = downloads.recv().await {
             let bytes = download
                 .join_next()
@@ -402,6 +405,7 @@ impl Shared {
     async fn download_all(
         self: Arc<Self>,
         archive: Archive,
+        id: PartitionId,
         pieces: Vec<Piece>,
         downloads: mpsc::Sender<Download>,
     ) {
@@ -414,12 +418,31 @@ impl Shared {
             };
             let (mut download, shared, archive, own) =
                 (JoinSet::new(), self.clone(), archive.clone(), piece.clone());
-            download.spawn(async move { shared.download(&archive, &own).await });
+            download.spawn(async move { shared.download(&archive, id, &own).await });
             place.send((piece, download, room));
         }
     }
 
-    async fn download(&self, archive: &Archive, piece: &Piece) -> Result<Bytes, Error> {
+    /// Reads a piece. Segments may have taken the place of its tail.
+    async fn download(
+        &self,
+        archive: &Archive,
+        id: PartitionId,
+        piece: &Piece,
+    ) -> Result<Bytes, Error> {
+        let read = self.read_object(archive, piece).await;
+        let is_tail = dlog_remote::names::parse_partition(&piece.object).is_none();
+        if !(is_tail && matches!(read, Err(Error::Missing(_)))) {
+            return read;
+        }
+        match archive.read_from_segments(id, piece).await {
+            Ok(Some(bytes)) => Ok(bytes),
+            Err(error) if !error.is_damage() => Err(error),
+            _ => read,
+        }
+    }
+
+    async fn read_object(&self, archive: &Archive, piece: &Piece) -> Result<Bytes, Error> {
         let is_small_tail = dlog_remote::names::parse_partition(&piece.object).is_none()
             && piece.object_bytes <= MAX_KEPT_TAIL_BYTES;
         let has_room = || {
