@@ -201,8 +201,9 @@ pub enum LogEvent {
 /// that calls it may hold locks.
 pub type Listener = Arc<dyn Fn(LogEvent) + Send + Sync>;
 
-/// An offset with its segment (by base offset) and byte position.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// An offset with its segment (by base offset) and byte position. The start of a new segment comes after the end of the one before it,
+/// although both have the same offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogPosition {
     pub(crate) offset: i64,
     pub(crate) segment: i64,

@@ -80,7 +80,7 @@ impl LogEnds {
 
     /// Moves the durable end to `end`, unless the journal has moved it further meanwhile.
     pub(super) fn raise_durable(&mut self, end: LogPosition) {
-        if end.offset >= self.durable.offset {
+        if end >= self.durable {
             self.durable = end;
             if self.commit.is_none() {
                 self.forget_markers_before(end.offset);
@@ -177,7 +177,7 @@ impl LogCore {
                 end = ends.end;
             }
             ends.raise_durable(end);
-            if ends.undos == synced.undos && ends.synced.is_none_or(|it| it.offset <= end.offset) {
+            if ends.undos == synced.undos && ends.synced <= Some(end) {
                 ends.synced = Some(end);
             }
             ends.anchor(synced.buffer, synced.end);

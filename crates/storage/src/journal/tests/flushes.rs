@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::node::{DATA, Node, append, config, dir, roomy, tiny, values};
-use crate::disk::{BoundedDisk, Disk, SimDisk, SimFault};
+use crate::disk::{BoundedDisk, Disk, SimDisk, SimFault, SplitMix};
 use crate::{FlushPolicy, JournalOptions, LogConfig};
 
 fn journal_files(disk: &SimDisk) -> Vec<String> {
@@ -251,4 +251,33 @@ fn closing_the_journal_syncs_the_open_logs() {
     let after_crash = Node::start(&disk.power_loss(1), roomy()).unwrap();
     assert_eq!(values(&after_crash.open(0).unwrap()).len(), 3);
     node.append_to_all(&logs, b"direct");
+}
+
+#[test]
+fn a_flush_that_ends_after_a_roll_leaves_no_gap_before_the_next_entry() {
+    for seed in 0..8 {
+        let (node, mut random) = (
+            Node::start(&SimDisk::new(), roomy()).unwrap(),
+            SplitMix(seed),
+        );
+        let log = node.open(0).unwrap();
+        node.journal.core.note_small_flush();
+        node.scheduler.settle();
+        append(&log, b"first").unwrap();
+        // The first half of this flush syncs the old segment.
+        assert!(node.scheduler.run_one(&mut random));
+        let retention_ms = Some(1);
+        log.set_config(LogConfig {
+            retention_ms,
+            ..config()
+        })
+        .unwrap();
+        log.flush().unwrap();
+        log.apply_retention(1_000_000).unwrap();
+        assert_eq!(log.log_start_offset(), 1);
+        // The log enrolls before or after the second half.
+        while node.scheduler.run_one(&mut random) {}
+        node.append_to_all(&[log], b"second");
+        assert_eq!(node.journal.figures().entries, 1, "seed {seed}");
+    }
 }
