@@ -2,7 +2,8 @@
 //! their offsets.
 //!
 //! The log takes them as a follower would, and loses its records that a later leader has replaced. *It changes only after the first
-//! new batch was downloaded and checked, and all batches that replace its own.* Each step can be repeated after a crash.
+//! new batch was downloaded and checked, and all batches that replace its own.*
+//! A refill continues after a crash. A crash just after its last append leaves the open transactions open, as any unclean election does.
 
 use std::sync::Arc;
 
@@ -66,7 +67,9 @@ pub(super) async fn run(
     };
     let is_behind = kept_end < copy.offsets.end;
     pieces.retain(|piece| is_behind && piece.offsets.end >= first_end);
-    if !matches!(start, Start::Truncate) && has_damage_before(session, &pieces, kept_end).await? {
+    if !matches!(start, Start::Truncate)
+        && has_damage_before(session, partition, &pieces, kept_end).await?
+    {
         return Ok(());
     }
     let refill = Refill {
@@ -91,16 +94,35 @@ pub(super) async fn run(
     session.read(remote, finish).await
 }
 
-/// Whether a piece that begins before an offset is missing or damaged.
-async fn has_damage_before(session: &Session, pieces: &[Piece], end: i64) -> Result<bool, Failed> {
+/// Whether a piece that begins before an offset is missing or damaged. The refill downloads these pieces again: all of them together
+/// may not fit into memory.
+async fn has_damage_before(
+    session: &Session,
+    partition: &Partition,
+    pieces: &[Piece],
+    end: i64,
+) -> Result<bool, Failed> {
     for piece in &pieces[..pieces.partition_point(|it| it.offsets.start < end)] {
         let _room = session.reserve(piece.size_bytes()).await?;
-        match session.archive.read_checked(&piece.object, &[piece]).await {
-            Err(error) if error.is_damage() => return Ok(true),
+        let read = session
+            .archive
+            .read_bytes(&piece.object, piece.bytes.clone());
+        match read
+            .await
+            .and_then(|bytes| session.archive.open_piece(piece, bytes))
+        {
+            Err(error) if error.is_damage() => {
+                log_damage(partition, &error);
+                return Ok(true);
+            }
             read => drop(read?),
         }
     }
     Ok(false)
+}
+
+fn log_damage(partition: &Partition, error: &dlog_backup::Error) {
+    tracing::warn!(event = "remote_copy_damaged", topic = %partition.topic, partition = partition.index, %error, "a new leader goes on without the records from this object on");
 }
 
 /// Aborts the open transactions, because their markers may be lost. The next commit of their producer would otherwise include them.
@@ -134,7 +156,7 @@ async fn append_all(
             Ok(Some(refill)) => refill,
             Ok(None) => break,
             Err(Failed::Store(error)) if error.is_damage() => {
-                tracing::warn!(event = "remote_copy_damaged", topic = %partition.topic, partition = partition.index, %error, "a new leader goes on without the records from this object on");
+                log_damage(&partition, &error);
                 break;
             }
             Err(error) => return Err(error),
