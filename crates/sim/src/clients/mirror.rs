@@ -11,7 +11,8 @@ use dlog_metadata::mirror::{MirrorPlan, MirrorState, Source};
 use kafka_protocol::ResponseError;
 
 use super::operate::ask_once;
-use super::{Shared, produce_once};
+use super::{Shared, produce_once, tiered};
+use crate::run::CHANGING;
 
 /// The name of the mirror.
 pub const MIRROR: &str = "old";
@@ -39,8 +40,13 @@ pub async fn create(target: Arc<Shared>, source: String, rate: Option<u64>) {
     target.retry(|| ask(&target, question())).await;
 }
 
-/// Begins cut-overs until all topics but one are done.
-pub async fn cut_over(target: Arc<Shared>, left_out: &'static str, is_source_lost: bool) {
+/// Ends the compaction of a topic at the source. A cut-over refuses a topic that is compacted there and tiered here.
+pub async fn end_compaction(source: Arc<Shared>, topic: &'static str) {
+    tiered::configure(source, topic, &[("cleanup.policy", "delete")]).await;
+}
+
+/// Begins cut-overs until all topics but one are done. `source` is `None` if it is lost.
+pub async fn cut_over(target: Arc<Shared>, left_out: &'static str, source: Option<Arc<Shared>>) {
     loop {
         let status = target.retry(|| ask(&target, MirrorQuestion::Status(None)));
         let MirrorReply::Status(mirrors) = status.await else {
@@ -56,10 +62,19 @@ pub async fn cut_over(target: Arc<Shared>, left_out: &'static str, is_source_los
                 name: MIRROR.to_owned(),
                 topics: wanted.map(|it| it.name.clone()).collect(),
                 is_dry_run: false,
-                is_source_lost,
+                is_source_lost: source.is_none(),
             };
             let answer = ask(&target, MirrorQuestion::Cutover(request)).await;
             tracing::info!(?answer, "the operator has asked for a cut-over");
+            if let (Ok(MirrorReply::Checked(check)), Some(source)) = (answer, &source) {
+                // A request to tier a topic may take effect long after its client gave up.
+                for topic in CHANGING {
+                    let conflict = format!("{topic} no longer follows the source: its tiering");
+                    if check.refusals.iter().any(|it| it.starts_with(&conflict)) {
+                        end_compaction(source.clone(), topic).await;
+                    }
+                }
+            }
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

@@ -15,7 +15,7 @@ use dlog_metadata::restore::OFFSET_GAP;
 use super::work::create_fixed_topics;
 use super::{CHANGING, FINISH_TIMEOUT_MS, INPUT, Task, World};
 use crate::clients::mirror::{self, MIRROR};
-use crate::clients::{self, Scope, Shared, tiered};
+use crate::clients::{self, Scope, Shared};
 use crate::faults::Fault;
 use crate::machine::Machine;
 use crate::{Feature, watch};
@@ -85,7 +85,7 @@ impl World {
             self.lose_source(&at_source)?;
         } else {
             self.end_conflicts(&at_source)?;
-            self.cut_over()?;
+            self.cut_over(Some(at_source.clone()))?;
             self.write_late_records(&at_source)?;
         }
         here.end_work();
@@ -243,10 +243,9 @@ impl World {
             self.wait(FOLLOW_MS)?;
         }
         topics.into_iter().try_for_each(|topic| {
-            let settings = &[("cleanup.policy", "delete")];
             self.call(
                 "ending a compaction",
-                tiered::configure(at_source.clone(), topic, settings),
+                mirror::end_compaction(at_source.clone(), topic),
             )
         })
     }
@@ -263,13 +262,13 @@ impl World {
 
     /// Ends the mirror of a cluster that was recovered with metadata from before the cut-over.
     pub(super) fn cut_over_again(&mut self) -> Result<()> {
-        let work = mirror::cut_over(self.shared.clone(), REPLACED, true);
+        let work = mirror::cut_over(self.shared.clone(), REPLACED, None);
         self.call("the cut-over after the recovery", work)
     }
 
     /// Runs a cut-over. Faults begin at a random time of it, mostly in its last steps. In half of the runs, one disk is slow.
-    fn cut_over(&mut self) -> Result<()> {
-        let work = mirror::cut_over(self.shared.clone(), REPLACED, self.is_source_lost);
+    fn cut_over(&mut self, at_source: Option<Arc<Shared>>) -> Result<()> {
+        let work = mirror::cut_over(self.shared.clone(), REPLACED, at_source);
         let operator = self.begin("the operator", work);
         self.wait_for_state("the start of a cut-over", |it| it != MirrorState::Copying)?;
         let slow = self.random.index(2 * self.machines.len());
@@ -297,7 +296,7 @@ impl World {
         self.end_source();
         writers.iter().for_each(|(_, task)| task.abort());
         self.is_source_lost = true;
-        self.cut_over()
+        self.cut_over(None)
     }
 
     pub(super) fn end_source(&mut self) {
