@@ -13,6 +13,8 @@ use dlog_remote::{Manifest, PartitionCopy, PartitionId, Piece, SegmentFooter, ob
 use dlog_storage::record::Batch;
 use dlog_storage::record::control::EndTxnMarker;
 
+use crate::Feature;
+use crate::ledger::Ledger;
 use crate::machine::Machine;
 
 type Objects = BTreeMap<String, Bytes>;
@@ -62,13 +64,19 @@ impl Offloaded {
     /// The first record that a replica needs and the store lacks.
     pub fn check(
         &self,
-        image: &MetadataImage,
+        (image, ledger): (&MetadataImage, &Ledger),
         machines: &[Machine],
         objects: &Objects,
         names: &Names,
     ) -> Result<()> {
         for (topic, id) in tiered(image) {
-            let checked = self.check_partition(id, machines, objects, names);
+            let mut met = ledger
+                .topics
+                .get(&topic.id)
+                .into_iter()
+                .flat_map(|it| it.met.iter());
+            let is_restored = met.any(|it| matches!(it, Feature::Restore | Feature::Recovery));
+            let checked = self.check_partition(id, is_restored, machines, objects, names);
             checked.with_context(|| format!("{}-{}", topic.name, id.partition))?;
         }
         Ok(())
@@ -77,6 +85,7 @@ impl Offloaded {
     fn check_partition(
         &self,
         id: PartitionId,
+        is_restored: bool,
         machines: &[Machine],
         objects: &Objects,
         names: &Names,
@@ -105,7 +114,11 @@ impl Offloaded {
                 "the manifest begins at offset {start}, but the log of the in-sync node {node} at {log_start}"
             );
         }
-        check_releases(&PartitionCopy::of_manifest(names, id, &manifest), objects)
+        check_releases(
+            &PartitionCopy::of_manifest(names, id, &manifest),
+            objects,
+            is_restored,
+        )
     }
 
     /// The first object of a tiered or deleted topic that no manifest lists as a segment.
@@ -147,7 +160,7 @@ impl Offloaded {
 }
 
 /// Checks that each transaction with released records has its marker in the segments, and that their releases agree with it.
-fn check_releases(copy: &PartitionCopy, objects: &Objects) -> Result<()> {
+fn check_releases(copy: &PartitionCopy, objects: &Objects, is_restored: bool) -> Result<()> {
     let mut open = BTreeMap::<i64, Vec<(i64, &Piece)>>::new();
     for piece in &copy.pieces {
         let object = objects.get(&*piece.object);
@@ -173,7 +186,7 @@ fn check_releases(copy: &PartitionCopy, objects: &Objects) -> Result<()> {
     // A restore lists released segments before their markers are copied again. Their releases say so.
     let claims_marker = |(_, piece): &&(i64, &Piece)| {
         let mut releases = piece.released.iter();
-        releases.any(|it| it.release.decided_at <= copy.offsets.end)
+        !is_restored || releases.any(|it| it.release.decided_at <= copy.offsets.end)
     };
     match open.values().flatten().find(claims_marker) {
         Some((offset, _)) => {

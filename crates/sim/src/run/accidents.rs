@@ -187,7 +187,7 @@ impl World {
             offloaded.note(&*self.image()?);
         }
         offloaded.check(
-            &*self.image()?,
+            (&*self.image()?, &self.shared.ledger.lock()),
             &self.machines,
             &self.bucket()?.objects(),
             &names,

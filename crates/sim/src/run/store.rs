@@ -183,9 +183,12 @@ impl World {
         if self.has(Feature::Tiering) && now_ms.is_multiple_of(OFFLOADED_INTERVAL_MS) {
             let (store, image, names) = (self.store()?, self.image()?, self.names()?);
             let objects = store.bucket.objects();
-            store
-                .offloaded
-                .check(&image, &self.machines, &objects, &names)?;
+            store.offloaded.check(
+                (&image, &self.shared.ledger.lock()),
+                &self.machines,
+                &objects,
+                &names,
+            )?;
         }
         // The ledger cannot see the records of a server that starts.
         if let Some(store) = self
@@ -232,7 +235,18 @@ impl World {
         let (store, ledger) = (self.store.as_mut(), self.shared.ledger.lock());
         let store = store.context("the run has no store")?;
         store.audit(&ledger)?;
-        store.verify(&ledger.cluster, false)
+        let cluster = ledger.cluster.clone();
+        drop(ledger);
+        // A late upload of a deleted topic looks like a new partition until the next cleaning, or the next copy of the metadata.
+        let verified = store.verify(&cluster, false);
+        if verified
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains(losses::NO_METADATA))
+        {
+            self.wait(MAX_CATCH_UP_MS as u64)?;
+            return self.store()?.verify(&cluster, false);
+        }
+        verified
     }
 
     /// Writes to the topic with tombstones and to these ones, with clients that have a history of their own.
