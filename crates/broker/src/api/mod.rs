@@ -36,6 +36,7 @@ pub mod list_partition_reassignments;
 pub mod list_transactions;
 pub mod metadata;
 pub mod offset_for_leader_epoch;
+pub(crate) mod operator;
 pub mod produce;
 pub mod sasl;
 pub mod scram_credentials;

@@ -12,6 +12,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::message::{PeerAnswer, PeerRequest};
 use super::{COMMAND_TIMEOUT, Cluster, RETRY_PAUSE};
 
+/// How long an answer to an operator waits for the newest metadata, for example during an election.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Time limit of a read, which may have to wait for an election.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -55,6 +58,12 @@ impl Cluster {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         false
+    }
+
+    /// Whether a majority of the controllers answers. If so, this node has the newest metadata afterwards.
+    pub async fn has_majority(&self) -> bool {
+        let caught_up = timeout(METADATA_TIMEOUT, self.catch_up()).await;
+        caught_up.unwrap_or(false)
     }
 
     /// As [`Cluster::catch_up`], but waits for a controller as long as a command does.

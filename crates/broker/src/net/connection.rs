@@ -23,11 +23,10 @@ use super::login::{Beginning, LOGIN_TIMEOUT};
 use super::reply::{Outcome, Reply};
 use super::writer;
 use super::{ConnectionInfo, Next};
-use crate::api;
 use crate::api::served::SERVED;
+use crate::api::{self, operator};
 use crate::context::Context;
 use crate::metrics::{RequestTimer, Waits};
-use crate::observe::admin;
 use crate::request_id;
 use crate::state::BrokerState;
 use dlog_protocol::frame::frame_prefix;
@@ -280,9 +279,10 @@ impl Reading<'_> {
             let context = Context::new(self.state.clone(), self.info.clone(), 0, client_id);
             (self.state.metrics.request(ApiKey::Envelope), context)
         };
-        let (timer, outcome) = if let Some((correlation_id, question)) = admin::request_in(frame) {
+        let (timer, outcome) = if let Some((correlation_id, question)) = operator::request_in(frame)
+        {
             let (timer, context) = begin(None);
-            let answer = Box::pin(admin::answer(&context, question));
+            let answer = Box::pin(operator::answer(&context, question));
             let answer = self.with_id(correlation_id, answer).await;
             (timer, Outcome::Ready(own_reply(correlation_id, &answer)?))
         } else if let Some(request) = UnregisterController::parse(frame)? {

@@ -1,7 +1,8 @@
 //! Answers to operators about a running node and its cluster: commands of `dlog`, and metrics.
 //!
-//! * `admin`: the requests of `dlog cluster` and `dlog client`. `status` computes the state of the cluster, `offline` lists
-//!   replicas that cannot be used, `verify` compares replicas.
+//! * `admin`: the messages of the commands of `dlog`. `api::operator` answers them, and makes their changes.
+//! * `status` computes the state of the cluster from the inputs that `quorum` collects. `offline` lists replicas that cannot be
+//!   used, `verify` compares replicas.
 //! * `registry`: passes the requests of `dlog schema` on.
 //! * `in_sync`: whether the replicas of this node have caught up since its start.
 //! * `lag`: consumer lag by group, for the metrics.
@@ -23,6 +24,7 @@ mod node;
 pub mod offline;
 mod partitions;
 pub mod probe;
+mod quorum;
 pub mod registry;
 pub mod status;
 pub mod verify;

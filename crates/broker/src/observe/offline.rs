@@ -51,7 +51,7 @@ fn full_disk(state: &BrokerState) -> Option<FullDisk> {
 }
 
 /// The offline replicas and full disks of all nodes that answer.
-pub(super) async fn everywhere(state: &Arc<BrokerState>) -> Offline {
+pub(crate) async fn everywhere(state: &Arc<BrokerState>) -> Offline {
     let mut all = here(state);
     let (cluster, image) = (&state.cluster, state.image());
     for (node, answer) in cluster

@@ -137,7 +137,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the partition does not exist or has no leader.
-    pub(super) async fn verify(
+    pub(crate) async fn verify(
         &self,
         state: &Arc<BrokerState>,
         name: &str,

@@ -1,0 +1,178 @@
+//! The API for operators: checks the caller's rights, and then answers a [`Question`] or makes its change.
+
+mod acls;
+
+use std::time::Duration;
+
+use dlog_protocol::{FieldReader, RequestHead};
+use dlog_security::acl::{Operation, Resource};
+use kafka_protocol::ResponseError;
+
+use self::acls::{access_mode, check_acls, check_may_set_mode};
+use crate::access::denied_requests;
+use crate::backup;
+use crate::cluster::{Answer, Command, SecurityChange};
+use crate::context::Context;
+use crate::mirror::{MirrorReply, MirrorTask};
+use crate::net::clients;
+use crate::observe::admin::{KEY, Question, Reply};
+use crate::observe::offline;
+use crate::observe::registry::RegistryRequest;
+use crate::observe::status::Status;
+use crate::topics::TopicError;
+
+/// Time limit of other nodes for their clients.
+const CLIENTS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The correlation id and the question of a frame, if it is a request of this API.
+pub(crate) fn request_in(frame: &[u8]) -> Option<(i32, &[u8])> {
+    let mut fields = FieldReader::plain(frame);
+    let head = RequestHead::read(&mut fields).ok()?;
+    (head.key == KEY).then(|| (head.correlation_id, fields.rest()))
+}
+
+fn refused(error: TopicError) -> Reply {
+    let TopicError { code, message } = error;
+    let code = code.code();
+    Reply::Refused { code, message }
+}
+
+/// Answers an operator.
+pub(crate) async fn answer(ctx: &Context, question: &[u8]) -> Vec<u8> {
+    let reply = match serde_json::from_slice(question) {
+        Ok(question) => match check_permission(ctx, &question) {
+            Ok(()) => reply(ctx, question).await,
+            Err(error) => refused(error),
+        },
+        Err(error) => match serde_json::from_slice(question) {
+            Ok(task) => run_mirror_task(ctx, task)
+                .await
+                .map_or_else(refused, Reply::Mirror),
+            Err(_) => Reply::Refused {
+                code: ResponseError::InvalidRequest.code(),
+                message: format!("this release does not know the request: {error}"),
+            },
+        },
+    };
+    // This cannot fail: a reply has only numbers and texts.
+    serde_json::to_vec(&reply).unwrap_or_default()
+}
+
+async fn run_mirror_task(ctx: &Context, task: MirrorTask) -> Result<MirrorReply, TopicError> {
+    ctx.rights().check(task.operation(), Resource::CLUSTER)?;
+    let may_see = |on: Resource<'_>| ctx.rights().may(Operation::Describe, on);
+    ctx.state.mirrors.run_task(task, &may_see).await
+}
+
+fn check_permission(ctx: &Context, question: &Question) -> Result<(), TopicError> {
+    match question {
+        Question::Status
+        | Question::Clients
+        | Question::SafeToStop { .. }
+        | Question::AclCheck(_)
+        | Question::AclDenied
+        | Question::AclMode => ctx.rights().check(Operation::Describe, Resource::CLUSTER),
+        // Verifying repairs replicas.
+        Question::Remove { .. } | Question::Rebalance | Question::Verify { .. } => {
+            ctx.rights().check(Operation::Alter, Resource::CLUSTER)
+        }
+        Question::EndSessions => ctx.rights().check(Operation::Alter, Resource::CLUSTER),
+        Question::Why { group } => ctx
+            .rights()
+            .check(Operation::Describe, Resource::group(group)),
+        Question::SetAclMode(_) => check_may_set_mode(ctx),
+        // The rights depend on the subject, so the registry checks them.
+        Question::Registry(_) => {
+            ctx.open();
+            Ok(())
+        }
+        Question::Mirror(question) => ctx.rights().check(question.operation(), Resource::CLUSTER),
+        Question::Store { task, .. } => ctx.rights().check(task.operation(), Resource::CLUSTER),
+    }
+}
+
+async fn ask_registry(ctx: &Context, request: RegistryRequest) -> Reply {
+    match ctx.state.registry.get() {
+        Some(registry) => Reply::Registry(registry.answer(request, ctx.caller().clone()).await),
+        None => {
+            let message = "the schema registry of this node has not started";
+            refused(TopicError::new(ResponseError::BrokerNotAvailable, message))
+        }
+    }
+}
+
+async fn reply(ctx: &Context, question: Question) -> Reply {
+    let state = &ctx.state;
+    let cluster = &state.cluster;
+    let command = match question {
+        Question::Clients => {
+            return Reply::Clients(clients::connected(state, CLIENTS_TIMEOUT).await);
+        }
+        Question::Status => {
+            let (status, offline) = tokio::join!(cluster.status(), offline::everywhere(state));
+            return Reply::Status(Box::new(Status { offline, ..status }));
+        }
+        Question::SafeToStop { node } => {
+            let reasons = cluster.reasons_to_keep(node).await;
+            if cluster.image().broker(node).is_none() {
+                let code = ResponseError::BrokerIdNotRegistered;
+                return refused(TopicError::new(code, reasons.join("; ")));
+            }
+            return Reply::Reasons(reasons);
+        }
+        Question::Remove { node, cancel } => Command::Leave {
+            node,
+            is_leaving: !cancel,
+        },
+        Question::Rebalance => Command::Rebalance,
+        Question::Store { id, task } => {
+            return match backup::work_on(state, &state.backups, id, task).await {
+                Some(result) => {
+                    result.map_or_else(refused, |result| Reply::Store(Box::new(result)))
+                }
+                None => Reply::GoesOn,
+            };
+        }
+        Question::Verify {
+            topic,
+            partition,
+            from,
+        } => {
+            let verified = cluster.verify(state, &topic, partition, from).await;
+            // A partition is compared in pieces. The first one has the line.
+            if from <= 0 && verified.is_ok() {
+                let change = format!("began to verify and repair {topic}-{partition}");
+                ctx.audit(crate::cluster::audit::Subject::Cluster, &change, 0);
+            }
+            return verified.map_or_else(refused, Reply::Verified);
+        }
+        Question::AclCheck(question) => {
+            return check_acls(ctx, &question).unwrap_or_else(refused);
+        }
+        Question::AclDenied => return Reply::Denied(denied_requests(state).await),
+        Question::AclMode => return access_mode(ctx),
+        Question::Registry(request) => return ask_registry(ctx, request).await,
+        Question::Mirror(question) => {
+            let may_see = |on: Resource<'_>| ctx.rights().may(Operation::Describe, on);
+            let answered = state.mirrors.answer_operator(question, &may_see).await;
+            return answered.map_or_else(refused, Reply::Mirror);
+        }
+        Question::Why { group } => {
+            let explained = crate::view::explain(state, &ctx.rights(), &group).await;
+            return explained.map_or_else(refused, Reply::Why);
+        }
+        Question::EndSessions => {
+            let ended = ctx.end_sessions().await;
+            return ended.map_or_else(refused, |()| Reply::Done);
+        }
+        Question::SetAclMode(mode) => {
+            let changed = ctx.change_security(SecurityChange::SetMode(mode)).await;
+            return changed.map_or_else(refused, |()| Reply::Done);
+        }
+    };
+    match cluster.submit(command).await {
+        Ok(Answer::Growing) => Reply::GoesOn,
+        Ok(_) => Reply::Done,
+        Err(error) => refused(error),
+    }
+}
