@@ -486,7 +486,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         view: View::default(),
         loggers: OnceLock::new(),
         registry: OnceLock::new(),
-        unpacked_batches: crate::api::produce::schemas::UnpackedBatches::default(),
+        unpacked_batches: observe::registry::UnpackedBatches::default(),
         connections: Arc::new(ConnectionCounts::new(folder.most_connections)),
         clients: Clients::default(),
         denials: Denials::default(),

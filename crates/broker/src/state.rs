@@ -12,7 +12,6 @@ use crate::access::quotas::Quotas;
 use crate::access::tokens::Tokens;
 use crate::api::fetch::follower_sessions::FollowerSessions;
 use crate::api::fetch::session::FetchSessions;
-use crate::api::produce::schemas::UnpackedBatches;
 use crate::backup::Backups;
 use crate::coordinator::CoordinatorState;
 use crate::loggers::Loggers;
@@ -20,7 +19,7 @@ use crate::mirror::Mirrors;
 use crate::net::counts::ConnectionCounts;
 use crate::net::registry::Clients;
 use crate::observe::lag::snapshot::Lag;
-use crate::observe::registry::SchemaRegistry;
+use crate::observe::registry::{SchemaRegistry, UnpackedBatches};
 use crate::view::shared::View;
 
 /// The state of a running server.

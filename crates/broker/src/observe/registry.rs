@@ -7,6 +7,7 @@ use dlog_security::Caller;
 use dlog_storage::record::RecordSection;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 /// A request of the registry's REST API.
@@ -43,4 +44,23 @@ pub trait SchemaRegistry: Send + Sync {
         records: RecordSection,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<(i32, String)>, String>>;
+}
+
+/// The most compressed batches that a node keeps unpacked for their checks.
+const MAX_UNPACKED: usize = 8;
+
+/// Bounds the memory of the checks of all connections.
+pub(crate) struct UnpackedBatches(Semaphore);
+
+impl Default for UnpackedBatches {
+    fn default() -> Self {
+        Self(Semaphore::new(MAX_UNPACKED))
+    }
+}
+
+impl UnpackedBatches {
+    /// Waits for room for one batch. Dropping the permit frees the room.
+    pub(crate) async fn reserve(&self) -> Option<SemaphorePermit<'_>> {
+        self.0.acquire().await.ok()
+    }
 }

@@ -10,7 +10,7 @@ mod check;
 mod doubts;
 mod refusals;
 mod replica_timeout;
-pub(crate) mod schemas;
+mod schemas;
 mod transaction;
 
 use std::sync::Arc;

@@ -11,7 +11,6 @@ use dlog_storage::record::{Batch, Compression};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::TopicProduceData;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::check::{BatchRefusal, Checked};
@@ -22,18 +21,6 @@ use crate::partitions::HostedTopic;
 
 /// The longest wait of a request for the registry.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The most compressed batches that a node keeps unpacked for their checks.
-const MAX_UNPACKED: usize = 8;
-
-/// Bounds the memory of the checks of all connections.
-pub(crate) struct UnpackedBatches(Semaphore);
-
-impl Default for UnpackedBatches {
-    fn default() -> Self {
-        Self(Semaphore::new(MAX_UNPACKED))
-    }
-}
 
 /// The results of all checks, by the places of topic and partition in the request.
 #[derive(Default)]
@@ -96,7 +83,7 @@ async fn verdict(
     let (records, _permit) = match batch.header().compression()? {
         Compression::None => (unpacking()?, None),
         _ => {
-            let permit = ctx.state.unpacked_batches.0.acquire().await.ok();
+            let permit = ctx.state.unpacked_batches.reserve().await;
             (without_holding_up_others(unpacking)?, permit)
         }
     };
