@@ -5,6 +5,9 @@
 
 use std::fmt::Debug;
 
+/// Kafka's `ConfigResource.Type` for the loggers of a broker.
+pub(crate) const BROKER_LOGGER: i8 = 8;
+
 /// Name of the logger that is the parent of all others.
 pub const ROOT: &str = "root";
 

@@ -11,6 +11,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use crate::access::Rights;
+pub(super) use crate::loggers::BROKER_LOGGER;
 use crate::loggers::Loggers;
 use crate::state::BrokerState;
 use crate::topics::TopicError;
@@ -19,8 +20,6 @@ use crate::topics::TopicError;
 pub const TOPIC: i8 = 2;
 /// Kafka's `ConfigResource.Type`.
 pub const BROKER: i8 = 4;
-/// Kafka's `ConfigResource.Type`.
-pub const BROKER_LOGGER: i8 = 8;
 /// Kafka's `ConfigResource.Type`.
 pub const CLIENT_METRICS: i8 = 16;
 /// Kafka's `ConfigResource.Type`.

@@ -10,18 +10,13 @@ use kafka_protocol::messages::{ApiVersionsRequest, DescribeConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
 use serde_json::Value;
 
+use super::MirrorQuestion;
 use super::omissions::Omissions;
+use crate::cluster::message::OPERATOR_KEY;
 use crate::features::feature;
-use crate::loggers::ROOT;
+use crate::loggers::{BROKER_LOGGER, ROOT};
 
-/// Kafka's type of resource for the loggers of a broker.
-const BROKER_LOGGER: i8 = 8;
-
-/// The key of the API for operators, and its question for all mirrors. All releases with mirrors know both.
-const OPERATOR_KEY: i16 = 10_000;
-const MIRRORS_QUESTION: &[u8] = br#"{"mirror":{"status":null}}"#;
-
-/// Time limit of that question. The source asks all its nodes, and one that hangs must not block a dry run.
+/// Time limit of the question for the source's mirrors. The source asks all its nodes, and one that hangs must not block a dry run.
 const MIRRORS_TIMEOUT: Duration = Duration::from_secs(3);
 
 const TOKENS: &str = "the source issues delegation tokens, and this cluster accepts none: give their clients another login";
@@ -135,8 +130,9 @@ fn name_loggers(levels: &BTreeMap<String, String>, found: &mut Omissions) {
 async fn mirrors(client: &Client, broker: i32) -> Option<Vec<String>> {
     let address = client.address_of(broker).ok()?;
     let connection = client.connect_to(&address).await.ok()?;
-    let question = Bytes::from_static(MIRRORS_QUESTION);
+    let question = Bytes::from(MirrorQuestion::Status(None).to_request());
     let answer = connection.call_own(OPERATOR_KEY, question).await.ok()?;
+    // The source may run another release, so only the names are read.
     let reply: Value = serde_json::from_slice(&answer).ok()?;
     let all = reply["mirror"]["status"].as_array()?;
     all.iter()

@@ -100,6 +100,11 @@ pub enum MirrorReply {
 }
 
 impl MirrorQuestion {
+    /// Encodes this question as a request of the API for operators.
+    pub(crate) fn to_request(&self) -> String {
+        serde_json::json!({ "mirror": self }).to_string()
+    }
+
     /// The operation on the cluster that the caller needs.
     pub(crate) fn operation(&self) -> Operation {
         match self {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::DeniedRequests;
 use crate::backup::{StoreResult, StoreTask};
+use crate::cluster::message::OPERATOR_KEY;
 use crate::mirror::{MirrorQuestion, MirrorReply};
 use crate::net::clients::Connected;
 use crate::observe::registry::{RegistryRequest, RegistryResponse};
@@ -18,7 +19,7 @@ use crate::observe::status::Status;
 use crate::observe::verify::Verified;
 
 /// The key of the API. Kafka's are far below.
-pub const KEY: i16 = 10_000;
+pub const KEY: i16 = OPERATOR_KEY;
 
 /// A request of an operator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -145,4 +146,20 @@ pub enum Reply {
         /// The reason, and a way out.
         message: String,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mirror_asks_its_source_as_an_operator_does() {
+        let question = MirrorQuestion::Status(None);
+        let request = question.to_request();
+        assert_eq!(request, r#"{"mirror":{"status":null}}"#);
+        assert_eq!(
+            request,
+            serde_json::to_string(&Question::Mirror(question)).unwrap()
+        );
+    }
 }

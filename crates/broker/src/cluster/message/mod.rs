@@ -24,6 +24,9 @@ pub use dlog_view::answers::{
 };
 pub use figures::{FullDisk, Offline, OfflineReplica, Read, RecordRange, Sum};
 
+/// The key of the API for operators. A mirror also uses it to ask the nodes of its source.
+pub(crate) const OPERATOR_KEY: i16 = 10_000;
+
 /// The progress report of a follower to a leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
