@@ -30,6 +30,7 @@ mod routes;
 mod server;
 
 pub use access::{Access, Reach};
+pub use dlog_security::Rights;
 pub use health::{
     CatchUp, CheckLogin, ConsoleState, HasLostMajority, Health, ReasonsToKeep, StartProgress,
 };

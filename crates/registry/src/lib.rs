@@ -29,6 +29,7 @@ mod store;
 mod subject;
 
 pub use api::{Answer, Call, MAX_BODY_BYTES, Registry};
+pub use dlog_security::Rights;
 pub use error::{Code, Error};
 pub use node::{Caller, Node};
 pub use records::{Bundle, Decoded, Finder, Found};
