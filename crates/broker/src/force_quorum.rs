@@ -189,7 +189,7 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
         .mirrors()
         .map(|(name, mirror)| mirror.paused().into_record(name))
         .collect();
-    let stale = crate::cluster::tiering::mark_all_stale(&image);
+    let stale = crate::tiering::mark_all_stale(&image);
     (paused.iter().chain(&stale)).try_for_each(|record| image.apply(record))?;
     dlog_controller::found_quorum(&logs, &raft, voter, &address, &image, Some(&state))?;
     identity::adopt(&*logs.disk, data_dir, voter)?;

@@ -19,6 +19,7 @@
 //! * [`compaction`], [`upkeep`]: background threads for compaction, retention, the disk and deleted topics.
 //! * [`cluster`]: the metadata, the controller and the other nodes.
 //! * [`partitions`]: the partitions of this node, found without a lock.
+//! * `tiering`: the rules of tiered storage, which all other modules ask.
 //! * `certificates`: those of the ports, which can be replaced.
 //! * [`expiry_clock`]: the time for everything that is deleted by age.
 //! * [`node`], [`host`], [`state`]: the state of a running server, by layer.
@@ -73,6 +74,7 @@ pub mod state;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod tiering;
 pub mod topics;
 pub mod transactions;
 pub mod upkeep;

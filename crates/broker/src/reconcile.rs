@@ -16,6 +16,7 @@ use uuid::Uuid;
 use crate::compaction;
 use crate::host::HostState;
 use crate::partitions::{HostedTopic, Partition, Standing, TopicSettings, TopicToOpen, folders};
+use crate::tiering;
 use crate::upkeep::{remove_later, retire_partition, retire_topic};
 
 /// Number of topics that are handled in parallel.
@@ -215,9 +216,13 @@ pub(crate) fn apply_role(
     let min_insync = TopicSettings::min_insync(&topic.configs, image, node, &given, now);
     let is_new = partition.log().is_ok_and(|log| log.role() == Role::Alone);
     let before = partition.standing().clone();
+    let must_compare = || {
+        let log = partition.log();
+        log.is_ok_and(|log| tiering::must_compare(image, partition.key(), log, now.leader_epoch))
+    };
     // These metadata are at least as new as the registration of this node, which ended its earlier leaderships.
     let part = match ReplicaRole::of(node, now, None) {
-        ReplicaRole::Lead if must_compare(image, partition, now.leader_epoch) => ReplicaRole::Wait,
+        ReplicaRole::Lead if must_compare() => ReplicaRole::Wait,
         part => part,
     };
     let has_part = before.part == part && before.state == *now;
@@ -263,12 +268,6 @@ pub(crate) fn apply_role(
         partition.changed();
         notify_coordinator(state, partition);
     }
-}
-
-/// Whether a leader that may be stale has to compare its log with the manifest before it serves.
-fn must_compare(image: &MetadataImage, partition: &Partition, epoch: i32) -> bool {
-    image.tiering().is_stale(partition.key())
-        && (partition.log()).is_ok_and(|log| log.role() != Role::Leader { epoch })
 }
 
 /// Counts elections and ISR changes of a partition that this node leads.

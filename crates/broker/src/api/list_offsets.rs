@@ -7,7 +7,7 @@ mod forward;
 use std::sync::Arc;
 
 use dlog_security::acl::Operation;
-use dlog_storage::{Log, TimestampOffset};
+use dlog_storage::TimestampOffset;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -161,25 +161,6 @@ async fn look_up(
     }
 }
 
-/// The answer to one of the two questions about the store. Kafka's last copied offset is the last released one here.
-fn find_tiered(
-    state: &BrokerState,
-    partition: &Partition,
-    log: &Log,
-    timestamp: i64,
-) -> Option<i64> {
-    let released_end = state.remote.last_released_end(partition);
-    match (timestamp, released_end) {
-        (LATEST_TIERED, end) => Some(end? - 1),
-        // As in Kafka, a disk without records has nothing to upload.
-        _ if log.local_start_offset() == log.log_end_offset() => None,
-        (_, Some(end)) => Some(end.max(log.log_start_offset())),
-        // The leader has not read the manifest yet.
-        (_, None) if log.has_offloaded() => None,
-        (_, None) => Some(log.log_start_offset()),
-    }
-}
-
 fn answer(ctx: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let (rights, version) = (ctx.rights(), ctx.version);
     let end = End::of(request);
@@ -235,6 +216,12 @@ fn find(
             .epoch_at(offset)
             .unwrap_or_else(|| partition.leader_epoch()),
     };
+    let in_store = |offset: Option<i64>| match offset {
+        None => NOTHING,
+        // A deleted record has no epoch.
+        Some(offset) if offset < log.log_start_offset() => Found { offset, ..NOTHING },
+        Some(offset) => at(offset),
+    };
     let storage = |error| {
         tracing::warn!(event = "fetch_failed", topic = %topic.0, partition = asked.partition_index, %error, "offsets cannot be listed");
         storage_error_code(&error)
@@ -269,17 +256,12 @@ fn find(
         EARLIEST => Ok(at(log.log_start_offset())),
         EARLIEST_LOCAL => Ok(at(log.local_start_offset())),
         MAX_TIMESTAMP => found(log.max_timestamp().map_err(storage)?),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD if !hosted.settings.load().tiering.is_tiered() => {
-            Ok(NOTHING)
-        }
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-            Ok(match find_tiered(state, &partition, log, asked.timestamp) {
-                None => NOTHING,
-                // A deleted record has no epoch.
-                Some(offset) if offset < log.log_start_offset() => Found { offset, ..NOTHING },
-                Some(offset) => at(offset),
-            })
-        }
+        LATEST_TIERED => Ok(in_store(
+            state.remote.last_tiered_offset(&hosted, &partition),
+        )),
+        EARLIEST_PENDING_UPLOAD => Ok(in_store(
+            state.remote.first_pending_offset(&hosted, &partition, log),
+        )),
         timestamp if timestamp >= 0 => {
             let at_time = log.offset_for_timestamp(timestamp);
             found(at_time.map_err(storage)?)

@@ -12,17 +12,13 @@ use dlog_remote::{Backup, BackupKind, Periods};
 use uuid::Uuid;
 
 use super::make::{is_recovering, make};
+use super::tiered::{UNKNOWN_TOPICS, note_found_topics};
 use super::{Backups, applied_metadata, write_metadata};
-use crate::cluster::Command;
-use crate::cluster::tiering::TieringStep;
 use crate::coordinator::CoordinatorState;
 use crate::remote::{Session, periods, sleep_ms};
 
 /// The names of the problems of the controller.
 const WORKS: [&str; 4] = ["metadata", "backup", "cleaning", UNKNOWN_TOPICS];
-
-/// The name of the problem with tiered topics that the metadata do not know.
-pub(super) const UNKNOWN_TOPICS: &str = "unknown topics";
 
 /// Number of writes of the metadata after which old ones are deleted.
 const WRITES_PER_CLEANING: u32 = 10;
@@ -217,17 +213,7 @@ impl Duties<'_> {
 
     async fn clean_topics(&self, noticed: &mut BTreeMap<Uuid, i64>) -> Result<(), Error> {
         let found = clean::topics(&self.session.background, self, noticed).await?;
-        let unknown = found.unknown.first().map(|(id, name)| {
-            let (id, count) = (id.simple(), found.unknown.len());
-            format!("the store has {count} tiered topics that the metadata do not know, for example {name}. They stay: restore them with `dlog topic restore {name}`, and give them up with `dlog remote forget {id}`")
-        });
-        self.state.remote.report(UNKNOWN_TOPICS, unknown);
-        if !found.marked.is_empty() {
-            let marked = Command::Tiering(TieringStep::Marked(found.marked));
-            let submitted = self.state.cluster.submit(marked).await;
-            submitted.map_err(|error| Error::Refused(error.to_string()))?;
-        }
-        Ok(())
+        note_found_topics(self.state, found).await
     }
 }
 

@@ -337,7 +337,7 @@ async fn restore_topic(
     found.facts.name.clone_from(&new_name);
     found.facts.configs.extend(configs);
     let settings: Vec<_> = found.facts.configs.clone().into_iter().collect();
-    let image = state.image_for(&settings, false).await?;
+    let image = state.remote.image_for_topic(&settings, false).await?;
     check_new_topic(&state.cluster.planner(&image), &found.facts)?;
 
     let size_bytes = found.partitions.iter().map(PartitionCopy::size_bytes).sum();

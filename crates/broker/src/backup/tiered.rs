@@ -1,19 +1,25 @@
 //! The tasks of operators for tiered topics. The leader of each partition does the work, because only it changes the manifest.
+//!
+//! Cleaning reports here the topics that need an operator.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_backup::Error;
+use dlog_backup::clean::FoundTopics;
 use dlog_metadata::TopicImage;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::duties::UNKNOWN_TOPICS;
 use super::{StoreResult, ask, ask_all, session};
-use crate::cluster::Purpose;
 use crate::cluster::message::remote::{Mend, Mended, RemoteAnswer, RemoteRequest, TieredPartition};
+use crate::cluster::tiering::TieringStep;
+use crate::cluster::{Command, Purpose};
 use crate::coordinator::CoordinatorState;
+
+/// The name of the problem with tiered topics that the metadata do not know.
+pub(super) const UNKNOWN_TOPICS: &str = "unknown topics";
 
 /// Time limit for one partition. A repair reads the footer of each segment.
 const MEND_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -101,6 +107,24 @@ async fn ask_leader(
             "its leader, node {leader}, did not answer: try again"
         )),
     }
+}
+
+/// Reports the unknown topics that a cleaning has found, and lets the metadata forget the deleted topics that it has marked.
+pub(super) async fn note_found_topics(
+    state: &CoordinatorState,
+    found: FoundTopics,
+) -> Result<(), Error> {
+    let unknown = found.unknown.first().map(|(id, name)| {
+        let (id, count) = (id.simple(), found.unknown.len());
+        format!("the store has {count} tiered topics that the metadata do not know, for example {name}. They stay: restore them with `dlog topic restore {name}`, and give them up with `dlog remote forget {id}`")
+    });
+    state.remote.report(UNKNOWN_TOPICS, unknown);
+    if !found.marked.is_empty() {
+        let marked = Command::Tiering(TieringStep::Marked(found.marked));
+        let submitted = state.cluster.submit(marked).await;
+        submitted.map_err(|error| Error::Refused(error.to_string()))?;
+    }
+    Ok(())
 }
 
 /// Describes a tiered topic that the metadata do not know. If the operator `forgets` it, cleaning deletes it as a deleted one.

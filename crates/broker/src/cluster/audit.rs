@@ -6,7 +6,6 @@
 use std::fmt::Display;
 
 use dlog_metadata::MetadataImage;
-use dlog_metadata::configs::topic;
 use dlog_metadata::record::ConfigResource;
 use dlog_security::Caller;
 use kafka_protocol::ResponseError;
@@ -14,7 +13,7 @@ use kafka_protocol::ResponseError;
 use super::moves::Election;
 use super::plan::TopicError;
 use super::{Answer, Command};
-use crate::request_id;
+use crate::{request_id, tiering};
 
 /// Most bytes of the text of one change. A request may name many partitions, and names of 32 KiB.
 const MAX_CHANGE_BYTES: usize = 4_000;
@@ -150,20 +149,6 @@ fn resource_text(resource: &ConfigResource) -> String {
     }
 }
 
-fn ends_tiering(
-    image: &MetadataImage,
-    resource: &ConfigResource,
-    changes: &[(String, Option<String>)],
-) -> bool {
-    let ends = |(name, value): &(String, Option<String>)| {
-        name == topic::TopicValues::remote_storage_enable.name
-            && !value
-                .as_ref()
-                .is_some_and(|it| topic::asks_for_tiering(name, it))
-    };
-    image.configs(resource).is_some_and(topic::is_tiered) && changes.iter().any(ends)
-}
-
 /// The texts for a command: one for each result, if its answer is [`Answer::Each`].
 fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
     vec![match command {
@@ -181,10 +166,7 @@ fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
             resource, changes, ..
         } => {
             let names = listed(changes.iter().map(|(name, _)| name));
-            let effect = match ends_tiering(image, resource, changes) {
-                true => ", which switches tiered storage off and deletes the offloaded records",
-                false => "",
-            };
+            let effect = tiering::audit_suffix(image, resource, changes);
             format!("changed {names} of {}{effect}", resource_text(resource))
         }
         Command::Reassign { partitions, .. } => {

@@ -24,9 +24,10 @@ use super::mirror::MirrorChange;
 use super::moves::{Each, Election, PartitionName};
 use super::plan::{NewTopic, Planner, SecurityChange, TopicError, check_reader};
 use super::restore::RestoreStep;
-use super::tiering::{TieringStep, mark_stale};
+use super::tiering::TieringStep;
 use crate::partitions::TopicSettings;
 use crate::runs::Runs;
+use crate::tiering;
 
 /// Number of producer ids that a node gets at once, as in Kafka.
 const PRODUCER_IDS: i64 = 1000;
@@ -381,9 +382,7 @@ fn elect(
     partitions: Option<&[PartitionName]>,
 ) -> (Vec<MetadataRecord>, Answer) {
     let (mut records, names, each) = planner.elect(election, partitions);
-    mark_stale(planner.image, &mut records, |_, before, after| {
-        after.leader.is_some_and(|it| !before.isr.contains(&it))
-    });
+    tiering::mark_after_election(planner.image, &mut records);
     (records, Answer::Elected(names, each))
 }
 
@@ -537,15 +536,7 @@ fn register(planner: &Planner<'_>, new: &Registration) -> Plan {
         LostData::RolledBack if had_other_disk => elections::return_disk(image, new.node_id),
         _ => elections::restart(image, new.node_id, lost, relaxed, &min_insync),
     };
-    mark_stale(image, &mut partitions, |topic, _, after| {
-        let has_lost = match lost {
-            LostData::Nothing => false,
-            // The only replica has flushed all that it has copied.
-            LostData::Unflushed => relaxed(topic) && after.replicas.len() > 1,
-            LostData::Everything | LostData::RolledBack => true,
-        };
-        has_lost && after.leader == Some(new.node_id)
-    });
+    tiering::mark_after_restart(image, &mut partitions, new.node_id, lost, relaxed);
     let epoch = image.last_broker_epoch() + 1;
     let mut records = vec![MetadataRecord::BrokerRegistered {
         node_id: new.node_id,

@@ -5,7 +5,6 @@
 mod readers;
 mod request;
 mod security;
-mod tiering;
 mod topic_settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +25,6 @@ use crate::settings::CurrentSettings;
 pub(crate) use readers::{check_reader, check_readers};
 pub use request::{NewTopic, TopicError, check_name};
 pub use security::{CredentialChange, QuotaChange, SecurityChange};
-pub(crate) use tiering::NO_STORE;
 
 /// The name that the metadata has as a topic.
 const METADATA_TOPIC: &str = "__cluster_metadata";

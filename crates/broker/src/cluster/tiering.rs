@@ -1,11 +1,8 @@
-//! The records that begin tiered storage, and that mark the partitions whose leader may be stale.
-//!
-//! A stale leader may lack released records. If it served at once, it would give their offsets to new records.
+//! The commands that change the state of tiered storage in the metadata.
 
-use dlog_metadata::record::{PartitionState, TIERING_VERSION};
+use dlog_metadata::record::TIERING_VERSION;
 use dlog_metadata::tiering::TieringChange;
-use dlog_metadata::{MetadataImage, MetadataRecord, TopicImage};
-use dlog_storage::planted::{Fault, is_planted};
+use dlog_metadata::{MetadataImage, MetadataRecord};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -60,45 +57,4 @@ fn compared(image: &MetadataImage, partitions: &[((Uuid, i32), i32)]) -> Vec<Met
     let mut records = changes.into_records();
     records.extend((!current.is_empty()).then(|| TieringChange::Compared(current).into()));
     records
-}
-
-/// Adds the mark for the tiered partitions among these changes whose leader `is_stale`. That function gets a topic, and the states of
-/// a partition before and after.
-pub(super) fn mark_stale(
-    image: &MetadataImage,
-    records: &mut Vec<MetadataRecord>,
-    is_stale: impl Fn(&TopicImage, &PartitionState, &PartitionState) -> bool,
-) {
-    let mut stale = Vec::new();
-    for record in &*records {
-        if let MetadataRecord::PartitionsChanged {
-            topic_id,
-            partitions,
-        } = record
-            && let Some(topic) = image.topic_by_id(*topic_id).filter(|it| it.is_tiered())
-        {
-            let changes = partitions.iter().filter(|change| {
-                let before = topic.partition(change.index);
-                before.is_some_and(|before| is_stale(topic, before, &change.state))
-            });
-            stale.extend(changes.map(|change| (*topic_id, change.index)));
-        }
-    }
-    records.extend(stale_record(image, stale));
-}
-
-/// The record that marks all tiered partitions, for metadata that may be older than the store.
-pub(crate) fn mark_all_stale(image: &MetadataImage) -> Option<MetadataRecord> {
-    let tiered = image.topics().filter(|topic| topic.is_tiered());
-    let partitions = tiered.flat_map(|topic| {
-        let indexes = (0..).take(topic.partitions.len());
-        indexes.map(|index| (topic.id, index))
-    });
-    stale_record(image, partitions.collect())
-}
-
-fn stale_record(image: &MetadataImage, stale: Vec<(Uuid, i32)>) -> Option<MetadataRecord> {
-    let may_have_released = image.tiering().store_id().is_some() && !stale.is_empty();
-    (may_have_released && !is_planted(Fault::UnmarkedStaleLeader))
-        .then(|| TieringChange::Stale(stale).into())
 }

@@ -1,14 +1,12 @@
 //! The metrics of copies in object storage. A node without a store has only those of restores.
 
 use std::fmt;
-use std::sync::atomic::Ordering;
 
 use dlog_objects::Operation;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::DescriptorEncoder;
 
-use crate::cluster::message::remote::TieredFigures;
 use crate::metrics::encode::{counter, counters, gauge};
+use crate::remote::encode_tiered;
 use crate::state::BrokerState;
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fmt::Result {
@@ -30,7 +28,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
         i64::from(status.url.is_some()),
     )?;
     if let Some(tiered) = &status.tiered {
-        encode_tiered(encoder, state, tiered)?;
+        encode_tiered(encoder, &state.remote, tiered)?;
     }
     if status.url.is_none() {
         return Ok(());
@@ -108,70 +106,4 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
         ),
         None => Ok(()),
     }
-}
-
-/// The metrics of tiered storage, once the cluster has used it.
-fn encode_tiered(
-    encoder: &mut DescriptorEncoder<'_>,
-    state: &BrokerState,
-    tiered: &TieredFigures,
-) -> fmt::Result {
-    for (name, help, value) in [
-        (
-            "tiered_offloaded_bytes",
-            "Size of the records that only the store has, in the partitions that this node leads",
-            tiered.offloaded_bytes as i64,
-        ),
-        (
-            "tiered_borrowed_bytes",
-            "Size of their segments that are still objects of the cluster that this one was recovered from",
-            tiered.borrowed_bytes as i64,
-        ),
-        (
-            "tiered_overdue_bytes",
-            "Size of their local segments that are past the local retention",
-            tiered.overdue_bytes as i64,
-        ),
-        (
-            "tiered_halted_partitions",
-            "Led partitions that cannot trust their manifest",
-            tiered.halted_partitions as i64,
-        ),
-        (
-            "tiered_lost_segments",
-            "Segments with offloaded records that are missing or damaged",
-            tiered.lost_segments as i64,
-        ),
-        (
-            "tiered_held_segments",
-            "Released segments that a log has contradicted, and that wait for an operator",
-            tiered.held_segments as i64,
-        ),
-    ] {
-        gauge(encoder, name, help, value)?;
-    }
-    let Some(session) = state.remote.session() else {
-        return Ok(());
-    };
-    let (reader, help) = (
-        &session.reader,
-        "Memory of the offloaded records that this node has downloaded for its clients",
-    );
-    gauge(
-        encoder,
-        "tiered_read_memory_bytes",
-        help,
-        reader.memory_bytes() as i64,
-    )?;
-    let errors = reader.errors.load(Ordering::Relaxed);
-    counter(
-        encoder,
-        "tiered_read_errors",
-        "Downloads of offloaded records that failed",
-        errors,
-    )?;
-    let help = "Time of one download of offloaded records or of their index";
-    let latency =
-        encoder.encode_descriptor("tiered_read_seconds", help, None, MetricType::Histogram)?;
-    reader.latency.encode(latency)
 }

@@ -24,6 +24,7 @@ mod settings;
 mod upstream;
 mod waiting;
 
+pub use crate::tiering::Tiering;
 pub use agenda::{Agendas, PartitionKey, PeriodicTask};
 pub use flushed::FlushedPartitions;
 pub use folders::folder_name;
@@ -35,6 +36,6 @@ pub use partition::Partition;
 pub use registry::{HostedTopic, Partitions, TopicLock, TopicLocks};
 pub(crate) use role::NextStep;
 pub use role::{PartitionAlerts, ServedBy, Standing, Uncommitted};
-pub use settings::{AppendCondition, Tiering, TopicSettings};
+pub use settings::{AppendCondition, TopicSettings};
 pub use upstream::{CopyError, FetcherMessage, Held, ReporterMessage, Upstream};
 pub use waiting::{WaitList, Waiting};

@@ -9,9 +9,10 @@ use dlog_metadata::configs::{ConfigSource, StaticConfigs, resolve_topic};
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::schemas_topic::{SchemaCheck, SchemaChecks};
 use dlog_storage::record::{Compression, TimestampType};
-use dlog_storage::{CleanupPolicy, LocalRetention, LogConfig};
+use dlog_storage::{CleanupPolicy, LogConfig};
 
 use crate::settings::{CurrentSettings, flush_policy};
+use crate::tiering::Tiering;
 
 /// Whether batches name the offset that they must get: `dlog.append.condition`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,51 +23,6 @@ pub enum AppendCondition {
     Optional,
     /// Each batch has the header.
     Required,
-}
-
-/// The use of tiered storage by a topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Tiering {
-    /// The topic is not tiered. Records that are offloaded all the same stay readable.
-    #[default]
-    Off,
-    /// The topic is not tiered, and its leaders delete the offloaded records.
-    Deleting,
-    /// The topic is tiered, and no further records leave the disks.
-    Paused,
-    /// Records past these limits leave the disks.
-    On(LocalRetention),
-}
-
-impl Tiering {
-    fn of(topic: &TopicValues) -> Self {
-        let or_total = |local: i64, total: i64| if local == -2 { total } else { local };
-        match topic.remote_storage_enable {
-            false if topic.remote_log_delete_on_disable => Self::Deleting,
-            false => Self::Off,
-            true if topic.remote_log_copy_disable => Self::Paused,
-            true => Self::On(LocalRetention {
-                ms: Some(or_total(topic.local_retention_ms, topic.retention_ms))
-                    .filter(|ms| *ms >= 0),
-                bytes: or_total(topic.local_retention_bytes, topic.retention_bytes)
-                    .try_into()
-                    .ok(),
-            }),
-        }
-    }
-
-    /// Whether the topic has `remote.storage.enable=true`.
-    pub fn is_tiered(self) -> bool {
-        matches!(self, Self::Paused | Self::On(_))
-    }
-
-    /// The limits of the disks, if records may leave them.
-    pub fn local_retention(self) -> Option<LocalRetention> {
-        match self {
-            Self::On(retention) => Some(retention),
-            Self::Off | Self::Deleting | Self::Paused => None,
-        }
-    }
 }
 
 /// The resolved settings of a topic.
@@ -145,6 +101,7 @@ impl TopicSettings {
         server: &CurrentSettings,
     ) -> Self {
         let topic = TopicValues::resolve(Some(own), image, node_id, &server.given);
+        let tiering = Tiering::of(&topic);
         let compression = match topic.compression_type.as_str() {
             "uncompressed" => Some(Compression::None),
             other => other.parse().ok(),
@@ -167,8 +124,8 @@ impl TopicSettings {
             timestamp_before_max_ms: topic.message_timestamp_before_max_ms,
             timestamp_after_max_ms: topic.message_timestamp_after_max_ms,
             min_insync_replicas: topic.min_insync_replicas,
-            is_copied: topic.dlog_remote_copy || topic.remote_storage_enable,
-            tiering: Tiering::of(&topic),
+            is_copied: topic.dlog_remote_copy || tiering.needs_copies(),
+            tiering,
             condition: match topic.dlog_append_condition.as_str() {
                 "optional" => AppendCondition::Optional,
                 "required" => AppendCondition::Required,
@@ -178,13 +135,13 @@ impl TopicSettings {
                 key: SchemaCheck::named(&topic.dlog_schema_check_key),
                 value: SchemaCheck::named(&topic.dlog_schema_check),
             },
-            log: log_config(&topic, server),
+            log: log_config(&topic, tiering, server),
         }
     }
 }
 
 /// The settings of a topic's logs.
-fn log_config(topic: &TopicValues, server: &BrokerValues) -> LogConfig {
+fn log_config(topic: &TopicValues, tiering: Tiering, server: &BrokerValues) -> LogConfig {
     let has_policy = |wanted| topic.cleanup_policy.iter().any(|word| word == wanted);
     LogConfig {
         segment_bytes: u64::from(topic.segment_bytes),
@@ -195,11 +152,10 @@ fn log_config(topic: &TopicValues, server: &BrokerValues) -> LogConfig {
         flush: flush_policy(topic, &server.topics.log_flush),
         retention_ms: Some(topic.retention_ms).filter(|&ms| ms >= 0),
         retention_bytes: u64::try_from(topic.retention_bytes).ok(),
-        cleanup: CleanupPolicy {
-            // The default of the server may have changed since the topic was tiered.
-            delete: has_policy("delete") || (has_policy("compact") && topic.remote_storage_enable),
-            compact: has_policy("compact") && !topic.remote_storage_enable,
-        },
+        cleanup: tiering.cleanup(CleanupPolicy {
+            delete: has_policy("delete"),
+            compact: has_policy("compact"),
+        }),
         delete_retention_ms: topic.delete_retention_ms,
         min_compaction_lag_ms: topic.min_compaction_lag_ms,
         max_compaction_lag_ms: topic.max_compaction_lag_ms,

@@ -21,6 +21,7 @@
 //! * `replace`: uploads segments again; `release`: releases segments, and offloads local ones; `retention`: finds the due ones.
 //! * `compacted`: makes sure that the segments of a log that was compacted equal that log.
 //! * `reader`: reads offloaded records. `mend`: repairs a manifest, and gives up lost records.
+//! * `released_end`: the offsets for ListOffsets and Fetch. `metrics`: the metrics.
 //!
 //! `dlog-remote` makes the decisions, and `dlog-backup` reads and writes the objects.
 //!
@@ -34,11 +35,13 @@ mod complete;
 mod led;
 mod marks;
 mod mend;
+mod metrics;
 mod pace;
 mod read;
 mod reader;
 mod refill;
 mod release;
+mod released_end;
 mod replace;
 mod restored_log;
 mod restoring;
@@ -61,6 +64,7 @@ use dlog_storage::StorageError;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce, watch};
 
+pub(crate) use self::metrics::encode_tiered;
 pub(crate) use self::reader::{OffloadedRead, ReadRequest};
 pub(crate) use self::session::Session;
 use crate::cluster::Cluster;

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::Remote;
 use super::led::Led;
 use crate::cluster::message::remote::TieredPartition;
-use crate::partitions::{Partition, Tiering};
+use crate::partitions::{HostedTopic, Partition, Tiering};
 
 /// Time between two looks at an idle partition that keeps its last segment for a mirror, in ms.
 const CUTOVER_LOOK_MS: i64 = 60_000;
@@ -70,7 +70,7 @@ impl Offloaded {
 }
 
 impl Remote {
-    fn led(&self, partition: &Partition) -> Option<Arc<Led>> {
+    pub(super) fn led(&self, partition: &Partition) -> Option<Arc<Led>> {
         self.session()?.led(partition.key())
     }
 
@@ -80,19 +80,16 @@ impl Remote {
         Some(Offloaded::new(self.led(partition)?.manifest()?, log))
     }
 
-    /// As [`Remote::released_end`], also after the log start has passed all released records.
-    pub(crate) fn last_released_end(&self, partition: &Partition) -> Option<i64> {
-        self.led(partition)?.state.lock().released_end
-    }
-
-    /// The released end of a led partition. `None` if nothing is released, or its manifest was not read yet.
-    pub(crate) fn released_end(&self, partition: &Partition) -> Option<i64> {
-        let manifest = self.led(partition)?.manifest()?;
-        manifest.has_released().then(|| manifest.released_end())
-    }
-
     /// Adds the offloaded records and the problems of a led partition to the figures of its topic.
-    pub(crate) fn add_to_figures(&self, partition: &Partition, figures: &mut TopicFigures) {
+    pub(crate) fn add_to_figures(
+        &self,
+        topic: &HostedTopic,
+        partition: &Partition,
+        figures: &mut TopicFigures,
+    ) {
+        if !topic.settings.load().tiering.is_tiered() {
+            return;
+        }
         figures.led_bytes += self.offloaded(partition).map_or(0, |it| it.size_bytes());
         if let Some(led) = self.led(partition) {
             let known = led.state.lock();

@@ -39,7 +39,7 @@ pub(crate) struct Session {
     /// For the controller's work and for operators.
     pub(crate) background: Archive,
     /// Reads offloaded records.
-    pub(crate) reader: Arc<Reader>,
+    pub(super) reader: Arc<Reader>,
     /// The last time at which the store had the id of the metadata, by the monotonic clock.
     pub(super) store_id_seen_ms: tokio::sync::Mutex<Option<i64>>,
     /// Limits the uploads of tiered topics.

@@ -1,9 +1,12 @@
 //! The id of the store. The metadata and an object have the same one, so a node with another URL or an unshared folder notices that
 //! it cannot read what the others offload.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_backup::Error;
+use dlog_metadata::tiering::TieringChange;
+use dlog_metadata::{ConfigResource, MetadataImage};
 use dlog_storage::planted::{Fault, is_planted};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -11,9 +14,10 @@ use uuid::Uuid;
 
 use super::{Failed, Remote, Session, periods, sleep_ms};
 use crate::cluster::message::remote::{RemoteAnswer, RemoteRequest};
-use crate::cluster::plan::{NO_STORE, TopicError};
+use crate::cluster::plan::TopicError;
 use crate::cluster::tiering::{TieringStep, check_tiering_readers};
 use crate::cluster::{Command, PeerAnswer, PeerRequest, Purpose};
+use crate::tiering::{self, NO_STORE};
 
 /// Time limit for reading or writing the id. Clients wait for it.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,6 +37,47 @@ async fn in_time<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, S
 }
 
 impl Remote {
+    /// Returns the metadata on which a new topic with these settings is based.
+    pub(crate) async fn image_for_topic(
+        &self,
+        settings: &[(String, String)],
+        validate_only: bool,
+    ) -> Result<Arc<MetadataImage>, TopicError> {
+        if tiering::is_requested(settings) {
+            return self.image_with_store_id(validate_only).await;
+        }
+        Ok(self.cluster.image())
+    }
+
+    /// Returns the metadata on which these changes of settings are based.
+    pub(crate) async fn image_for_changes(
+        &self,
+        resource: &ConfigResource,
+        changes: &[(String, Option<String>)],
+        validate_only: bool,
+    ) -> Result<Arc<MetadataImage>, TopicError> {
+        if tiering::begins(&self.cluster.image(), resource, changes) {
+            return self.image_with_store_id(validate_only).await;
+        }
+        Ok(self.cluster.image())
+    }
+
+    /// Before a topic is tiered, all nodes must have the same store, and the metadata get its id. A validation writes nothing.
+    async fn image_with_store_id(
+        &self,
+        validate_only: bool,
+    ) -> Result<Arc<MetadataImage>, TopicError> {
+        if !validate_only {
+            self.begin_tiering().await?;
+            return Ok(self.cluster.image());
+        }
+        let mut image = MetadataImage::clone(&self.cluster.image());
+        if self.session().is_some() {
+            image.apply(&TieringChange::Began(Uuid::nil()).into())?;
+        }
+        Ok(Arc::new(image))
+    }
+
     /// Reads the id in the store of this node.
     pub(crate) async fn read_store_id(&self) -> Result<Uuid, String> {
         let session = self.session().ok_or("it has no dlog.remote.url")?;
@@ -48,7 +93,7 @@ impl Remote {
     ///
     /// # Errors
     /// The reason why no topic can be tiered.
-    pub(crate) async fn begin_tiering(&self) -> Result<(), TopicError> {
+    pub(super) async fn begin_tiering(&self) -> Result<(), TopicError> {
         let image = self.cluster.image();
         let session = self.session().ok_or_else(|| refusal(NO_STORE.to_owned()))?;
         check_tiering_readers(&image)?;

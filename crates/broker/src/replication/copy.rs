@@ -13,6 +13,7 @@ use super::Replication;
 use super::compacted::Compacted;
 use super::offloaded::local_start_in;
 use crate::partitions::{CopyError, Partition};
+use crate::tiering;
 
 /// A change of the log that an answer asks for.
 #[derive(Debug)]
@@ -77,9 +78,7 @@ pub(super) fn read(log: &Log, is_first: bool, data: &mut PartitionData) -> Resul
     }
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     let compacted = Compacted::read(data);
-    // The offloaded records of a leader agree with its log, but those of another replica may not.
-    let has_own_records =
-        log.local_start_offset() < end || (start < end && local_start_in(data).is_none());
+    let has_own_records = tiering::has_own_records(log, start..end, local_start_in(data));
     if is_first && has_own_records && end < compacted.deleted_before {
         // Otherwise keys that were deleted while this replica was away would reappear.
         return Ok(Step::Disk(DiskStep::BeginAt(data.log_start_offset)));

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use dlog_metadata::configs::broker::UpkeepValues;
 use dlog_metadata::configs::{self, ConfigDef, Served, StaticConfigs};
-use dlog_metadata::tiering::TieringChange;
 use dlog_metadata::{ConfigResource, MetadataImage, TopicImage};
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
@@ -35,7 +34,10 @@ impl CoordinatorState {
     ) -> Result<Arc<TopicImage>, TopicError> {
         let new = internal_topics::completed(self, new).into_owned();
         let id = self.random.uuid();
-        let image = self.image_for(&new.configs, validate_only).await?;
+        let image = self
+            .remote
+            .image_for_topic(&new.configs, validate_only)
+            .await?;
         if validate_only {
             let mut image = MetadataImage::clone(&image);
             for record in self.cluster.planner(&image).create(&new, id)? {
@@ -114,14 +116,11 @@ impl CoordinatorState {
         changes: &[(String, Option<String>)],
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        let was_tiered = (self.image().configs(resource)).is_some_and(configs::topic::is_tiered);
-        let set = changes.iter().filter(|_| !was_tiered);
-        let set = set.filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
-        let set: Vec<_> = match resource {
-            ConfigResource::Topic(_) => set.collect(),
-            _ => Vec::new(),
-        };
-        let (node, image) = (self.node_id(), self.image_for(&set, validate_only).await?);
+        let node = self.node_id();
+        let image = self
+            .remote
+            .image_for_changes(resource, changes, validate_only)
+            .await?;
         let mut changes = changes.to_vec();
         changes.retain(|(name, value)| !self.is_in_force(&image, resource, name, value.as_deref()));
         self.check_cleaner_threads(&image, resource, &changes)?;
@@ -157,28 +156,6 @@ impl CoordinatorState {
             ConfigResource::ClientMetrics(_) => {}
         }
         Ok(())
-    }
-
-    /// The metadata on which new settings of a topic are based. If these make it tiered, all nodes must have the same store, and the
-    /// metadata get its id. A validation writes nothing.
-    pub(crate) async fn image_for(
-        &self,
-        settings: &[(String, String)],
-        validate_only: bool,
-    ) -> Result<Arc<MetadataImage>, TopicError> {
-        let mut settings = settings.iter();
-        if !settings.any(|(name, value)| configs::topic::asks_for_tiering(name, value)) {
-            return Ok(self.image());
-        }
-        if !validate_only {
-            self.remote.begin_tiering().await?;
-            return Ok(self.image());
-        }
-        let mut image = MetadataImage::clone(&self.image());
-        if self.remote.session().is_some() {
-            image.apply(&TieringChange::Began(Uuid::nil()).into())?;
-        }
-        Ok(Arc::new(image))
     }
 
     /// Refuses less than half and more than double of the threads that compact now, as Kafka does. Each node knows only its own

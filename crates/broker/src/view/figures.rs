@@ -102,9 +102,7 @@ fn counters(state: &BrokerState, topic: &HostedTopic) -> TopicFigures {
             figures.led_bytes += bytes;
             figures.led_offsets += u64::try_from(offsets).unwrap_or(0);
             figures.led_with_records += usize::from(offsets > 0);
-            if topic.settings.load().tiering.is_tiered() {
-                state.remote.add_to_figures(partition, &mut figures);
-            }
+            state.remote.add_to_figures(topic, partition, &mut figures);
         }
     }
     figures

@@ -19,6 +19,7 @@ use crate::net::ConnectionInfo;
 use crate::partitions::{HostedTopic, Partition, ServedBy};
 use crate::remote::{OffloadedRead, ReadRequest, Remote};
 use crate::replication::Compacted;
+use crate::tiering;
 
 /// A fetch that begins this many records before the end counts as one of old data, whose index may not be in
 /// memory.
@@ -87,8 +88,7 @@ impl Target {
         let offset = self.wanted.offset;
         self.preferred = self.partition().and_then(|partition| {
             let nearer = partition.most_caught_up(&reader.nearer, offset);
-            // A follower may have offloaded each released record.
-            nearer.filter(|_| offset >= remote.released_end(partition).unwrap_or(0))
+            nearer.filter(|_| remote.followers_can_serve(partition, offset))
         });
         self
     }
@@ -184,7 +184,7 @@ impl Target {
         if is_replica {
             // This is sent even if the follower asks for deleted records: it then continues from the log start.
             looked.log_start = log.log_start_offset();
-            looked.local_start = log.has_offloaded().then(|| log.local_start_offset());
+            looked.local_start = tiering::announced_local_start(log);
             let holes_before = log.holes_before();
             if holes_before > wanted.offset {
                 looked.compacted = Compacted {

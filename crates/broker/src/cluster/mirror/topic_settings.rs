@@ -7,6 +7,7 @@ use dlog_metadata::mirror::Mirrored;
 use dlog_metadata::{MetadataRecord, TopicImage};
 
 use super::{Planning, SourceTopic, TopicError};
+use crate::tiering;
 
 /// The settings that a mirrored topic takes only while its source sets them. Otherwise an operator may set them here.
 pub(crate) const OPTIONAL_SETTINGS: [&str; 7] = [
@@ -17,19 +18,6 @@ pub(crate) const OPTIONAL_SETTINGS: [&str; 7] = [
     TopicValues::dlog_schema_check.name,
     TopicValues::dlog_schema_check_key.name,
     TopicValues::max_decompressed_message_bytes.name,
-];
-
-/// The settings with which a tiered topic deletes no record.
-const KEEP_ALL: [(&str, &str); 3] = [
-    (TopicValues::cleanup_policy.name, "delete"),
-    (TopicValues::retention_ms.name, "-1"),
-    (TopicValues::retention_bytes.name, "-1"),
-];
-
-/// The local retention that fits each total one.
-const LOCAL_AS_TOTAL: [(&str, &str); 2] = [
-    (TopicValues::local_retention_ms.name, "-2"),
-    (TopicValues::local_retention_bytes.name, "-2"),
 ];
 
 /// The new values of settings, by name. `None` removes a setting.
@@ -96,37 +84,19 @@ impl Planning<'_> {
         Ok(followed)
     }
 
-    /// Plans new settings. *A topic whose tiering contradicts them keeps all records*, because its source may be lost before an
-    /// operator resolves the conflict.
+    /// Plans new settings, as far as the tiering of the topic allows them.
     pub(super) fn take_settings(
         &self,
         topic: &TopicImage,
-        mut settings: Wanted,
+        settings: Wanted,
     ) -> Result<Followed, TopicError> {
         let plan = |settings: &Wanted| {
             let changes = Vec::from_iter(settings.clone());
             self.planner.topic_settings(&topic.name, &changes)
         };
-        let error = match plan(&settings) {
-            Err(error) if topic.is_tiered() => error,
-            planned => return planned.map(Followed::from),
-        };
-        settings.extend(wanted(KEEP_ALL));
-        let records = plan(&settings).or_else(|_| {
-            // `remote.log.copy.disable` allows no local limit.
-            settings.extend(wanted(LOCAL_AS_TOTAL));
-            plan(&settings)
-        })?;
-        // The advice after the colon is for a topic without a mirror.
-        let cause = error.message.split(':').next().unwrap_or_default();
-        let conflict = format!(
-            "its tiering here contradicts the settings there ({cause}), so it keeps all records; `dlog mirror restart {}` copies it again without tiering",
-            topic.name
-        );
-        Ok(Followed {
-            records,
-            conflict: Some(conflict),
-        })
+        let (records, refused) = tiering::plan_or_keep_all(topic, settings, plan)?;
+        let conflict = refused.map(|error| tiering::mirror_conflict(&topic.name, &error.message));
+        Ok(Followed { records, conflict })
     }
 }
 

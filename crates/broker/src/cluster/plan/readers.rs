@@ -1,14 +1,13 @@
 //! Keeps features of newer releases away from nodes that would misread or ignore them.
 
 use dlog_metadata::configs::topic::needed_version;
-use dlog_metadata::record::{
-    ACL_RANGE_VERSION, MIRROR_VERSION, RESTORE_VERSION, SECURITY_VERSION, TIERING_VERSION,
-};
+use dlog_metadata::record::{ACL_RANGE_VERSION, MIRROR_VERSION, RESTORE_VERSION, SECURITY_VERSION};
 use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataImage, TopicImage};
 use kafka_protocol::ResponseError;
 
 use super::TopicError;
+use crate::tiering;
 
 /// Checks that all brokers can read the records of a version, which `what` names. The level of the image does not suffice, because
 /// a broker may return to an older release.
@@ -43,8 +42,7 @@ pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), Topi
         let message = "the cluster has a mirror, which this release cannot read: start the release of the other nodes";
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
-    if reads < TIERING_VERSION && image.tiering().store_id().is_some() {
-        let message = "the cluster has used tiered storage, which this release cannot read: start the release of the other nodes";
+    if let Some(message) = tiering::reader_refusal(image, reads) {
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
     if reads < ACL_RANGE_VERSION && image.security().acls.iter().any(|acl| acl.has_range()) {
@@ -86,7 +84,9 @@ fn ignored_setting(topic: &TopicImage, reads: u32) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use dlog_metadata::record::{CONDITION_VERSION, PartitionState, SCHEMA_CHECK_VERSION};
+    use dlog_metadata::record::{
+        CONDITION_VERSION, PartitionState, SCHEMA_CHECK_VERSION, TIERING_VERSION,
+    };
     use dlog_metadata::{ConfigResource, MetadataRecord};
 
     use super::*;

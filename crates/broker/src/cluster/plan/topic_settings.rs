@@ -1,12 +1,13 @@
 //! Changes of a topic's settings. *Clients, restores and mirrors all pass [`Planner::topic_settings`].*
 
-use dlog_metadata::configs::topic::is_tiered;
 use dlog_metadata::configs::{ConfigError, check_topic_config};
 use dlog_metadata::{ConfigResource, MetadataRecord};
+use kafka_protocol::ResponseError;
 
 use super::readers::check_topic_setting;
 use super::{Planner, TopicError, changed, unknown_topic};
 use crate::cluster::mirror::{MIRRORED_SETTINGS, check_not_mirrored, refusal};
+use crate::tiering;
 
 impl Planner<'_> {
     /// Returns the records that set (`Some`) and remove (`None`) settings of a topic, which may be new.
@@ -37,8 +38,11 @@ impl Planner<'_> {
                 });
             }
         }
-        self.check_tiering(topic, before, &changed(before, changes))?;
-        Ok(records)
+        let (after, given) = (changed(before, changes), &self.settings.given);
+        match tiering::settings_refusal(self.image, topic, &after, self.node_id, given) {
+            Some(message) => Err(TopicError::new(ResponseError::InvalidConfig, message)),
+            None => Ok(records),
+        }
     }
 
     /// As [`Planner::topic_settings`], for a client. A mirrored topic keeps the settings and the records of its source.
@@ -55,10 +59,8 @@ impl Planner<'_> {
             if copied.any(|name| after.get(name) != topic.configs.get(name)) {
                 check_not_mirrored(self.image, topic.id)?;
             }
-            if topic.is_tiered() && !is_tiered(&after) {
-                return Err(refusal(format!(
-                    "switching tiered storage off would delete records that the source has: `dlog mirror restart {name}` copies the topic again without it"
-                )));
+            if let Some(message) = tiering::mirror_refusal(topic, &after) {
+                return Err(refusal(message));
             }
         }
         self.topic_settings(name, changes)

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 pub use crate::cluster::message::{Ahead, Position};
 use crate::cluster::{PeerAnswer, PeerRequest, Purpose};
 use crate::state::BrokerState;
+use crate::tiering;
 
 /// Maximum number of positions in one request.
 const MAX_POSITIONS: usize = 5_000;
@@ -133,7 +134,7 @@ fn ahead_of(state: &BrokerState, position: &Position) -> Option<Ahead> {
         start,
         end,
         bytes: Some(log.size_bytes() + offloaded_bytes.unwrap_or(0)),
-        local_start: log.has_offloaded().then(|| log.local_start_offset()),
+        local_start: tiering::announced_local_start(log),
         offloaded_bytes,
         high_watermark: Some(end),
         stable: Some(log.last_stable_offset()).filter(|stable| *stable < end),
