@@ -1,7 +1,10 @@
 //! The layers of `crates/broker`: a module imports only from its own layer and from the layers below it.
 //!
 //! The table in `docs/ARCHITECTURE.md` assigns each top-level module to a layer. The check reads the tokens of each source
-//! file, so it finds paths in `use` lines, in code and in macro calls. Tests may import from all layers.
+//! file, so it finds paths in `use` lines, in code and in macro calls. Tests may import from all layers. `places` has the
+//! rules for single files and folders.
+
+mod places;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,7 +20,7 @@ const TABLE: &str = "| layer | modules |";
 const MAP: &str = "docs/ARCHITECTURE.md";
 const SOURCE: &str = "crates/broker/src";
 
-/// Fails if a module imports from a layer above its own, or if the table does not name each module once.
+/// Fails if a module imports from a layer above its own or uses a misplaced name, or if the table does not name each module once.
 ///
 /// # Errors
 /// When the layers are violated, or a file cannot be read.
@@ -40,7 +43,10 @@ pub fn check(root: &Path) -> Result<()> {
         };
         let height = heights.get(&module).copied();
         modules.insert(module);
-        for (line, target) in imports(&tokens(&file)?, &path) {
+        let code = tokens(&file)?;
+        let misplaced = places::misplaced(&name, &code);
+        findings.extend(misplaced.iter().map(|it| format!("{SOURCE}/{it}")));
+        for (line, target) in imports(&code, &path) {
             let target = exports.get(&target).unwrap_or(&target);
             if height < heights.get(target).copied() {
                 findings.push(format!(
