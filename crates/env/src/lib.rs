@@ -23,6 +23,7 @@ mod net;
 pub mod places;
 mod random;
 pub mod release;
+pub mod task;
 pub mod tls;
 pub mod transfer;
 
@@ -107,6 +108,8 @@ impl Default for Env {
 
 /// Runs work that may wait for a disk, outside the threads that serve connections. In a simulation the work is a normal task,
 /// which never waits.
+///
+/// Off the path of a record, use [`task::run_blocking`], which compiles to less code.
 #[expect(clippy::disallowed_methods, reason = "this is the seam")]
 pub fn spawn_blocking<T: Send + 'static>(
     threads: &Threads,
