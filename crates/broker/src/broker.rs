@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::BoxFuture;
 use dlog_env::tls::TlsServer;
 use dlog_env::{Env, Inside, Net, spawn_blocking};
 use dlog_metadata::Endpoint;
@@ -64,6 +65,49 @@ struct FlushMetrics(Arc<Metrics>);
 impl FlushObserver for FlushMetrics {
     fn flushed(&self, duration: Duration, ok: bool) {
         self.0.flushed(duration, ok);
+    }
+}
+
+/// A node that has checked its settings and bound its ports for clients.
+struct Bound {
+    env: Env,
+    config: BrokerConfig,
+    most_connections: u32,
+    tls: Arc<NodeTls>,
+    listeners: Vec<Vec<listener::BoundListener>>,
+    endpoints: Vec<Endpoint>,
+    metrics: Arc<Metrics>,
+}
+
+impl Bound {
+    fn new(env: Env, mut config: BrokerConfig) -> Result<Self> {
+        opening::check(&config)?;
+        tokens::check(&*env.disk, &BrokerValues::given(&config.settings).security)?;
+        dlog_protocol::shape::prepare();
+        let most_connections = opening::reserve_files(&config, listener::raise_open_file_limit());
+        // Ports are taken first, so that a second server on them fails before it touches the data.
+        let tls = Arc::new(NodeTls::open(&config, (env.clock)())?);
+        let env = Env {
+            net: tls.network(env.net.clone()),
+            ..env
+        };
+        let mut listeners = listener::bind_all(&env.net, &mut config.listeners)?;
+        for listener in listeners.iter_mut().flatten() {
+            listener.protocol = protocol(&listener.endpoint.listener, &config.settings)?;
+            listener.tls = tls.for_listener(listener.protocol);
+        }
+        let firsts = listeners.iter().filter_map(|sockets| sockets.first());
+        let endpoints: Vec<Endpoint> = firsts.map(|l| (*l.endpoint).clone()).collect();
+        let metrics = Arc::new(Metrics::new((env.clock)(), served::is_served));
+        Ok(Self {
+            env,
+            config,
+            most_connections,
+            tls,
+            listeners,
+            endpoints,
+            metrics,
+        })
     }
 }
 
@@ -195,28 +239,29 @@ impl Broker {
 
     async fn begin(
         env: Env,
-        mut config: BrokerConfig,
+        config: BrokerConfig,
         watch: impl FnOnce(&Metrics, Option<TlsServer>),
     ) -> Result<Self> {
-        opening::check(&config)?;
-        tokens::check(&*env.disk, &BrokerValues::given(&config.settings).security)?;
-        dlog_protocol::shape::prepare();
-        let most_connections = opening::reserve_files(&config, listener::raise_open_file_limit());
-        // Ports are taken first, so that a second server on them fails before it touches the data.
-        let tls = Arc::new(NodeTls::open(&config, (env.clock)())?);
-        let env = Env {
-            net: tls.network(env.net.clone()),
-            ..env
-        };
-        let mut listeners = listener::bind_all(&env.net, &mut config.listeners)?;
-        for listener in listeners.iter_mut().flatten() {
-            listener.protocol = protocol(&listener.endpoint.listener, &config.settings)?;
-            listener.tls = tls.for_listener(listener.protocol);
-        }
-        let firsts = listeners.iter().filter_map(|sockets| sockets.first());
-        let endpoints: Vec<Endpoint> = firsts.map(|l| (*l.endpoint).clone()).collect();
-        let metrics = Arc::new(Metrics::new((env.clock)(), served::is_served));
-        watch(&metrics, tls.for_clients());
+        let bound = Bound::new(env, config)?;
+        watch(&bound.metrics, bound.tls.for_clients());
+        Self::open_boxed(bound).await
+    }
+
+    /// Boxed, so that only this crate compiles the server.
+    fn open_boxed(bound: Bound) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(Self::open(bound))
+    }
+
+    async fn open(bound: Bound) -> Result<Self> {
+        let Bound {
+            env,
+            config,
+            most_connections,
+            tls,
+            listeners,
+            endpoints,
+            metrics,
+        } = bound;
         let Member {
             entered,
             peer_address,
@@ -394,6 +439,15 @@ impl Broker {
     /// # Errors
     /// The first log that did not close cleanly; the others are closed all the same.
     pub async fn shutdown(&self) -> Result<()> {
+        self.close_boxed().await
+    }
+
+    /// Boxed, so that only this crate compiles the shutdown.
+    fn close_boxed(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.close())
+    }
+
+    async fn close(&self) -> Result<()> {
         self.state.remote.write_last_tail().await;
         self.state.cluster.leave().await;
         self.state.stopping.cancel();

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dlog_env::Random;
+use dlog_env::task::BoxFuture;
 use dlog_metadata::checksum::Checksum;
 use dlog_metadata::{MetadataError, MetadataImage, MetadataRecord};
 use dlog_storage::{Log, LogEnv, Threads};
@@ -142,6 +143,15 @@ impl Controller {
     /// # Errors
     /// When the folder cannot be used.
     pub async fn start(settings: Settings) -> Result<Self> {
+        Self::open_boxed(settings).await
+    }
+
+    /// Boxed, so that only this crate compiles Raft.
+    fn open_boxed(settings: Settings) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(Self::open(settings))
+    }
+
+    async fn open(settings: Settings) -> Result<Self> {
         let Settings {
             env,
             dir,
@@ -571,19 +581,25 @@ impl Controller {
 
     /// Answers a request of another controller; see [`Transport`].
     pub async fn serve(&self, request: &[u8]) -> Vec<u8> {
-        let answer = match serde_json::from_slice::<Call>(request) {
-            Ok(call) => {
-                if let Some(leader) = call.leader() {
-                    *self.last_contact.lock() = Some((leader, tokio::time::Instant::now()));
+        self.serve_boxed(request).await
+    }
+
+    fn serve_boxed<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(async move {
+            let answer = match serde_json::from_slice::<Call>(request) {
+                Ok(call) => {
+                    if let Some(leader) = call.leader() {
+                        *self.last_contact.lock() = Some((leader, tokio::time::Instant::now()));
+                    }
+                    let gone = *self.dead_leader.lock();
+                    let has_no_leader = gone.is_some() && gone == self.leader();
+                    call.of_leaderless(has_no_leader).answer(&self.node).await
                 }
-                let gone = *self.dead_leader.lock();
-                let has_no_leader = gone.is_some() && gone == self.leader();
-                call.of_leaderless(has_no_leader).answer(&self.node).await
-            }
-            Err(error) => Answer::Failed(format!("the request cannot be read: {error}")),
-        };
-        // Cannot fail: answers consist of numbers and texts.
-        serde_json::to_vec(&answer).unwrap_or_default()
+                Err(error) => Answer::Failed(format!("the request cannot be read: {error}")),
+            };
+            // Cannot fail: answers consist of numbers and texts.
+            serde_json::to_vec(&answer).unwrap_or_default()
+        })
     }
 
     /// Waits until this node has applied the entry with this index.

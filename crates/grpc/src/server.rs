@@ -11,7 +11,8 @@ use tonic::codec::CompressionEncoding;
 use tonic::server::NamedService;
 use tonic::transport::Server;
 use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
+use tonic_health::pb::health_server::HealthServer;
+use tonic_health::server::{HealthReporter, HealthService};
 
 use crate::admin::Admin;
 use crate::backend::Backend;
@@ -84,9 +85,20 @@ impl GrpcPort {
 
     /// Starts to serve clients, with TLS if there is one.
     pub async fn serve(self, backend: Backend, tls: Option<TlsServer>) -> GrpcServer {
-        let stop = CancellationToken::new();
-        let (health, health_service) = tonic_health::server::health_reporter();
+        let health = HealthReporter::new();
         set_health(&health, ServingStatus::Serving).await;
+        self.start(&backend, tls, health)
+    }
+
+    /// Not `async`, so that only this crate compiles the services.
+    fn start(
+        self,
+        backend: &Backend,
+        tls: Option<TlsServer>,
+        health: HealthReporter,
+    ) -> GrpcServer {
+        let stop = CancellationToken::new();
+        let health_service = HealthServer::new(HealthService::from_health_reporter(health.clone()));
         let producers = Producers::new(backend.clone(), stop.clone());
         let consumers = Consumers::new(backend.clone(), stop.clone());
         let reflection = || {
@@ -113,19 +125,19 @@ impl GrpcPort {
             )
             // The size limit also applies to the decompressed message.
             .add_service(WithLogin::new(
-                &backend,
+                backend,
                 ProducerServiceServer::new(producers)
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .accept_compressed(CompressionEncoding::Gzip),
             ))
             .add_service(WithLogin::new(
-                &backend,
+                backend,
                 ConsumerServiceServer::new(consumers)
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .accept_compressed(CompressionEncoding::Gzip),
             ))
             .add_service(WithLogin::new(
-                &backend,
+                backend,
                 AdminServiceServer::new(Admin::new(backend.clone()))
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .accept_compressed(CompressionEncoding::Gzip),
