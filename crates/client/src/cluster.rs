@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::BoxFuture;
 use dlog_env::{Net, without_listener_name};
 use dlog_security::act_for::ActFor;
 use futures_util::StreamExt;
@@ -240,27 +241,29 @@ impl Client {
 
     /// The first connection that opens. A broker that does not answer delays the result by at most
     /// [`NEXT_BROKER_DELAY`].
-    async fn first_of(&self, addresses: &[String]) -> Result<Arc<Connection>> {
-        let mut untried = addresses.iter();
-        let mut tried = FuturesUnordered::new();
-        let mut last = ClientError::Usage("the list of brokers is empty".to_owned());
-        loop {
-            match untried.next() {
-                Some(address) => tried.push(self.open(address)),
-                None if tried.is_empty() => return Err(last),
-                None => {}
+    fn first_of<'a>(&'a self, addresses: &'a [String]) -> BoxFuture<'a, Result<Arc<Connection>>> {
+        Box::pin(async move {
+            let mut untried = addresses.iter();
+            let mut tried = FuturesUnordered::new();
+            let mut last = ClientError::Usage("the list of brokers is empty".to_owned());
+            loop {
+                match untried.next() {
+                    Some(address) => tried.push(self.open(address)),
+                    None if tried.is_empty() => return Err(last),
+                    None => {}
+                }
+                tokio::select! {
+                    biased;
+                    Some(opened) = tried.next() => match opened {
+                        Ok(connection) => return Ok(connection),
+                        // All brokers have the same users.
+                        Err(error @ ClientError::Login { .. }) => return Err(error),
+                        Err(error) => last = error,
+                    },
+                    () = tokio::time::sleep(NEXT_BROKER_DELAY), if untried.len() > 0 => {}
+                }
             }
-            tokio::select! {
-                biased;
-                Some(opened) = tried.next() => match opened {
-                    Ok(connection) => return Ok(connection),
-                    // All brokers have the same users.
-                    Err(error @ ClientError::Login { .. }) => return Err(error),
-                    Err(error) => last = error,
-                },
-                () = tokio::time::sleep(NEXT_BROKER_DELAY), if untried.len() > 0 => {}
-            }
-        }
+        })
     }
 
     /// Opens a new connection that no other caller uses.
@@ -268,13 +271,21 @@ impl Client {
     /// # Errors
     /// As [`Connection::open`].
     pub async fn connect_to(&self, address: &str) -> Result<Connection> {
-        let config = &self.shared.config;
-        let (net, id, timeout) = (&config.net, &config.client_id, config.timeout);
-        match (&config.act_for, &config.login) {
-            (Some(client), _) => Connection::open_for(net, address, id, timeout, client).await,
-            (_, Some(login)) => Connection::open_with_login(net, address, id, timeout, login).await,
-            (None, None) => Connection::open(net, address, id, timeout).await,
-        }
+        self.connect_boxed(address).await
+    }
+
+    fn connect_boxed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Connection>> {
+        Box::pin(async move {
+            let config = &self.shared.config;
+            let (net, id, timeout) = (&config.net, &config.client_id, config.timeout);
+            match (&config.act_for, &config.login) {
+                (Some(client), _) => Connection::open_for(net, address, id, timeout, client).await,
+                (_, Some(login)) => {
+                    Connection::open_with_login(net, address, id, timeout, login).await
+                }
+                (None, None) => Connection::open(net, address, id, timeout).await,
+            }
+        })
     }
 
     /// The open connection to an address, or a new one.
@@ -530,30 +541,35 @@ impl Client {
         })
     }
 
-    async fn metadata(&self, request: &MetadataRequest) -> Result<MetadataResponse> {
-        let answer = self.call(request, 12).await?;
-        let mut cache = self.shared.cache.lock();
-        // Every answer lists all brokers. An empty list would leave no broker to connect to, so the old list
-        // is kept.
-        if !answer.brokers.is_empty() {
-            let brokers = answer.brokers.iter();
-            cache.brokers = brokers
-                .map(|broker| (broker.node_id.0, address(&broker.host, broker.port)))
-                .collect();
-        }
-        for topic in &answer.topics {
-            match (info(topic, ""), &topic.name) {
-                (Ok(info), _) => {
-                    cache.topics.insert(info.name.clone(), Arc::new(info));
-                }
-                (Err(_), Some(name)) => {
-                    cache.topics.remove(name.as_str());
-                }
-                (Err(_), None) => {}
+    fn metadata<'a>(
+        &'a self,
+        request: &'a MetadataRequest,
+    ) -> BoxFuture<'a, Result<MetadataResponse>> {
+        Box::pin(async move {
+            let answer = self.call(request, 12).await?;
+            let mut cache = self.shared.cache.lock();
+            // Every answer lists all brokers. An empty list would leave no broker to connect to, so the old list
+            // is kept.
+            if !answer.brokers.is_empty() {
+                let brokers = answer.brokers.iter();
+                cache.brokers = brokers
+                    .map(|broker| (broker.node_id.0, address(&broker.host, broker.port)))
+                    .collect();
             }
-        }
-        drop(cache);
-        Ok(answer)
+            for topic in &answer.topics {
+                match (info(topic, ""), &topic.name) {
+                    (Ok(info), _) => {
+                        cache.topics.insert(info.name.clone(), Arc::new(info));
+                    }
+                    (Err(_), Some(name)) => {
+                        cache.topics.remove(name.as_str());
+                    }
+                    (Err(_), None) => {}
+                }
+            }
+            drop(cache);
+            Ok(answer)
+        })
     }
 
     /// A connection to the leader of a partition.

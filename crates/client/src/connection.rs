@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
+use dlog_env::task::BoxFuture;
 use dlog_env::transfer::{self, TimeLimit};
 use dlog_env::{Halves, Net, tls, without_listener_name};
 use dlog_protocol::client::{EncodedRequest, HEAD_BYTES};
@@ -28,7 +29,7 @@ use tokio::task::AbortHandle;
 
 use crate::error::{ClientError, Result};
 use crate::login::{self, ClientLogin};
-use crate::requests::Requests;
+use crate::requests::{Head, Requests};
 
 /// The reason for closing a connection after a time-out.
 const ANSWER_TIMED_OUT: &str = "an answer did not come in time";
@@ -66,7 +67,11 @@ impl<R: Request> Submitted<R> {
             Ok(Err(_)) => Err(self.requests.disconnected()),
             Err(_) => {
                 self.requests.close(ANSWER_TIMED_OUT);
-                Err(timed_out::<R>(self.requests.address(), self.timeout))
+                Err(timed_out(
+                    api_of::<R>(),
+                    self.requests.address(),
+                    self.timeout,
+                ))
             }
         }
     }
@@ -115,27 +120,29 @@ impl Connection {
         Self::begin(halves, address, client_id, timeout, None).await
     }
 
-    async fn begin(
+    fn begin<'a>(
         halves: Halves,
-        address: &str,
-        client_id: &str,
+        address: &'a str,
+        client_id: &'a str,
         timeout: Duration,
-        act_for: Option<&ActFor>,
-    ) -> Result<Self> {
-        let mut connection = Self {
-            requests: Arc::new(Requests::new(halves, address, client_id)),
-            timeout,
-            versions: HashMap::new(),
-            renewal: None,
-        };
-        if let Some(act_for) = act_for {
-            let body = serde_json::to_vec(act_for)
-                .map_err(|error| ClientError::Usage(error.to_string()))?;
-            connection.call_own(act_for::KEY, body.into()).await?;
-        }
-        connection.negotiate().await?;
-        connection.requests.expect_no_login();
-        Ok(connection)
+        act_for: Option<&'a ActFor>,
+    ) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            let mut connection = Self {
+                requests: Arc::new(Requests::new(halves, address, client_id)),
+                timeout,
+                versions: HashMap::new(),
+                renewal: None,
+            };
+            if let Some(act_for) = act_for {
+                let body = serde_json::to_vec(act_for)
+                    .map_err(|error| ClientError::Usage(error.to_string()))?;
+                connection.call_own(act_for::KEY, body.into()).await?;
+            }
+            connection.negotiate().await?;
+            connection.requests.expect_no_login();
+            Ok(connection)
+        })
     }
 
     /// As [`Connection::open`], and logs in. A login with a limited lifetime is renewed in time.
@@ -157,7 +164,7 @@ impl Connection {
         let logging_in = login::log_in(&connection.requests, login, versions);
         let lifetime = tokio::time::timeout(timeout, logging_in).await;
         let lifetime = lifetime
-            .unwrap_or_else(|_| Err(timed_out::<SaslAuthenticateRequest>(address, timeout)))?;
+            .unwrap_or_else(|_| Err(timed_out(ApiKey::SaslAuthenticate, address, timeout)))?;
         if let Some(lifetime) = lifetime {
             let requests = connection.requests.clone();
             let renewing = login::renew(requests, login.clone(), versions, lifetime);
@@ -268,10 +275,11 @@ impl Connection {
     pub async fn submit<R: Request>(&self, request: &EncodedRequest<R>) -> Result<Submitted<R>> {
         let timeout = self.requests.time_for(request.body(), self.timeout);
         let time_limit = TimeLimit::start(timeout);
-        let queueing = self.requests.submit(|id| request.head(id), request.body());
+        let head = |id| request.head(id);
+        let queueing = self.requests.submit(&head, request.body());
         let Ok(frame) = time_limit.run(pin!(queueing)).await else {
             self.requests.close(ANSWER_TIMED_OUT);
-            return Err(timed_out::<R>(self.address(), timeout));
+            return Err(timed_out(api_of::<R>(), self.address(), timeout));
         };
         Ok(Submitted {
             requests: self.requests.clone(),
@@ -326,7 +334,7 @@ impl Connection {
             head
         };
         let patience = self.requests.time_for(&body, self.timeout);
-        let answer = transfer::timeout(patience, self.requests.call(head, &body)).await;
+        let answer = transfer::timeout(patience, self.requests.call(&head, &body)).await;
         let frame = answer.unwrap_or_else(|_| {
             // An open connection would be used again, although another broker may answer.
             self.requests.close(ANSWER_TIMED_OUT);
@@ -349,14 +357,19 @@ impl Connection {
 
     /// The version in which a request is sent.
     fn version_of<R: Request>(&self, newest: i16) -> Result<i16> {
-        let api = api_of::<R>();
+        self.common_version(R::KEY, R::VERSIONS.min, R::VERSIONS.max.min(newest))
+    }
+
+    /// The newest version of an API from `min` to `max` that the broker serves.
+    fn common_version(&self, key: i16, min: i16, max: i16) -> Result<i16> {
+        let api = api_with(key);
         let unsupported = || ClientError::Unsupported {
             address: self.address().to_owned(),
             api,
         };
-        let &(oldest, latest) = self.versions.get(&R::KEY).ok_or_else(unsupported)?;
-        let version = latest.min(newest).min(R::VERSIONS.max);
-        if version < oldest.max(R::VERSIONS.min) {
+        let &(oldest, latest) = self.versions.get(&key).ok_or_else(unsupported)?;
+        let version = latest.min(max);
+        if version < oldest.max(min) {
             Err(unsupported())
         } else {
             Ok(version)
@@ -369,39 +382,53 @@ impl Connection {
         request: &EncodedRequest<R>,
         patience: Duration,
     ) -> Result<Bytes> {
-        let answer = self.requests.call(|id| request.head(id), request.body());
-        let patience = self.requests.time_for(request.body(), patience);
+        let head = |id| request.head(id);
+        self.exchange_frames(api_of::<R>(), &head, request.body(), patience)
+            .await
+    }
+
+    async fn exchange_frames(
+        &self,
+        api: ApiKey,
+        head: Head<'_>,
+        body: &Bytes,
+        patience: Duration,
+    ) -> Result<Bytes> {
+        let answer = self.requests.call(head, body);
+        let patience = self.requests.time_for(body, patience);
         let answer = transfer::timeout(patience, answer).await;
         answer.unwrap_or_else(|_| {
             self.requests.close(ANSWER_TIMED_OUT);
-            Err(timed_out::<R>(self.address(), patience))
+            Err(timed_out(api, self.address(), patience))
         })
     }
 }
 
-async fn connect(net: &Net, address: &str, timeout: Duration) -> Result<Halves> {
-    let unreachable = |reason: String| ClientError::Unreachable {
-        address: address.to_owned(),
-        reason,
-    };
-    match tokio::time::timeout(timeout, net.connect(without_listener_name(address))).await {
-        Ok(Ok(halves)) => Ok(halves),
-        // The address cannot be parsed. Say so instead of blaming the network.
-        Ok(Err(error)) if error.kind() == ErrorKind::InvalidInput => {
-            Err(unreachable("it is not HOST:PORT".to_owned()))
+fn connect<'a>(net: &'a Net, address: &'a str, timeout: Duration) -> BoxFuture<'a, Result<Halves>> {
+    Box::pin(async move {
+        let unreachable = |reason: String| ClientError::Unreachable {
+            address: address.to_owned(),
+            reason,
+        };
+        match tokio::time::timeout(timeout, net.connect(without_listener_name(address))).await {
+            Ok(Ok(halves)) => Ok(halves),
+            // The address cannot be parsed. Say so instead of blaming the network.
+            Ok(Err(error)) if error.kind() == ErrorKind::InvalidInput => {
+                Err(unreachable("it is not HOST:PORT".to_owned()))
+            }
+            Ok(Err(error)) => Err(match tls::failure(&error) {
+                Some(reason) => ClientError::Tls {
+                    address: address.to_owned(),
+                    reason,
+                },
+                None => unreachable(error.to_string()),
+            }),
+            Err(_) => Err(unreachable(format!(
+                "no connection within {} ms",
+                timeout.as_millis()
+            ))),
         }
-        Ok(Err(error)) => Err(match tls::failure(&error) {
-            Some(reason) => ClientError::Tls {
-                address: address.to_owned(),
-                reason,
-            },
-            None => unreachable(error.to_string()),
-        }),
-        Err(_) => Err(unreachable(format!(
-            "no connection within {} ms",
-            timeout.as_millis()
-        ))),
-    }
+    })
 }
 
 impl Drop for Connection {
@@ -419,13 +446,17 @@ pub(crate) fn text(text: &str) -> StrBytes {
 }
 
 fn api_of<R: Request>() -> ApiKey {
-    ApiKey::try_from(R::KEY).unwrap_or(ApiKey::ApiVersions)
+    api_with(R::KEY)
 }
 
-fn timed_out<R: Request>(address: &str, patience: Duration) -> ClientError {
+fn api_with(key: i16) -> ApiKey {
+    ApiKey::try_from(key).unwrap_or(ApiKey::ApiVersions)
+}
+
+fn timed_out(api: ApiKey, address: &str, patience: Duration) -> ClientError {
     ClientError::Timeout {
         address: address.to_owned(),
-        api: api_of::<R>(),
+        api,
         timeout_ms: u64::try_from(patience.as_millis()).unwrap_or(u64::MAX),
     }
 }

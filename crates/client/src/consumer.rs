@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::BoxFuture;
 use dlog_storage::record::{Batch, Record};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -332,27 +333,29 @@ impl Client {
 
     /// Requests offsets from the leaders. Repeats the request, for at most [`Client::timeout`], while a broker answers that it
     /// does not lead the partition: the leader may have just changed.
-    pub(crate) async fn list_offsets(
-        &self,
-        topic: &str,
-        partitions: &[i32],
+    pub(crate) fn list_offsets<'a>(
+        &'a self,
+        topic: &'a str,
+        partitions: &'a [i32],
         timestamp: i64,
         committed: bool,
-    ) -> Result<Offsets> {
-        let began = Instant::now();
-        loop {
-            let listed = self.ask_offsets(topic, partitions, timestamp, committed);
-            match listed.await {
-                Err(error)
-                    if error.response_error() == Some(ResponseError::NotLeaderOrFollower)
-                        && began.elapsed() < self.timeout() =>
-                {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                    self.refresh(topic, false).await?;
+    ) -> BoxFuture<'a, Result<Offsets>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            loop {
+                let listed = self.ask_offsets(topic, partitions, timestamp, committed);
+                match listed.await {
+                    Err(error)
+                        if error.response_error() == Some(ResponseError::NotLeaderOrFollower)
+                            && began.elapsed() < self.timeout() =>
+                    {
+                        tokio::time::sleep(RETRY_DELAY).await;
+                        self.refresh(topic, false).await?;
+                    }
+                    listed => return listed,
                 }
-                listed => return listed,
             }
-        }
+        })
     }
 
     /// Sends one ListOffsets request to each leader.

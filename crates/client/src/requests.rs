@@ -38,6 +38,9 @@ const IS_IT_LOGIN: &str = "; does it ask for a login? (security.protocol, with -
 /// The first bytes of an alert in TLS, with which a server answers a request without TLS.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
+/// Returns the head of a frame for a correlation id. It is not generic, so that all types of requests share the code that sends.
+pub(crate) type Head<'a> = &'a (dyn Fn(i32) -> [u8; HEAD_BYTES] + Sync);
+
 type Waiting = Arc<Mutex<Pending>>;
 
 /// The callers that wait for an answer, in the order of the requests.
@@ -219,18 +222,14 @@ impl Requests {
     ) -> Result<R::Response> {
         let request = self.encode(request, version)?;
         let answer = self
-            .send(|id| request.head(id), request.body().clone())
+            .send(&|id| request.head(id), request.body().clone())
             .await?;
         let frame = answer.await.map_err(|_| self.disconnected())?;
         self.decode::<R>(frame, version)
     }
 
     /// Sends a request, and waits for the frame of its answer.
-    pub(crate) async fn call(
-        &self,
-        head: impl FnOnce(i32) -> [u8; HEAD_BYTES],
-        body: &Bytes,
-    ) -> Result<Bytes> {
+    pub(crate) async fn call(&self, head: Head<'_>, body: &Bytes) -> Result<Bytes> {
         let answer = self.submit(head, body).await?;
         answer.await.map_err(|_| self.disconnected())
     }
@@ -238,7 +237,7 @@ impl Requests {
     /// Queues a request behind all earlier ones. Returns the channel for the frame of its answer.
     pub(crate) async fn submit(
         &self,
-        head: impl FnOnce(i32) -> [u8; HEAD_BYTES],
+        head: Head<'_>,
         body: &Bytes,
     ) -> Result<oneshot::Receiver<Bytes>> {
         let _turn = self.turn.read().await;
@@ -261,11 +260,7 @@ impl Requests {
         told.await.map_err(|_| self.disconnected())
     }
 
-    async fn send(
-        &self,
-        head: impl FnOnce(i32) -> [u8; HEAD_BYTES],
-        body: Bytes,
-    ) -> Result<oneshot::Receiver<Bytes>> {
+    async fn send(&self, head: Head<'_>, body: Bytes) -> Result<oneshot::Receiver<Bytes>> {
         let (caller, answer) = oneshot::channel();
         // Reserve the place in the channel first: frames must be sent in the order in which callers are
         // queued, or answers would go to the wrong caller.
