@@ -64,21 +64,15 @@ impl<R: Request> EncodedRequest<R> {
         body: impl FnOnce(&mut BytesMut) -> Result<(), ProtocolError>,
     ) -> Result<Self, ProtocolError> {
         let failed = |reason: String| failed::<R>(version, reason);
-        let header = RequestHeader::default()
-            .with_request_api_key(R::KEY)
-            .with_request_api_version(version)
-            .with_client_id(Some(client_id.clone()));
-        let mut frame = BytesMut::with_capacity(body_len.saturating_add(64));
-        header
-            .encode(&mut frame, R::header_version(version))
-            .map_err(|e| failed(e.to_string()))?;
+        let header_version = R::header_version(version);
+        let mut frame =
+            begin_frame(R::KEY, version, header_version, client_id, body_len).map_err(failed)?;
         body(&mut frame)?;
-        let prefix = frame_prefix(frame.len())
-            .ok_or_else(|| failed(format!("{} bytes are too many for one frame", frame.len())))?;
+        let (prefix, body) = finish_frame(frame).map_err(failed)?;
         Ok(Self {
             version,
             prefix,
-            body: frame.freeze().split_off(HEAD_BYTES - PREFIX_BYTES),
+            body,
             request: PhantomData,
         })
     }
@@ -114,6 +108,32 @@ impl<R: Request> EncodedRequest<R> {
     pub fn decode_response(&self, frame: Bytes) -> Result<R::Response, ProtocolError> {
         decode_response::<R>(frame, self.version)
     }
+}
+
+/// Returns a buffer with the header of a request, and with room for its body.
+fn begin_frame(
+    key: i16,
+    version: i16,
+    header_version: i16,
+    client_id: &StrBytes,
+    body_len: usize,
+) -> Result<BytesMut, String> {
+    let header = RequestHeader::default()
+        .with_request_api_key(key)
+        .with_request_api_version(version)
+        .with_client_id(Some(client_id.clone()));
+    let mut frame = BytesMut::with_capacity(body_len.saturating_add(64));
+    header
+        .encode(&mut frame, header_version)
+        .map_err(|e| e.to_string())?;
+    Ok(frame)
+}
+
+/// Returns the length prefix of a request, and the bytes that follow its head.
+fn finish_frame(frame: BytesMut) -> Result<([u8; PREFIX_BYTES], Bytes), String> {
+    let prefix = frame_prefix(frame.len())
+        .ok_or_else(|| format!("{} bytes are too many for one frame", frame.len()))?;
+    Ok((prefix, frame.freeze().split_off(HEAD_BYTES - PREFIX_BYTES)))
 }
 
 fn failed<R: Request>(version: i16, reason: String) -> ProtocolError {
