@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_env::task::BoxFuture;
+use dlog_env::task::{BoxFuture, boxed, run_blocking};
 use dlog_env::tls::TlsServer;
-use dlog_env::{Env, Inside, Net, spawn_blocking};
+use dlog_env::{Env, Inside, Net};
 use dlog_metadata::Endpoint;
 use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::BrokerValues;
@@ -142,7 +142,7 @@ async fn enter_cluster(
         let watching = tls
             .clone()
             .watch(metrics.clone(), env.clone(), stop.clone());
-        tasks.spawn(watching);
+        tasks.spawn(boxed(watching));
         let address = peer.as_ref().map(|bound| {
             let endpoint = &bound.endpoint;
             format!("{}:{}", bracketed(&endpoint.host), endpoint.port)
@@ -277,11 +277,14 @@ impl Broker {
                 .upgrade()
                 .map_or_else(Vec::new, |cluster| cluster.other_addresses())
         }));
-        tasks.spawn(supervisor::run(cluster.clone(), stop.clone()));
-        tasks.spawn(supervisor::watch_leader(cluster.clone(), stop.clone()));
-        tasks.spawn(supervisor::watch_majority(cluster, stop.clone()));
+        tasks.spawn(boxed(supervisor::run(cluster.clone(), stop.clone())));
+        tasks.spawn(boxed(supervisor::watch_leader(
+            cluster.clone(),
+            stop.clone(),
+        )));
+        tasks.spawn(boxed(supervisor::watch_majority(cluster, stop.clone())));
         if let Some(renewal) = entered.renewal() {
-            tasks.spawn(renewal.run(stop.clone()));
+            tasks.spawn(boxed(renewal.run(stop.clone())));
         }
         let runtime = Handle::current();
         let (entered, (state, background)) = opening::blocking(&env, move || {
@@ -289,16 +292,16 @@ impl Broker {
             Ok((entered, opened))
         })
         .await?;
-        tasks.spawn(remote::run(state.remote.clone()));
+        tasks.spawn(boxed(remote::run(state.remote.clone())));
         state.remote.until_mark_is_read().await;
         entered.serve().await?;
-        tasks.spawn(reconcile::follow(state.host.clone()));
+        tasks.spawn(boxed(reconcile::follow(state.host.clone())));
         entered.port.serve(state.clone());
         let clients = stop.child_token();
         let (cluster, closing) = (state.cluster.clone(), clients.clone());
         state.metrics.ready.set(1);
         let served = state.metrics.clone();
-        tasks.spawn(async move {
+        tasks.spawn(boxed(async move {
             tokio::select! {
                 biased;
                 () = closing.cancelled() => {}
@@ -306,7 +309,7 @@ impl Broker {
                 () = removal::until_metadata_lost(&cluster) => closing.cancel(),
             }
             served.ready.set(0);
-        });
+        }));
         opening::create_first_user(&state).await?;
         for gap in opening::security::gaps(&state.config, state.image().security().mode) {
             tracing::warn!(event = "security_incomplete", "{gap}");
@@ -318,29 +321,34 @@ impl Broker {
         }
         for listener in listeners.into_iter().flatten() {
             tracing::info!(listener = listener.endpoint.listener, address = %listener.address, "listening");
-            tasks.spawn(accept::accept(
+            tasks.spawn(boxed(accept::accept(
                 listener,
                 state.clone(),
                 tasks.clone(),
                 clients.clone(),
-            ));
+            )));
         }
         let warming = state.clone();
-        tasks.spawn(async move { internal_topics::repair_all(&warming).await });
-        tasks.spawn(login::end_revoked(state.clone()));
-        tasks.spawn(accept::end_when_superseded(state.clone()));
-        tasks.spawn(backup::run(
+        tasks.spawn(boxed(
+            async move { internal_topics::repair_all(&warming).await },
+        ));
+        tasks.spawn(boxed(login::end_revoked(state.clone())));
+        tasks.spawn(boxed(accept::end_when_superseded(state.clone())));
+        tasks.spawn(boxed(backup::run(
             state.coordinators.clone(),
             state.backups.clone(),
-        ));
-        tasks.spawn(state.mirrors.clone().run());
-        tasks.spawn(tokens::watch(state.host.clone(), state.tokens.clone()));
+        )));
+        tasks.spawn(boxed(state.mirrors.clone().run()));
+        tasks.spawn(boxed(tokens::watch(
+            state.host.clone(),
+            state.tokens.clone(),
+        )));
         let first = endpoints.into_iter().zip(&addresses).next();
         let inside = first.map(|(endpoint, (_, address))| {
             inside(&env, *address, endpoint, &state, &tasks, &clients)
         });
         if let Some((net, address)) = inside.clone() {
-            tasks.spawn(probe::run(state.clone(), net, address));
+            tasks.spawn(boxed(probe::run(state.clone(), net, address)));
         }
         stop_on_failure.disarm();
         Ok(Self {
@@ -414,11 +422,11 @@ impl Broker {
             self.state.clients.end_plaintext_peers();
         }
         let state = self.state.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(boxed(async move {
             if let Err(error) = opening::create_first_user(&state).await {
                 tracing::error!(event = "first_user_missing", %error, "dlog.admin.file cannot be used");
             }
-        });
+        }));
         Ok(reloaded)
     }
 
@@ -467,7 +475,7 @@ impl Broker {
         let upkeep = self.upkeep.lock().take();
         let state = self.state.clone();
         let threads = state.env.threads.clone();
-        let closing = spawn_blocking(&threads, move || {
+        let closing = run_blocking(&threads, move || {
             if let Some((upkeep, cleaners)) = upkeep {
                 cleaners.stop();
                 upkeep.stop();

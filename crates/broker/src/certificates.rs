@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dlog_env::task::run_blocking;
 use dlog_env::tls::{
     CertificateError, Certificates, ClientAuth, PlaintextPeers, TlsClient, TlsServer, TlsVersions,
 };
-use dlog_env::{Env, Net, spawn_blocking};
+use dlog_env::{Env, Net};
 use dlog_metadata::configs::broker::{BrokerValues, ServerValues};
 use dlog_storage::Threads;
 use parking_lot::Mutex;
@@ -239,7 +240,7 @@ impl NodeTls {
             let dir = first.dir();
             let second = ports.next_if(|port| port.dir() == dir);
             // Only a runtime that shuts down drops blocking work.
-            let Ok(read) = spawn_blocking(threads, move || Certificates::read(&dir)).await else {
+            let Ok(read) = run_blocking(threads, move || Certificates::read(&dir)).await else {
                 return;
             };
             let mut objected = None;

@@ -10,6 +10,7 @@ use std::sync::{Arc, mpsc};
 use arc_swap::Guard;
 use dlog_coordination::Time;
 use dlog_env::Random;
+use dlog_env::task::{BlockingTask, run_blocking};
 use dlog_storage::LogEnv;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -121,5 +122,13 @@ impl NodeState {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<T> {
         dlog_env::spawn_blocking(&self.env.threads, work)
+    }
+
+    /// As [`Self::spawn_blocking`], for work off the path of a record: see [`dlog_env::task`].
+    pub(crate) fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> BlockingTask<T> {
+        run_blocking(&self.env.threads, work)
     }
 }

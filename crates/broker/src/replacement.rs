@@ -71,7 +71,7 @@ async fn replace(state: &Arc<HostState>, partition: &Arc<Partition>) -> bool {
     }
     tracing::warn!(event = "replica_damaged", topic = %partition.topic, partition = index, reason = partition.offline_reason(), "a damaged replica is deleted, and copied again from its leader");
     let (renewing, old) = (state.clone(), partition.clone());
-    let begun = state.spawn_blocking(move || reconcile::replace_replica(&renewing, &old));
+    let begun = state.run_blocking(move || reconcile::replace_replica(&renewing, &old));
     // Only a runtime that shuts down drops blocking work.
     let has_begun = begun.await.unwrap_or(true);
     if !has_begun {

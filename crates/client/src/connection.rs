@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use dlog_env::task::BoxFuture;
+use dlog_env::task::{BoxFuture, boxed};
 use dlog_env::transfer::{self, TimeLimit};
 use dlog_env::{Halves, Net, tls, without_listener_name};
 use dlog_protocol::client::{EncodedRequest, HEAD_BYTES};
@@ -168,7 +168,7 @@ impl Connection {
         if let Some(lifetime) = lifetime {
             let requests = connection.requests.clone();
             let renewing = login::renew(requests, login.clone(), versions, lifetime);
-            connection.renewal = Some(tokio::spawn(renewing).abort_handle());
+            connection.renewal = Some(tokio::spawn(boxed(renewing)).abort_handle());
         }
         Ok(connection)
     }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use dlog_env::task::boxed;
 use dlog_env::transfer::{TimeLimit, Transfer, send_time};
 use dlog_env::{ReadHalf, WriteHalf, tls};
 use dlog_protocol::ProtocolError;
@@ -143,8 +144,8 @@ impl Requests {
         }));
         let (outgoing, queue) = mpsc::channel(QUEUE);
         let tasks = [
-            tokio::spawn(write(writing, queue, waiting.clone())).abort_handle(),
-            tokio::spawn(read(BufReader::new(reading), waiting.clone())).abort_handle(),
+            tokio::spawn(boxed(write(writing, queue, waiting.clone()))).abort_handle(),
+            tokio::spawn(boxed(read(BufReader::new(reading), waiting.clone()))).abort_handle(),
         ];
         Self {
             address: address.to_owned(),

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dlog_env::Random;
-use dlog_env::task::BoxFuture;
+use dlog_env::task::{BoxFuture, boxed, run_blocking};
 use dlog_metadata::checksum::Checksum;
 use dlog_metadata::{MetadataError, MetadataImage, MetadataRecord};
 use dlog_storage::{Log, LogEnv, Threads};
@@ -187,7 +187,7 @@ impl Controller {
             let config = Arc::new(config(entries_per_snapshot));
             let node = Raft::new(voter, config, network, log, state_machine);
             let node = DeterministicRng::<TokioRuntime>::scope(seed, node).await?;
-            tokio::spawn(follow_proposals(node.clone(), proposals, ends));
+            tokio::spawn(boxed(follow_proposals(node.clone(), proposals, ends)));
             // Raft's metrics do not contain the voters yet.
             let is_only_voter = node.with_raft_state(move |state| {
                 let membership = state.membership_state.effective();
@@ -567,7 +567,7 @@ impl Controller {
     pub async fn checksum_at(&self, entry: u64) -> Option<Checksum> {
         let (history, now) = (self.history.clone(), self.state());
         let threads = &self.published.env().threads;
-        let summed = dlog_env::spawn_blocking(threads, move || history.checksum_at(&now, entry));
+        let summed = run_blocking(threads, move || history.checksum_at(&now, entry));
         match summed.await {
             Ok(Ok(checksum)) => checksum,
             Ok(Err(error)) => {

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use dlog_env::task::run_blocking;
 use dlog_storage::disk::{DiskFile, OpenMode};
 use dlog_storage::record::BatchBuilder;
 use dlog_storage::{AppendMode, Appended, FlushPolicy, History, Log, LogConfig, LogEnv, Threads};
@@ -214,7 +215,7 @@ pub(crate) fn reset(env: &LogEnv, dir: &Path, first: u64) -> Result<()> {
 
 /// Closes the log of a controller that has ended.
 pub(crate) async fn blocking_close(threads: &Threads, log: Arc<Log>) -> Result<()> {
-    let closed = dlog_env::spawn_blocking(threads, move || log.close()).await;
+    let closed = run_blocking(threads, move || log.close()).await;
     // Only a runtime that shuts down drops blocking work.
     Ok(closed.unwrap_or(Ok(()))?)
 }
@@ -226,7 +227,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 ) -> io::Result<T> {
     let threads = shared.env.threads.clone();
     let shared = shared.clone();
-    let done = dlog_env::spawn_blocking(&threads, move || work(&shared)).await;
+    let done = run_blocking(&threads, move || work(&shared)).await;
     Ok(done.map_err(io::Error::other)??)
 }
 

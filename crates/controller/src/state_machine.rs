@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use dlog_env::task::run_blocking;
 use dlog_metadata::{MetadataError, MetadataImage, renewal, snapshot};
 use dlog_storage::LogEnv;
 use futures_util::{Stream, StreamExt};
@@ -302,7 +303,7 @@ impl Snapshots {
 /// Calls [`Snapshots::keep`] without blocking other tasks.
 async fn keep(snapshots: &Arc<Snapshots>, state: Arc<MetadataState>) -> io::Result<()> {
     let (threads, snapshots) = (snapshots.env.threads.clone(), snapshots.clone());
-    let done = dlog_env::spawn_blocking(&threads, move || snapshots.keep(&state)).await;
+    let done = run_blocking(&threads, move || snapshots.keep(&state)).await;
     Ok(done.map_err(io::Error::other)??)
 }
 

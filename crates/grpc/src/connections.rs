@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dlog_env::places::{NoPlace, Place, Places};
+use dlog_env::task::boxed;
 use dlog_env::tls::TlsServer;
 use dlog_env::{ReadHalf, Stream, WriteHalf};
 use futures_util::FutureExt as _;
@@ -93,12 +94,12 @@ pub fn accept(
 ) -> ReceiverStream<io::Result<Connection>> {
     let places = Places::new(MAX_CONNECTIONS, max_per_address);
     let (opened, connections) = mpsc::channel(1);
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         tokio::select! {
             () = opened.closed() => {}
             () = accept_all(listener, tls, &places, patience, &opened) => {}
         }
-    });
+    }));
     ReceiverStream::new(connections)
 }
 
@@ -122,7 +123,7 @@ async fn accept_all(
         let (tls, opened) = (tls.clone(), opened.clone());
         let place = Arc::new(places.admit(address.ip()));
         // A task of its own, because a slow handshake must not delay other clients.
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let is_encrypted = tls.is_some();
             let handshake = tokio::select! {
                 handshake = open(stream, tls, patience) => handshake,
@@ -143,7 +144,7 @@ async fn accept_all(
                 }
                 Err(error) => tracing::debug!(%address, %error, "no TLS on a gRPC connection"),
             }
-        });
+        }));
     }
 }
 
@@ -160,7 +161,7 @@ async fn open(
         return Ok((stream, None));
     };
     let accepted = timeout(patience, tls.accept(stream, STALL_TIMEOUT)).await??;
-    tokio::spawn(accepted.relay.run());
+    tokio::spawn(boxed(accepted.relay.run()));
     Ok((accepted.stream, accepted.certificate.map(Arc::from)))
 }
 

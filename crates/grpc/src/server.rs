@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use dlog_env::tls::TlsServer;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -146,12 +147,12 @@ impl GrpcPort {
         let incoming =
             connections::accept(self.listener, tls, self.max_per_address, PREFACE_TIMEOUT);
         let stopped = stop.clone();
-        let serving = tokio::spawn(async move {
+        let serving = tokio::spawn(boxed(async move {
             let stopped = stopped.cancelled_owned();
             if let Err(error) = router.serve_with_incoming_shutdown(incoming, stopped).await {
                 tracing::error!(event = "listener_closed", %error, "the gRPC port is closed");
             }
-        });
+        }));
         GrpcServer {
             address: self.address,
             stop,

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use dlog_env::{Env, spawn_blocking};
+use dlog_env::Env;
+use dlog_env::task::run_blocking;
 use dlog_security::plain::PasswordCheck;
 use dlog_security::sasl::{Failure, Step};
 use dlog_security::{Secret, UserName};
@@ -45,7 +46,7 @@ impl Passwords {
             let _room = room;
             check.run()
         };
-        let checked = spawn_blocking(&self.threads, hashing).await;
+        let checked = run_blocking(&self.threads, hashing).await;
         let checked = checked.unwrap_or_else(|_| {
             Step::Failed(Failure {
                 answer: "Authentication failed: the server stops".to_owned(),

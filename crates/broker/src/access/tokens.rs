@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_env::https::Download;
+use dlog_env::task::boxed;
 use dlog_metadata::configs::broker::SecurityValues;
 use dlog_security::oauth::{Expected, KeySource, TokenKeys, TokenKeysError, TokenMessage};
 use dlog_security::sasl::{Failure, Mechanism};
@@ -249,7 +250,7 @@ pub(crate) async fn watch(state: Arc<HostState>, tokens: Arc<Tokens>) {
                 Some(KeySource::File(_)) if !is_reloaded => {
                     let (tokens, node) = (tokens.clone(), state.node.clone());
                     // Only a runtime that shuts down drops blocking work.
-                    let _ = state.spawn_blocking(move || tokens.read(&node)).await;
+                    let _ = state.run_blocking(move || tokens.read(&node)).await;
                 }
                 Some(KeySource::File(_)) | None => {}
             }
@@ -309,7 +310,7 @@ impl Tokens {
             return;
         };
         let (own_url, own_settings) = (url.to_owned(), settings.clone());
-        let preparing = node.spawn_blocking(move || prepare(&own_url, &own_settings.security));
+        let preparing = node.run_blocking(move || prepare(&own_url, &own_settings.security));
         let read = match preparing.await {
             Ok(Ok(download)) => {
                 let downloaded = download.run(MAX_BYTES, DOWNLOAD_TIMEOUT).await;
@@ -348,12 +349,12 @@ impl Tokens {
     fn spawn_download(self: &Arc<Self>, node: Arc<NodeState>) -> CancellationToken {
         let (tokens, ended) = (self.clone(), CancellationToken::new());
         let guard = ended.clone().drop_guard();
-        node.runtime.clone().spawn(async move {
+        node.runtime.clone().spawn(boxed(async move {
             let _guard = guard;
             let downloading = tokens.download(&node);
             node.stopping.run_until_cancelled(downloading).await;
             tokens.end_demand();
-        });
+        }));
         ended
     }
 

@@ -81,7 +81,7 @@ async fn write_metadata(
     index: u64,
 ) -> Result<(), Error> {
     let object = state
-        .spawn_blocking(move || Archive::metadata_object(&image))
+        .run_blocking(move || Archive::metadata_object(&image))
         .await;
     let object = object.map_err(|error| Error::Refused(error.to_string()))??;
     archive.write_metadata(index, object).await

@@ -17,6 +17,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use dlog_storage::{
     Candidate, Cleanable, CompactionEnd, CompactionOptions, CompactionReport, CompactionTimes,
     HashKey, Log, StorageError, Threads, choose_to_compact,
@@ -156,7 +157,7 @@ pub(crate) fn adjust_threads(compaction: &Arc<Compaction>) -> std::io::Result<()
             let weak = Arc::downgrade(compaction);
             let thread = match &compaction.node.env.threads {
                 Threads::Simulated(_) => {
-                    tokio::spawn(work_in_turn(weak, number));
+                    tokio::spawn(boxed(work_in_turn(weak, number)));
                     None
                 }
                 system => {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dlog_coordination::partition_for_name;
+use dlog_env::task::boxed;
 use dlog_metadata::{MetadataImage, TopicImage};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
@@ -249,9 +250,11 @@ impl<K: Kind> Coordinators<K> {
             here.insert(partition.index, shard.clone());
         });
         self.begun.notify_waiters();
-        state.runtime.spawn(load::run(state.clone(), shard));
+        state.runtime.spawn(boxed(load::run(state.clone(), shard)));
         if !self.is_watched.swap(true, Ordering::Relaxed) {
-            state.runtime.spawn(time::run_deadlines::<K>(state.clone()));
+            state
+                .runtime
+                .spawn(boxed(time::run_deadlines::<K>(state.clone())));
         }
     }
 

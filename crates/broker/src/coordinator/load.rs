@@ -128,13 +128,13 @@ async fn load<K: Kind>(
             // The semaphore is never closed.
             let _reader = K::all_of(state).readers.acquire().await;
             let (loading, reading) = (state.clone(), shard.clone());
-            let read = state.spawn_blocking(move || read(&loading, &reading, next));
+            let read = state.run_blocking(move || read(&loading, &reading, next));
             // Only a runtime that shuts down drops blocking work.
             read.await.map_err(|_| LoadError::Over)??
         };
         committed(&shard.partition, log, end).await?;
         let (loading, finishing) = (state.clone(), shard.clone());
-        let finished = state.spawn_blocking(move || finish(&loading, &finishing, end));
+        let finished = state.run_blocking(move || finish(&loading, &finishing, end));
         if finished.await.map_err(|_| LoadError::Over)?? {
             return Ok(());
         }

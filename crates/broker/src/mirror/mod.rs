@@ -45,6 +45,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::mirror::Mirror;
 use futures_util::future::join_all;
@@ -109,8 +110,8 @@ impl Mirrors {
             started.retain(|id| image.mirrors().any(|(_, mirror)| mirror.id == *id));
             for (name, mirror) in image.mirrors().filter(|(_, it)| started.insert(it.id)) {
                 let handle = self.handle(name, mirror);
-                tasks.spawn(copy::run(handle.clone()));
-                tasks.spawn(control::run(handle));
+                tasks.spawn(boxed(copy::run(handle.clone())));
+                tasks.spawn(boxed(control::run(handle)));
             }
             self.slots
                 .lock()
@@ -164,7 +165,7 @@ impl Mirrors {
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
         let this = self.clone();
-        let working = self.state.spawn_blocking(move || work(&this));
+        let working = self.state.run_blocking(move || work(&this));
         working.await.unwrap_or_default()
     }
 

@@ -328,7 +328,7 @@ async fn read_file(
         .get()
         .ok_or("this node cannot read the files of sources yet")?;
     let path = Path::new(folder).join(format!("{name}.properties"));
-    let reading = mirrors.state.spawn_blocking(move || read(&path));
+    let reading = mirrors.state.run_blocking(move || read(&path));
     reading.await.map_err(|error| error.to_string())?
 }
 

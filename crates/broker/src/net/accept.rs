@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use dlog_env::tls::TlsServer;
 use dlog_env::{ReadHalf, Stream, WriteHalf};
 use dlog_metadata::Endpoint;
@@ -257,7 +258,7 @@ fn admit_at(
     set_options(state, &stream, peer);
     let info = Arc::new(entry.info(state.connections.next_id(), peer, stop.child_token()));
     let (state, relays) = (state.clone(), tasks.clone());
-    tasks.spawn(async move {
+    tasks.spawn(boxed(async move {
         state.metrics.connection_opened();
         state.clients.add(&info);
         let opened = entry.open(&state, &info, stream, &relays).await;
@@ -278,7 +279,7 @@ fn admit_at(
         state.share.disconnected(&state, info.id);
         drop(permit);
         log_end(&state, &info, &ended);
-    });
+    }));
 }
 
 fn set_options(state: &BrokerState, stream: &Stream, peer: SocketAddr) {
@@ -329,11 +330,11 @@ pub(crate) async fn shake_hands(
         Ok(Ok(None)) => Err(Ended::ByPeer),
         Ok(Ok(Some(accepted))) => {
             let relay = accepted.relay;
-            tasks.spawn(async move {
+            tasks.spawn(boxed(async move {
                 if let Err(error) = relay.run().await {
                     tracing::debug!(%error, "an encrypted connection broke");
                 }
-            });
+            }));
             Ok((accepted.stream, accepted.certificate))
         }
         Ok(Err(error)) => Err(Ended::Handshake(error)),

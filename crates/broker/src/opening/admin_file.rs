@@ -44,7 +44,7 @@ pub(crate) async fn create_first_user(state: &Arc<BrokerState>) -> Result<()> {
         )));
     }
     let (random, of_user) = (state.random.clone(), user.clone());
-    let hashing = state.spawn_blocking(move || {
+    let hashing = state.run_blocking(move || {
         let credentials = ScramMechanism::ALL.into_iter().map(|mechanism| {
             let salt = random.bytes();
             let credential = Credential::new(mechanism, &password, Iterations::MIN, salt)?;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use dlog_backup::{Archive, Error, recovery};
+use dlog_env::task::boxed;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::restore::{PlannedEnd, Restore};
 use dlog_objects::Location;
@@ -235,7 +236,7 @@ impl Shared {
     fn begin(self: &Arc<Self>, log: RestoredLog) -> Running {
         let (mut task, result) = (JoinSet::new(), Arc::new(Mutex::new(None)));
         let (shared, own_log, own_result) = (self.clone(), log.clone(), result.clone());
-        task.spawn(async move {
+        task.spawn(boxed(async move {
             for failures in 1.. {
                 let restored = shared
                     .restore(&own_log)
@@ -248,7 +249,7 @@ impl Shared {
                 }
                 sleep_ms(retry_ms(&shared.remote.node, failures, MAX_RETRY_MS)).await;
             }
-        });
+        }));
         Running {
             log,
             result,

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_client::{ClientError, Connection};
+use dlog_env::task::boxed;
 use dlog_replication::NodeId;
 use dlog_storage::Log;
 use dlog_storage::planted::{Fault, is_planted};
@@ -545,7 +546,7 @@ impl Fetcher {
         copied.starts_at = (start.unwrap_or(deleted), local_start.unwrap_or(offloaded));
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
         let (upstream, runtime) = (self.upstream.clone(), self.replication.node.runtime.clone());
-        self.replication.node.spawn_blocking(move || {
+        self.replication.node.run_blocking(move || {
             let deleted = partition.while_following(epoch, |log| {
                 start.map(|start| log.delete_records_before(start)).transpose()?;
                 local_start.map(|start| log.offload_before(start)).transpose()
@@ -555,10 +556,10 @@ impl Fetcher {
                 Ok(_) => partition.report(),
                 Err(error) => {
                     tracing::debug!(topic = %partition.topic, partition = partition.index, %error, "records that the leader has deleted cannot be deleted here");
-                    runtime.spawn(async move {
+                    runtime.spawn(boxed(async move {
                         tokio::time::sleep(MAX_RETRY_PAUSE).await;
                         upstream.order(FetcherMessage::NotDeleted(key));
-                    });
+                    }));
                 }
             }
         });
@@ -590,12 +591,12 @@ impl Fetcher {
             return run(Ok(step));
         }
         let leader = self.leader();
-        self.replication.node.runtime.spawn(async move {
+        self.replication.node.runtime.spawn(boxed(async move {
             let prefix = asking.ask_for_offloaded(leader, &asked, epoch);
             if let Some(prefix) = asking.node.stopping.run_until_cancelled(prefix).await {
                 run(prefix.map(DiskStep::BeginAfter));
             }
-        });
+        }));
     }
 }
 

@@ -34,6 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use dlog_replication::{IsrChange, NodeId, PartitionState};
 use dlog_storage::Journal;
 use parking_lot::Mutex;
@@ -220,11 +221,15 @@ pub(crate) fn start(
 ) {
     let Replication { node, cluster, .. } = &**replication;
     let runtime = &node.runtime;
-    runtime.spawn(isr::propose(replication.clone(), proposals));
+    runtime.spawn(boxed(isr::propose(replication.clone(), proposals)));
     let (overdue, to_announce) = mpsc::unbounded_channel();
-    runtime.spawn(isr::expire(replication.clone(), uncommitted, overdue));
-    runtime.spawn(lagging::run(cluster.clone(), to_announce));
-    runtime.spawn(isr::give_up(replication.clone(), broken));
+    runtime.spawn(boxed(isr::expire(
+        replication.clone(),
+        uncommitted,
+        overdue,
+    )));
+    runtime.spawn(boxed(lagging::run(cluster.clone(), to_announce)));
+    runtime.spawn(boxed(isr::give_up(replication.clone(), broken)));
 }
 
 /// Handles the progress report of a follower.

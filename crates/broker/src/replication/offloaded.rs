@@ -38,7 +38,7 @@ impl Replication {
         let topic = self.partitions.topic_by_id(topic);
         let partition = topic.and_then(|topic| topic.partition(index).cloned());
         let partition = partition.ok_or("it does not have the partition")?;
-        let read = self.node.spawn_blocking(move || {
+        let read = self.node.run_blocking(move || {
             let prefix = partition
                 .online_log()
                 .and_then(|log| log.offloaded_prefix());

@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use dlog_replication::NodeId;
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -27,11 +28,11 @@ pub(super) fn start(replication: &Arc<Replication>, node: NodeId) -> Arc<Upstrea
     let (upstream, orders, reports) = Upstream::new(node);
     let upstream = Arc::new(upstream);
     let fetcher = Fetcher::new(replication.clone(), upstream.clone());
-    replication.node.runtime.spawn(fetcher.run(orders));
+    replication.node.runtime.spawn(boxed(fetcher.run(orders)));
     replication
         .node
         .runtime
-        .spawn(report(replication.clone(), node, reports));
+        .spawn(boxed(report(replication.clone(), node, reports)));
     upstream
 }
 

@@ -152,7 +152,7 @@ impl SharePart {
                     let found = log.offset_for_timestamp(from_ms)?;
                     Ok(found.map_or_else(|| log.high_watermark(), |found| found.offset))
                 };
-                let found = state.spawn_blocking(looking).await;
+                let found = state.run_blocking(looking).await;
                 let found = found.map_err(|_| ResponseError::UnknownServerError)?;
                 let local =
                     found.map_err(|error| ShareRefusal::from(storage_error_code(&error)))?;

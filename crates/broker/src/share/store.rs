@@ -101,7 +101,7 @@ impl Kind for ShareStateKind {
     /// Deletes records that snapshots have made redundant.
     fn work(state: &Arc<CoordinatorState>, shard: &Arc<Shard>, before: i64) {
         let partition = shard.partition().clone();
-        state.spawn_blocking(move || {
+        state.run_blocking(move || {
             let Ok(log) = partition.log() else { return };
             match log.delete_records_before(before) {
                 Ok(_) | Err(StorageError::Closed { .. }) => {}

@@ -14,6 +14,7 @@ mod partitions;
 
 use std::sync::Arc;
 
+use dlog_env::task::boxed;
 use dlog_transactions::{
     Applied, Reply, TransactionConfig, TransactionCoordinator, TransactionError, TransactionLimits,
     TransactionVersion, Work,
@@ -117,17 +118,19 @@ impl Kind for TransactionKind {
         match work {
             Work::WriteMarkers(markers) => {
                 let (state, shard) = (state.clone(), shard.clone());
-                tokio::spawn(async move {
+                tokio::spawn(boxed(async move {
                     tokio::select! {
                         biased;
                         () = shard.ended() => {}
                         () = markers::write(&state, &shard, markers) => {}
                     }
-                });
+                }));
             }
             Work::NeedProducerIds => {
                 let (state, shard) = (state.clone(), shard.clone());
-                tokio::spawn(async move { give_producer_ids(&state, &shard).await });
+                tokio::spawn(boxed(
+                    async move { give_producer_ids(&state, &shard).await },
+                ));
             }
             Work::Ended { transactional_id } => {
                 tracing::debug!(%transactional_id, "a transaction has ended");

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use dlog_metadata::TopicImage;
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_storage::disk::Disk;
@@ -148,14 +149,14 @@ fn remove_topic(state: &HostState, topic: Arc<TopicImage>, from: usize) {
         node: state.node_id(),
     };
     let cluster = state.cluster.clone();
-    state.runtime.spawn(async move {
+    state.runtime.spawn(boxed(async move {
         match cluster.submit(command).await {
             Ok(_) => tracing::debug!(topic = %topic.name, "folders of a deleted topic removed"),
             Err(error) => {
                 tracing::warn!(event = "folder_stays", topic = %topic.name, %error, "the folders of a deleted topic are gone, but the metadata still list them: the next start checks again");
             }
         }
-    });
+    }));
 }
 
 /// Removes the folder of a partition under both names that it may have.

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use dlog_storage::{Log, StorageError, Threads};
 use tokio::time::Instant;
 
@@ -49,7 +50,7 @@ impl Upkeep {
         let due = Timetable::new(every);
         let thread = match &state.env.threads {
             Threads::Simulated(_) => {
-                tokio::spawn(run_in_turn(weak, folders, due));
+                tokio::spawn(boxed(run_in_turn(weak, folders, due)));
                 None
             }
             system => system.spawn("dlog-upkeep", move || run(&weak, &folders, due))?,

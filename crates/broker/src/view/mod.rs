@@ -22,6 +22,7 @@ mod why;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use dlog_view::figures::Figures;
 use dlog_view::{Contact, Facts, Snapshot};
 use futures_util::future::join_all;
@@ -56,7 +57,7 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(50);
 /// Begins to collect events, and starts the task of the snapshot and the history.
 pub(crate) fn start(state: &Arc<BrokerState>) {
     events::observe(state);
-    state.runtime.spawn(run(state.clone()));
+    state.runtime.spawn(boxed(run(state.clone())));
 }
 
 async fn run(state: Arc<BrokerState>) {
@@ -140,7 +141,7 @@ async fn publish_changes(state: &Arc<BrokerState>) {
         lagging.mark_unchanged();
         let known = answers.borrow_and_update().clone();
         let (round_ended, reading) = (known.round_ended, state.clone());
-        let made = state.spawn_blocking(move || make_snapshot(&reading, &known));
+        let made = state.run_blocking(move || make_snapshot(&reading, &known));
         let Ok(snapshot) = made.await else { return };
         view.published.send_replace(Some(Published {
             snapshot: Arc::new(snapshot),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::BoxFuture;
 use dlog_view::questions::{ViewAnswer, ViewRequest};
 use futures_util::future::join_all;
 use tokio::time::timeout;
@@ -18,32 +19,36 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const LOG_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks a node, which may be this one. `None` if it is down, does not answer in time, or does not know the question.
-pub(super) async fn ask(
-    state: &Arc<BrokerState>,
+pub(super) fn ask<'a>(
+    state: &'a Arc<BrokerState>,
     node: i32,
-    request: &ViewRequest,
-) -> Option<ViewAnswer> {
-    let (purpose, time_limit) = match request {
-        ViewRequest::Keys { .. } | ViewRequest::OffsetsAt { .. } => (Purpose::Samples, LOG_TIMEOUT),
-        _ => (Purpose::Pages, MEMORY_TIMEOUT),
-    };
-    if node == state.node_id() {
-        return timeout(time_limit, answer(state, request.clone()))
+    request: &'a ViewRequest,
+) -> BoxFuture<'a, Option<ViewAnswer>> {
+    Box::pin(async move {
+        let (purpose, time_limit) = match request {
+            ViewRequest::Keys { .. } | ViewRequest::OffsetsAt { .. } => {
+                (Purpose::Samples, LOG_TIMEOUT)
+            }
+            _ => (Purpose::Pages, MEMORY_TIMEOUT),
+        };
+        if node == state.node_id() {
+            return timeout(time_limit, answer(state, request.clone()))
+                .await
+                .ok();
+        }
+        if !state.cluster.is_there(&state.image(), node) {
+            return None;
+        }
+        let request = PeerRequest::View(request.clone());
+        match state
+            .cluster
+            .ask_node(node, purpose, &request, time_limit)
             .await
-            .ok();
-    }
-    if !state.cluster.is_there(&state.image(), node) {
-        return None;
-    }
-    let request = PeerRequest::View(request.clone());
-    match state
-        .cluster
-        .ask_node(node, purpose, &request, time_limit)
-        .await
-    {
-        Ok(PeerAnswer::View(answer)) => Some(answer),
-        _ => None,
-    }
+        {
+            Ok(PeerAnswer::View(answer)) => Some(answer),
+            _ => None,
+        }
+    })
 }
 
 /// Asks all nodes at once. `read` takes the expected answer out of each, as soon as it has arrived.
@@ -117,7 +122,7 @@ pub(super) async fn blocking<T: Default + Send + 'static>(
 ) -> T {
     let reading = state.clone();
     state
-        .spawn_blocking(move || work(&reading))
+        .run_blocking(move || work(&reading))
         .await
         .unwrap_or_default()
 }

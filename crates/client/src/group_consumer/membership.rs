@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::{
@@ -179,7 +180,7 @@ impl Membership {
             member_id: member.member_id.clone(),
             state,
             consumer,
-            task: tokio::spawn(member.run()),
+            task: tokio::spawn(boxed(member.run())),
         })
     }
 

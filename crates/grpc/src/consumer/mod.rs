@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dlog_client::{Client, Consumer, ConsumerConfig, Position, TopicPartition};
+use dlog_env::task::boxed;
 use kafka_protocol::ResponseError;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -145,7 +146,7 @@ impl ConsumerService for Consumers {
         let (caller, requests) = admitted(request)?;
         let (answers, out) = mpsc::channel(QUEUE);
         let (backend, stop) = (self.backend.clone(), self.stop.clone());
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let lease = backend.lease_for_stream(&caller);
             let serving = Subscription::serve(lease, requests, answers.clone(), stop);
             if let Err(status) = backend.serve(&caller, serving).await {
@@ -153,7 +154,7 @@ impl ConsumerService for Consumers {
                 // Ignore an error here: the client may have disconnected.
                 let _ = answers.send(Err(status)).await;
             }
-        });
+        }));
         Ok(Response::new(ReceiverStream::new(out)))
     }
 

@@ -11,6 +11,7 @@ mod writer;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use dlog_env::task::boxed;
 use dlog_storage::system_time_ms;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -165,7 +166,7 @@ impl ProducerService for Producers {
         let (caller, messages) = admitted(request)?;
         let (answers, out) = mpsc::channel(QUEUE);
         let (backend, stop) = (self.backend.clone(), self.stop.clone());
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let stream = Stream {
                 messages,
                 answers: answers.clone(),
@@ -177,7 +178,7 @@ impl ProducerService for Producers {
                 // Ignore an error here: the client may have disconnected.
                 let _ = answers.send(Err(status)).await;
             }
-        });
+        }));
         Ok(Response::new(ReceiverStream::new(out)))
     }
 }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::boxed;
 use dlog_metadata::session_keys;
 use dlog_security::session::{OwnKeys, Session, SessionKey, Sessions};
 use dlog_security::{Login, Secret};
@@ -75,11 +76,11 @@ impl NodeSessions {
 fn publish(state: Arc<BrokerState>, key: SessionKey, login_secret: Secret) -> CancellationToken {
     let spread = CancellationToken::new();
     let (runtime, done) = (state.runtime.clone(), spread.clone());
-    runtime.spawn(async move {
+    runtime.spawn(boxed(async move {
         let storing = store(&state, &key, &login_secret, &done);
         state.stopping.run_until_cancelled(storing).await;
         done.cancel();
-    });
+    }));
     spread
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_env::Stream;
+use dlog_env::task::boxed;
 use dlog_env::tls::{PlaintextPeers, is_handshake, is_no_tls};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -85,14 +86,14 @@ impl PeerPort {
             newest.truncate(MAX_BEGINNING - 1);
             newest.push_front(displaced.clone().drop_guard());
             let connections = shared.clone();
-            shared.tasks.spawn(async move {
+            shared.tasks.spawn(boxed(async move {
                 tokio::select! {
                     biased;
                     () = connections.serve(stream, peer, &displaced) => {}
                     () = connections.stop.cancelled() => {}
                 }
                 drop(place);
-            });
+            }));
         }
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dlog_backup::Error;
+use dlog_env::task::boxed;
 use dlog_remote::{Manifest, PartitionId, Released, RemoteSegment, SegmentIndex};
 use kafka_protocol::ResponseError;
 use tokio::sync::OwnedSemaphorePermit;
@@ -197,7 +198,7 @@ impl Reader {
         let stopping = self.node.stopping.clone();
         self.node
             .runtime
-            .spawn(stopping.run_until_cancelled_owned(task));
+            .spawn(boxed(stopping.run_until_cancelled_owned(task)));
     }
 
     async fn expire(self: Arc<Self>) {
@@ -301,7 +302,7 @@ impl Download {
                 let bytes = archive.read_bytes(&object.name, range).await?;
                 let bytes = Bytes::from_owner(Counted { bytes, _room: room });
                 let check = move || Block::new(index, chunks, offsets, bytes);
-                let block = self.reader.node.spawn_blocking(check).await;
+                let block = self.reader.node.run_blocking(check).await;
                 let block = block.map_err(|error| Error::Refused(error.to_string()))?;
                 Ok(Value::Block(Arc::new(
                     block.map_err(archive.unusable(&object.name))?,

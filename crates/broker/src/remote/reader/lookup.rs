@@ -169,7 +169,7 @@ impl Source<'_> {
             return Ok(Vec::new());
         };
         let find = move || records_in(&block, from..end, time_ms, most);
-        let found = self.reader.node.spawn_blocking(find).await;
+        let found = self.reader.node.run_blocking(find).await;
         let found = found.map_err(|_| ResponseError::KafkaStorageError)?;
         found.map_err(|_| ResponseError::CorruptMessage)
     }

@@ -11,6 +11,7 @@ use dlog_client::{
     Client, ClientConfig, ClientError, Consumer, ConsumerConfig, Outgoing, Position, Producer,
     ProducerConfig,
 };
+use dlog_env::task::boxed;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -103,8 +104,16 @@ impl Load {
     pub fn start(bootstrap: &str, statistics: &Arc<Statistics>) -> Self {
         let (mut writers, mut readers) = (JoinSet::new(), JoinSet::new());
         for partition in 0..PARTITIONS {
-            writers.spawn(write(bootstrap.to_owned(), partition, statistics.clone()));
-            readers.spawn(read(bootstrap.to_owned(), partition, statistics.clone()));
+            writers.spawn(boxed(write(
+                bootstrap.to_owned(),
+                partition,
+                statistics.clone(),
+            )));
+            readers.spawn(boxed(read(
+                bootstrap.to_owned(),
+                partition,
+                statistics.clone(),
+            )));
         }
         Self { writers, readers }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use dlog_broker::observe::status::{NodeStatus, Status};
 use dlog_client::Client;
+use dlog_env::task::boxed;
 use dlog_metadata::BrokerLife;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -85,7 +86,7 @@ impl Stage {
         // The initial state is not news.
         drop(story.take_changes(&seen));
         let (sender, reports) = mpsc::channel(1);
-        tokio::spawn(observe(client, statistics.clone(), sender));
+        tokio::spawn(boxed(observe(client, statistics.clone(), sender)));
         Ok(Self {
             load: Load::start(&bootstrap, &statistics),
             reports,
