@@ -27,7 +27,8 @@ use std::sync::{Arc, OnceLock, mpsc};
 use arc_swap::ArcSwap;
 use dlog_controller::elections::LostData;
 use dlog_controller::{Controller, ENTRIES_PER_SNAPSHOT, Start};
-use dlog_env::{Env, spawn_blocking};
+use dlog_env::Env;
+use dlog_env::task::{boxed, run_blocking};
 use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::{self, BrokerValues};
 use dlog_metadata::record::{BrokerLife, ENCODING_VERSION};
@@ -92,7 +93,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     env: &Env,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let done = spawn_blocking(&env.threads, work).await;
+    let done = run_blocking(&env.threads, work).await;
     done.map_err(|error| io("open", Path::new("the data folder"))(std::io::Error::other(error)))?
 }
 
@@ -134,7 +135,7 @@ pub(crate) async fn enter(
         let tasks = peers.tasks.clone();
         peers
             .tasks
-            .spawn(accepting.accept(listener, tasks, peers.stop.clone()));
+            .spawn(boxed(accepting.accept(listener, tasks, peers.stop.clone())));
     }
     let links = Arc::new(Links::new(process.net.clone()));
     let (mut identity, mut start) = match &folder.owner {
@@ -228,7 +229,7 @@ pub(crate) async fn enter(
     port.enter(cluster.clone());
     peers
         .tasks
-        .spawn(locate::run(cluster.clone(), peers.stop.clone()));
+        .spawn(boxed(locate::run(cluster.clone(), peers.stop.clone())));
     let registered = endpoints.iter().cloned().chain(peer).collect();
     if has_peers {
         history = history.begin_run(&folder).await?;
@@ -511,8 +512,8 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         receivers.broken,
     );
     let replacing = crate::replacement::run(state.host.clone(), receivers.damaged);
-    state.runtime.spawn(replacing);
-    state.runtime.spawn(lag::run(state.clone()));
+    state.runtime.spawn(boxed(replacing));
+    state.runtime.spawn(boxed(lag::run(state.clone())));
     view::start(&state);
     Ok((state, (upkeep, cleaners)))
 }

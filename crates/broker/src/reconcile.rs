@@ -57,7 +57,7 @@ pub(crate) async fn follow(state: Arc<HostState>) {
         // The loop does not wait for these threads: a slow topic delays no other one.
         for _ in 0..count {
             let (state, topics) = (state.clone(), topics.clone());
-            state.clone().spawn_blocking(move || {
+            state.clone().run_blocking(move || {
                 while let Some(id) = { topics.lock().pop() } {
                     topic(&state, id);
                 }
@@ -75,13 +75,13 @@ pub(crate) async fn follow(state: Arc<HostState>) {
 pub(crate) async fn now(state: &Arc<HostState>, id: Uuid) {
     let reconciling = state.clone();
     // Only a runtime that shuts down drops blocking work.
-    let _ = state.spawn_blocking(move || topic(&reconciling, id)).await;
+    let _ = state.run_blocking(move || topic(&reconciling, id)).await;
 }
 
 /// Applies changed settings of this server, of groups and of logs.
 pub(crate) async fn settings_now(state: &Arc<HostState>) {
     let refreshing = state.clone();
-    let refreshed = state.spawn_blocking(move || {
+    let refreshed = state.run_blocking(move || {
         refreshing.current_settings.refresh(|| refreshing.image());
         settings_of_logs(&refreshing);
     });

@@ -12,6 +12,7 @@ use dlog_backup::deleted::{self, DeletedTopic};
 use dlog_backup::recovered_metadata::LEADER_EPOCH_GAP;
 use dlog_backup::topic::{self, Source};
 use dlog_backup::{BackupList, Error};
+use dlog_env::task::boxed;
 use dlog_metadata::restore::Restore;
 use dlog_objects::Checked;
 use dlog_remote::{Backup, BackupKind, PartitionCopy, TailEnd};
@@ -205,7 +206,7 @@ fn begin(
     tasks.insert(id, (task.clone(), outcome.clone()));
     let (state, backups, own) = (state.clone(), backups.clone(), outcome.clone());
     let audit = audit::of_store_task(&task);
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         let stopped = || {
             Err(TopicError::new(
                 ResponseError::RequestTimedOut,
@@ -218,7 +219,7 @@ fn begin(
         let ended = running.await.unwrap_or_else(stopped);
         audit(&ended);
         let _ = own.set(ended);
-    });
+    }));
     Ok(outcome)
 }
 

@@ -99,7 +99,7 @@ pub(crate) async fn read_here(state: &Arc<BrokerState>, piece: RecordRange) -> R
     let Ok(log) = partition.log().cloned() else {
         return Read::Nothing(partition.offline_reason().unwrap_or_default());
     };
-    let read = state.spawn_blocking(move || read(&log, &piece)).await;
+    let read = state.run_blocking(move || read(&log, &piece)).await;
     match read {
         Ok(Ok(sum)) => Read::Sum(sum),
         Ok(Err(error @ (StorageError::Damaged { .. } | StorageError::Record(_)))) => {

@@ -185,7 +185,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     node: &NodeState,
     work: impl FnOnce() -> Result<T, Failed> + Send + 'static,
 ) -> Result<T, Failed> {
-    node.spawn_blocking(work)
+    node.run_blocking(work)
         .await
         .map_err(|error| Failed::Other(error.to_string()))?
 }

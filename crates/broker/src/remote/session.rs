@@ -122,10 +122,7 @@ impl Session {
 
     async fn log_start(&self, remote: &Remote) {
         let (url, location) = (self.location.url(), self.location.clone());
-        let endpoint = remote
-            .node
-            .spawn_blocking(move || location.endpoint())
-            .await;
+        let endpoint = remote.node.run_blocking(move || location.endpoint()).await;
         tracing::info!(
             event = "remote_started",
             url,
@@ -228,7 +225,7 @@ impl Session {
                     (self.location.clone(), remote.node.config.data_dir.clone());
                 let is_shared = remote
                     .node
-                    .spawn_blocking(move || location.shares_disk_with(&data_dir))
+                    .run_blocking(move || location.shares_disk_with(&data_dir))
                     .await;
                 checked.note_disk(is_shared.unwrap_or(false));
             }

@@ -29,7 +29,7 @@ pub(crate) async fn figures_here(state: &Arc<BrokerState>) -> Option<Figures> {
     let lag = state.lag.recent(LAG_TIMEOUT).await;
     let reading = state.clone();
     // Asking for the free space may wait for the disk.
-    let collected = state.spawn_blocking(move || collect(&reading, lag.as_deref()));
+    let collected = state.run_blocking(move || collect(&reading, lag.as_deref()));
     collected.await.ok()
 }
 

@@ -110,7 +110,7 @@ pub(crate) async fn answer(
 async fn ahead_here(state: &Arc<BrokerState>, positions: Vec<Position>) -> Vec<Option<Ahead>> {
     let reading = state.clone();
     // Old records may have to be read from the disk.
-    let read = state.spawn_blocking(move || {
+    let read = state.run_blocking(move || {
         let ahead = positions
             .iter()
             .map(|position| ahead_of(&reading, position));
