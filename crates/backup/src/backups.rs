@@ -8,6 +8,7 @@ use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
 use dlog_remote::names::{self, COMPLETE};
 use dlog_remote::{Backup, BackupKind, BackupPart, PartEntry, PartitionCopy, Piece, object};
+use dlog_sort::ColdSort;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -87,7 +88,7 @@ impl Archive {
         mut partitions: Vec<PartitionCopy>,
     ) -> Result<Backup> {
         names::check_part(&new.name)?;
-        partitions.sort_by_key(|copy| copy.id);
+        partitions.cold_sort_by_key(|copy| copy.id);
         let size_bytes = partitions.iter().map(PartitionCopy::size_bytes).sum();
         let has_released = partitions.iter().any(PartitionCopy::has_released);
         // A copy has all its objects, also those with the name of another cluster.
@@ -276,7 +277,7 @@ impl Archive {
                 Err(error) => list.unusable.push((folder.name, error.to_string())),
             }
         }
-        list.backups.sort_by_key(|backup| backup.created_ms);
+        list.backups.cold_sort_by_key(|backup| backup.created_ms);
         Ok(list)
     }
 

@@ -3,6 +3,7 @@
 use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
 use dlog_remote::{PartitionCopy, TopicFacts, names};
+use dlog_sort::ColdSort;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -80,7 +81,7 @@ pub async fn list(
         }
     });
     let mut described: Vec<_> = described.collect();
-    described.sort_by(|a, b| (&a.name, a.last_copied_ms).cmp(&(&b.name, b.last_copied_ms)));
+    described.cold_sort_by(|a, b| (&a.name, a.last_copied_ms).cmp(&(&b.name, b.last_copied_ms)));
     Ok(described)
 }
 

@@ -8,6 +8,7 @@ use dlog_remote::{
     Content, DeletedMark, Manifest, PartitionId, RemoteSegment, SegmentFooter, SegmentName,
     StoreMark, StoredSegment, names,
 };
+use dlog_sort::ColdSort;
 use uuid::Uuid;
 
 use crate::archive::{Archive, all};
@@ -222,7 +223,7 @@ impl Archive {
     /// The sound lost manifests among these objects, the oldest first.
     async fn read_lost(&self, objects: &[Listed]) -> Result<Vec<Manifest>> {
         let mut objects: Vec<_> = objects.iter().filter(|it| is_lost(it)).collect();
-        objects.sort_by_key(|it| it.written_ms);
+        objects.cold_sort_by_key(|it| it.written_ms);
         let mut manifests = Vec::new();
         for object in objects {
             match self.read::<Manifest>(&object.name).await {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_sort::ColdSort;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
@@ -257,7 +258,7 @@ impl Client {
                 is_set: of.is_set(config.config_source),
             }));
         }
-        settings.sort_by(|a, b| a.name.cmp(&b.name));
+        settings.cold_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(settings)
     }
 
@@ -540,10 +541,10 @@ fn spread(topic: &TopicInfo, brokers: &[BrokerInfo], count: usize) -> Vec<(i32, 
     for partition in &topic.partitions {
         // Keep in-sync replicas first. Otherwise a smaller number of replicas could keep only those that lack records.
         let mut replicas = partition.replicas.clone();
-        replicas.sort_by_key(|node| (!partition.in_sync.contains(node), !is_there(node)));
+        replicas.cold_sort_by_key(|node| (!partition.in_sync.contains(node), !is_there(node)));
         replicas.truncate(count);
         // Restore the old order, because the first replica is the preferred leader.
-        replicas.sort_by_key(|node| partition.replicas.iter().position(|old| old == node));
+        replicas.cold_sort_by_key(|node| partition.replicas.iter().position(|old| old == node));
         for node in &replicas {
             *load.entry(*node).or_default() += 1;
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dlog_env::task::BoxFuture;
 use dlog_env::{Net, without_listener_name};
 use dlog_security::act_for::ActFor;
+use dlog_sort::ColdSort;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::ResponseError;
@@ -488,7 +489,7 @@ impl Client {
             .iter()
             .map(|topic| info(topic, ""))
             .collect::<Result<Vec<_>>>()?;
-        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        topics.cold_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
     }
 
@@ -533,7 +534,7 @@ impl Client {
                 rack: broker.rack.as_ref().map(ToString::to_string),
             })
             .collect();
-        brokers.sort_by_key(|broker| broker.id);
+        brokers.cold_sort_by_key(|broker| broker.id);
         Ok(ClusterInfo {
             id: answer.cluster_id.map(|id| id.to_string()),
             controller: answer.controller_id.0,
@@ -643,7 +644,7 @@ fn info(topic: &MetadataResponseTopic, asked: &str) -> Result<TopicInfo> {
             in_sync: ids(&partition.isr_nodes),
         })
         .collect();
-    partitions.sort_by_key(|partition| partition.index);
+    partitions.cold_sort_by_key(|partition| partition.index);
     Ok(TopicInfo {
         name,
         id: topic.topic_id,

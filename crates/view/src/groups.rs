@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dlog_sort::ColdSort;
+
 use crate::figures::{GroupFigures, GroupLag, Lag};
 use crate::reading::{Contact, Reading, Readings};
 use crate::snapshot::Facts;
@@ -46,7 +48,7 @@ pub(crate) fn merge(
     let read = |node: &i32| Some((*node, &**readings.reading(*node)?));
     let mut read: Vec<(i32, &Reading)> = nodes.iter().filter_map(read).collect();
     // A group that has moved is in two readings. The newer one replaces the older.
-    read.sort_by_key(|(node, reading)| {
+    read.cold_sort_by_key(|(node, reading)| {
         (readings.contact(*node) == Contact::Answers, reading.at_ms)
     });
     let has_all_lags =

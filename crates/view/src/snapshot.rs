@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
+use dlog_sort::ColdSort;
 
 use crate::figures::Lag;
 use crate::groups::{self, GroupSummary, TopicLag};
@@ -87,7 +88,7 @@ impl Snapshot {
             ..Self::default()
         };
         let topics = &mut snapshot.topics;
-        topics.sort_by(|one, other| one.topic.name.cmp(&other.topic.name));
+        topics.cold_sort_by(|one, other| one.topic.name.cmp(&other.topic.name));
         // The groups of a dead node have moved to other nodes, unless their partition has no leader.
         let offsets = snapshot.topic(OFFSETS_TOPIC);
         let have_moved = offsets.is_none_or(|topic| topic.health.without_leader == 0);
@@ -159,7 +160,7 @@ fn readers(groups: &[GroupSummary]) -> HashMap<Arc<str>, Vec<(usize, Lag)>> {
         }
     }
     for of_topic in readers.values_mut() {
-        of_topic.sort_by_key(|(_, lag)| std::cmp::Reverse((lag.age_ms, lag.records)));
+        of_topic.cold_sort_by_key(|(_, lag)| std::cmp::Reverse((lag.age_ms, lag.records)));
     }
     readers
 }

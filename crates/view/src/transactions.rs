@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use dlog_sort::ColdSort;
 use serde::{Deserialize, Serialize};
 
 /// A younger transaction never counts as hanging. Reports of different nodes are some time apart.
@@ -129,7 +130,7 @@ impl Transactions {
                     .insert((group.clone(), partition.0.clone()));
             }
         }
-        open.sort_by_key(|it| Reverse(it.age_ms()));
+        open.cold_sort_by_key(|it| Reverse(it.age_ms()));
         let reported: BTreeSet<_> = answers().flat_map(|it| &it.complete_shards).collect();
         let has_all_coordinators = reported.len() >= shards;
         let are_whole = reports

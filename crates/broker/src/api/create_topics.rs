@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::acl::{Operation, Resource};
+use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{
@@ -74,7 +75,7 @@ fn planned(topic: &CreatableTopic) -> Result<NewTopic, TopicError> {
             )
         })
         .collect();
-    assignments.sort_by_key(|(index, _)| *index);
+    assignments.cold_sort_by_key(|(index, _)| *index);
     if let Some(twice) = assignments.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         let message = format!(
             "Found multiple manual partition assignments for partition {}",

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::record::{PartitionChange, PartitionState};
 use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage};
+use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
@@ -282,7 +283,7 @@ impl Planner<'_> {
         let mut partitions = self.partitions();
         let part =
             |(topic, index, _): &Located<'_>| f64::from(*index) / topic.partitions.len() as f64;
-        partitions.sort_by(|one, other| part(one).total_cmp(&part(other)));
+        partitions.cold_sort_by(|one, other| part(one).total_cmp(&part(other)));
         let moves = self.next_moves(partitions, &|now, load| {
             let moves = now.replicas.iter().filter_map(|&old| {
                 let new = self.successor(now, old, load)?;

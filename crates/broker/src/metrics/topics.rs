@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use dlog_sort::ColdSort;
 use parking_lot::Mutex;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::counter::Counter;
@@ -114,7 +115,9 @@ impl Topics {
             .collect();
         drop(known);
         // Topics that are equally busy stay in the order of their names, so that they do not change places.
-        topics.sort_by_key(|(_, [bytes_in, bytes_out, _])| std::cmp::Reverse(bytes_in + bytes_out));
+        topics.cold_sort_by_key(|(_, [bytes_in, bytes_out, _])| {
+            std::cmp::Reverse(bytes_in + bytes_out)
+        });
         topics
     }
 

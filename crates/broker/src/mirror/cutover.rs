@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dlog_metadata::mirror::{Mirror, MirrorState, Mirrored};
 use dlog_metadata::{MetadataImage, TopicImage};
+use dlog_sort::ColdSort;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
@@ -231,7 +232,7 @@ impl Draining<'_> {
             .active_producers(topic, *index)
             .await
             .unwrap_or_default();
-        producers.sort_by_key(|it| {
+        producers.cold_sort_by_key(|it| {
             std::cmp::Reverse((it.transaction_start.is_some(), it.last_timestamp_ms))
         });
         let ids: Vec<_> = producers

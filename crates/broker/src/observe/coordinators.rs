@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use dlog_groups::{GroupCoordinator, GroupState};
+use dlog_sort::ColdSort;
 use dlog_transactions::TransactionCoordinator;
 use parking_lot::Mutex;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
@@ -167,7 +168,7 @@ fn sorted(known: &LagSnapshot) -> Vec<&GroupLag> {
     let with_offsets = known.groups.iter().filter(|one| !one.partitions.is_empty());
     let mut groups: Vec<_> = with_offsets.collect();
     // The sort is stable, so groups that are equally far behind keep their order.
-    groups.sort_by_key(|one| (one.since_ms().unwrap_or(i64::MAX), Reverse(one.records())));
+    groups.cold_sort_by_key(|one| (one.since_ms().unwrap_or(i64::MAX), Reverse(one.records())));
     groups
 }
 

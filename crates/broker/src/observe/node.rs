@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 
 use dlog_replication::ReportedIsr;
+use dlog_sort::ColdSort;
 use dlog_storage::{FlushPolicy, Log};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
@@ -222,7 +223,7 @@ fn encode_partitions(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
         }
     }
     sums.relaxed = relaxed.len() as i64;
-    relaxed.sort_by(|(one, _), (other, _)| one.topic.cmp(&other.topic));
+    relaxed.cold_sort_by(|(one, _), (other, _)| one.topic.cmp(&other.topic));
     relaxed.truncate(MAX_NAMED);
     sums.encode(encoder)?;
     encode::gauges(

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use dlog_sort::ColdSort;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -119,7 +120,7 @@ pub fn parse_file(path: &Path, text: &str) -> Result<Vec<Given>, ConfigError> {
     })?;
     let mut found = Vec::new();
     flatten("", parsed.get_ref(), &mut found).map_err(|(at, message)| syntax(at, &message))?;
-    found.sort_by_key(|(at, ..)| *at);
+    found.cold_sort_by_key(|(at, ..)| *at);
     let given = found.into_iter().map(|(at, name, value)| {
         let origin = Origin::File {
             path: path.to_owned(),
@@ -243,6 +244,6 @@ pub fn from_environment(
             origin,
         });
     }
-    given.sort_by(|a, b| a.name.cmp(&b.name));
+    given.cold_sort_by(|a, b| a.name.cmp(&b.name));
     Ok(given)
 }

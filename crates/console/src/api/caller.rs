@@ -15,6 +15,7 @@ use dlog_metadata::{BrokerImage, TopicImage};
 use dlog_registry::Registry;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, Refusal};
+use dlog_sort::ColdSort;
 use dlog_view::answers::{Ahead, Position};
 use tokio::sync::MutexGuard;
 
@@ -207,7 +208,7 @@ impl Caller {
             .filter(|it| self.sees_topic(&it.name))
             .cloned()
             .collect();
-        topics.sort_by(|one, other| one.name.cmp(&other.name));
+        topics.cold_sort_by(|one, other| one.name.cmp(&other.name));
         topics
     }
 

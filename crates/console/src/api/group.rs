@@ -8,6 +8,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use dlog_client::{Client, CommittedOffset, CommittedOffsets, GroupInfo, GroupMember};
 use dlog_security::acl::{Operation, Resource};
+use dlog_sort::ColdSort;
 use dlog_view::answers::{Ahead, Position};
 use dlog_view::figures::Lag;
 use serde::{Deserialize, Serialize};
@@ -190,7 +191,7 @@ pub(super) async fn read(
         let committed = offsets.get(key).copied();
         rows.push((lag, offset_row(key, *owner, committed, ahead, lag)));
     }
-    rows.sort_by_key(|(lag, _)| Reverse(lag.map(|lag| lag.records)));
+    rows.cold_sort_by_key(|(lag, _)| Reverse(lag.map(|lag| lag.records)));
     let mut total = rows
         .iter()
         .filter_map(|(lag, _)| *lag)

@@ -9,6 +9,7 @@ use dlog_client::{Client, ListedAcl, QuotaTarget};
 use dlog_env::Random;
 use dlog_security::acl::{AclFields, Operation, PatternType, Permission, Resource, ResourceType};
 use dlog_security::{AccessMode, Secret, UserName};
+use dlog_sort::ColdSort;
 use serde::{Deserialize, Serialize};
 
 use super::caller::{Caller, Changer};
@@ -323,7 +324,7 @@ pub(super) async fn denials(
     let mut denied = caller.node().denials().await;
     denied
         .kinds
-        .sort_by_key(|(_, times)| std::cmp::Reverse(times.last_ms));
+        .cold_sort_by_key(|(_, times)| std::cmp::Reverse(times.last_ms));
     denied.kinds.retain(|(denial, _)| {
         let (resource_type, name) = (denial.resource_type, denial.resource.as_str());
         caller.may(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::Json;
+use dlog_sort::ColdSort;
 use dlog_view::{Health, Snapshot, TopicSummary};
 use serde::{Deserialize, Serialize};
 
@@ -167,7 +168,7 @@ pub(super) fn sort(topics: &mut [&TopicSummary], order: TopicOrder) {
             health.moving,
         )
     };
-    topics.sort_by(|one, other| match order {
+    topics.cold_sort_by(|one, other| match order {
         TopicOrder::Name => std::cmp::Ordering::Equal,
         TopicOrder::Partitions => other
             .topic

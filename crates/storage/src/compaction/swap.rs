@@ -19,6 +19,8 @@
 
 use std::path::Path;
 
+use dlog_sort::ColdSort;
+
 use crate::checkpoint;
 use crate::disk::{DirEntry, DirHandle, Disk, open_dir};
 use crate::error::{IoContext, Result};
@@ -61,7 +63,7 @@ impl Swap {
 pub(crate) fn pending(files: &[DirEntry]) -> Vec<Swap> {
     let names = files.iter().filter(|file| !file.is_dir);
     let mut swaps: Vec<_> = names.filter_map(|file| Swap::parse(&file.name)).collect();
-    swaps.sort_by_key(|swap| swap.base);
+    swaps.cold_sort_by_key(|swap| swap.base);
     swaps
 }
 
@@ -90,7 +92,7 @@ pub(crate) fn settled_segments(files: &[DirEntry]) -> Vec<(String, i64, u64)> {
             stays.then(|| (file.name.clone(), base, file.len))
         })
         .collect();
-    segments.sort_by_key(|(_, base, _)| *base);
+    segments.cold_sort_by_key(|(_, base, _)| *base);
     segments
 }
 

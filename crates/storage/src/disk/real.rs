@@ -9,6 +9,8 @@ use std::os::unix::fs::{FileExt, PermissionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
+use dlog_sort::ColdSort;
+
 #[cfg(target_os = "linux")]
 use super::ExpectedUse;
 use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, Mapping, OpenMode, Space};
@@ -97,7 +99,7 @@ impl Disk for RealDisk {
                 is_dir: metadata.is_dir(),
             });
         }
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.cold_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 

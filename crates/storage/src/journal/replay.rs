@@ -10,6 +10,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dlog_sort::ColdSort;
 use parking_lot::Mutex;
 
 use super::faults::{JournalFault, is_planted};
@@ -121,7 +122,7 @@ impl<'a> Replay<'a> {
     /// Writes the entries of one file. Entries that continue each other take one system call.
     pub(super) fn apply(&mut self, mut entries: Vec<Entry<'_>>) {
         // The sort is stable: the entries of each log stay in order.
-        entries.sort_by_key(|entry| entry.folder);
+        entries.cold_sort_by_key(|entry| entry.folder);
         for run in entries.chunk_by(continues) {
             let first = &run[0];
             if !self.counts(first, run[run.len() - 1].end()) {

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dlog_sort::ColdSort;
 
 use super::convert::write_batches;
 use super::output::Output;
@@ -114,7 +115,7 @@ pub fn mend_on(disk: &Arc<dyn Disk>, dir: &Path, behind: Behind, now_ms: i64) ->
     for survey in &surveys {
         replace(disk, dir, survey)?;
     }
-    surveys.sort_by_key(|survey| survey.base_offset);
+    surveys.cold_sort_by_key(|survey| survey.base_offset);
     Ok(Mended {
         losses: surveys.into_iter().flat_map(|one| one.losses).collect(),
         kept,

@@ -25,6 +25,7 @@ use crate::compaction::LastOfProducer;
 use crate::error::{Result, StorageError};
 use crate::record::BatchHeader;
 use crate::record::control::EndTxnMarker;
+use dlog_sort::ColdSort;
 use entry::{ProducerState, SentBatch};
 use open::OpenTransactions;
 use verify::Verifications;
@@ -455,7 +456,7 @@ impl ProducerStates {
                 current_txn_start: self.open.get(*id).map(|open| open.first_offset),
             })
             .collect();
-        all.sort_by_key(|summary| summary.producer_id);
+        all.cold_sort_by_key(|summary| summary.producer_id);
         all
     }
 }

@@ -2,6 +2,7 @@
 
 use dlog_security::acl::{Acl, AclHost, PatternType};
 use dlog_security::quota::{QuotaEntity, QuotaName};
+use dlog_sort::ColdSort;
 use dlog_view::mirrors::MissingAccess;
 
 use crate::commands::acl::resource_option;
@@ -18,7 +19,7 @@ pub(super) fn commands(missing: &MissingAccess) -> Vec<String> {
         .iter()
         .map(|name| format!("dlog user add --if-not-exists -- {}", user(name)));
     let mut acls: Vec<_> = missing.acls.iter().collect();
-    acls.sort_by_key(|it| it.permission.code());
+    acls.cold_sort_by_key(|it| it.permission.code());
     let quotas = missing
         .quotas
         .iter()

@@ -9,6 +9,7 @@ use clap::Args;
 use dlog_broker::backup::{MendRequest, StoreResult, StoreTask};
 use dlog_broker::cluster::message::remote::{Mend, Mended};
 use dlog_client::Client;
+use dlog_sort::ColdSort;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -119,7 +120,7 @@ pub(super) async fn forget(
         }
         results.extend(mended);
     }
-    results.sort_by_key(|(index, _)| *index);
+    results.cold_sort_by_key(|(index, _)| *index);
     print(remote, topic, &results)?;
     Ok(ExitCode::from(u8::from(
         results.iter().any(|(_, result)| result.is_err()),

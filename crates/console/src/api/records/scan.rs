@@ -4,6 +4,7 @@
 //! A match is delivered once all other partitions were read up to its time. A live tail waits for no other partition.
 
 use dlog_client::FetchAt;
+use dlog_sort::ColdSort;
 
 use super::cursor::Range;
 use super::decoding::Decoder;
@@ -115,7 +116,7 @@ impl Scan {
         let mut hungry: Vec<usize> = (0..self.lanes.len())
             .filter(|at| self.lanes[*at].is_hungry())
             .collect();
-        hungry.sort_by_key(|at| self.turn(self.lanes[*at].range.reached_ms));
+        hungry.cold_sort_by_key(|at| self.turn(self.lanes[*at].range.reached_ms));
         let shared = if self.matcher.is_search() {
             ROUND_BYTES
         } else {

@@ -13,6 +13,8 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
+use dlog_sort::ColdSort;
+
 use crate::checkpoint::Checkpoint;
 use crate::disk::Disk;
 use crate::index::AbortedTransaction;
@@ -247,7 +249,7 @@ impl Gap {
         let taken: BTreeSet<i64> = self.exact.iter().map(|ending| ending.offset).collect();
         let mut free = self.offsets.filter(|offset| !taken.contains(offset));
         let mut committed = self.committed;
-        committed.sort_by_key(|ending| ending.offset);
+        committed.cold_sort_by_key(|ending| ending.offset);
         let mut all = self.exact;
         for ending in committed {
             match free.next() {
@@ -255,7 +257,7 @@ impl Gap {
                 _ => break,
             }
         }
-        all.sort_by_key(|ending| ending.offset);
+        all.cold_sort_by_key(|ending| ending.offset);
         all
     }
 }
