@@ -16,6 +16,8 @@ mod admin;
 mod backend;
 mod connections;
 mod consumer;
+#[cfg(test)]
+mod generate;
 mod login;
 mod producer;
 mod server;
@@ -33,8 +35,8 @@ pub use server::{GrpcError, GrpcPort, GrpcServer};
     reason = "generated"
 )]
 pub mod v1 {
-    tonic::include_proto!("distributedlog.v1");
+    include!("../generated/distributedlog.v1.rs");
 
     /// Descriptors of the proto files, for reflection.
-    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+    pub const DESCRIPTORS: &[u8] = include_bytes!("../generated/descriptors.bin");
 }
