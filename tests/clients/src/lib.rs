@@ -68,10 +68,8 @@ pub mod wire;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
-
-/// Timeout for a single condition. It is long, so that a loaded machine does not fail a test.
-pub const CONDITION_TIMEOUT: Duration = Duration::from_secs(60);
+use anyhow::{Context as _, Result};
+pub use dlog_launch::{CONDITION_TIMEOUT, wait_for};
 
 /// Reports that a test cannot run on this machine. With `DLOG_TEST_ALL` set, that is a failure.
 ///
@@ -84,23 +82,6 @@ pub fn skip(test: &str, why: &str) {
     );
     // Not `eprintln`, because the test harness captures its output.
     let _ = std::io::stderr().write_all(format!("SKIPPED {test}: {why}\n").as_bytes());
-}
-
-/// Waits until `condition` returns a value.
-///
-/// # Errors
-/// When it has returned none for [`CONDITION_TIMEOUT`].
-pub fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> Result<T> {
-    let begin = Instant::now();
-    loop {
-        if let Some(value) = condition() {
-            return Ok(value);
-        }
-        if begin.elapsed() > CONDITION_TIMEOUT {
-            bail!("waited {CONDITION_TIMEOUT:?} for {what}");
-        }
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }
 
 /// Repeats `attempt` until it succeeds. The pauses are long enough for attempts that start a process.

@@ -12,9 +12,9 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd as _;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU8, Ordering};
 
 use anyhow::{Context, Result, bail, ensure};
+use dlog_launch::addresses::Hosts;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::process::Guarded;
@@ -76,16 +76,13 @@ impl Network {
     }
 
     /// Uses loopback addresses as hosts. No packet can be lost between them.
+    ///
+    /// # Panics
+    /// When the system has no free loopback addresses.
     pub fn loopback(count: usize) -> Self {
-        // Other processes, and other tests of this one, may do the same at the same time.
-        static LAST: AtomicU8 = AtomicU8::new(0);
-        let [_, _, high, low] = std::process::id().to_be_bytes();
-        let hosts = (0..count).map(|_| {
-            let number = LAST.fetch_add(1, Ordering::Relaxed) % 254 + 1;
-            Ipv4Addr::new(127, high | 1, low, number)
-        });
+        let hosts = Hosts::reserve().expect("loopback addresses for the hosts");
         Self {
-            hosts: hosts.collect(),
+            hosts: (0..count).map(|host| hosts.address(host)).collect(),
             namespaces: None,
         }
     }
