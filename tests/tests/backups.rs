@@ -2,13 +2,13 @@
 
 #![allow(clippy::unwrap_used)] // A step that fails is a test that fails.
 
-use std::io::{BufRead, BufReader, Read as _};
+use std::io::Read as _;
 use std::net::TcpListener;
 use std::process::Command;
 
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::mount::Mount;
-use dlog_system_tests::server::ServerOptions;
+use dlog_system_tests::server::{ServerOptions, binary};
 
 use crate::lost_copies::{Site, until_restored};
 
@@ -20,23 +20,6 @@ fn refused(cli: Cli, args: &[&str], code: i32, cause: &str) {
         output.status.code() == Some(code) && text.contains(cause),
         "{args:?}: {}: {text}",
         output.status
-    );
-}
-
-/// Runs `dlog recover` until its ready line, and kills it.
-fn recover(cli: Cli, args: &[&str]) {
-    let args = [args, &["--kafka", "127.0.0.1:0", "--http", "off"]].concat();
-    let mut child = cli.command(&args).unwrap().spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap())
-        .read_line(&mut line)
-        .unwrap();
-    child.kill().unwrap();
-    let log = child.wait_with_output().unwrap().stderr;
-    assert!(
-        line.starts_with("ready "),
-        "{}",
-        String::from_utf8_lossy(&log)
     );
 }
 
@@ -111,11 +94,12 @@ fn a_topic_and_a_cluster_come_back_from_a_folder() {
         "--data-dir",
     ];
     refused(cli, &[&args[..], &[&new]].concat(), 1, "add --yes");
+    let recovery = ServerOptions::of(binary().unwrap(), &new)
+        .set("http", "off")
+        .recovering(&[&store, "--backup", "b", "--old-cluster-is-gone"])
+        .args(["--yes", "--keep-records"]);
     for _ in 0..2 {
-        recover(
-            cli,
-            &[&args[..], &[&new, "--yes", "--keep-records"]].concat(),
-        );
+        recovery.start().unwrap().kill().unwrap();
     }
     refused(
         cli,
@@ -147,7 +131,7 @@ fn a_system_without_certificate_authorities_begins_tls_with_a_store() {
         tempfile::tempdir().unwrap(),
     );
     let options = format!("endpoint=https://{}", store.local_addr().unwrap());
-    let mut check = Command::new(dlog_system_tests::server::binary().unwrap());
+    let mut check = Command::new(binary().unwrap());
     check
         .args([
             "remote",

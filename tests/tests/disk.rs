@@ -3,12 +3,11 @@
 
 #![allow(clippy::unwrap_used)] // A step that fails is a test that fails.
 
-use std::io::{BufRead, BufReader};
+use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use dlog_storage::{Log, LogConfig};
-use dlog_system_tests::command::{Signal, signal};
 use dlog_system_tests::mount::{Mount, is_root};
 use dlog_system_tests::produce::{
     create_topic, offsets_of, plain_batch, produce_request, produced_at, read_all, topic_name,
@@ -334,24 +333,18 @@ fn assert_works(server: &Server) {
 #[test]
 fn a_log_that_cannot_be_written_stops_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let full = std::fs::File::options().write(true).open("/dev/full");
-    let mut server = Command::new(binary().unwrap())
-        .args(["serve", "--http=off", "--kafka=127.0.0.1:0", "--data-dir"])
-        .arg(dir.path().join("data"))
-        .stdout(Stdio::piped())
-        .stderr(full.unwrap())
-        .spawn()
+    let with_full_log = ["sh", "-c", r#"exec "$0" "$@" 2>/dev/full"#];
+    let server = ServerOptions::of(binary().unwrap(), dir.path().join("data"))
+        .set("http", "off")
+        .started_by(with_full_log.map(OsString::from))
+        .start()
         .unwrap();
-    let mut ready = String::new();
-    let stdout = server.stdout.take().unwrap();
-    BufReader::new(stdout).read_line(&mut ready).unwrap();
-    let address = ready.split(['=', ' ']).nth(2).unwrap_or_default();
-    let mut connection = Connection::open(address.parse().unwrap()).unwrap();
+    let mut connection = Connection::open(server.kafka).unwrap();
     // Each of these requests logs a line.
     create_topic(&mut connection, TOPIC, 1, &SETTINGS).unwrap();
     let batch = plain_batch(&[value(0)]).unwrap();
     let produced = connection.call(9, &produce_request(TOPIC, 0, batch, -1));
     assert_eq!(produced_at(&produced.unwrap()), Ok(0));
-    signal(server.id(), Signal::TERM).unwrap();
-    assert!(server.wait().unwrap().success());
+    server.terminate().unwrap();
+    assert!(server.wait().unwrap().0.success());
 }

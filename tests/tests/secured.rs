@@ -82,9 +82,7 @@ impl Single {
 
     /// The addresses in a field of the ready line.
     fn addresses(&self, field: &str) -> Vec<SocketAddr> {
-        let mut fields = self.server.ready.split(' ');
-        let found = fields.find_map(|one| one.strip_prefix(field)?.strip_prefix('='));
-        let all = found.unwrap().split(',');
+        let all = self.server.field(field).unwrap().split(',');
         all.map(|address| address.parse().unwrap()).collect()
     }
 }

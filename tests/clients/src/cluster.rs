@@ -231,12 +231,7 @@ impl Cluster {
     /// When the node is down, or its line lacks the field.
     pub fn ready_field(&mut self, node: usize, name: &str) -> Result<String> {
         let process = self.nodes[node].process.as_mut();
-        let line = process.context("the node is down")?.ready()?;
-        let mut words = line.split(' ');
-        let value = words.find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
-        Ok(value
-            .with_context(|| format!("no {name}= in {line}"))?
-            .to_owned())
+        Ok(process.context("the node is down")?.field(name)?.to_owned())
     }
 
     /// The process ids of the nodes that are up.

@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 
 use crate::addresses::free_port;
@@ -50,6 +50,20 @@ pub fn binary() -> Result<PathBuf> {
     )
 }
 
+fn field_in<'a>(ready: &'a str, name: &str) -> Result<&'a str> {
+    let mut words = ready.split(' ');
+    let value = words.find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+    value.with_context(|| format!("no {name}= in {ready}"))
+}
+
+fn open_log(path: &Path) -> Result<File> {
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder)?;
+    }
+    let log = OpenOptions::new().create(true).append(true).open(path);
+    log.with_context(|| format!("cannot create {}", path.display()))
+}
+
 fn log_in(stderr: &Path) -> Result<String> {
     Ok(String::from_utf8_lossy(&std::fs::read(stderr)?).into_owned())
 }
@@ -62,11 +76,38 @@ pub struct Launched {
     begun: Instant,
     /// The lock only allows threads to share a running cluster.
     lines: Mutex<mpsc::Receiver<String>>,
-    /// The ready line, once it was printed.
-    ready: Option<String>,
+    /// The first line of the output, once it was printed. It must be the ready line.
+    first_line: Option<String>,
 }
 
 impl Launched {
+    /// Starts a server, and appends its log to the file `stderr`.
+    fn spawn(mut command: Command, stderr: PathBuf) -> Result<Self> {
+        let begun = Instant::now();
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(open_log(&stderr)?)
+            .spawn();
+        let program = command.get_program().to_string_lossy();
+        let mut child = Guarded(child.with_context(|| format!("cannot start {program}"))?);
+        let stdout = child.stdout.take().context("standard output is piped")?;
+        let (sender, lines) = mpsc::channel();
+        std::thread::spawn(move || {
+            // Reads to the end, because a server that cannot write would block.
+            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
+                let _ = sender.send(line);
+            }
+        });
+        Ok(Self {
+            child,
+            stderr,
+            begun,
+            lines: Mutex::new(lines),
+            first_line: None,
+        })
+    }
+
     /// The process.
     pub fn child(&mut self) -> &mut Child {
         &mut self.child
@@ -90,19 +131,28 @@ impl Launched {
     /// # Errors
     /// When the server ends instead, or is not ready in time; with the end of its log.
     pub fn ready(&mut self) -> Result<&str> {
-        if self.ready.is_none() {
+        if self.first_line.is_none() {
             // The channel closes when the process ends without a ready line.
             let lines = self.lines.get_mut();
             let lines = lines.unwrap_or_else(PoisonError::into_inner);
-            self.ready = lines.recv_timeout(READY_BOUND).ok();
+            self.first_line = lines.recv_timeout(READY_BOUND).ok();
         }
-        if let Some(line) = &self.ready {
+        if let Some(line) = &self.first_line {
+            ensure!(line.starts_with("ready "), "not a ready line: {line}");
             return Ok(line);
         }
         let _ = self.child.kill();
         let status = self.child.wait()?;
         let log = tail(&self.stderr);
         bail!("the server did not become ready ({status}):\n{log}")
+    }
+
+    /// Waits for the ready line, and returns one of its fields.
+    ///
+    /// # Errors
+    /// As [`Self::ready`], or when the line lacks the field.
+    pub fn field(&mut self, name: &str) -> Result<&str> {
+        field_in(self.ready()?, name)
     }
 
     /// Fails when the server has ended by itself.
@@ -238,7 +288,7 @@ impl ServerOptions {
         self
     }
 
-    fn spawn(&self) -> Result<(Guarded, PathBuf)> {
+    fn to_command(&self) -> Result<Command> {
         let program = self.program.clone().map_or_else(binary, Ok)?;
         let mut words = self.starter.iter().map(OsString::as_os_str);
         let mut command = Command::new(words.next().unwrap_or(program.as_os_str()));
@@ -263,27 +313,14 @@ impl ServerOptions {
             }
         }
         command.args(&self.args);
-        let (stderr, log) = self.open_log()?;
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(log)
-            .spawn()
-            .with_context(|| format!("cannot start {}", program.display()))?;
-        Ok((Guarded(child), stderr))
+        Ok(command)
     }
 
-    fn open_log(&self) -> Result<(PathBuf, File)> {
-        let path = match &self.log {
+    fn next_log(&self) -> PathBuf {
+        match &self.log {
             Log::Folder(folder) => folder.join(format!("server-{}.log", rand::random::<u32>())),
             Log::File(path) => path.clone(),
-        };
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder)?;
         }
-        let log = OpenOptions::new().create(true).append(true).open(&path);
-        let log = log.with_context(|| format!("cannot create {}", path.display()))?;
-        Ok((path, log))
     }
 
     /// Starts the server without waiting for it.
@@ -291,25 +328,7 @@ impl ServerOptions {
     /// # Errors
     /// When there is no such program.
     pub fn launch(&self) -> Result<Launched> {
-        let begun = Instant::now();
-        let (mut child, stderr) = self.spawn()?;
-        let stdout = child.stdout.take().context("standard output is piped")?;
-        let (sender, lines) = mpsc::channel();
-        std::thread::spawn(move || {
-            // Reads to the end, because a server that cannot write would block.
-            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                if line.starts_with("ready ") {
-                    let _ = sender.send(line);
-                }
-            }
-        });
-        Ok(Launched {
-            child,
-            stderr,
-            begun,
-            lines: Mutex::new(lines),
-            ready: None,
-        })
+        Launched::spawn(self.to_command()?, self.next_log())
     }
 
     /// Starts the server and waits for its ready line.
@@ -317,30 +336,7 @@ impl ServerOptions {
     /// # Errors
     /// When it ends instead, with its log.
     pub fn start(&self) -> Result<Server> {
-        let mut launched = self.launch()?;
-        let ready = launched.ready()?.to_owned();
-        let start_up = launched.begun.elapsed();
-        let field = |name: &str| {
-            ready
-                .split(' ')
-                .find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
-        };
-        let kafka = field("kafka")
-            .and_then(|list| list.split(',').next())
-            .context("no kafka= in the ready line")?;
-        let http =
-            field("http").and_then(|address| address.trim_start_matches("http://").parse().ok());
-        let kafka = kafka
-            .parse()
-            .with_context(|| format!("ready line: {ready}"))?;
-        Ok(Server {
-            child: launched.child,
-            stderr: launched.stderr,
-            kafka,
-            http,
-            start_up,
-            ready,
-        })
+        Server::start_command(self.to_command()?, self.next_log())
     }
 
     /// Starts a server that should refuse to start. Returns its exit status and its log.
@@ -348,7 +344,9 @@ impl ServerOptions {
     /// # Errors
     /// When it does not end.
     pub fn refused(&self) -> Result<(ExitStatus, String)> {
-        let (mut child, stderr) = self.spawn()?;
+        let Launched {
+            mut child, stderr, ..
+        } = self.launch()?;
         let status = wait_for("the server to refuse", || child.try_wait().ok().flatten());
         drop(child);
         let log = std::fs::read_to_string(&stderr)?;
@@ -363,6 +361,40 @@ impl Server {
     /// As [`ServerOptions::start`].
     pub fn start(data_dir: &Path) -> Result<Self> {
         ServerOptions::new(data_dir).start()
+    }
+
+    /// Starts a complete command without the defaults of [`ServerOptions`], and waits for its ready line. The server appends its
+    /// log to the file `log`.
+    ///
+    /// # Errors
+    /// As [`ServerOptions::start`].
+    pub fn start_command(command: Command, log: PathBuf) -> Result<Self> {
+        let mut launched = Launched::spawn(command, log)?;
+        let ready = launched.ready()?.to_owned();
+        let start_up = launched.begun.elapsed();
+        let listeners = field_in(&ready, "kafka")?;
+        let first = listeners.split(',').next().unwrap_or(listeners);
+        let kafka = first
+            .parse()
+            .with_context(|| format!("ready line: {ready}"))?;
+        let http = field_in(&ready, "http").ok();
+        let http = http.and_then(|address| address.trim_start_matches("http://").parse().ok());
+        Ok(Self {
+            child: launched.child,
+            stderr: launched.stderr,
+            kafka,
+            http,
+            start_up,
+            ready,
+        })
+    }
+
+    /// A field of the ready line, such as `grpc`.
+    ///
+    /// # Errors
+    /// When the line lacks the field.
+    pub fn field(&self, name: &str) -> Result<&str> {
+        field_in(&self.ready, name)
     }
 
     /// The value of a metric, named with its labels as the server writes them.
@@ -402,12 +434,20 @@ impl Server {
         Ok(())
     }
 
+    /// Sends a signal.
+    ///
+    /// # Errors
+    /// The operating system's error.
+    pub fn signal(&self, kind: Signal) -> Result<()> {
+        signal(&self.child, kind)
+    }
+
     /// Sends SIGTERM.
     ///
     /// # Errors
     /// The operating system's error.
     pub fn terminate(&self) -> Result<()> {
-        signal(&self.child, Signal::TERM)
+        self.signal(Signal::TERM)
     }
 
     /// Sends SIGHUP.
@@ -415,7 +455,7 @@ impl Server {
     /// # Errors
     /// The operating system's error.
     pub fn hang_up(&self) -> Result<()> {
-        signal(&self.child, Signal::HUP)
+        self.signal(Signal::HUP)
     }
 
     /// Fails when the server has ended by itself.

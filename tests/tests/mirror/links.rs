@@ -107,9 +107,8 @@ fn a_broker_may_be_written_as_a_listener() {
 #[test]
 fn the_protocol_of_a_wrong_port_is_named() {
     let node = Node::start_with(|it| it.args(["--grpc", "127.0.0.1:0"]));
-    for (port, protocol) in [("http=", "HTTP:"), ("grpc=", "gRPC")] {
-        let mut words = node.server.ready.split_whitespace();
-        let address = words.find_map(|word| word.strip_prefix(port)).unwrap();
+    for (port, protocol) in [("http", "HTTP:"), ("grpc", "gRPC")] {
+        let address = node.server.field(port).unwrap();
         node.refused(
             &format!("topic list -b {address}"),
             &format!("this port speaks {protocol}"),
@@ -162,8 +161,7 @@ fn iam_and_oauth_get_a_way_out() {
 #[test]
 fn a_mirror_of_an_http_port_is_told_to_use_the_port_for_kafka() {
     let node = Node::start();
-    let mut words = node.server.ready.split_whitespace();
-    let address = words.find_map(|word| word.strip_prefix("http=")).unwrap();
+    let address = node.server.field("http").unwrap();
     node.refused(
         &format!("mirror create old --from {address}"),
         "use the port for Kafka clients",

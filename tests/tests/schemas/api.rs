@@ -253,16 +253,7 @@ fn the_own_port_ignores_the_settings_of_the_console_and_serves_no_pages() {
     let dir = tempfile::tempdir().unwrap();
     let options = ServerOptions::new(dir.path()).set("registry", "127.0.0.1:0");
     let server = options.set("console.read.only", true).start().unwrap();
-    let own = Registry(
-        server
-            .ready
-            .rsplit_once("registry=")
-            .unwrap()
-            .1
-            .parse()
-            .unwrap(),
-        "",
-    );
+    let own = Registry(server.field("registry").unwrap().parse().unwrap(), "");
     let (below_console, schema) = (Registry::of(&server), record("A", &[]));
     let message = below_console.refused("POST /subjects/a/versions", &schema, 40301);
     assert!(message.contains("console.read.only"), "{message}");
