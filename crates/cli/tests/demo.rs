@@ -1,5 +1,4 @@
 //! `dlog demo` without a terminal: its output, and that it leaves nothing behind.
-#![allow(clippy::unwrap_used)] // A test that cannot go on has failed.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -8,11 +7,13 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::common::dlog;
+
 /// A demo that keeps its data in this folder.
 fn demo(folder: &Path, script: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dlog"));
+    let mut command = dlog();
     command.args(["demo", "--script", script]);
-    command.env("TMPDIR", folder).stdin(Stdio::null());
+    command.env("TMPDIR", folder);
     command
 }
 

@@ -1,15 +1,13 @@
 //! `dlog serve` and `dlog config` as a user meets them.
-#![allow(clippy::unwrap_used)] // A test that cannot go on has failed.
-
-mod common;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use common::{Server, dlog};
 use rustix::process::Signal;
+
+use crate::common::{Server, dlog};
 
 /// The flags of its ports.
 const PORTS: [&str; 3] = ["--kafka", "--http", "--grpc"];
@@ -62,7 +60,7 @@ fn it_says_where_it_listens_and_stops_on_sigterm() {
         assert!(get(server.field("http"), "/health/ready").starts_with("HTTP/1.1 200"));
         assert!(get(server.field("http"), "/metrics").contains("\ndlog_connections "));
         let pid = std::fs::read_to_string(&pid_file).unwrap();
-        assert_eq!(pid, format!("{}\n", server.child.id()));
+        assert_eq!(pid, format!("{}\n", server.process.pid()));
         assert_eq!(server.stop(signal).code(), Some(0));
         assert!(!pid_file.exists());
     }
@@ -118,8 +116,7 @@ fn it_warns_when_clients_elsewhere_would_be_sent_to_themselves() {
         if !advertised.is_empty() {
             command.args(["--advertised-listeners", advertised]);
         }
-        let log_file = std::fs::File::create(&log).unwrap();
-        Server::start_logging(command, log_file.into()).stop(Signal::TERM);
+        Server::start_logging(command, &log).stop(Signal::TERM);
         let log = std::fs::read_to_string(&log).unwrap();
         let warning = log
             .lines()

@@ -188,7 +188,7 @@ async fn begin_transaction(admin: &Client, id: &'static str) -> i64 {
 async fn each_changing_route_writes_a_line_with_its_user() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let nodes = three_nodes(dir, 3);
+    let nodes = three_nodes(dir);
     let start = |at| {
         let mut command = nodes(at);
         command.args([

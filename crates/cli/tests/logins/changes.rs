@@ -37,8 +37,8 @@ async fn changes_through_both_ports_name_their_user() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     write_secrets(dir, &["127.0.0.1"]);
-    let log = fs::File::create(dir.join("log")).unwrap();
-    let server = Server::start_logging(serve(dir, "data", "127.0.0.1"), log.into());
+    let log = dir.join("log");
+    let server = Server::start_logging(serve(dir, "data", "127.0.0.1"), &log);
     let admin = kafka(server.field("kafka"), ADMIN).await;
     add_user(&admin, BILLING).await;
     for kind in [ResourceType::Topic, ResourceType::Group] {

@@ -40,12 +40,9 @@ pub async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -
     timeout(EVENT_TIMEOUT, repeating).await.expect(what)
 }
 
-/// The commands of three nodes that join the first one. `test` keeps the addresses of parallel tests apart.
-pub fn three_nodes(dir: &Path, test: u8) -> impl Fn(usize) -> Command {
-    let pid = std::process::id();
-    let host = |node| format!("127.{}.{}.{test}{node}", 240 + pid % 15, pid / 15 % 256);
-    let hosts = [1, 2, 3].map(host);
-    write_secrets(dir, &hosts.each_ref().map(|host| &**host));
+/// The commands of three nodes that join the first one.
+pub fn three_nodes(dir: &Path) -> impl Fn(usize) -> Command {
+    let hosts = three_hosts(dir);
     move |at| {
         let mut command = serve(dir, &hosts[at], &hosts[at]);
         command.arg(format!("--peer={}:9093", hosts[at]));
@@ -58,12 +55,12 @@ pub fn three_nodes(dir: &Path, test: u8) -> impl Fn(usize) -> Command {
 impl Node {
     /// Starts a node that logs to a new file in `dir`.
     pub fn start(dir: &Path, mut command: Command) -> Self {
-        let (file, log) = tempfile::NamedTempFile::new_in(dir)
+        let (_, log) = tempfile::NamedTempFile::new_in(dir)
             .unwrap()
             .keep()
             .unwrap();
         command.arg("--log-format=json");
-        let (server, net) = (Server::start_logging(command, file.into()), encrypted(dir));
+        let (server, net) = (Server::start_logging(command, &log), encrypted(dir));
         Self { server, net, log }
     }
 

@@ -307,7 +307,7 @@ async fn a_foreign_topic_needs_read_and_an_owned_one_needs_alter_on_the_cluster(
 #[tokio::test(flavor = "multi_thread")]
 async fn each_node_of_a_secured_cluster_accepts_changes() {
     let dir = tempfile::tempdir().unwrap();
-    let command = three_nodes(dir.path(), 9);
+    let command = three_nodes(dir.path());
     let nodes = [0, 1, 2].map(|at| Node::start(dir.path(), command(at)));
     for (node, (id, schema)) in nodes.iter().zip([(1, "int"), (2, "long"), (3, "double")]) {
         let body = json!({"schema": format!("\"{schema}\"")});

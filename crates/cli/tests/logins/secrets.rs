@@ -114,7 +114,7 @@ async fn no_secret_is_shown() {
             .args(command.get_args().skip(1))
             .envs([setting]),
     );
-    let server = Server::start_logging(command, fs::File::create(dir.join("log")).unwrap().into());
+    let server = Server::start_logging(command, &dir.join("log"));
     add_user(&kafka(server.field("kafka"), ADMIN).await, USER).await;
     let tokens = ["dlog", "other"].map(|audience| provider.bearer("admin", audience, 600));
     let headers = [&tokens[..], &[USER, WRONG, ADMIN].map(basic)].concat();

@@ -37,7 +37,7 @@ async fn a_copy_of_all_data_of_a_cluster_cannot_sign_a_session() {
 async fn a_session_outlives_its_node_until_one_command_ends_it_everywhere() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let command = three_nodes(dir, 1);
+    let command = three_nodes(dir);
     let [first, second, third] = [0, 1, 2].map(|at| Node::start(dir, command(at)));
     first.until_three_vote(dir, 1).await;
     let sessions = [second.log_in(ADMIN).await, third.log_in(ADMIN).await];
@@ -69,7 +69,7 @@ async fn a_session_outlives_its_node_until_one_command_ends_it_everywhere() {
 async fn a_node_without_a_majority_accepts_a_login_and_shares_it_later() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let command = three_nodes(dir, 2);
+    let command = three_nodes(dir);
     let nodes = [0, 1, 2].map(|at| Node::start(dir, command(at)));
     nodes[0].until_three_vote(dir, 1).await;
     for node in &nodes[1..] {

@@ -1,10 +1,7 @@
 //! Servers whose clients log in: with certificates, and on the gRPC and HTTP ports.
-#![allow(missing_docs, clippy::unwrap_used)] // A test that cannot go on has failed.
 
 mod audit;
 mod changes;
-#[path = "../common/mod.rs"]
-mod common;
 mod console;
 mod matrix;
 mod port_limits;
@@ -25,7 +22,6 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use common::{Server, dlog};
 use dlog_client::{Client, ClientConfig, ClientError, ClientLogin};
 use dlog_env::tls::{Identity, Pem, TlsClient, TrustedRoots};
 use dlog_env::{Net, Random};
@@ -41,6 +37,7 @@ use dlog_grpc::v1::{
     ProduceRequest, ProduceResponse, ProduceStreamRequest, ProduceStreamStart, SubscribeRequest,
     SubscribeStart,
 };
+use dlog_launch::addresses::Hosts;
 use dlog_security::acl::{AclFields, Operation, ResourceType};
 use dlog_security::sasl::Mechanism;
 use dlog_security::scram::ScramMechanism;
@@ -57,6 +54,8 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Request, Response, Status, Streaming};
+
+use crate::common::{Server, dlog};
 
 /// Time limit for every expected event.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -86,6 +85,14 @@ fn write_secrets(dir: &Path, hosts: &[&str]) -> Issuer {
     fs::write(dir.join("ca.crt"), authority.pem()).unwrap();
     fs::write(dir.join("admin"), format!("{}:{}\n", ADMIN.0, ADMIN.1)).unwrap();
     authority
+}
+
+/// Reserves the addresses of three nodes, and writes their secrets.
+fn three_hosts(dir: &Path) -> [String; 3] {
+    let reserved = Hosts::reserve().unwrap();
+    let hosts = [0, 1, 2].map(|node| reserved.address(node).to_string());
+    write_secrets(dir, &hosts.each_ref().map(|host| &**host));
+    hosts
 }
 
 /// The certificate and the key of a client with this subject, in PEM.
@@ -545,10 +552,7 @@ async fn fill(address: &str) -> Vec<TcpStream> {
 async fn a_topic_on_three_nodes_is_served_by_each_of_them() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    // Loopback addresses that no other test uses.
-    let pid = std::process::id();
-    let hosts = [1, 2, 3].map(|node| format!("127.{}.{}.{node}", 240 + pid % 15, pid / 15 % 256));
-    write_secrets(dir, &hosts.each_ref().map(|host| &**host));
+    let hosts = three_hosts(dir);
     let peers = hosts
         .each_ref()
         .map(|host| format!("{host}:9093"))
