@@ -44,7 +44,7 @@ async fn start(dir: &Path, ahead_ms: &Arc<AtomicI64>) -> Broker {
         clock: Arc::new(move || now_ms() + set_by.load(Ordering::Relaxed)),
         ..Env::real()
     };
-    Broker::start_in(env, config).await.unwrap()
+    common::launch_broker(env, config).await
 }
 
 fn log(broker: &Broker, topic: &str) -> Arc<Log> {

@@ -12,6 +12,7 @@ use dlog_broker::cluster::{Answer, Command, PEER_LISTENER, Registration};
 use dlog_broker::{Broker, ListenerConfig};
 use dlog_controller::elections::LostData;
 use dlog_env::Env;
+use dlog_launch::addresses::free_port;
 use dlog_metadata::BrokerLife;
 use dlog_storage::disk::{SimDisk, SimFault};
 use kafka_protocol::ResponseError;
@@ -194,7 +195,7 @@ async fn a_data_folder_of_another_cluster_does_not_start_among_these_nodes() {
     let foreign = Nodes::start(1).await.kill(0);
     let _dir = nodes.kill(2);
     let config = nodes.config(2, foreign.path());
-    common::nodes::until_free(&config).await;
+    common::until_free(&config).await;
     let error = loop {
         let error = Broker::start(config.clone()).await.err().unwrap();
         let error = error.to_string();
@@ -210,12 +211,7 @@ async fn a_data_folder_of_another_cluster_does_not_start_among_these_nodes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_listens_everywhere_keeps_its_address_when_it_starts_again() {
     let dir = tempfile::tempdir().unwrap();
-    // Below the ports that the system gives to others between two starts.
-    let first = 20_000 + std::process::id() as u16 % 10_000;
-    let mut ports = (first..32_000).map(|port| SocketAddr::from(([0; 4], port)));
-    let bind = ports
-        .find(|address| std::net::TcpListener::bind(address).is_ok())
-        .unwrap();
+    let bind = SocketAddr::from(([0; 4], free_port().unwrap()));
     let mut config = common::config(dir.path());
     config.peer = Some(ListenerConfig {
         name: PEER_LISTENER.to_owned(),
@@ -225,8 +221,7 @@ async fn a_node_that_listens_everywhere_keeps_its_address_when_it_starts_again()
     });
     config.join = vec![format!("127.0.0.1:{}", bind.port())];
     for _ in 0..3 {
-        common::nodes::until_free(&config).await;
-        let broker = Broker::start(config.clone()).await.unwrap();
+        let broker = common::launch_broker(Env::real(), config.clone()).await;
         let image = broker.state().image();
         let own = image.broker(broker.state().node_id()).unwrap();
         assert_eq!(own.endpoint(PEER_LISTENER).unwrap().host, "127.0.0.1");

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use common::{Server, batch, config, records, start, until};
 use dlog_broker::Broker;
+use dlog_env::Env;
 use dlog_metadata::ConfigResource;
 
 fn names(data: &Path) -> Vec<String> {
@@ -29,8 +30,7 @@ async fn stopped() -> (tempfile::TempDir, PathBuf) {
 }
 
 async fn restarted(dir: tempfile::TempDir) -> Server {
-    let broker = Broker::start(config(dir.path())).await.unwrap();
-    Server { broker, dir }
+    Server::launch(Env::real(), config(dir.path()), dir).await
 }
 
 fn metrics(server: &Server) -> String {

@@ -2,7 +2,7 @@
 
 use crate::common;
 
-use common::nodes::{Nodes, until_free};
+use common::nodes::Nodes;
 use common::slow_disk::{RECORDS, SlowDisk};
 use common::{Client, batch, fetch_request, produce_request, records, topic_name, until};
 use kafka_protocol::ResponseError;
@@ -108,6 +108,6 @@ async fn a_follower_lists_the_offsets_of_its_leader() {
     let mut node = Client::connect((nodes.node(1).address().ip(), 9093).into()).await;
     assert_eq!(list(&mut node, 7, CONSUMER, LATEST).await, refused);
     let dir = nodes.kill(0);
-    until_free(&nodes.config(0, dir.path())).await;
+    common::until_free(&nodes.config(0, dir.path())).await;
     assert_eq!(list(&mut follower, 7, CONSUMER, LATEST).await, refused);
 }

@@ -50,7 +50,7 @@ impl ShortDisk {
             disk: Arc::new(self.clone()),
             ..Env::real()
         };
-        Broker::start_in(env, config).await.unwrap()
+        common::launch_broker(env, config).await
     }
 }
 

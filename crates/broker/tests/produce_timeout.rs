@@ -9,7 +9,6 @@ use std::time::Duration;
 use common::nodes::Nodes;
 use common::slow_disk::{METADATA, RECORDS, SlowDisk};
 use common::{Client, Produced, batch, config, produce_request, topic_name, until};
-use dlog_broker::Broker;
 use dlog_metadata::MetadataImage;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
@@ -42,8 +41,7 @@ async fn produce_slowly(client: &mut Client, disk: &SlowDisk, acks: i16) -> Prod
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_flush_of_the_only_replica_is_waited_for() {
     let disk = SlowDisk::default();
-    let broker = Broker::start_in(disk.env(), config(Path::new("/"))).await;
-    let broker = broker.unwrap();
+    let broker = common::launch_broker(disk.env(), config(Path::new("/"))).await;
     let mut client = Client::connect(broker.kafka_addrs()[0].1).await;
     client.topic(TOPIC).await;
     for (offset, acks) in [1, -1].into_iter().enumerate() {

@@ -229,13 +229,13 @@ async fn an_old_leader_truncates_records_that_no_other_replica_has() {
         nodes.config(second, second_dir.path()),
     ];
     for config in &configs {
-        common::nodes::until_free(config).await;
+        common::until_free(config).await;
     }
     // Neither can go on without the other.
-    let started = configs.map(dlog_broker::Broker::start);
+    let started = configs.map(|config| common::launch_broker(Env::real(), config));
     let mut started = futures_util::future::join_all(started).await.into_iter();
     for (at, dir) in [(first, first_dir), (second, second_dir)] {
-        let broker = started.next().unwrap().unwrap();
+        let broker = started.next().unwrap();
         nodes.nodes[at] = Some(common::Server { broker, dir });
     }
     commit(&nodes, "instead").await;

@@ -7,7 +7,6 @@ use dlog_backup::recovery::{Recovery, Request};
 use dlog_backup::topic::Source;
 use dlog_backup::verify::{self, Depth};
 use dlog_backup::{Archive, clusters};
-use dlog_broker::Broker;
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_broker::cluster::Command;
 use dlog_broker::recover::RecoveryFolder;
@@ -610,8 +609,7 @@ async fn an_empty_cluster_with_the_id_of_a_lost_one_leaves_its_copies_alone() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = bucket.config(dir.path());
     config.set("cluster.id", archive.names.cluster());
-    let broker = Broker::start_in(bucket.env(), config).await.unwrap();
-    let empty = Server { broker, dir };
+    let empty = Server::launch(bucket.env(), config, dir).await;
     until("the problem", || problems(&empty).contains("dlog recover")).await;
     empty.broker.shutdown().await.unwrap();
     assert_eq!(bucket.names(archive.names.cluster()), names);

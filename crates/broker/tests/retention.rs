@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use common::{Client, Server, batch, config, now_ms, topic_name};
-use dlog_broker::Broker;
 use dlog_env::Env;
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -40,8 +39,7 @@ async fn records_expire_when_their_time_comes_and_after_a_change_of_settings() {
         clock: Arc::new(move || now_ms() + set_by.load(Ordering::Relaxed)),
         ..Env::real()
     };
-    let broker = Broker::start_in(env, config).await.unwrap();
-    let server = Server { broker, dir };
+    let server = Server::launch(env, config, dir).await;
     let mut client = server.client().await;
     for topic in ["idle", "busy", "kept"] {
         client.topic(topic).await;

@@ -6,6 +6,7 @@ use crate::common;
 use std::io::Write as _;
 
 use common::*;
+use dlog_env::Env;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -319,10 +320,7 @@ async fn a_damaged_partition_is_offline_and_the_others_serve() {
         "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ\n",
     )
     .unwrap();
-    let broker = dlog_broker::Broker::start(config(dir.path()))
-        .await
-        .unwrap();
-    server = Server { broker, dir };
+    server = Server::launch(Env::real(), config(dir.path()), dir).await;
     let mut client = server.client().await;
     let refused = client.produce("t", 0, batch(&["c"])).await;
     assert_eq!(refused.error, ResponseError::KafkaStorageError.code());

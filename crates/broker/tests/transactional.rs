@@ -11,7 +11,6 @@ use common::slow_disk::{SlowDisk, TRANSACTIONS};
 use common::{
     Client, Server, TEST_TIMEOUT, builder, config, produce_request, start, text, topic_name, until,
 };
-use dlog_broker::Broker;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -696,8 +695,7 @@ async fn a_restart_goes_on_with_transactions_as_they_were() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_that_arrives_late_is_no_part_of_the_transaction() {
     let disk = SlowDisk::default();
-    let broker = Broker::start_in(disk.env(), config(Path::new("/"))).await;
-    let broker = broker.unwrap();
+    let broker = common::launch_broker(disk.env(), config(Path::new("/"))).await;
     let address = broker.kafka_addrs()[0].1;
     let mut asked = TestedServer {
         client: Client::connect(address).await,

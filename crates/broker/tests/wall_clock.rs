@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use common::{Client, Server, TEST_TIMEOUT, batch, config, now_ms, text, topic_name};
-use dlog_broker::Broker;
 use dlog_env::Env;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -44,8 +43,7 @@ async fn server() -> (Server, Arc<AtomicI64>) {
         clock,
         ..Env::real()
     };
-    let broker = Broker::start_in(env, config).await.unwrap();
-    (Server { broker, dir }, ahead_ms)
+    (Server::launch(env, config, dir).await, ahead_ms)
 }
 
 /// Joins a group alone, and returns the member's heartbeat.

@@ -1,11 +1,15 @@
 //! A broker with two gRPC ports, which stand for two nodes.
 
+#[path = "../../broker/tests/common/launch.rs"]
+mod launch;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker::{Broker, BrokerConfig, BrokerState};
+use dlog_broker::{Broker, BrokerState};
 use dlog_client::{Client, ClientConfig, Consumer, ConsumerConfig, Position};
+use dlog_env::Env;
 use dlog_grpc::v1::admin_service_client::AdminServiceClient;
 use dlog_grpc::v1::consumer_service_client::ConsumerServiceClient;
 use dlog_grpc::v1::producer_service_client::ProducerServiceClient;
@@ -79,29 +83,25 @@ impl Node {
     /// A node with these settings of its broker.
     pub async fn start_with(limit: Option<usize>, settings: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let mut config = BrokerConfig {
-            data_dir: dir.path().join("data"),
-            ..BrokerConfig::default()
-        };
-        let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
-        config.listeners[0].bind = anywhere;
+        let mut config = launch::default_config(dir.path());
         for (name, value) in settings {
             config.set(name, value);
         }
-        let broker = Broker::start(config).await.unwrap();
+        let server = launch::Server::launch(Env::real(), config, dir).await;
+        let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
         let mut ports = Vec::new();
         for _ in 0..2 {
             let port = GrpcPort::bind(anywhere).await.unwrap();
             let backend = Backend::new(Open {
-                broker: broker.state().clone(),
-                kafka: broker.kafka_addrs()[0].1.to_string(),
+                broker: server.broker.state().clone(),
+                kafka: server.address().to_string(),
             });
             ports.push(port.with_max_per_address(limit).serve(backend, None).await);
         }
         Self {
-            broker,
+            broker: server.broker,
             ports,
-            _dir: dir,
+            _dir: server.dir,
         }
     }
 

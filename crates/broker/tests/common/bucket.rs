@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use dlog_backup::recovery::{Recovery, Request};
 use dlog_backup::{Archive, Error};
+use dlog_broker::BrokerConfig;
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_broker::observe::admin::{KEY, Question, Reply};
 use dlog_broker::recover::RecoveryFolder;
-use dlog_broker::{Broker, BrokerConfig};
 use dlog_env::{Env, Stores};
 use dlog_objects::{Backend, SimFaults, SimObjects, Store};
 use dlog_storage::record::Record;
@@ -73,10 +73,7 @@ impl Bucket {
     }
 
     pub async fn start_in(&self, env: Env, dir: tempfile::TempDir) -> Server {
-        let broker = Broker::start_in(env, self.config(dir.path()))
-            .await
-            .unwrap();
-        Server { broker, dir }
+        Server::launch(env, self.config(dir.path()), dir).await
     }
 
     /// The objects of a server's cluster.

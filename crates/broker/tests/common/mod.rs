@@ -8,14 +8,15 @@
 )]
 
 pub mod bucket;
+mod launch;
 pub mod nodes;
 pub mod slow_disk;
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use dlog_broker::{Broker, BrokerConfig};
+use dlog_broker::BrokerConfig;
+use dlog_env::Env;
 use dlog_storage::record::{BatchBuilder, Compression};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
@@ -35,20 +36,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use uuid::Uuid;
 
-/// A generous limit for anything that must happen.
-pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-
-pub struct Server {
-    pub broker: Broker,
-    pub dir: tempfile::TempDir,
-}
+pub use launch::{Server, TEST_TIMEOUT, launch_broker, until, until_free};
 
 pub fn config(dir: &std::path::Path) -> BrokerConfig {
-    let mut config = BrokerConfig {
-        data_dir: dir.join("data"),
-        ..BrokerConfig::default()
-    };
-    config.listeners[0].bind = SocketAddr::from(([127, 0, 0, 1], 0));
+    let mut config = launch::default_config(dir);
     // Its topic would be one more than a test created.
     config.set("dlog.probe.interval.ms", 0);
     // A coordinator that reads fifty of them on a busy machine answers its first requests with "loading".
@@ -70,17 +61,10 @@ pub async fn start_with(change: impl FnOnce(&mut BrokerConfig)) -> Server {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path());
     change(&mut config);
-    Server {
-        broker: Broker::start(config).await.unwrap(),
-        dir,
-    }
+    Server::launch(Env::real(), config, dir).await
 }
 
 impl Server {
-    pub fn address(&self) -> SocketAddr {
-        self.broker.kafka_addrs()[0].1
-    }
-
     pub async fn client(&self) -> Client {
         Client::connect(self.address()).await
     }
@@ -96,7 +80,7 @@ impl Server {
         self.broker.shutdown().await.unwrap();
         let dir = self.dir;
         drop(self.broker);
-        let broker = Broker::start(config(dir.path())).await.unwrap();
+        let broker = launch_broker(Env::real(), config(dir.path())).await;
         let state = broker.state();
         let loading = async {
             for shard in state.groups.here() {
@@ -305,17 +289,6 @@ impl Produced {
             log_append_time: answer.log_append_time_ms,
         }
     }
-}
-
-/// Waits until the condition holds.
-pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let waiting = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let waited = tokio::time::timeout(TEST_TIMEOUT, waiting).await;
-    assert!(waited.is_ok(), "waited for {what}");
 }
 
 pub fn text(text: &str) -> StrBytes {

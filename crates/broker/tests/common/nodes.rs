@@ -1,12 +1,12 @@
 //! A cluster of servers in this process, each on a loopback address of its own.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use dlog_broker::cluster::PEER_LISTENER;
-use dlog_broker::{Broker, BrokerConfig, ListenerConfig};
+use dlog_broker::{BrokerConfig, ListenerConfig};
 use dlog_env::Env;
+use dlog_launch::addresses::Hosts;
 use dlog_metadata::MetadataImage;
 use dlog_replication::ReplicaRole;
 use dlog_storage::Log;
@@ -21,25 +21,11 @@ use super::{Client, Server, text, topic_name, until};
 pub struct Nodes {
     /// By position; `None` is down.
     pub nodes: Vec<Option<Server>>,
-    addresses: Vec<Ipv4Addr>,
+    hosts: Hosts,
     /// Number of nodes on the list.
     listed: usize,
     /// Settings of all nodes, besides the usual ones of tests.
     settings: &'static [(&'static str, &'static str)],
-}
-
-fn next_address() -> Ipv4Addr {
-    /// Addresses that differ in their last byte.
-    const IN_A_ROW: u32 = 250;
-    const ROWS: u32 = 4;
-    static LAST: AtomicU32 = AtomicU32::new(0);
-    let number = LAST.fetch_add(1, Ordering::Relaxed);
-    let row = number / IN_A_ROW;
-    assert!(row < ROWS, "a test program has at most 1,000 nodes");
-    // Test programs run side by side.
-    let row = std::process::id() % 15_000 * ROWS + row + 256;
-    let last = number % IN_A_ROW + 1;
-    Ipv4Addr::new(127, (row >> 8) as u8, row as u8, last as u8)
 }
 
 /// `DLOG_LOG=info cargo test … -- --nocapture` shows what the nodes log.
@@ -60,20 +46,16 @@ impl Nodes {
     /// Starts this number of nodes at the same time, with empty folders, and waits until all of them serve.
     pub async fn start(count: usize) -> Self {
         log_if_asked();
-        let addresses: Vec<_> = (0..count).map(|_| next_address()).collect();
         let mut nodes = Self {
             nodes: Vec::new(),
-            addresses,
+            hosts: Hosts::reserve().unwrap(),
             listed: count,
             settings: &[],
         };
         let starting = (0..count).map(|at| {
             let dir = tempfile::tempdir().unwrap();
             let config = nodes.config(at, dir.path());
-            async move {
-                let broker = Broker::start(config).await.unwrap();
-                Some(Server { broker, dir })
-            }
+            async move { Some(Server::launch(Env::real(), config, dir).await) }
         });
         nodes.nodes = futures_util::future::join_all(starting).await;
         nodes.until_all_serve().await;
@@ -90,7 +72,7 @@ impl Nodes {
         log_if_asked();
         let mut nodes = Self {
             nodes: Vec::new(),
-            addresses: Vec::new(),
+            hosts: Hosts::reserve().unwrap(),
             listed: 1,
             settings,
         };
@@ -122,11 +104,10 @@ impl Nodes {
 
     /// As `grow`, on another disk for example.
     pub async fn grow_in(&mut self, env: Env) {
-        self.addresses.push(next_address());
         let dir = tempfile::tempdir().unwrap();
         let config = self.config(self.nodes.len(), dir.path());
-        let broker = Broker::start_in(env, config).await.unwrap();
-        self.nodes.push(Some(Server { broker, dir }));
+        let server = Server::launch(env, config, dir).await;
+        self.nodes.push(Some(server));
         self.until_all_serve().await;
     }
 
@@ -134,7 +115,7 @@ impl Nodes {
     pub fn config(&self, at: usize, dir: &std::path::Path) -> BrokerConfig {
         let listener = |name: &str, port| ListenerConfig {
             name: name.to_owned(),
-            bind: SocketAddr::from((self.addresses[at], port)),
+            bind: SocketAddr::from((self.hosts.address(at), port)),
             advertised_host: None,
             advertised_port: None,
         };
@@ -146,9 +127,8 @@ impl Nodes {
         config.listeners = vec![listener("PLAINTEXT", 9092)];
         config.set("broker.rack", rack(at));
         config.peer = Some(listener(PEER_LISTENER, 9093));
-        config.join = self.addresses[..self.listed]
-            .iter()
-            .map(|ip| format!("{ip}:9093"))
+        config.join = (0..self.listed)
+            .map(|listed| format!("{}:9093", self.hosts.address(listed)))
             .collect();
         for (name, value) in self.settings {
             config.set(name, value);
@@ -217,7 +197,7 @@ impl Nodes {
     }
 
     pub async fn client(&self, at: usize) -> Client {
-        Client::connect(SocketAddr::from((self.addresses[at], 9092))).await
+        Client::connect(SocketAddr::from((self.hosts.address(at), 9092))).await
     }
 
     /// Waits until the metadata of all running nodes fulfil a condition.
@@ -244,17 +224,7 @@ impl Nodes {
     /// As `revive`, on another disk for example.
     pub async fn revive_in(&mut self, env: Env, at: usize, dir: tempfile::TempDir) {
         let config = self.config(at, dir.path());
-        until_free(&config).await;
-        let broker = Broker::start_in(env, config).await.unwrap();
-        self.nodes[at] = Some(Server { broker, dir });
+        let server = Server::launch(env, config, dir).await;
+        self.nodes[at] = Some(server);
     }
-}
-
-/// Waits until an earlier server has released its ports, which it does a little after it was dropped.
-pub async fn until_free(config: &BrokerConfig) {
-    let is_free = || {
-        let mut listeners = config.listeners.iter().chain(&config.peer);
-        listeners.all(|one| std::net::TcpListener::bind(one.bind).is_ok())
-    };
-    until("the ports of the earlier server to be free", is_free).await;
 }
