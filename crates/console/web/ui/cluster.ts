@@ -1,8 +1,11 @@
 // Real nodes on free ports of the loopback address. `DLOG_BIN` is their program.
 
 import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { createInterface } from "node:readline";
@@ -15,6 +18,24 @@ const DLOG = resolve(process.env.DLOG_BIN ?? "../../../target/debug/dlog");
 export const IS_FULL = Boolean(process.env.UI_FULL);
 
 const WAIT = { timeout: 120_000, interval: 200 };
+
+/** Reserves an address that stays free while its node is down. `tests/launch/src/addresses.rs` has the rules. */
+async function reserve(): Promise<string> {
+  for (let tries = 0; tries < 100; tries++) {
+    const port = randomInt(12_000, 19_000);
+    const reservation = createSocket("udp4").unref();
+    try {
+      await once(reservation.bind(port, "127.0.0.1"), "listening");
+      const check = createServer();
+      await once(check.listen(port, "127.0.0.1"), "listening");
+      await once(check.close(), "close");
+      return `127.0.0.1:${port}`;
+    } catch {
+      reservation.close();
+    }
+  }
+  throw new Error("no port is free");
+}
 
 export class Node {
   process?: ChildProcess;
@@ -38,7 +59,7 @@ export class Node {
   }
 
   async start(flags: string[] = [], listener = ""): Promise<void> {
-    const { kafka = "127.0.0.1:0", http = "127.0.0.1:0", peer = "127.0.0.1:0" } = this.ports;
+    const { kafka = await reserve(), http = await reserve(), peer = await reserve() } = this.ports;
     const all = [
       "serve",
       "--data-dir",
