@@ -12,6 +12,9 @@ use anyhow::{Context, Result};
 /// Below the ports of `dlog demo` and those of outgoing connections. Both could take the port of a server that is down.
 const PORTS: Range<u16> = 12_000..19_000;
 
+/// A reservation of this port on the first of the [`Hosts`] reserves all of them.
+const HOSTS_PORT: u16 = PORTS.start - 1;
+
 /// Number of random addresses that one reservation tries.
 const MAX_TRIES: usize = 100;
 
@@ -38,7 +41,7 @@ impl Hosts {
     pub fn reserve() -> Result<Self> {
         let random = || {
             let first = Ipv4Addr::new(127, rand::random_range(1..=u8::MAX), rand::random(), 1);
-            SocketAddrV4::new(first, PORTS.start)
+            SocketAddrV4::new(first, HOSTS_PORT)
         };
         let reserved = reserve_any(random).context("no loopback address is free")?;
         Ok(Self {
@@ -96,7 +99,7 @@ mod tests {
         let hosts = Hosts::reserve().unwrap();
         assert!(!try_reserve(SocketAddrV4::new(
             hosts.address(0),
-            PORTS.start
+            HOSTS_PORT
         )));
         let [_, x, y, _] = hosts.address(0).octets();
         assert_eq!(hosts.address(253), Ipv4Addr::new(127, x, y, 254));

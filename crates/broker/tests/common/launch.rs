@@ -45,7 +45,8 @@ pub fn default_config(dir: &Path) -> BrokerConfig {
 /// Starts a broker as soon as its ports are free.
 pub async fn launch_broker(env: Env, config: BrokerConfig) -> Broker {
     until_free(&config).await;
-    Broker::start_in(env, config).await.unwrap()
+    // The box keeps this large future out of the future of each test.
+    Box::pin(Broker::start_in(env, config)).await.unwrap()
 }
 
 /// Waits until an earlier server has released its ports, which it does a little after it was dropped.
