@@ -76,9 +76,11 @@ fn no_test_is_forgotten(root: &Path) -> Result<()> {
         for file in fs::read_dir(krate.join("tests"))? {
             let path = file?.path();
             let name = path.file_stem().unwrap_or_default().to_string_lossy();
-            let is_test = path.extension().is_some_and(|it| it == "rs");
+            let is_test =
+                path.extension().is_some_and(|it| it == "rs") || path.join("main.rs").exists();
             let is_named = all.contains(&format!("mod {name};"))
-                || manifest.contains(&format!("\"tests/{name}.rs\""));
+                || manifest.contains(&format!("\"tests/{name}.rs\""))
+                || manifest.contains(&format!("\"tests/{name}/main.rs\""));
             if is_test && !is_named {
                 bail!(
                     "{} is never run: name it in tests/all.rs beside it",

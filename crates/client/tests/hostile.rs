@@ -1,8 +1,6 @@
 //! The client against broken brokers, or servers that are not brokers: it returns an error, and never panics, hangs or loses a
 //! record.
 
-#![allow(clippy::unwrap_used, missing_docs)] // A step that fails is a test that fails.
-
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

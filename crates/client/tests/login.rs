@@ -1,7 +1,5 @@
 //! Logins against a broker that follows the rules of `dlog-security`, in a simulated network.
 
-#![allow(clippy::unwrap_used, missing_docs)] // A step that fails is a test that fails.
-
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

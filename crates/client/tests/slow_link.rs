@@ -1,7 +1,5 @@
 //! Large requests and answers on a slow link, in a simulated network.
 
-#![allow(clippy::unwrap_used, missing_docs)] // A step that fails is a test that fails.
-
 use std::io;
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! The metadata of releases without controllers, intact and damaged.
-#![allow(missing_docs, clippy::unwrap_used)] // A test program has no readers of its documentation.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

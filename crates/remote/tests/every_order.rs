@@ -4,7 +4,6 @@
 //! steps a day can pass, an answer can get lost, and a write can be delayed until its sender has given up.
 //!
 //! Bounds: two days, one upload of each leader, one delayed write at a time. Truncations and readers are not modelled.
-#![allow(clippy::unwrap_used)] // A test that cannot go on has failed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,5 +1,4 @@
 //! Footers as version 1 of the format has them. Stores keep such objects for years, so these texts never change.
-#![allow(clippy::unwrap_used)] // A test that cannot go on has failed.
 
 use dlog_remote::object::{self, Footer};
 use dlog_remote::{

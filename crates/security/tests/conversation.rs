@@ -1,7 +1,5 @@
 //! Whole logins: a client and a server that exchange messages.
 
-#![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
-
 use std::sync::LazyLock;
 
 use dlog_security::sasl::{Failure, Mechanism, SaslServer, Step};

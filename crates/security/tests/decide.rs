@@ -1,7 +1,5 @@
 //! Decisions about callers, operations and resources.
 
-#![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
-
 use dlog_security::acl::{
     Acl, AclFields, Acls, Operation, PatternType, Permission, Resource, ResourceType,
 };

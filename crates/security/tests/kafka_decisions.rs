@@ -20,8 +20,6 @@
 //! | `+ USER HOST OPERATION TYPE NAME`, `- …` | a question that Kafka allowed or denied |
 //! | `+ USER HOST`, `- …` | the same for WRITE on any topic |
 
-#![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
-
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 

@@ -1,7 +1,5 @@
 //! The frames that a connection may send in each state of its login.
 
-#![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
-
 use dlog_security::Principal;
 use dlog_security::login::{
     Frame, LoginState, MAX_FRAMES_BEFORE_LOGIN, Reaction, login_lifetime_ms,

@@ -1,8 +1,6 @@
 //! The indexed decisions agree with a scan over all ACLs.
 //!
-//! A failure prints its seed: `DLOG_SEED=n cargo test -p dlog-security --test random_acls` repeats it.
-
-#![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
+//! A failure prints its seed: `DLOG_SEED=n cargo test -p dlog-security --test all random_acls::` repeats it.
 
 use std::net::IpAddr;
 

@@ -1,7 +1,5 @@
 //! Logins with tokens of an identity provider.
 
-#![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
-
 use std::sync::LazyLock;
 
 use base64::Engine;

@@ -1,6 +1,5 @@
 //! The records of `__share_group_state` against bytes that Apache Kafka wrote
 //! (`testdata/gen/README.md`), and against damage.
-#![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
 use dlog_share::codec::{
     RecordKey, SnapshotValue, UpdateValue, decode_key, encode_snapshot_key, encode_update_key,

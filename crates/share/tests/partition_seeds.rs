@@ -1,6 +1,5 @@
 //! Random members, acknowledgements, failed writes, lost sessions, a trimmed log and crashes, under
 //! thousands of seeds, against a model that remembers every offset by itself.
-#![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! The share coordinator: tables of requests, then random ones with failed writes and crashes.
-#![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
 use std::collections::BTreeMap;
 

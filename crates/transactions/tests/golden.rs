@@ -1,6 +1,5 @@
 //! The records of `__transaction_state` against bytes that Apache Kafka wrote
 //! (`testdata/gen/README.md`), and against damage.
-#![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
 use dlog_coordination::FieldError;
 use dlog_transactions::codec::{TopicPartitions, TransactionValue, decode_key, encode_key};

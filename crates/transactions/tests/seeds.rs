@@ -1,18 +1,16 @@
 //! Random producers, failed and lost writes, lost markers, timeouts and crashes at every step, under
 //! thousands of seeds, against partitions that record the result of each transaction.
-#![allow(clippy::unwrap_used, reason = "a test may fail that way")]
-
-mod common;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::{Shell, V0, V2, add_request, config};
 use dlog_storage::disk::{SplitMix, each_seed};
 use dlog_transactions::codec::TransactionValue;
 use dlog_transactions::{
     MarkerOutcome, Markers, PersistError, Producer, Reply, Token, TransactionError,
     TransactionState, TransactionVersion,
 };
+
+use crate::common::{Shell, V0, V2, add_request, config};
 
 const SEEDS: u64 = 2_000;
 const STEPS: usize = 600;
@@ -440,7 +438,11 @@ impl Run {
             self.hear();
         }
         assert!(self.asked.is_empty(), "requests stay open");
-        if let Ok(described) = self.shell.coordinator.describe_transaction(common::ID) {
+        if let Ok(described) = self
+            .shell
+            .coordinator
+            .describe_transaction(crate::common::ID)
+        {
             let ended = [
                 TransactionState::Empty,
                 TransactionState::CompleteCommit,

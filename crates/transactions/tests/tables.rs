@@ -1,14 +1,12 @@
 //! Tables of (state, request) to (answer, state in the log), as Kafka 4.4 answers.
-#![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
-mod common;
-
-use common::{ID, Shell, V0, V2, add_request, config, partition, producer};
 use dlog_transactions::codec::TransactionValue;
 use dlog_transactions::{
     ListFilter, MarkerOutcome, PersistError, Producer, Record, Reply, TransactionApi,
     TransactionError as E, TransactionState as S, TransactionVersion, codec,
 };
+
+use crate::common::{ID, Shell, V0, V2, add_request, config, partition, producer};
 
 /// The last state in the log.
 fn stored(shell: &Shell) -> (S, i64, i16) {
@@ -19,7 +17,7 @@ fn stored(shell: &Shell) -> (S, i64, i16) {
 }
 
 /// The wall clock at the start of a shell.
-const NOW_MS: i64 = common::WALL_AHEAD_MS + 1_000_000;
+const NOW_MS: i64 = crate::common::WALL_AHEAD_MS + 1_000_000;
 
 /// A log with one transactional id. Its producer id is 7, and was 6 before. Its transaction, if there is
 /// one, has partition 0.
@@ -419,7 +417,7 @@ fn listing_and_describing() {
 
 #[test]
 fn idle_ids_expire_and_busy_ones_do_not() {
-    let week_ms = common::ID_EXPIRATION_MS;
+    let week_ms = crate::common::ID_EXPIRATION_MS;
     let mut shell = in_state(S::CompleteCommit, 5, V2);
     shell.pass(week_ms - 3_600_000);
     assert_eq!(shell.coordinator.id_count(), 1);
@@ -444,7 +442,7 @@ fn idle_ids_expire_and_busy_ones_do_not() {
 /// The clock jumped by more than the expiration time, and the server does not accept the new time yet.
 #[test]
 fn ids_do_not_expire_after_a_jump_of_the_clock() {
-    let week_ms = common::ID_EXPIRATION_MS;
+    let week_ms = crate::common::ID_EXPIRATION_MS;
     let mut shell = in_state(S::CompleteCommit, 5, V2);
     shell.wall_ahead_ms += 2 * week_ms;
     shell.distrusted_ms = 2 * week_ms;

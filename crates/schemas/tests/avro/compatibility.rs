@@ -1,6 +1,6 @@
 //! The rules of compatibility, and their messages.
 
-use crate::{field, reasons, record, schema};
+use crate::avro::{field, reasons, record, schema};
 
 fn check(reader: &str, writer: &str) -> Vec<String> {
     reasons(&schema(reader), &schema(writer))
@@ -155,7 +155,7 @@ fn a_failure_inside_a_cycle_reaches_all_types_of_the_cycle() {
     };
     assert_reads(&nodes(r#""long""#), &nodes(r#""int""#));
     let imported = |number| {
-        crate::parse_with(r#""B""#, &[nodes(number)], dlog_schemas::Checks::Strict).unwrap()
+        crate::avro::parse_with(r#""B""#, &[nodes(number)], dlog_schemas::Checks::Strict).unwrap()
     };
     assert_eq!(
         reasons(&imported(r#""int""#), &imported(r#""long""#)),

@@ -4,7 +4,7 @@
 //! for artifact in org.apache.flink:flink-sql-avro-confluent-registry:1.20.0 org.slf4j:slf4j-api:1.7.36; do
 //!   mvn dependency:copy -Dartifact=$artifact -DoutputDirectory=/tmp/jars
 //! done
-//! DLOG_AVRO_JAR='/tmp/jars/*' cargo test -p dlog-schemas --test avro -- --ignored --nocapture
+//! DLOG_AVRO_JAR='/tmp/jars/*' cargo test -p dlog-schemas --test all avro:: -- --ignored --nocapture
 //! ```
 
 use std::collections::BTreeMap;
@@ -13,8 +13,8 @@ use std::process::{Command, Stdio};
 
 use dlog_schemas::{Checks, Schema, TextError};
 
-use crate::generated::{self, Texts};
-use crate::{parse_with, reasons};
+use crate::avro::generated::{self, Texts};
+use crate::avro::{parse_with, reasons};
 
 const SEEDS: u64 = 12_000;
 const CASE: &str = "\u{1d}";

@@ -3,7 +3,7 @@
 use dlog_schemas::Checks;
 use dlog_schemas::limits::{MAX_DEPTH, MAX_INCOMPATIBILITIES};
 
-use crate::{
+use crate::avro::{
     assert_refused, field, list, long, parse, parse_with, reasons, record, schema, with_length,
 };
 

@@ -1,7 +1,5 @@
 //! Avro through the public interface of the crate.
 
-#![allow(missing_docs, clippy::unwrap_used)]
-
 mod compatibility;
 mod generated;
 mod java;

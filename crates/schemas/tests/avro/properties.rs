@@ -4,8 +4,8 @@ use dlog_schemas::{Checks, Schema};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use crate::generated::{self, Model, Texts};
-use crate::{parse, parse_with, reasons};
+use crate::avro::generated::{self, Model, Texts};
+use crate::avro::{parse, parse_with, reasons};
 
 fn parsed(model: &Model, rng: &mut StdRng) -> Option<(Schema, Texts)> {
     let texts = model.texts(rng);

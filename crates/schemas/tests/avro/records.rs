@@ -2,7 +2,7 @@
 
 use dlog_schemas::Checks;
 
-use crate::{assert_refused, field, long, parse, record, schema, with_length};
+use crate::avro::{assert_refused, field, long, parse, record, schema, with_length};
 
 const UUID: &str = r#""00000000-0000-0000-0000-0000000000ff""#;
 

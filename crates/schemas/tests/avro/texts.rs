@@ -2,7 +2,7 @@
 
 use dlog_schemas::Checks;
 
-use crate::{assert_refused, field, parse, parse_with, record, schema};
+use crate::avro::{assert_refused, field, parse, parse_with, record, schema};
 
 fn with_default(type_text: &str, default: &str) -> String {
     record(

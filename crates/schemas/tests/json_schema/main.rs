@@ -1,5 +1,4 @@
 //! JSON Schema. The examples write `'` for `"`.
-#![allow(missing_docs, clippy::unwrap_used)]
 
 mod compatibility;
 mod generate;

@@ -2,8 +2,6 @@
 //!
 //! Each `.base64` file in `files` is the descriptor that Confluent's Python client sends for the `.proto` file of that name.
 
-#![allow(missing_docs, clippy::unwrap_used)]
-
 mod compatibility;
 mod generated;
 mod limits;

@@ -1,6 +1,5 @@
 //! A shell around the coordinator: a log that may fail or lose its tail, and the answers.
 #![allow(dead_code, reason = "each test uses its part")]
-#![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Body, Model, Type, pick};
-use crate::{long, with_length};
+use crate::avro::{long, with_length};
 
 /// A value with its encoding and its JSON.
 pub struct Datum {
@@ -65,7 +65,7 @@ impl Model {
                     .iter()
                     .map(|field| self.value(&field.of, rng, depth + 1));
                 let parts = parts.collect::<Option<Vec<_>>>()?;
-                let entries = crate::list(parts.len(), |at| {
+                let entries = crate::avro::list(parts.len(), |at| {
                     format!("\"{}\":{}", fields[at].name, parts[at].json)
                 });
                 Some(Datum {

@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
 use super::{Body, Definition, Field, Model, Type, pick};
-use crate::list;
+use crate::avro::list;
 
 const NUMBERS: &[&str] = &[
     "0",
