@@ -18,7 +18,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use sha2::{Digest, Sha256};
 
+use crate::lock;
 use crate::process::{free_port, is_installed, must, terminate};
 use crate::secured::Secured;
 pub use cluster::KafkaCluster;
@@ -26,6 +28,9 @@ pub use zookeeper::ZooKeeper;
 
 /// How long a broker may take from its start to an open port.
 const START_BOUND: Duration = Duration::from_secs(90);
+
+/// Flags for a JVM that ends before its optimising compiler pays off.
+pub(crate) const SHORT_RUN_FLAGS: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
 /// A line of Kafka versions, by the profile of the POM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,20 +118,18 @@ impl Distribution {
         flags: &[&str],
         main_class: &str,
     ) -> Result<Vec<OsString>> {
-        fs::create_dir_all(classes)?;
-        let mut javac = Command::new("javac");
-        javac.args(["-Xlint:-options", "-nowarn", "-cp", &self.class_path, "-d"]);
-        javac.arg(classes);
+        let mut files = Vec::new();
         for source in sources {
             if source.is_dir() {
                 for entry in fs::read_dir(source)? {
-                    javac.arg(entry?.path());
+                    files.push(entry?.path());
                 }
             } else {
-                javac.arg(source);
+                files.push(source.clone());
             }
         }
-        must(&mut javac)?;
+        files.sort();
+        self.compile_if_changed(&files, classes, main_class)?;
         let java = self.java(Some(classes));
         let mut command = vec![java.get_program().to_owned()];
         command.extend(flags.iter().map(OsString::from));
@@ -134,10 +137,40 @@ impl Distribution {
         command.push(main_class.into());
         Ok(command)
     }
+
+    /// Runs javac, unless the classes come from the same sources and jars. Another step may be running them.
+    fn compile_if_changed(
+        &self,
+        files: &[PathBuf],
+        classes: &Path,
+        main_class: &str,
+    ) -> Result<()> {
+        let _lock = lock::acquire(classes)?;
+        let mut digest = Sha256::new();
+        digest.update(self.class_path.as_bytes());
+        for file in files {
+            digest
+                .update(fs::read(file).with_context(|| format!("cannot read {}", file.display()))?);
+        }
+        let digest: Vec<u8> = digest.finalize().into_iter().collect();
+        let stamp = classes.join(format!("{main_class}.sha256"));
+        if fs::read(&stamp).is_ok_and(|compiled| compiled == digest) {
+            return Ok(());
+        }
+        fs::create_dir_all(classes)?;
+        // A compiler that fails may have replaced some classes.
+        fs::write(&stamp, "")?;
+        let mut javac = Command::new("javac");
+        javac.args(SHORT_RUN_FLAGS.map(|flag| format!("-J{flag}")));
+        javac.args(["-Xlint:-options", "-nowarn", "-cp", &self.class_path, "-d"]);
+        must(javac.arg(classes).args(files))?;
+        Ok(fs::write(stamp, digest)?)
+    }
 }
 
 /// The jars of a POM. Maven downloads them with these options, unless the file `kept` lists those of an earlier run.
 pub(crate) fn class_path(pom: &Path, options: &[&str], kept: &Path) -> Result<String> {
+    let _lock = lock::acquire(lock::MAVEN)?;
     usable_class_path(kept, pom).map_or_else(|| resolve(pom, options, kept), Ok)
 }
 

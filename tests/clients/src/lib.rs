@@ -43,6 +43,7 @@ pub mod failover;
 pub mod grpc;
 pub mod kafka;
 pub mod kubernetes;
+mod lock;
 pub mod mirror;
 pub mod mount;
 pub mod network;

@@ -15,6 +15,7 @@ pub fn is_installed(program: &str, version_flag: &str) -> bool {
 /// Installs a package of Debian, and returns whether that has worked. It needs root on Debian or a derivative.
 pub fn install_package(name: &str) -> bool {
     let apt = |arguments: &[&str]| {
+        let _lock = crate::lock::acquire(crate::lock::APT)?;
         must(
             Command::new("apt-get")
                 .env("DEBIAN_FRONTEND", "noninteractive")

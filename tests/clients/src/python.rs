@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
+use crate::lock;
 use crate::process::must;
 
 /// Installs the packages of some requirement files into `folder`, unless it has them. Returns the interpreter.
@@ -13,6 +14,7 @@ use crate::process::must;
 /// # Errors
 /// When Python is missing, or a package cannot be installed.
 pub fn environment(folder: &Path, requirements: &[PathBuf]) -> Result<PathBuf> {
+    let _lock = lock::acquire(folder)?;
     let wanted = requirements.iter().map(fs::read_to_string);
     let wanted = wanted.collect::<Result<String, _>>()?;
     let (python, installed) = (folder.join("bin/python"), folder.join("requirements.txt"));

@@ -14,7 +14,8 @@ use std::{fs, thread};
 use anyhow::{Context, Result};
 
 use super::report::StepResult;
-use crate::kafka::{Distribution, ReleaseLine};
+use crate::kafka::{Distribution, ReleaseLine, SHORT_RUN_FLAGS};
+use crate::lock;
 use crate::process::{install_package, is_installed, must};
 
 /// The bound for one client; each step has a tighter one of its own.
@@ -173,7 +174,7 @@ fn java(root: &Path, line: ReleaseLine) -> Result<Prepared> {
         .map(|folder| root.join("tests/compat/java").join(folder))
         .collect();
     Ok(Prepared::Program {
-        command: distribution.compile(&sources, &classes, &[], "Main")?,
+        command: distribution.compile(&sources, &classes, &SHORT_RUN_FLAGS, "Main")?,
         version: distribution.version,
     })
 }
@@ -228,6 +229,7 @@ fn kcat(root: &Path) -> Result<Prepared> {
 fn go(root: &Path, library: &str, module: &str) -> Result<Prepared> {
     let folder = root.join("tests/compat/go");
     let program = root.join("target/compat/go-clients");
+    let _lock = lock::acquire(&program)?;
     must(
         Command::new("go")
             .args(["build", "-mod=readonly", "-o"])
@@ -249,6 +251,7 @@ fn go(root: &Path, library: &str, module: &str) -> Result<Prepared> {
 /// Installs the packages of a Node.js program into `folder`. node_modules must lie above the program that loads them, so the
 /// program is copied to them.
 pub(crate) fn install_node_program(source: &Path, folder: &Path) -> Result<()> {
+    let _lock = lock::acquire(folder)?;
     fs::create_dir_all(folder)?;
     let lock = fs::read_to_string(source.join("package-lock.json"))?;
     let installed = folder.join("node_modules/installed.json");
@@ -256,7 +259,11 @@ pub(crate) fn install_node_program(source: &Path, folder: &Path) -> Result<()> {
     for entry in fs::read_dir(source)? {
         let path = entry?.path();
         if let (true, Some(name)) = (path.is_file(), path.file_name()) {
-            fs::copy(&path, folder.join(name))?;
+            // Another step may be reading the copy.
+            let copy = folder.join(name);
+            if fs::read(&copy).ok() != Some(fs::read(&path)?) {
+                fs::copy(&path, copy)?;
+            }
         }
     }
     if !current {

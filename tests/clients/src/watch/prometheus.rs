@@ -35,6 +35,7 @@ impl Programs {
             prometheus: folder.join("usr/bin/prometheus"),
             promtool: folder.join("usr/bin/promtool"),
         };
+        let _lock = crate::lock::acquire(crate::lock::APT)?;
         if !unpacked.promtool.exists() {
             std::fs::create_dir_all(&folder)?;
             let script = "apt-get download -q prometheus && dpkg -x prometheus_*.deb . && rm prometheus_*.deb";
