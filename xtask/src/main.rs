@@ -36,7 +36,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs the Rust tests and one real client; with options, all other tests.
+    /// Runs the quick Rust tests and one real client; with options, all other tests.
     Test(test::TestOptions),
     /// Checks format, lints, documentation and dependencies.
     Lint,
@@ -95,8 +95,16 @@ enum Command {
     Kafka(kafka::KafkaOptions),
     /// Checks licences, banned and duplicate crates and their sources against deny.toml.
     Deny,
-    /// Everything that must pass before a change is merged: test --all, then lint.
-    Ci,
+    /// Everything that must pass before a change is merged: test --all, and lint.
+    Ci(test::CiOptions),
+    /// Installs the clients and the browser of test --rest ahead of a run.
+    Install,
+    /// Runs a part of the tests for another process of xtask.
+    #[command(hide = true)]
+    Part {
+        #[arg(value_enum)]
+        part: test::part::Part,
+    },
 }
 
 fn main() -> ExitCode {
@@ -141,16 +149,12 @@ fn main() -> ExitCode {
         Command::Kubernetes(options) => kubernetes::run(&mut steps, &options),
         Command::Kafka(options) => steps.step("kafka", |root| kafka::run(root, &options)),
         Command::Deny => deny::run(&mut steps),
-        Command::Ci => {
-            test::run(
-                &mut steps,
-                &test::TestOptions {
-                    all: true,
-                    ..Default::default()
-                },
-            );
-            lint::run(&mut steps);
-        }
+        Command::Ci(options) => test::ci(&mut steps, &options),
+        Command::Install => test::install(&mut steps),
+        Command::Part { part } => match test::part::run_here(&mut steps, part) {
+            Ok(()) => return ExitCode::SUCCESS,
+            Err(error) => steps.step("report", |_| Err(error)),
+        },
     }
     steps.finish()
 }

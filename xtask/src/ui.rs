@@ -3,13 +3,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use dlog_test_clients::process::{install_package, is_installed};
 use dlog_test_clients::server;
 use dlog_test_clients::steps::{Outcome, Steps};
 
 use crate::web;
+
+const NO_BROWSER: &str = "Chromium is not installed; CHROMIUM names another path";
 
 /// The pictures of `docs/CONSOLE.md`.
 const PICTURES: [&str; 14] = [
@@ -68,9 +70,7 @@ impl UiOptions {
 pub fn run(steps: &mut Steps, options: &UiOptions) {
     steps.record("console", |root| {
         let missing = match is_installed("npm", "--version") {
-            true => {
-                (!has_browser()).then_some("Chromium is not installed; CHROMIUM names another path")
-            }
+            true => (!has_browser()).then_some(NO_BROWSER),
             false => Some("Node.js is not installed"),
         };
         Ok(match missing {
@@ -79,6 +79,12 @@ pub fn run(steps: &mut Steps, options: &UiOptions) {
             None => test(root, options).map(|()| Outcome::Passed)?,
         })
     });
+}
+
+/// Installs the browser ahead of a run.
+pub fn install() -> Result<()> {
+    ensure!(has_browser(), "{NO_BROWSER}");
+    Ok(())
 }
 
 fn has_browser() -> bool {

@@ -88,6 +88,14 @@ pub fn run(steps: &mut Steps, options: &GrpcOptions) {
     });
 }
 
+/// Installs the examples ahead of a run.
+///
+/// # Errors
+/// When a toolchain is missing, or an installation fails.
+pub fn install(root: &Path) -> Result<()> {
+    prepare(root).map(drop)
+}
+
 /// Installs the dependencies of the example in Python into the target folder. Returns the interpreter.
 pub(crate) fn python(root: &Path) -> Result<PathBuf> {
     let requirements = [root.join("examples/python/requirements.txt")];

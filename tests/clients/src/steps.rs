@@ -1,16 +1,18 @@
 //! Runs the steps of a command, one after the other, and prints the outcome of each at the end.
 //!
 //! Output of the tools goes straight to the terminal. A failed step does not stop the next one, so
-//! that one run shows all failures.
+//! that one run shows all failures. Steps that run side by side have their own [`Steps`], which are appended afterwards.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use serde::{Deserialize, Serialize};
 
 /// The outcome of a step.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// It succeeded.
     Passed,
@@ -20,6 +22,7 @@ pub enum Outcome {
     Failed(String),
 }
 
+#[derive(Serialize, Deserialize)]
 struct Finished {
     name: String,
     outcome: Outcome,
@@ -82,6 +85,31 @@ impl Steps {
         });
     }
 
+    /// Adds the finished steps of another thread or process to the summary.
+    pub fn append(&mut self, other: Self) {
+        self.finished.extend(other.finished);
+    }
+
+    /// Writes the finished steps into a file, for [`Self::load`] in another process.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn save(&self, file: &Path) -> Result<()> {
+        fs::write(file, serde_json::to_vec(&self.finished)?)
+            .with_context(|| format!("cannot write {}", file.display()))
+    }
+
+    /// Adds the steps of a file from [`Self::save`] to the summary.
+    ///
+    /// # Errors
+    /// When the file is missing or incomplete.
+    pub fn load(&mut self, file: &Path) -> Result<()> {
+        let json = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+        self.finished
+            .extend(serde_json::from_slice::<Vec<Finished>>(&json)?);
+        Ok(())
+    }
+
     /// Sets a text that follows the summary.
     pub fn set_hint(&mut self, hint: &'static str) {
         self.hint = Some(hint);
@@ -104,7 +132,7 @@ impl Steps {
                 Outcome::Skipped(reason) => ("skipped", reason.as_str()),
                 Outcome::Failed(reason) => ("FAILED", reason.as_str()),
             };
-            println!("  {word:<8}{:<28}{seconds:>8.1} s  {reason}", step.name);
+            println!("  {word:<8}{:<36}{seconds:>8.1} s  {reason}", step.name);
         }
         if let Some(hint) = self.hint {
             println!("{hint}");
@@ -119,11 +147,8 @@ impl Steps {
     }
 }
 
-/// Runs cargo in the workspace, with its output on the terminal.
-///
-/// # Errors
-/// When it cannot be started or fails.
-pub fn cargo(root: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Result<()> {
+/// Prints a command of cargo, and prepares it to run in the workspace.
+pub fn cargo_command(root: &Path, arguments: &[&str]) -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     println!("$ cargo {}", arguments.join(" "));
     let mut command = Command::new(cargo);
@@ -134,10 +159,17 @@ pub fn cargo(root: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> R
             command.env_remove(name);
         }
     }
+    command.args(arguments).current_dir(root);
     command
-        .args(arguments)
-        .current_dir(root)
-        .envs(environment.iter().copied());
+}
+
+/// Runs cargo in the workspace, with its output on the terminal.
+///
+/// # Errors
+/// When it cannot be started or fails.
+pub fn cargo(root: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Result<()> {
+    let mut command = cargo_command(root, arguments);
+    command.envs(environment.iter().copied());
     let status = command.status().context("cannot start cargo")?;
     if !status.success() {
         bail!(
@@ -164,6 +196,19 @@ mod tests {
         });
         assert!(ran);
         assert_eq!(steps.finish(), ExitCode::FAILURE);
+    }
+
+    #[test]
+    fn a_failure_in_another_process_fails_the_run() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let new = || Steps::new(workspace_root().unwrap());
+        let (mut child, mut worker, mut run) = (new(), new(), new());
+        assert!(worker.load(file.path()).is_err());
+        child.step("breaks", |_| bail!("on purpose"));
+        child.save(file.path()).unwrap();
+        worker.load(file.path()).unwrap();
+        run.append(worker);
+        assert!(run.has_failed());
     }
 
     #[test]

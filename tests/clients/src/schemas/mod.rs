@@ -11,8 +11,9 @@ mod programs;
 mod rights;
 mod shop;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use anyhow::Result;
 use clap::Args;
 
 use crate::server;
@@ -29,6 +30,14 @@ pub struct SchemasOptions {
     /// The server's program instead of the one that cargo builds.
     #[arg(long, env = "DLOG_BIN")]
     pub dlog: Option<PathBuf>,
+}
+
+/// Installs the clients ahead of a run.
+///
+/// # Errors
+/// When a toolchain is missing, or an installation fails.
+pub fn install(root: &Path) -> Result<()> {
+    Programs::prepare(root).map(drop)
 }
 
 /// Installs the clients, and runs all steps on one cluster.

@@ -1,0 +1,187 @@
+//! `cargo xtask test`: the quick Rust tests and one real client. Options add the short runs of everything else, and the long runs.
+//!
+//! This file decides which tests run at the same time. `catalog` finds the Rust tests, `slow` sorts them, and `runner` runs them.
+//! Each other short test is a `part`.
+
+mod catalog;
+pub mod part;
+mod pool;
+mod runner;
+mod slow;
+
+use std::path::Path;
+use std::thread;
+
+use anyhow::Result;
+use clap::{Args, FromArgMatches};
+use dlog_test_clients::compat::clients::{self, Client, Prepared};
+use dlog_test_clients::steps::{Outcome, Steps};
+use dlog_test_clients::{
+    backup, chaos, compat, containers, dataset, eos, failover, grpc, kubernetes, mirror, schemas,
+    security, share, upgrade,
+};
+
+use crate::{archive, instructions, lint, sim, ui};
+use part::Phase;
+use slow::Suites;
+
+/// Most Rust tests wait for processes that they have started, not for a processor.
+const TESTS_PER_CORE: usize = 2;
+
+/// Limit of the parts that run side by side. Each has servers and several JVMs in memory.
+const MAX_PARTS: usize = 4;
+
+const HINT: &str = "\
+These tests did not run:
+  cargo xtask test --rest   slow Rust tests, the other clients, short runs with kills, and the console in a browser
+  cargo xtask test --long   everything, with upgrades, mirrors, backups, containers, Kubernetes and new seeds
+  cargo xtask lint          format, lints, documents and dependencies";
+
+/// Options of `cargo xtask test`.
+#[derive(Clone, Debug, Default, Args)]
+#[group(multiple = false)]
+pub struct TestOptions {
+    /// Run only the short tests that a run without options leaves out. A missing toolchain is a failure.
+    #[arg(long)]
+    pub rest: bool,
+    /// Run the tests without options, and those of --rest.
+    #[arg(long)]
+    pub all: bool,
+    /// Run those of --all, and the long ones. It takes hours, and needs root.
+    #[arg(long)]
+    pub long: bool,
+}
+
+/// Options of `cargo xtask ci`.
+#[derive(Clone, Debug, Args)]
+pub struct CiOptions {
+    /// Leave out the tests that `cargo xtask test` runs without options.
+    #[arg(long)]
+    pub rest: bool,
+}
+
+/// Runs the chosen tests.
+pub fn run(steps: &mut Steps, options: &TestOptions) {
+    let Some(suites) = build(steps) else { return };
+    if !options.rest {
+        quick(steps, &suites);
+    }
+    if options.rest || options.all || options.long {
+        rest(steps, &suites);
+    } else {
+        steps.set_hint(HINT);
+    }
+    if options.long {
+        long(steps);
+    }
+}
+
+/// Runs the short tests and the lint.
+pub fn ci(steps: &mut Steps, options: &CiOptions) {
+    let Some(suites) = build(steps) else {
+        lint::run(steps);
+        return;
+    };
+    if !options.rest {
+        quick(steps, &suites);
+    }
+    // The lint reuses the build scripts and macros in the target folder. It locks that folder, so no test of `rest` may build.
+    pool::both(
+        steps,
+        |steps| rest(steps, &suites),
+        |steps| part::run_phase(steps, Phase::Background, 1),
+    );
+}
+
+/// Installs the larger programs that `--rest` needs. A test installs its own if they are missing.
+pub fn install(steps: &mut Steps) {
+    for client in Client::ALL {
+        steps.record(client.name(), |root| install_client(root, client));
+    }
+    steps.step("clients of the registry", schemas::install);
+    steps.step("gRPC examples", grpc::install);
+    steps.step("browser", |_| ui::install());
+}
+
+fn install_client(root: &Path, client: Client) -> Result<Outcome> {
+    Ok(match clients::prepare(root, client)? {
+        Prepared::Missing(missing) => Outcome::Skipped(missing),
+        _ => Outcome::Passed,
+    })
+}
+
+/// Builds the program and the Rust tests. Meanwhile it installs kcat and librdkafka, which two system tests use.
+fn build(steps: &mut Steps) -> Option<Suites> {
+    let mut suites = None;
+    let compile = |root: &Path| -> Result<()> {
+        suites = Some(slow::split(catalog::build(root)?, slow::LIST)?);
+        Ok(())
+    };
+    pool::both(
+        steps,
+        |steps| steps.step("build", compile),
+        |steps| steps.record("install kcat", |root| install_client(root, Client::Kcat)),
+    );
+    suites
+}
+
+/// The tests of a run without options.
+fn quick(steps: &mut Steps, suites: &Suites) {
+    pool::both(
+        steps,
+        |steps| runner::run(steps, "quick", &suites.quick, TESTS_PER_CORE * cores()),
+        |steps| part::run_phase(steps, Phase::Quick, 1),
+    );
+}
+
+/// The other short tests. Those that only compute get half of the cores, and end before the parts that need a quiet machine.
+fn rest(steps: &mut Steps, suites: &Suites) {
+    pool::both(
+        steps,
+        |steps| {
+            runner::run(steps, "waiting", &suites.waiting, TESTS_PER_CORE * cores());
+            part::run_phase(steps, Phase::Shared, cores().min(MAX_PARTS));
+        },
+        |steps| runner::run(steps, "computing", &suites.computing, cores().div_ceil(2)),
+    );
+    part::run_phase(steps, Phase::Alone, 1);
+}
+
+fn cores() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// The commands that take long, each as it runs alone.
+fn long(steps: &mut Steps) {
+    compat::run(steps, &parsed("--all"));
+    dataset::run(steps, &parsed("--all"));
+    eos::run(steps, &parsed("--all --nodes 3"));
+    share::run(steps, &parsed("--all"));
+    security::run(steps, &parsed("--all"));
+    ui::run(steps, &parsed("--all"));
+    chaos::run(steps, &parsed("--all"));
+    upgrade::run(steps, &parsed("--all"));
+    mirror::run(steps, &parsed("--all"));
+    failover::run(steps, &parsed(""));
+    steps.step("instructions", |root| instructions::run(root, &parsed("")));
+    backup::run(steps, &parsed(""));
+    containers::run(steps, &parsed(""), archive::make);
+    kubernetes::run(steps, &parsed(""));
+    for arguments in [
+        "--minutes 20 --work 10",
+        "--minutes 10 --plain",
+        "--minutes 10 --lost-disks --work 5",
+        "--minutes 10 --tiered --work 5",
+        "--minutes 5 --mirror --work 5",
+        "--all-planted",
+    ] {
+        sim::run(steps, &parsed(arguments));
+    }
+}
+
+/// The options of a command with these arguments.
+fn parsed<T: Args + FromArgMatches>(arguments: &str) -> T {
+    let command = T::augment_args(clap::Command::new("xtask").no_binary_name(true));
+    let matches = command.get_matches_from(arguments.split_whitespace());
+    T::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+}
