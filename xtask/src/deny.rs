@@ -48,7 +48,11 @@ fn install(root: &Path, folder: &Path) -> Result<()> {
         "cargo-deny",
     ];
     let places = ["--root", &folder, "--target-dir", &build];
-    cargo(root, &[&arguments[..], &places].concat(), &[])?;
+    let environment = [
+        ("CARGO_PROFILE_DEV_DEBUG", "false"),
+        ("CARGO_INCREMENTAL", "0"),
+    ];
+    cargo(root, &[&arguments[..], &places].concat(), &environment)?;
     // The build leaves hundreds of megabytes that are not needed any more.
     std::fs::remove_dir_all(build).context("cannot remove what the build left")
 }

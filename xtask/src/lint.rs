@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use dlog_test_clients::kubernetes;
 use dlog_test_clients::steps::{Steps, cargo};
 
-use crate::{api, checkers, deny, docs, layers, web};
+use crate::{api, checkers, deny, docs, features, layers, web};
 
 /// Runs all checks that need no test run.
 pub fn run(steps: &mut Steps) {
@@ -37,6 +37,7 @@ pub fn run(steps: &mut Steps) {
     steps.step("built page", web::is_built);
     steps.step("layers of the broker", layers::check);
     steps.step("test files", no_test_is_forgotten);
+    steps.step("features of xtask", features::check);
     steps.step("python", checkers::python);
     steps.step("workflows", checkers::workflows);
     steps.record("chart", kubernetes::check_chart);
@@ -50,13 +51,23 @@ fn check_fuzz_targets(root: &Path) -> Result<()> {
         "--manifest-path",
         "fuzz/Cargo.toml",
         "--bins",
+        // As in the main workspace. With another level, kafka-protocol would be checked again.
+        "--config=profile.dev.package.crc32c.opt-level=3",
         "--locked",
     ];
     let target = std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned());
+    // A check links nothing. With an empty archive, the build script does not compile libFuzzer.
+    let archive = root.join(&target).join("libempty.a");
+    if !archive.exists() {
+        fs::create_dir_all(root.join(&target))?;
+        fs::write(&archive, "!<arch>\n")?;
+    }
+    let archive = archive.display().to_string();
     // With the profile of the main workspace, most dependencies are checked only once.
     let environment = [
         ("CARGO_TARGET_DIR", target.as_str()),
         ("CARGO_PROFILE_DEV_DEBUG", "false"),
+        ("CUSTOM_LIBFUZZER_PATH", archive.as_str()),
     ];
     cargo(root, &arguments, &environment)
 }

@@ -9,6 +9,7 @@ mod bench;
 mod checkers;
 mod deny;
 mod docs;
+mod features;
 mod instructions;
 mod layers;
 mod lint;
