@@ -27,9 +27,8 @@ const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 
 /// Documents whose commands run in one session, in this order. The first command of the manual starts the cluster that the
 /// others use.
-const SESSIONS: [&[&str]; 3] = [
-    &["README.md", "docs/SCHEMAS.md"],
-    &["docs/TUTORIAL.md"],
+const SESSIONS: [&[&str]; 2] = [
+    &["README.md", "docs/SCHEMAS.md", "docs/TUTORIAL.md"],
     &[
         "docs/CLUSTERS.md",
         "docs/OPERATIONS.md",
@@ -81,6 +80,7 @@ impl Shell {
             .args(&words[1..])
             .current_dir(&home)
             .env("HOME", &home)
+            .env("TMPDIR", &home)
             .env("PATH", format!("{}:{path}", folder.join("bin").display()))
             .env_remove("XDG_DATA_HOME")
             .stdin(Stdio::piped())
@@ -172,7 +172,11 @@ impl Session<'_> {
         let shell = &mut self.shells[0];
         match line {
             // The program that was built, as Cargo would start it.
-            _ if line.starts_with("cargo run --release") => shell.begin("dlog", "ready "),
+            _ if line.starts_with("cargo run --release") => {
+                shell.begin("dlog", "ready ");
+                // A reader runs it in another terminal, where the tutorial's `kill` and `wait` do not reach it.
+                shell.run("disown");
+            }
             _ if line.starts_with("dlog serve") && line.ends_with(".log &") => {
                 println!("$ {line}");
                 shell.say(&format!("{line}\n"));
@@ -192,8 +196,6 @@ impl Session<'_> {
             }
             // This command started the test itself.
             _ if line.starts_with("cargo xtask test") => {}
-            // The program is on the path.
-            _ if line.starts_with("cargo install") => {}
             // It has its own test.
             _ if line.starts_with("dlog demo") => {}
             _ if line.starts_with("for n in 1 2 3; do dlog serve") => {
