@@ -3,7 +3,7 @@
 //!
 //! Clients of Java and librdkafka write, read and run transactions as in [`chaos`](crate::chaos); `dlog produce` and `dlog
 //! consume --group` of both versions take part (`own`). The program of each node is replaced with an operator's commands
-//! (`roll`), as in docs/RUNBOOKS.md. At the end the same judges as in `chaos` look for records that are lost, duplicated or
+//! (`roll`), as in docs/UPGRADING.md. At the end the same judges as in `chaos` look for records that are lost, duplicated or
 //! reordered, for offsets of groups that went back, and for replicas that differ. If the release has logins and object storage, the
 //! nodes use both (`secured`). The same holds for tiered topics, mirrors and schemas ([`features`]).
 

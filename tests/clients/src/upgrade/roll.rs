@@ -1,4 +1,4 @@
-//! Replaces the program of all nodes, one after the other, as in docs/RUNBOOKS.md.
+//! Replaces the program of all nodes, one after the other, as in docs/UPGRADING.md.
 
 use std::path::{Path, PathBuf};
 use std::thread;
