@@ -292,10 +292,14 @@ impl Report {
     }
 
     fn documentation(&self) -> String {
-        let mut text = format!(
-            "\n✓ passed, ✗ failed, – the client has no such function or the step is not for it. Broker: {}.\n\n",
-            self.broker
+        let mut text = String::from(
+            "\n✓ passed, ✗ failed, – the client has no such function or the step is not for it.",
         );
+        // The manual describes the release that contains it. A version here would be stale after the next release.
+        if !self.broker.starts_with("dlog ") {
+            let _ = write!(text, " Broker: {}.", self.broker);
+        }
+        text.push_str("\n\n");
         text.push_str(&self.table());
         for client in self.ran() {
             for failure in client.failures() {
@@ -406,6 +410,17 @@ mod tests {
         let table = report.table();
         assert!(table.contains("| create a topic with configs | ✓ |"));
         assert!(!table.contains("list topics"));
+    }
+
+    #[test]
+    fn the_manual_names_only_other_brokers() {
+        for (broker, is_named) in [("dlog 0.3.0", false), ("Apache Kafka 4.4.0", true)] {
+            let report = Report {
+                broker: broker.to_owned(),
+                clients: Vec::new(),
+            };
+            assert_eq!(report.documentation().contains(broker), is_named);
+        }
     }
 
     #[test]
