@@ -3,6 +3,7 @@
 //! The table of APIs in `docs/KAFKA_COMPATIBILITY.md` comes from the broker's own table, and the program prints
 //! `docs/SETTINGS.md` and the settings that the chart accepts. The handlers of the REST API give `openapi.json`, and that gives the types of the page.
 //! Every direct dependency must have its line in `docs/dependencies.md`. Links to files must not be broken.
+//! Links must lead from the README to each page, and the pages that code and alerts name must exist.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -115,7 +116,8 @@ pub fn check(root: &Path) -> Result<()> {
         }
     }
     findings.extend(undocumented_dependencies(root)?);
-    findings.extend(dead_runbooks(root)?);
+    findings.extend(dead_references(root)?);
+    findings.extend(unreachable_documents(root)?);
     for document in documents(root)? {
         findings.extend(dead_links(&document)?);
     }
@@ -245,7 +247,7 @@ fn undocumented_dependencies(root: &Path) -> Result<Vec<String>> {
 }
 
 fn documents(root: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = vec![root.join("README.md")];
+    let mut found = vec![root.join("README.md"), root.join("CHANGELOG.md")];
     collect(&root.join("docs"), "md", &mut found)?;
     Ok(found)
 }
@@ -281,23 +283,58 @@ fn dead_links(document: &Path) -> Result<Vec<String>> {
     Ok(dead)
 }
 
-/// The runbooks that messages of the program name, and that do not exist.
-fn dead_runbooks(root: &Path) -> Result<Vec<String>> {
-    let runbooks = read(&root.join("docs/RUNBOOKS.md"))?;
+/// The documents to which no chain of links leads from the README.
+fn unreachable_documents(root: &Path) -> Result<Vec<String>> {
+    let mut unvisited = BTreeSet::new();
+    for document in documents(root)? {
+        unvisited.insert(document.canonicalize()?);
+    }
+    let mut pending = vec![root.join("README.md").canonicalize()?];
+    while let Some(document) = pending.pop() {
+        if !unvisited.remove(&document) {
+            continue;
+        }
+        let text = read(&document)?;
+        for (_, target) in links(&text) {
+            let file = target.split('#').next().unwrap_or(target);
+            // `dead_links` reports the targets that do not exist.
+            pending.extend(document.with_file_name(file).canonicalize().ok());
+        }
+    }
+    Ok(unvisited
+        .iter()
+        .map(|path| format!("no links lead from the README to {}", path.display()))
+        .collect())
+}
+
+/// The pages and headings that messages, comments and alerts name, and that do not exist.
+fn dead_references(root: &Path) -> Result<Vec<String>> {
     let (mut sources, mut dead) = (Vec::new(), Vec::new());
     collect(&root.join("crates"), "rs", &mut sources)?;
+    collect(&root.join("deploy"), "yaml", &mut sources)?;
     for source in sources {
-        for rest in read(&source)?.split("RUNBOOKS.md#").skip(1) {
-            let anchor = rest.split(|c| !is_in_anchor(c)).next().unwrap_or_default();
-            if !has_heading(&runbooks, anchor) {
+        let text = read(&source)?;
+        for target in references(&text) {
+            let (page, anchor) = target.split_once('#').unwrap_or((target, ""));
+            let exists = read(&root.join("docs").join(page))
+                .is_ok_and(|page| anchor.is_empty() || has_heading(&page, anchor));
+            if !exists {
                 dead.push(format!(
-                    "{}: there is no runbook {anchor}",
+                    "{}: docs/{target} does not exist",
                     source.display()
                 ));
             }
         }
     }
     Ok(dead)
+}
+
+/// The pages that a source file names, relative to `docs`: `docs/PAGE.md`, `docs/PAGE.md#anchor` or `PAGE.md#anchor`.
+fn references(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !is_in_anchor(c) && !matches!(c, '.' | '/' | '#'))
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|word| word.contains(".md#") || (word.ends_with(".md") && word.contains("docs/")))
+        .map(|word| word.split_once("docs/").map_or(word, |(_, page)| page))
 }
 
 fn is_in_anchor(c: char) -> bool {
@@ -383,6 +420,50 @@ mod tests {
         assert_eq!(identifier("the map"), None);
         assert_eq!(identifier("`crates/cli`"), None);
         assert!(has_word("fn must_roll(", "must_roll") && !has_word("must_rolls", "must_roll"));
+    }
+
+    fn repository(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let root = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            let path = root.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        root
+    }
+
+    #[test]
+    fn links_must_lead_to_each_page() {
+        let root = repository(&[
+            ("README.md", "[map](docs/MAP.md#top), [dead](docs/GONE.md)"),
+            ("CHANGELOG.md", ""),
+            ("docs/MAP.md", "[a](design/a.md), [top](#top)"),
+            (
+                "docs/design/a.md",
+                "[map](../MAP.md), [new](../../CHANGELOG.md)",
+            ),
+            ("docs/design/b.md", "[itself](b.md)"),
+        ]);
+        let found = unreachable_documents(root.path()).unwrap();
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(found[0].ends_with("docs/design/b.md"));
+    }
+
+    #[test]
+    fn code_and_alerts_must_name_existing_pages() {
+        let root = repository(&[
+            ("docs/design/a.md", "# Full disk"),
+            (
+                "crates/good.rs",
+                "README.md, `docs/design/a.md`, docs/design/a.md#full-disk.",
+            ),
+            ("crates/bad.rs", "See docs/GONE.md."),
+            ("deploy/alerts.yaml", "runbook: design/a.md#gone"),
+        ]);
+        let found = dead_references(root.path()).unwrap();
+        assert_eq!(found.len(), 2, "{found:?}");
+        assert!(found[0].ends_with("bad.rs: docs/GONE.md does not exist"));
+        assert!(found[1].ends_with("docs/design/a.md#gone does not exist"));
     }
 
     #[test]
