@@ -90,3 +90,8 @@ pub use partitions::folders::folder_of_deleted;
 pub use recover as refound;
 pub use settings::Reloaded;
 pub use state::BrokerState;
+
+// The examples of the guide run as tests here, because this crate depends on all libraries that they use.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/LIBRARY.md")]
+struct LibraryGuide;
