@@ -2,6 +2,8 @@
 //!
 //! The table of APIs in `docs/KAFKA_COMPATIBILITY.md` comes from the broker's own table, and the program prints
 //! `docs/SETTINGS.md` and the settings that the chart accepts. The handlers of the REST API give `openapi.json`, and that gives the types of the page.
+//! The files in `proto` give `crates/grpc/generated`.
+//!
 //! Every direct dependency must have its line in `docs/dependencies.md`. Links to files must not be broken.
 //! Links must lead from the README to each page, and the pages that code and alerts name must exist.
 
@@ -34,15 +36,14 @@ pub fn write(root: &Path) -> Result<()> {
         fs::write(&path, wanted).with_context(|| format!("cannot write {}", path.display()))?;
     }
     copy_into_chart(root)?;
-    let describe = [
-        "test",
-        "--quiet",
-        "--package",
-        "dlog-console",
-        "--lib",
-        "the_description",
-    ];
-    cargo(root, &describe, &[("WRITE_OPENAPI", "1")])?;
+    // Each of these tests writes its generated files if the variable is set, and otherwise compares them.
+    for (package, test, variable) in [
+        ("dlog-grpc", "generated", "WRITE_GRPC"),
+        ("dlog-console", "the_description", "WRITE_OPENAPI"),
+    ] {
+        let arguments = ["test", "--quiet", "--package", package, "--lib", test];
+        cargo(root, &arguments, &[(variable, "1")])?;
+    }
     crate::web::write_types(root)?;
     write_settings(root)
 }
