@@ -65,7 +65,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce, watch};
 
 pub(crate) use self::metrics::encode_tiered;
-pub(crate) use self::reader::{OffloadedRead, ReadRequest};
+pub(crate) use self::reader::{ReadRequest, RecordRead, read_records};
 pub(crate) use self::session::Session;
 use crate::cluster::Cluster;
 use crate::cluster::message::remote::NodeCopies;

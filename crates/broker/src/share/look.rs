@@ -5,14 +5,16 @@
 use std::sync::Arc;
 
 use dlog_share::{Acquire, AcquireMode, Acquired, Span};
-use dlog_storage::{AbortedTransaction, BatchSpan, Log, LogSlice, ReadLimit, SliceBytes};
+use dlog_storage::{
+    AbortedTransaction, BatchSpan, Log, LogSlice, ReadLimit, SliceBytes, StorageError,
+};
 use kafka_protocol::ResponseError;
 
 use super::{SharePart, ShareRefusal};
 use crate::coordinator::CoordinatorState;
 use crate::error::storage_error_code;
 use crate::partitions::Partition;
-use crate::remote::{OffloadedRead, ReadRequest, Remote};
+use crate::remote::{ReadRequest, RecordRead, Remote, read_records};
 
 /// Maximum number of consecutive reads that find only finished records, before other tasks get their turn.
 const MAX_TRIES: usize = 32;
@@ -165,30 +167,30 @@ fn read(
     take: &RecordRequest,
 ) -> Result<Option<ReadBatches>, ShareRefusal> {
     let log = partition.log()?;
-    let until = from.saturating_add(take.max_records.max(1) - 1);
-    let (slice, offloaded) = match log.read_range(from, take.max_bytes, limit_of(take)) {
-        Ok(slice) => (slice, None),
-        Err(error) if error.is_offloaded() => {
-            let request = ReadRequest {
-                offset: from,
-                last_offset: until,
-                max_bytes: take.max_bytes,
-                is_first: true,
-            };
-            match remote.read_offloaded(partition, request)? {
-                OffloadedRead::Records(read) => (read.records, Some(read.aborted)),
-                OffloadedRead::Loading => return Ok(None),
-                OffloadedRead::Local(from) => return read(remote, partition, from, take),
-            }
+    let last_wanted = |from: i64| from.saturating_add(take.max_records.max(1) - 1);
+    let request = ReadRequest {
+        offset: from,
+        last_offset: last_wanted(from),
+        max_bytes: take.max_bytes,
+        is_first: true,
+    };
+    let from_disk = |from| log.read_range(from, take.max_bytes, limit_of(take));
+    let (from, slice, aborted) = match read_records(Some(remote), partition, request, from_disk)? {
+        RecordRead::Disk(from, Ok(slice)) => (from, slice, None),
+        RecordRead::Store(read) => (from, read.records, Some(read.aborted)),
+        RecordRead::Loading => return Ok(None),
+        // Further records have left the disk meanwhile.
+        RecordRead::Disk(from, Err(error)) if error.is_offloaded() => {
+            return read(remote, partition, from, take);
         }
         // The log was cut meanwhile. The next attempt takes that into account.
-        Err(dlog_storage::StorageError::OffsetOutOfRange { .. }) => return Ok(None),
-        Err(error) => return Err(storage_error_code(&error).into()),
+        RecordRead::Disk(_, Err(StorageError::OffsetOutOfRange { .. })) => return Ok(None),
+        RecordRead::Disk(_, Err(error)) => return Err(storage_error_code(&error).into()),
     };
     if slice.is_empty() {
         return Ok(None);
     }
-    let spans = slice.batches(|span| span.header.last_offset() >= until);
+    let spans = slice.batches(|span| span.header.last_offset() >= last_wanted(from));
     let spans = spans.map_err(|error| {
         tracing::error!(event = "fetch_failed", dir = %log.dir().display(), from, %error, "batches cannot be read");
         ShareRefusal::from(ResponseError::KafkaStorageError)
@@ -196,7 +198,7 @@ fn read(
     let Some(last) = spans.last() else {
         return Ok(None);
     };
-    let ended = match (take.committed_only, offloaded) {
+    let ended = match (take.committed_only, aborted) {
         (false, _) => Vec::new(),
         (true, Some(ended)) => ended,
         (true, None) => {

@@ -17,7 +17,6 @@ use tokio::sync::{OnceCell, oneshot};
 use super::store::Change;
 use super::{ShareRefusal, TopicPartition, limits, persister};
 use crate::coordinator::CoordinatorState;
-use crate::error::storage_error_code;
 use crate::partitions::{Partition, WaitList};
 
 /// A share-partition that members fetch from.
@@ -142,22 +141,13 @@ impl SharePart {
         let reset = state
             .group_settings(&self.key.group)
             .share_auto_offset_reset;
-        let log = self.partition.log()?.clone();
+        let log = self.partition.log()?;
         let start = match reset {
             ShareStart::Earliest => log.log_start_offset(),
             ShareStart::Latest => log.high_watermark(),
             ShareStart::ByDuration(age_ms) => {
                 let from_ms = state.now_ms().saturating_sub(age_ms);
-                let looking = move || {
-                    let found = log.offset_for_timestamp(from_ms)?;
-                    Ok(found.map_or_else(|| log.high_watermark(), |found| found.offset))
-                };
-                let found = state.run_blocking(looking).await;
-                let found = found.map_err(|_| ResponseError::UnknownServerError)?;
-                let local =
-                    found.map_err(|error| ShareRefusal::from(storage_error_code(&error)))?;
-                let offloaded = state.remote.offloaded_at(&self.partition, from_ms).await?;
-                offloaded.map_or(local, |found| found.offset)
+                state.remote.offset_at(&self.partition, from_ms).await?
             }
         };
         let write = StateWrite {

@@ -17,7 +17,7 @@ use crate::error::storage_error_code;
 use crate::host::HostState;
 use crate::net::ConnectionInfo;
 use crate::partitions::{HostedTopic, Partition, ServedBy};
-use crate::remote::{OffloadedRead, ReadRequest, Remote};
+use crate::remote::{ReadRequest, RecordRead, Remote, read_records};
 use crate::replication::Compacted;
 use crate::tiering;
 
@@ -214,35 +214,30 @@ impl Target {
             return Ok(());
         }
         let limit = wanted.max_bytes.min(max_bytes);
-        let read = match is_replica {
-            true => read_from(log, wanted.offset, limit, up_to),
-            false => self.read_for_client(log, wanted.offset, limit, up_to, looked),
+        let request = ReadRequest {
+            offset: wanted.offset,
+            last_offset: i64::MAX,
+            max_bytes: limit,
+            is_first,
         };
-        let read = match read {
-            Err(error) if error.is_offloaded() => {
-                let remote = remote.ok_or(ResponseError::OffsetMovedToTieredStorage)?;
-                let request = ReadRequest {
-                    offset: wanted.offset,
-                    last_offset: i64::MAX,
-                    max_bytes: limit,
-                    is_first,
-                };
-                match remote.read_offloaded(partition, request)? {
-                    OffloadedRead::Records(read) => {
-                        looked.is_offloaded = true;
-                        Ok(read)
-                    }
-                    OffloadedRead::Loading => {
-                        looked.is_loading = true;
-                        looked.set_offsets(log);
-                        return Ok(());
-                    }
-                    OffloadedRead::Local(from) => {
-                        self.read_for_client(log, from, limit, up_to, looked)
-                    }
-                }
+        let from_disk = |from| {
+            if is_replica {
+                read_from(log, from, limit, up_to)
+            } else {
+                self.read_for_client(log, from, limit, up_to, looked)
             }
-            read => read,
+        };
+        let read = match read_records(remote, partition, request, from_disk)? {
+            RecordRead::Disk(_, read) => read,
+            RecordRead::Store(read) => {
+                looked.is_offloaded = true;
+                Ok(read)
+            }
+            RecordRead::Loading => {
+                looked.is_loading = true;
+                looked.set_offsets(log);
+                return Ok(());
+            }
         };
         let Committed {
             records: slice,

@@ -25,7 +25,7 @@ impl Remote {
     /// The first offloaded record whose timestamp is at least `time_ms`.
     ///
     /// # Errors
-    /// As [`Remote::read_offloaded`].
+    /// As [`super::read_records`].
     pub(crate) async fn offloaded_at(&self, partition: &Arc<Partition>, time_ms: i64) -> Found {
         if partition.log()?.offloaded_max_timestamp() < Some(time_ms) {
             return Ok(None);
@@ -39,7 +39,7 @@ impl Remote {
     /// The first offloaded record with the largest timestamp, if that is at least `least_ms`.
     ///
     /// # Errors
-    /// As [`Remote::read_offloaded`].
+    /// As [`super::read_records`].
     pub(crate) async fn youngest_offloaded(
         &self,
         partition: &Arc<Partition>,

@@ -5,12 +5,13 @@
 //!
 //! * `cache`: the blocks, indexes and manifests in memory, within one budget; `window`: how much is downloaded ahead.
 //! * `load`: the downloads; `block`: checked batches, and the slices of them.
-//! * `lookup`: finds offloaded records by time.
+//! * `lookup`: finds offloaded records by time. `route`: chooses between the disk and the store.
 
 mod block;
 mod cache;
 mod load;
 mod lookup;
+mod route;
 mod window;
 
 use std::ops::Range;
@@ -27,6 +28,7 @@ use tokio::sync::Semaphore;
 
 use self::block::Block;
 use self::cache::{Cache, Urgency};
+pub(crate) use self::route::{RecordRead, read_records};
 use self::window::Window;
 use super::Remote;
 use super::led::Led;
@@ -49,12 +51,10 @@ pub(crate) struct ReadRequest {
     pub(crate) is_first: bool,
 }
 
-/// The result of a read.
-pub(crate) enum OffloadedRead {
+/// The result of a read in the store.
+enum OffloadedRead {
     /// The records, with their aborted transactions.
     Records(Committed),
-    /// They are being downloaded.
-    Loading,
     /// The offloaded offsets from the wanted one on have no records. The disk has those from this offset on.
     Local(i64),
 }
@@ -113,22 +113,6 @@ impl Reader {
 }
 
 impl Remote {
-    /// Reads the offloaded records of a partition from an offset on.
-    ///
-    /// # Errors
-    /// `NOT_LEADER_OR_FOLLOWER`; `KAFKA_STORAGE_ERROR` while the store fails or the partition has halted; `CORRUPT_MESSAGE` for a
-    /// lost segment.
-    pub(crate) fn read_offloaded(
-        &self,
-        partition: &Arc<Partition>,
-        request: ReadRequest,
-    ) -> Result<OffloadedRead, ResponseError> {
-        match self.source(partition)?.read(request) {
-            Poll::Ready(read) => read,
-            Poll::Pending => Ok(OffloadedRead::Loading),
-        }
-    }
-
     fn source<'a>(&self, partition: &'a Arc<Partition>) -> Result<Source<'a>, ResponseError> {
         partition.check_leader(-1)?;
         let (log, session) = (partition.log()?, self.session());
