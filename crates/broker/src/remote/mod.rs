@@ -21,7 +21,7 @@
 //! * `replace`: uploads segments again; `release`: releases segments, and offloads local ones; `retention`: finds the due ones.
 //! * `compacted`: makes sure that the segments of a log that was compacted equal that log.
 //! * `reader`: reads offloaded records. `mend`: repairs a manifest, and gives up lost records.
-//! * `released_end`: the offsets for ListOffsets and Fetch. `metrics`: the metrics.
+//! * `released_end`: the offsets for ListOffsets and Fetch. `whole_log`: the figures for lag and timelines. `metrics`: the metrics.
 //!
 //! `dlog-remote` makes the decisions, and `dlog-backup` reads and writes the objects.
 //!
@@ -52,6 +52,7 @@ mod stale;
 mod store_id;
 mod tails;
 mod upload;
+mod whole_log;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,6 +68,7 @@ use tokio::sync::{Notify, SetOnce, watch};
 pub(crate) use self::metrics::encode_tiered;
 pub(crate) use self::reader::{ReadRequest, RecordRead, read_records};
 pub(crate) use self::session::Session;
+pub(crate) use self::whole_log::NextRecord;
 use crate::cluster::Cluster;
 use crate::cluster::message::remote::NodeCopies;
 use crate::error::BrokerError;

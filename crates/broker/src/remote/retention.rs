@@ -17,7 +17,7 @@ use crate::partitions::{HostedTopic, Partition, Tiering};
 const CUTOVER_LOOK_MS: i64 = 60_000;
 
 /// The offloaded records of a log, as its manifest describes them.
-pub(crate) struct Offloaded {
+pub(super) struct Offloaded {
     manifest: Arc<Manifest>,
     offsets: Range<i64>,
 }
@@ -32,7 +32,7 @@ impl Offloaded {
     }
 
     /// The segments with these records.
-    pub(crate) fn segments(&self) -> impl Iterator<Item = OffloadedSegment> {
+    pub(super) fn segments(&self) -> impl Iterator<Item = OffloadedSegment> {
         let released = self.manifest.released_from(self.offsets.start);
         let released = released.take_while(|it| it.segment.name.base_offset < self.offsets.end);
         released.map(|it| OffloadedSegment {
@@ -44,23 +44,23 @@ impl Offloaded {
     }
 
     /// Their size. That of a part of a segment is an estimate.
-    pub(crate) fn size_bytes(&self) -> u64 {
+    pub(super) fn size_bytes(&self) -> u64 {
         let Range { start, end } = self.offsets;
         self.segments().map(|it| it.bytes_of(start, end)).sum()
     }
 
     /// The number of offsets from this one on that lie in the gaps of recoveries.
-    pub(crate) fn offsets_in_gaps(&self, from: i64) -> i64 {
+    pub(super) fn offsets_in_gaps(&self, from: i64) -> i64 {
         self.manifest.offsets_in_gaps(&(from..self.offsets.end))
     }
 
     /// Estimates the timestamp of a record, in Unix ms.
-    pub(crate) fn about_time_at(&self, offset: i64) -> Option<i64> {
+    pub(super) fn about_time_at(&self, offset: i64) -> Option<i64> {
         self.manifest.about_time_at(offset)
     }
 
     /// Estimates the first offset with at least this timestamp, if it is offloaded.
-    pub(crate) fn about_offset_at(&self, time_ms: i64) -> Option<i64> {
+    pub(super) fn about_offset_at(&self, time_ms: i64) -> Option<i64> {
         let offset = self
             .manifest
             .about_offset_at(time_ms)?
@@ -75,7 +75,7 @@ impl Remote {
     }
 
     /// The offloaded records of a led partition. `None` if it has none, or its manifest was not read yet.
-    pub(crate) fn offloaded(&self, partition: &Partition) -> Option<Offloaded> {
+    pub(super) fn offloaded(&self, partition: &Partition) -> Option<Offloaded> {
         let log = partition.log().ok().filter(|log| log.has_offloaded())?;
         Some(Offloaded::new(self.led(partition)?.manifest()?, log))
     }

@@ -72,18 +72,20 @@ pub(super) fn here(
         let partition = topic.as_ref()?.partition(*index).filter(|it| it.leads())?;
         let log = partition.log().ok()?;
         let mut last = UnpackedTimes::default();
-        let offloaded = state.remote.offloaded(partition);
-        // An estimate, so that a page sends no request to the store.
-        let in_store = |time_ms| offloaded.as_ref()?.about_offset_at(time_ms);
-        let look_up = |time_ms| match began.elapsed() < LOOKUP_TIME {
-            false => None,
-            true if in_store(time_ms).is_some() => in_store(time_ms),
+        let whole = state.remote.whole_log(partition, log);
+        let mut on_disk = |time_ms: i64| {
             // Both ends are exact, and so is the sum of the buckets.
-            true if [times_ms.first(), times_ms.last()].contains(&Some(&time_ms)) => {
+            if [times_ms.first(), times_ms.last()].contains(&Some(&time_ms)) {
                 let found = log.offset_for_timestamp(time_ms).ok()?;
-                Some(found.map_or_else(|| log.high_watermark(), |it| it.offset))
+                return Some(found.map_or_else(|| log.high_watermark(), |it| it.offset));
             }
-            true => log.offset_at_with(time_ms, &mut last, should_unpack).ok(),
+            log.offset_at_with(time_ms, &mut last, should_unpack).ok()
+        };
+        let look_up = |time_ms: i64| {
+            if began.elapsed() >= LOOKUP_TIME {
+                return None;
+            }
+            whole.about_offset_at(time_ms, || on_disk(time_ms))
         };
         Some((*index, ascending(times_ms, look_up)?))
     };

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_storage::record::NO_TIMESTAMP;
 use futures_util::future::join_all;
 
 pub use crate::cluster::message::{Ahead, Position};
 use crate::cluster::{PeerAnswer, PeerRequest, Purpose};
+use crate::remote::NextRecord;
 use crate::state::BrokerState;
 use crate::tiering;
 
@@ -128,12 +128,12 @@ fn ahead_of(state: &BrokerState, position: &Position) -> Option<Ahead> {
     }
     let log = partition.log().ok()?;
     let (start, end) = (log.log_start_offset(), log.high_watermark());
-    let offloaded = state.remote.offloaded(partition);
-    let offloaded_bytes = offloaded.as_ref().map(|it| it.size_bytes());
+    let whole = state.remote.whole_log(partition, log);
+    let (bytes, offloaded_bytes) = whole.size_bytes();
     let mut ahead = Ahead {
         start,
         end,
-        bytes: Some(log.size_bytes() + offloaded_bytes.unwrap_or(0)),
+        bytes: Some(bytes),
         local_start: tiering::announced_local_start(log),
         offloaded_bytes,
         high_watermark: Some(end),
@@ -141,25 +141,16 @@ fn ahead_of(state: &BrokerState, position: &Position) -> Option<Ahead> {
         ..Ahead::default()
     };
     let first = position.offset.max(start);
-    // A fetch reports the error.
-    let local_first = first.max(log.local_start_offset());
-    let local_gaps = log.offsets_in_gaps(local_first).unwrap_or(0);
-    let earlier_gaps = offloaded.as_ref().map_or(0, |it| it.offsets_in_gaps(first));
-    ahead.gaps = Some(earlier_gaps + local_gaps).filter(|gaps| *gaps > 0);
-    if position.wants_time && first < local_first {
-        // An estimate, so that a scrape sends no request to the store.
-        ahead.since_ms = offloaded.and_then(|it| it.about_time_at(first));
-        ahead.next = Some(first);
-    } else if position.wants_time && first < end {
-        match log.next_record(first) {
-            Ok(Some(next)) => {
-                ahead.since_ms = Some(next.timestamp_ms).filter(|ms| *ms > NO_TIMESTAMP);
-                ahead.next = Some(next.offset);
+    ahead.gaps = Some(whole.offsets_in_gaps(first)).filter(|gaps| *gaps > 0);
+    if position.wants_time {
+        match whole.next_record(first..end) {
+            NextRecord::At { offset, time_ms } => {
+                ahead.since_ms = time_ms;
+                ahead.next = Some(offset);
             }
             // Some clients commit the offset behind a record, and not the one behind the end of its transaction.
-            Ok(None) => ahead.end = first,
-            // A fetch of the record reports the error.
-            Err(_) => {}
+            NextRecord::OnlySkipped => ahead.end = first,
+            NextRecord::Unknown => {}
         }
     }
     Some(ahead)
