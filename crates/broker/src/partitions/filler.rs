@@ -5,6 +5,8 @@ use dlog_storage::record::BatchBuilder;
 use dlog_storage::record::control::EndTxnMarker;
 use dlog_storage::{Log, StorageError};
 
+use crate::tiering;
+
 /// Appends a batch at an offset.
 pub(crate) type Append<'a> = &'a dyn Fn(&[u8], i64) -> Result<(), StorageError>;
 
@@ -18,9 +20,8 @@ pub(crate) struct Filler<'a> {
 impl<'a> Filler<'a> {
     pub(crate) fn new(log: &'a Log, append: Append<'a>, now_ms: i64) -> Result<Self, StorageError> {
         // A later timestamp would keep the last segment from expiring.
-        let newest_ms = log.max_timestamp()?.map(|found| found.timestamp_ms);
-        let offloaded_ms = log.offloaded_max_timestamp().map(|ms| ms.min(now_ms));
-        let timestamp_ms = newest_ms.or(offloaded_ms).unwrap_or(now_ms);
+        let local_ms = log.max_timestamp()?.map(|found| found.timestamp_ms);
+        let timestamp_ms = tiering::newest_timestamp(log, local_ms, now_ms).unwrap_or(now_ms);
         Ok(Self {
             log,
             append,

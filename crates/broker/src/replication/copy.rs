@@ -192,9 +192,7 @@ impl DiskStep {
 fn truncate(log: &Log, diverging: (i32, i64)) -> Result<(i64, i64), StorageError> {
     let end = log.log_end_offset();
     let to = truncation_offset(diverging, end, |epoch| log.end_offset_for_epoch(epoch));
-    if to < log.local_start_offset() {
-        // The log start must not rise: as a leader, this replica would delete the offloaded records before it.
-        let to = to.min(log.log_start_offset());
+    if let Some(to) = tiering::reset_offset(log, to) {
         log.reset_to(to)?;
         return Ok((end, to));
     }

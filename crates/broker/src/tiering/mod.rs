@@ -3,7 +3,7 @@
 //! * `mode`: the effects of a topic's settings on its logs.
 //! * `changes`: which changes begin or end tiering, and which are refused. `mirrored`: the same for mirrored topics.
 //! * `stale`: which leaders must compare their logs with the store.
-//! * `offsets`: the offsets that clients and followers get.
+//! * `offsets`: the offsets and times of a log with offloaded records.
 //!
 //! *No rule does I/O or imports from another module*, so each layer can ask. [`crate::remote::Remote`] does the work that needs the
 //! store or a manifest.
@@ -19,5 +19,5 @@ pub(crate) use changes::{
 };
 pub(crate) use mirrored::{mirror_conflict, mirror_refusal, plan_or_keep_all};
 pub use mode::Tiering;
-pub(crate) use offsets::{announced_local_start, has_own_records};
+pub(crate) use offsets::{announced_local_start, has_own_records, newest_timestamp, reset_offset};
 pub(crate) use stale::{mark_after_election, mark_after_restart, mark_all_stale, must_compare};
