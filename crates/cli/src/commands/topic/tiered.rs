@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dlog_broker::backup::{StoreResult, StoreTask};
 use dlog_broker::cluster::message::remote::TieredPartition;
 use dlog_client::{Client, Setting};
+use dlog_metadata::configs::topic::asks_for_tiering;
 use serde_json::{Value, json};
 
 use crate::commands::connection;
@@ -17,8 +18,7 @@ pub(super) async fn sizes(
     topic: &str,
     settings: &[Setting],
 ) -> BTreeMap<i32, TieredPartition> {
-    let is_on =
-        |it: &Setting| it.name == "remote.storage.enable" && it.value.as_deref() == Some("true");
+    let is_on = |it: &Setting| asks_for_tiering(&it.name, it.value.as_deref().unwrap_or_default());
     if !settings.iter().any(is_on) {
         return BTreeMap::new();
     }
