@@ -14,7 +14,7 @@ struct Rule {
     advice: &'static str,
 }
 
-const RULES: [Rule; 4] = [
+const RULES: [Rule; 7] = [
     Rule {
         files: "observe/",
         // The probe elects the leader of its own partition.
@@ -46,6 +46,7 @@ const RULES: [Rule; 4] = [
             "local_retention",
             "local_retention_bytes",
             "local_retention_ms",
+            "offloaded_max_timestamp",
             "released_end",
             "remote_log_copy_disable",
             "remote_log_delete_on_disable",
@@ -53,6 +54,37 @@ const RULES: [Rule; 4] = [
             "store_id",
         ],
         advice: "put the decision into `tiering`, and ask it from here",
+    },
+    Rule {
+        files: "",
+        // ListOffsets searches all its partitions on the disk first, and then in the store.
+        except: &["tiering/", "remote/", "api/list_offsets.rs"],
+        names: &["has_offloaded", "offloaded_at", "youngest_offloaded"],
+        advice: "use `Remote::offset_at` or `Remote::whole_log`",
+    },
+    Rule {
+        files: "",
+        except: &["remote/", "api/fetch/read.rs", "share/look.rs"],
+        names: &["is_offloaded"],
+        advice: "read with `remote::read_records`",
+    },
+    Rule {
+        files: "",
+        except: &[
+            "tiering/",
+            "remote/",
+            // These report or follow the local start.
+            "api/list_offsets.rs",
+            "partitions/partition.rs",
+            "replication/fetcher.rs",
+            // These limit work to the records on the disk.
+            "mirror/lane.rs",
+            "mirror/leader.rs",
+            "observe/verify.rs",
+            "share/look.rs",
+        ],
+        names: &["local_start_offset"],
+        advice: "put the decision into `tiering`, or use `Remote::whole_log`",
     },
     Rule {
         files: "tiering/",
@@ -122,6 +154,9 @@ mod tests {
                 "topics/mod.rs",
                 "tiering/stale.rs",
             ),
+            ("log.has_offloaded()", "view/timeline.rs", "remote/mod.rs"),
+            ("error.is_offloaded()", "share/part.rs", "remote/mod.rs"),
+            ("log.local_start_offset()", "host.rs", "tiering/offsets.rs"),
             ("async fn f() {}", "tiering/stale.rs", "remote/stale.rs"),
         ] {
             assert_eq!(count(wrong, source), 1, "{source}");

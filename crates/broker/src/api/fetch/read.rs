@@ -383,8 +383,7 @@ impl FetchedPartition {
 
     /// Whether the client has to get it at once, however few records the fetch has.
     pub(super) fn is_urgent(&self) -> bool {
-        let has_offloaded = self.is_offloaded && self.len() > 0;
-        has_offloaded
+        (self.is_offloaded && self.len() > 0)
             || self.error.is_some()
             || self.diverging.is_some()
             || self.preferred.is_some()
