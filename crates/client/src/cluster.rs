@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_env::task::BoxFuture;
 use dlog_env::{Net, without_listener_name};
 use dlog_security::act_for::ActFor;
 use dlog_sort::ColdSort;
@@ -19,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::BoxFuture;
 use crate::connection::{Connection, text};
 use crate::error::{ClientError, Result};
 use crate::login::ClientLogin;

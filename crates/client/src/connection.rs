@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use dlog_env::task::{BoxFuture, boxed};
+use dlog_env::task::boxed;
 use dlog_env::transfer::{self, TimeLimit};
 use dlog_env::{Halves, Net, tls, without_listener_name};
 use dlog_protocol::client::{EncodedRequest, HEAD_BYTES};
@@ -27,6 +27,7 @@ use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
+use crate::BoxFuture;
 use crate::error::{ClientError, Result};
 use crate::login::{self, ClientLogin};
 use crate::requests::{Head, Requests};

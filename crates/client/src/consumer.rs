@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_env::task::BoxFuture;
 use dlog_storage::record::{Batch, Record};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -13,6 +12,7 @@ use kafka_protocol::messages::{ApiKey, BrokerId, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
 
+use crate::BoxFuture;
 use crate::cluster::{Client, LEADER_TIMEOUT, RETRY_DELAY};
 use crate::connection::Connection;
 use crate::error::{ClientError, Result};

@@ -61,3 +61,6 @@ pub use ranges::RangeReader;
 pub use requests::MAX_ANSWER_BYTES;
 pub use transactions::{ActiveProducer, ListedTransaction, TransactionFilter, TransactionInfo};
 pub use users::UserInfo;
+
+/// As [`dlog_env::task::BoxFuture`], and `Sync`: programs may rely on that for the futures of public functions.
+type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
