@@ -387,7 +387,8 @@ pub fn collect(folder: &Path, extension: &str, found: &mut Vec<PathBuf>) -> Resu
         fs::read_dir(folder).with_context(|| format!("cannot list {}", folder.display()))?;
     for entry in entries {
         let path = entry?.path();
-        if path.is_dir() {
+        // The console's tests may be installing packages at this moment.
+        if path.is_dir() && !path.ends_with("node_modules") {
             collect(&path, extension, found)?;
         } else if path.extension().is_some_and(|found| found == extension) {
             found.push(path);
