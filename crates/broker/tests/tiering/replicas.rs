@@ -1,6 +1,7 @@
 //! Followers of tiered partitions.
 
 use dlog_objects::Operation;
+use dlog_remote::PartitionCopy;
 
 use super::*;
 use crate::common::batch;
@@ -233,6 +234,59 @@ async fn the_winner_of_an_unclean_election_takes_all_records_from_the_store() {
         nodes.revive_in(bucket.env(), 0, old).await;
         until_in_sync(&nodes, 2).await;
         assert!(bucket.names("/lost-").is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_winner_of_an_unclean_election_keeps_its_log_if_the_replacement_is_damaged() {
+    // The log would begin again as an empty one, or after the released records.
+    for released in [0_u32, 10] {
+        let (bucket, released_end) = (bucket(), i64::from(released));
+        let mut nodes = with_follower(&bucket).await;
+        let mut client = nodes.client(0).await;
+        if released > 0 {
+            write(&mut client, "t", 0..released).await;
+            offload(nodes.node(0), "t").await;
+        }
+        // The open transaction keeps the next segments from being released.
+        begin(&nodes.log(0, "t").unwrap(), 1, 0, "open");
+        write(&mut client, "t", released + 1..40).await;
+        crate::restores::backup(nodes.node(0), "in-segments").await;
+        let durable_end = || nodes.log(1, "t").unwrap().durable_end();
+        until("the follower's records", || durable_end() == 40).await;
+        let stale = nodes.kill(1);
+        until_in_sync(&nodes, 1).await;
+        write(&mut client, "t", 40..45).await;
+        bucket.until_copied(nodes.node(0)).await;
+        let mut manifest = until_manifest(&bucket, nodes.node(0), |it| it.remote_end() >= 40).await;
+        let name = manifest_name(&bucket, nodes.node(0));
+        let names = bucket.archive(nodes.node(0)).names;
+        let id = nodes.node(0).broker.state().image().topic("t").unwrap().id;
+        let _folder = nodes.kill(0);
+
+        // As after a compaction: the copy lacks tombstones that the winner never got, so it cannot continue that log.
+        manifest.origin.deleted_before = 41;
+        let sealed = object::seal(Vec::new(), &manifest);
+        bucket.objects.tamper(&name, Some(sealed.into()));
+        let pieces = PartitionCopy::of_manifest(&names, (id, 0).into(), &manifest).pieces;
+        let damaged = pieces.iter().find(|it| it.offsets.contains(&30)).unwrap();
+        assert!(
+            damaged.offsets.start > released_end,
+            "an intact piece comes first"
+        );
+        let zeros = vec![0_u8; usize::try_from(damaged.object_bytes).unwrap()];
+        bucket.objects.tamper(&damaged.object, Some(zeros.into()));
+
+        nodes.revive_in(bucket.env(), 1, stale).await;
+        until("the new leader", || nodes.leads(1, "t")).await;
+        let log = nodes.log(1, "t").unwrap();
+        assert_eq!(log.log_end_offset(), 40);
+        until("the high watermark", || log.high_watermark() == 40).await;
+        let offsets = log.read(released_end).unwrap().map(|it| it.unwrap().offset);
+        assert_eq!(
+            offsets.collect::<Vec<_>>(),
+            Vec::from_iter(released_end..40)
+        );
     }
 }
 
