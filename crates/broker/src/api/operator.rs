@@ -15,7 +15,7 @@ use crate::cluster::{Answer, Command, SecurityChange};
 use crate::context::Context;
 use crate::mirror::{MirrorReply, MirrorTask};
 use crate::net::clients;
-use crate::observe::admin::{KEY, Question, Reply};
+use crate::observe::admin::{FurtherQuestion, FurtherReply, KEY, Question, Reply};
 use crate::observe::offline;
 use crate::observe::registry::RegistryRequest;
 use crate::observe::status::Status;
@@ -39,23 +39,43 @@ fn refused(error: TopicError) -> Reply {
 
 /// Answers an operator.
 pub(crate) async fn answer(ctx: &Context, question: &[u8]) -> Vec<u8> {
-    let reply = match serde_json::from_slice(question) {
+    let answered = match serde_json::from_slice(question) {
         Ok(question) => match check_permission(ctx, &question) {
-            Ok(()) => reply(ctx, question).await,
-            Err(error) => refused(error),
+            Ok(()) => Ok(encode(&reply(ctx, question).await)),
+            Err(error) => Err(error),
         },
-        Err(error) => match serde_json::from_slice(question) {
-            Ok(task) => run_mirror_task(ctx, task)
-                .await
-                .map_or_else(refused, Reply::Mirror),
-            Err(_) => Reply::Refused {
-                code: ResponseError::InvalidRequest.code(),
-                message: format!("this release does not know the request: {error}"),
-            },
-        },
+        Err(error) => {
+            if let Ok(question) = serde_json::from_slice(question) {
+                answer_further(ctx, question).await
+            } else if let Ok(task) = serde_json::from_slice(question) {
+                let done = run_mirror_task(ctx, task).await;
+                done.map(|done| encode(&Reply::Mirror(done)))
+            } else {
+                let message = format!("this release does not know the request: {error}");
+                Err(TopicError::new(ResponseError::InvalidRequest, message))
+            }
+        }
     };
+    answered.unwrap_or_else(|error| encode(&refused(error)))
+}
+
+fn encode(reply: &impl serde::Serialize) -> Vec<u8> {
     // This cannot fail: a reply has only numbers and texts.
-    serde_json::to_vec(&reply).unwrap_or_default()
+    serde_json::to_vec(reply).unwrap_or_default()
+}
+
+/// Each arm checks the caller's rights first.
+async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<u8>, TopicError> {
+    let state = &ctx.state;
+    match question {
+        FurtherQuestion::Store { id, task } => {
+            ctx.rights().check(task.operation(), Resource::CLUSTER)?;
+            match backup::work_on_further(state, &state.backups, id, task).await {
+                Some(result) => Ok(encode(&FurtherReply::Store(result?))),
+                None => Ok(encode(&Reply::GoesOn)),
+            }
+        }
+    }
 }
 
 async fn run_mirror_task(ctx: &Context, task: MirrorTask) -> Result<MirrorReply, TopicError> {

@@ -17,7 +17,6 @@ pub(super) fn of_store_task(
     let change = match task {
         StoreTask::Status
         | StoreTask::ListBackups
-        | StoreTask::DeletedTopics(_)
         | StoreTask::TailEnds
         | StoreTask::Sizes(_)
         | StoreTask::UnknownTopic(_, false) => None,

@@ -26,8 +26,10 @@ use parking_lot::Mutex;
 pub(crate) use self::duties::run;
 pub use self::status::{CopiesStatus, RestoringTopic};
 pub(crate) use self::steps::answer_node;
-pub(crate) use self::tasks::work_on;
-pub use self::tasks::{RestoreRequest, Restoring, StoreResult, StoreTask};
+pub use self::tasks::{
+    FurtherStoreResult, FurtherStoreTask, RestoreRequest, Restoring, StoreResult, StoreTask,
+};
+pub(crate) use self::tasks::{work_on, work_on_further};
 pub use self::tiered::MendRequest;
 use crate::cluster::message::remote::{RemoteAnswer, RemoteRequest};
 use crate::cluster::{PeerAnswer, PeerRequest, Purpose};

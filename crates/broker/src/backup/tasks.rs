@@ -3,6 +3,7 @@
 //! A task may take longer than a request may. So it runs on its own, and the operator repeats the request until it has a result.
 //! *A task that is begun again with the same id, also on another node, changes nothing more.*
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use dlog_backup::deleted::{self, DeletedTopic};
 use dlog_backup::recovered_metadata::LEADER_EPOCH_GAP;
 use dlog_backup::topic::{self, Source};
 use dlog_backup::{BackupList, Error};
-use dlog_env::task::boxed;
+use dlog_env::task::{BoxFuture, boxed};
 use dlog_metadata::restore::Restore;
 use dlog_objects::Checked;
 use dlog_remote::{Backup, BackupKind, PartitionCopy, TailEnd};
@@ -21,6 +22,7 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
+use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use super::status::{CopiesStatus, status, tail_ends};
@@ -42,7 +44,7 @@ const MAX_TASKS: usize = 32;
 /// Time limit for the check of a node. Each of its requests may take half a minute.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A task of an operator.
+/// A task of an operator. New tasks go into [`FurtherStoreTask`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StoreTask {
@@ -66,6 +68,13 @@ pub enum StoreTask {
     Mend(MendRequest),
     /// Return the offsets of the tiered topic with this id, which the metadata do not know. With `true`, also mark it as deleted.
     UnknownTopic(Uuid, bool),
+}
+
+/// A task that [`StoreTask`] lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FurtherStoreTask {
     /// List the deleted topics with this name, or all.
     DeletedTopics(Option<String>),
 }
@@ -109,6 +118,13 @@ pub enum StoreResult {
     Mended(Vec<(i32, Result<Mended, String>)>),
     /// Of `UnknownTopic`: its name, and the offsets of its partitions.
     UnknownTopic(String, Vec<(i32, Range<i64>)>),
+}
+
+/// The result of a [`FurtherStoreTask`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FurtherStoreResult {
     /// Of `DeletedTopics`.
     DeletedTopics(Vec<DeletedTopic>),
 }
@@ -140,21 +156,35 @@ impl StoreTask {
             | Self::CreateBackup(_)
             | Self::DeleteBackup(_)
             | Self::RestoreTopic(_)
-            | Self::DeletedTopics(_)
             | Self::Mend(_)
             | Self::UnknownTopic(..) => Operation::Alter,
         }
     }
 }
 
-type Outcome = Result<StoreResult, TopicError>;
+impl FurtherStoreTask {
+    /// The operation on the cluster that the task needs.
+    pub(crate) fn operation(&self) -> Operation {
+        match self {
+            Self::DeletedTopics(_) => Operation::Alter,
+        }
+    }
+}
+
+type Outcome<R = StoreResult> = Result<R, TopicError>;
+
+/// The place of a task's outcome.
+type Slot<R> = Arc<SetOnce<Outcome<R>>>;
 
 /// The tasks that run, or whose results were not fetched yet.
 #[derive(Default)]
 pub(super) struct Tasks(Mutex<BTreeMap<Uuid, Begun>>);
 
-/// A task, and the place of its result.
-type Begun = (StoreTask, Arc<SetOnce<Outcome>>);
+struct Begun {
+    /// A pair of the task and its [`Slot`]. Their types depend on the kind of task.
+    task_and_slot: Box<dyn Any + Send>,
+    running: JoinHandle<()>,
+}
 
 /// Begins a task unless it runs, and waits briefly for its result.
 pub(crate) async fn work_on(
@@ -166,7 +196,34 @@ pub(crate) async fn work_on(
     if task == StoreTask::Status {
         return Some(Ok(StoreResult::Status(status(state).await)));
     }
-    let outcome = match begin(state, backups, id, task) {
+    let audit = audit::of_store_task(&task);
+    let work = {
+        let (state, backups, task) = (state.clone(), backups.clone(), task.clone());
+        boxed(async move { run(&state, &backups, id, task).await })
+    };
+    let begun = begin(state, backups, id, task, work, audit);
+    wait_briefly(backups, id, begun).await
+}
+
+/// As [`work_on`]. These tasks change nothing, so they have no line in the audit log.
+pub(crate) async fn work_on_further(
+    state: &Arc<CoordinatorState>,
+    backups: &Backups,
+    id: Uuid,
+    task: FurtherStoreTask,
+) -> Option<Outcome<FurtherStoreResult>> {
+    let work = boxed(run_further(state.clone(), task.clone()));
+    let begun = begin(state, backups, id, task, work, |_| {});
+    wait_briefly(backups, id, begun).await
+}
+
+/// Takes the outcome of a task. `None` if the task still runs.
+async fn wait_briefly<R: Clone>(
+    backups: &Backups,
+    id: Uuid,
+    begun: Result<Slot<R>, TopicError>,
+) -> Option<Outcome<R>> {
+    let outcome = match begun {
         Ok(outcome) => outcome,
         Err(error) => return Some(Err(error)),
     };
@@ -178,22 +235,26 @@ pub(crate) async fn work_on(
     Some(result)
 }
 
-fn begin(
-    state: &Arc<CoordinatorState>,
-    backups: &Arc<Backups>,
+/// Spawns `work`, unless the task has begun.
+fn begin<T: PartialEq + Send + 'static, R: Send + Sync + 'static>(
+    state: &CoordinatorState,
+    backups: &Backups,
     id: Uuid,
-    task: StoreTask,
-) -> Result<Arc<SetOnce<Outcome>>, TopicError> {
+    task: T,
+    work: BoxFuture<'static, Outcome<R>>,
+    audit: impl FnOnce(&Outcome<R>) + Send + 'static,
+) -> Result<Slot<R>, TopicError> {
     let mut tasks = backups.tasks.0.lock();
-    match tasks.get(&id) {
-        Some((known, outcome)) if *known == task => return Ok(outcome.clone()),
+    let begun = tasks.get(&id);
+    match begun.map(|it| it.task_and_slot.downcast_ref::<(T, Slot<R>)>()) {
+        Some(Some((known, outcome))) if *known == task => return Ok(outcome.clone()),
         Some(_) => {
             return Err(TopicError::new(
                 ResponseError::InvalidRequest,
                 "another task has this id",
             ));
         }
-        None if tasks.len() >= MAX_TASKS => tasks.retain(|_, (_, outcome)| !outcome.initialized()),
+        None if tasks.len() >= MAX_TASKS => tasks.retain(|_, it| !it.running.is_finished()),
         None => {}
     }
     if tasks.len() >= MAX_TASKS {
@@ -202,24 +263,25 @@ fn begin(
         );
         return Err(TopicError::new(ResponseError::PolicyViolation, message));
     }
-    let outcome = Arc::new(SetOnce::new());
-    tasks.insert(id, (task.clone(), outcome.clone()));
-    let (state, backups, own) = (state.clone(), backups.clone(), outcome.clone());
-    let audit = audit::of_store_task(&task);
-    tokio::spawn(boxed(async move {
+    let outcome: Slot<R> = Arc::new(SetOnce::new());
+    let (stopping, own) = (state.stopping.clone(), outcome.clone());
+    let running = tokio::spawn(boxed(async move {
         let stopped = || {
             Err(TopicError::new(
                 ResponseError::RequestTimedOut,
                 "this node is stopping: ask another node",
             ))
         };
-        let running = state
-            .stopping
-            .run_until_cancelled(run(&state, &backups, id, task));
-        let ended = running.await.unwrap_or_else(stopped);
+        let ended = stopping.run_until_cancelled(work).await;
+        let ended = ended.unwrap_or_else(stopped);
         audit(&ended);
         let _ = own.set(ended);
     }));
+    let begun = Begun {
+        task_and_slot: Box::new((task, outcome.clone())),
+        running,
+    };
+    tasks.insert(id, begun);
     Ok(outcome)
 }
 
@@ -254,13 +316,6 @@ async fn run(
         StoreTask::Sizes(topic) => StoreResult::Sizes(tiered::sizes(state, &topic).await?),
         StoreTask::Mend(request) => StoreResult::Mended(tiered::mend(state, request).await?),
         StoreTask::UnknownTopic(id, forgets) => tiered::unknown_topic(state, id, forgets).await?,
-        StoreTask::DeletedTopics(name) => {
-            state.cluster.catch_up_for_command().await;
-            let (session, image) = (session(state)?, state.image());
-            StoreResult::DeletedTopics(
-                deleted::list(&session.background, &image, name.as_deref()).await?,
-            )
-        }
         StoreTask::ListBackups => {
             StoreResult::Backups(session(state)?.background.list_backups().await?)
         }
@@ -297,6 +352,20 @@ async fn run(
             StoreResult::Restoring(restore_topic(state, id, request).await?)
         }
     })
+}
+
+async fn run_further(
+    state: Arc<CoordinatorState>,
+    task: FurtherStoreTask,
+) -> Outcome<FurtherStoreResult> {
+    match task {
+        FurtherStoreTask::DeletedTopics(name) => {
+            state.cluster.catch_up_for_command().await;
+            let (session, image) = (session(&state)?, state.image());
+            let topics = deleted::list(&session.background, &image, name.as_deref()).await?;
+            Ok(FurtherStoreResult::DeletedTopics(topics))
+        }
+    }
 }
 
 /// Creates the topic with this id.

@@ -10,7 +10,7 @@ use dlog_view::why::Explanation;
 use serde::{Deserialize, Serialize};
 
 use crate::access::DeniedRequests;
-use crate::backup::{StoreResult, StoreTask};
+use crate::backup::{FurtherStoreResult, FurtherStoreTask, StoreResult, StoreTask};
 use crate::cluster::message::OPERATOR_KEY;
 use crate::mirror::{MirrorQuestion, MirrorReply};
 use crate::net::clients::Connected;
@@ -21,7 +21,7 @@ use crate::observe::verify::Verified;
 /// The key of the API. Kafka's are far below.
 pub const KEY: i16 = OPERATOR_KEY;
 
-/// A request of an operator.
+/// A request of an operator. New requests go into [`FurtherQuestion`]: a new variant here would break programs that match on it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Question {
@@ -146,6 +146,29 @@ pub enum Reply {
         /// The reason, and a way out.
         message: String,
     },
+}
+
+/// A request that [`Question`] lacks. It is sent in the same way, and gets a [`FurtherReply`] or a [`Reply`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FurtherQuestion {
+    /// As [`Question::Store`].
+    Store {
+        /// A random id, the same in all repetitions.
+        id: uuid::Uuid,
+        /// The task.
+        task: FurtherStoreTask,
+    },
+}
+
+/// An answer that [`Reply`] lacks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FurtherReply {
+    /// To `Store`.
+    Store(FurtherStoreResult),
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use bytes::Bytes;
 use clap::{Args, Subcommand};
 use dlog_broker::observe::admin::{KEY, Question, Reply};
 use dlog_broker::observe::status::{Named, NodeStatus, Status};
@@ -233,11 +234,20 @@ fn print_balanced(remote: &RemoteArgs, status: &Status) -> Result<ExitCode> {
 
 /// Sends a request that Kafka's protocol does not have.
 pub(super) async fn ask(client: &Client, question: &impl serde::Serialize) -> Result<Reply> {
+    reply_in(&send(client, question).await?)
+}
+
+/// As [`ask`], but returns the JSON of the answer, which may be a refusal.
+pub(super) async fn send(client: &Client, question: &impl serde::Serialize) -> Result<Bytes> {
     let answer = client.call_own(KEY, serde_json::to_vec(question)?.into());
-    let answer = answer.await.context(
+    answer.await.context(
         "the request failed; Kafka's brokers, and releases before 0.2, do not support this command",
-    )?;
-    match serde_json::from_slice(&answer)? {
+    )
+}
+
+/// Parses an answer. A refusal becomes an error.
+pub(super) fn reply_in(answer: &[u8]) -> Result<Reply> {
+    match serde_json::from_slice(answer)? {
         Reply::Refused { code, message }
             if [
                 ResponseError::BrokerIdNotRegistered.code(),

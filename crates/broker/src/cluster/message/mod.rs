@@ -229,7 +229,7 @@ mod tests {
     use super::super::plan::SecurityChange;
     use super::*;
     use crate::mirror::MirrorTask;
-    use crate::observe::admin::{Question, Reply};
+    use crate::observe::admin::{FurtherQuestion, FurtherReply, Question, Reply};
 
     #[test]
     fn nodes_of_released_versions_read_these_messages_and_write_them() {
@@ -251,5 +251,7 @@ mod tests {
         check::<Question>("Question");
         check::<MirrorTask>("MirrorTask");
         check::<Reply>("Reply");
+        check::<FurtherQuestion>("FurtherQuestion");
+        check::<FurtherReply>("FurtherReply");
     }
 }

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
+use bytes::Bytes;
 use clap::Args;
 use dlog_backup::{Archive, clusters};
-use dlog_broker::backup::{CopiesStatus, StoreResult, StoreTask};
-use dlog_broker::observe::admin::{Question, Reply};
+use dlog_broker::backup::{
+    CopiesStatus, FurtherStoreResult, FurtherStoreTask, StoreResult, StoreTask,
+};
+use dlog_broker::observe::admin::{FurtherQuestion, FurtherReply, Question, Reply};
 use dlog_client::Client;
 use dlog_objects::{Checked, Location, Severity, Store, Stores};
 use dlog_remote::names::Names;
@@ -14,7 +17,7 @@ use dlog_storage::Clock;
 use indicatif::{ProgressBar, ProgressStyle};
 use uuid::Uuid;
 
-use crate::commands::cluster::ask;
+use crate::commands::cluster::{reply_in, send};
 use crate::commands::connection::{RemoteArgs, now_ms};
 use crate::text::write_line;
 use crate::times;
@@ -90,7 +93,6 @@ pub async fn in_cluster(remote: &RemoteArgs, task: StoreTask) -> Result<StoreRes
         StoreTask::Status
         | StoreTask::TailEnds
         | StoreTask::Sizes(_)
-        | StoreTask::DeletedTopics(_)
         | StoreTask::Mend(_)
         | StoreTask::UnknownTopic(..)
         | StoreTask::CreateBackup(_)
@@ -108,15 +110,35 @@ pub async fn work(client: &Client, task: StoreTask) -> Result<StoreResult> {
         id: Uuid::new_v4(),
         task,
     };
+    match reply_in(&last_answer(client, &question).await?)? {
+        Reply::Store(result) => Ok(*result),
+        _ => bail!("unexpected answer"),
+    }
+}
+
+/// As [`work`].
+pub async fn work_further(client: &Client, task: FurtherStoreTask) -> Result<FurtherStoreResult> {
+    let id = Uuid::new_v4();
+    let answer = last_answer(client, &FurtherQuestion::Store { id, task }).await?;
+    if let Ok(FurtherReply::Store(result)) = serde_json::from_slice(&answer) {
+        return Ok(result);
+    }
+    reply_in(&answer)?;
+    bail!("unexpected answer")
+}
+
+/// Repeats a request while its task runs.
+async fn last_answer(client: &Client, question: &impl serde::Serialize) -> Result<Bytes> {
     let (mut has_begun, mut may_repeat) = (false, true);
     loop {
-        match ask(client, &question)
+        match send(client, question)
             .await
             .map_err(anyhow::Error::downcast::<dlog_client::ClientError>)
         {
-            Ok(Reply::Store(result)) => return Ok(*result),
-            Ok(Reply::GoesOn) => (has_begun, may_repeat) = (true, true),
-            Ok(_) => bail!("unexpected answer"),
+            Ok(answer) => match serde_json::from_slice(&answer) {
+                Ok(Reply::GoesOn) => (has_begun, may_repeat) = (true, true),
+                _ => return Ok(answer),
+            },
             Err(Ok(_)) if may_repeat => may_repeat = false,
             Err(Ok(error)) if has_begun => {
                 return Err(error).context("the node went away during the task: see `dlog backup list` and `dlog remote status`, and ask another node");

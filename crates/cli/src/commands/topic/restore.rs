@@ -8,7 +8,9 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::topic::Source;
-use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
+use dlog_broker::backup::{
+    FurtherStoreResult, FurtherStoreTask, RestoreRequest, StoreResult, StoreTask,
+};
 use dlog_client::{Client, ClientError};
 use serde_json::json;
 use uuid::Uuid;
@@ -143,8 +145,9 @@ async fn list_deleted(remote: &RemoteArgs, name: Option<String>) -> Result<()> {
     let of_name = name
         .as_ref()
         .map_or_else(String::new, |name| format!(" named {name}"));
-    let StoreResult::DeletedTopics(topics) =
-        access::in_cluster(remote, StoreTask::DeletedTopics(name)).await?
+    let client = remote.connect().await?;
+    let FurtherStoreResult::DeletedTopics(topics) =
+        access::work_further(&client, FurtherStoreTask::DeletedTopics(name)).await?
     else {
         bail!("unexpected answer");
     };
