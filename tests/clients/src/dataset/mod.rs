@@ -111,7 +111,13 @@ impl Tools {
                 Prepared::Tools { .. } => bail!("{} is a client, not a tool", client.name()),
             }
         }
-        let [kcat, confluent, java]: [_; 3] = ready.try_into().expect("one for each client");
+        let [kcat, confluent, mut java]: [_; 3] = ready.try_into().expect("one for each client");
+        // The reader runs long enough for the optimising compiler.
+        java.1.retain(|word| {
+            !crate::kafka::SHORT_RUN_FLAGS
+                .iter()
+                .any(|flag| word == flag)
+        });
         let (confluent_version, mut python) = confluent;
         ensure!(!python.is_empty(), "an empty command");
         Ok(Ok(Self {
