@@ -31,6 +31,7 @@ pub mod security;
 pub mod session_keys;
 pub mod snapshot;
 pub mod tiering;
+pub mod verdicts;
 
 pub use image::{BrokerImage, MetadataError, MetadataImage, PartitionImage, TopicImage};
 pub use record::{BrokerLife, ConfigResource, Endpoint, MetadataRecord};

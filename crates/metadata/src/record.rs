@@ -22,7 +22,7 @@ use crate::restore::Restore;
 use crate::tiering::TieringChange;
 
 /// Newest version of the encoding that this release can read.
-pub const ENCODING_VERSION: u32 = 10;
+pub const ENCODING_VERSION: u32 = 11;
 
 /// The newest version to which [`LevelRaised`](MetadataRecord::LevelRaised) raises a cluster. Records of [`SECURITY_VERSION`] do
 /// without, so that a cluster that has none of them can go back to an older release.
@@ -50,6 +50,10 @@ pub const TIERING_VERSION: u32 = 9;
 
 /// The first version of the encoding with address ranges in ACLs. The rule of [`SECURITY_VERSION`] applies to it, too.
 pub const ACL_RANGE_VERSION: u32 = 10;
+
+/// The first version whose readers obey [verdicts](crate::verdicts). It has no records of its own, and older readers may stay in the
+/// cluster.
+pub const VERDICT_VERSION: u32 = 11;
 
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,150 @@
+//! The controller's verdicts on nodes that run but work badly, and the demotions by operators.
+//!
+//! *Both are preferences. They change no rule of commits, and no rule of who may be elected.*
+//!
+//! They are stored as settings of a broker that does not exist, like the [keys of sessions](crate::session_keys). Earlier releases
+//! keep such records and never use them, so a node can go back to these releases.
+
+use serde::{Deserialize, Serialize};
+
+use crate::image::MetadataImage;
+use crate::record::{ConfigResource, MetadataRecord, VERDICT_VERSION};
+
+/// The owner of the settings.
+const OWNER: Option<i32> = Some(-3);
+
+/// The name of a verdict's setting is this text and the node's id. Its value is JSON.
+const VERDICT_PREFIX: &str = "verdict.";
+
+/// The name of a demotion's setting is this text and the node's id.
+const DEMOTED_PREFIX: &str = "demoted.";
+
+/// The way in which a node works badly, with the measured figures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Sign {
+    /// A write or sync does not end.
+    Stall {
+        /// The age of the operation.
+        for_ms: u64,
+    },
+    /// The threads that serve connections do not run.
+    Blocked {
+        /// The time since they last ran.
+        for_ms: u64,
+    },
+    /// Syncs end, but take long.
+    Slow {
+        /// The usual time of a sync.
+        sync_us: u64,
+        /// The same on the other nodes, if there are any.
+        peers_us: Option<u64>,
+    },
+    /// Most other nodes get no answer from its peer port.
+    Unreachable,
+    /// The link between it and another node fails.
+    Link {
+        /// The other end.
+        peer: i32,
+    },
+    /// Its disk guard refuses producers.
+    Full {
+        /// The free space of its disk.
+        free_bytes: u64,
+    },
+}
+
+impl Sign {
+    /// The name in metrics, logs and JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Stall { .. } => "stall",
+            Self::Blocked { .. } => "blocked",
+            Self::Slow { .. } => "slow",
+            Self::Unreachable => "unreachable",
+            Self::Link { .. } => "link",
+            Self::Full { .. } => "full",
+        }
+    }
+}
+
+/// The stages of a verdict, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// The node leads, and is in an ISR, only where a partition needs it.
+    Degraded,
+    /// The node works well again. It joins the ISRs, and does not lead yet.
+    Recovering,
+    /// The node is treated like all others. The verdict stays for a while to count relapses.
+    Recovered,
+}
+
+/// The controller's verdict on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdict {
+    /// The cause, with the figures at the time of the decision.
+    pub sign: Sign,
+    /// The current stage.
+    pub stage: Stage,
+    /// Number of times that the node was degraded again after this verdict was first stored.
+    pub relapses: u32,
+}
+
+/// The verdict on a node, in any stage.
+pub fn verdict(image: &MetadataImage, node: i32) -> Option<Verdict> {
+    serde_json::from_str(setting(image, VERDICT_PREFIX, node)?).ok()
+}
+
+/// The sign of a node in the stage [`Stage::Degraded`].
+pub fn degraded_for(image: &MetadataImage, node: i32) -> Option<Sign> {
+    let verdict = verdict(image, node)?;
+    (verdict.stage == Stage::Degraded).then_some(verdict.sign)
+}
+
+/// Whether an operator has demoted a node.
+pub fn is_demoted(image: &MetadataImage, node: i32) -> bool {
+    setting(image, DEMOTED_PREFIX, node).is_some()
+}
+
+/// Whether a node should lead only where no other node can: it is degraded, recovering or demoted.
+pub fn avoids_leading(image: &MetadataImage, node: i32) -> bool {
+    is_demoted(image, node) || verdict(image, node).is_some_and(|it| it.stage != Stage::Recovered)
+}
+
+/// Whether the release of a node knows verdicts and demotions.
+pub fn are_known_to(image: &MetadataImage, node: i32) -> bool {
+    let broker = image.broker(node);
+    broker.is_some_and(|broker| broker.reads >= VERDICT_VERSION)
+}
+
+/// The record that stores or removes the verdict on a node.
+pub fn set_verdict(node: i32, verdict: Option<Verdict>) -> MetadataRecord {
+    // Cannot fail: a verdict has only numbers and names.
+    let json = verdict.and_then(|verdict| serde_json::to_string(&verdict).ok());
+    record(VERDICT_PREFIX, node, json)
+}
+
+/// The record that begins or ends the demotion of a node.
+pub fn set_demoted(node: i32, is_demoted: bool) -> MetadataRecord {
+    record(DEMOTED_PREFIX, node, is_demoted.then(|| "true".to_owned()))
+}
+
+/// Whether the settings of a resource are verdicts and demotions.
+pub fn is_owner(resource: &ConfigResource) -> bool {
+    *resource == ConfigResource::Broker(OWNER)
+}
+
+fn setting<'a>(image: &'a MetadataImage, prefix: &str, node: i32) -> Option<&'a str> {
+    let settings = image.broker_configs(OWNER)?;
+    settings.get(&format!("{prefix}{node}")).map(String::as_str)
+}
+
+fn record(prefix: &str, node: i32, value: Option<String>) -> MetadataRecord {
+    MetadataRecord::ConfigChanged {
+        resource: ConfigResource::Broker(OWNER),
+        name: format!("{prefix}{node}"),
+        value,
+    }
+}
