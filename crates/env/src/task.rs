@@ -8,11 +8,14 @@
 //! Each box is an allocation. Code that runs for each record, or for each produce or fetch request, does not use them.
 
 use std::any::Any;
+use std::io;
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::mpsc;
 use std::task::{Context, Poll};
 
 use dlog_storage::Threads;
+use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
 /// A future whose type depends only on its output.
@@ -23,6 +26,28 @@ type AnyOutput = Box<dyn Any + Send>;
 /// Erases the type of a future before it is spawned.
 pub fn boxed<F: Future + Send + 'static>(future: F) -> BoxFuture<'static, F::Output> {
     Box::pin(future)
+}
+
+/// Runs a task on a thread with a runtime of its own, so that it continues while all workers are blocked. The tasks that it
+/// spawns end with it.
+///
+/// # Errors
+/// When the operating system cannot start the thread or the runtime.
+pub fn spawn_apart(threads: &Threads, name: &str, task: BoxFuture<'static, ()>) -> io::Result<()> {
+    if let Threads::Simulated(simulation) = threads {
+        simulation.spawn_apart(task).map(tokio::spawn);
+        return Ok(());
+    }
+    // The thread comes first: if it failed to start, the drop of a runtime in an async context would panic.
+    let (send, receive) = mpsc::channel::<Runtime>();
+    threads.spawn(name, move || {
+        if let Ok(runtime) = receive.recv() {
+            runtime.block_on(task);
+        }
+    })?;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    send.send(runtime)
+        .map_err(|_| io::Error::other("the thread has ended"))
 }
 
 /// As [`spawn_blocking`](crate::spawn_blocking), with one type of task for all work. The work starts at once.

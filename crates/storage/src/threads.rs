@@ -8,6 +8,7 @@
 use std::fmt::Debug;
 use std::io;
 use std::num::NonZeroUsize;
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -23,6 +24,8 @@ pub enum Threads {
     Simulated(Arc<dyn SimThreads>),
 }
 
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
 /// The functions that a simulation provides instead of threads.
 pub trait SimThreads: Send + Sync + Debug {
     /// Simulated time since some fixed moment. It never goes back.
@@ -31,6 +34,12 @@ pub trait SimThreads: Send + Sync + Debug {
     /// Runs `flush` after `delay` and the time that the simulated disk takes. Each flush calls this twice: first to
     /// sync, then to acknowledge what was synced.
     fn flush_later(&self, delay: Duration, flush: Box<dyn FnOnce() + Send>);
+
+    /// Runs a task that has its own thread on a real machine, so that it continues while the workers are blocked. A simulation
+    /// that never blocks them returns the task, and the caller spawns it.
+    fn spawn_apart(&self, task: Task) -> Option<Task> {
+        Some(task)
+    }
 }
 
 impl Threads {
