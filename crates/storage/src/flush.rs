@@ -19,6 +19,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use crate::threads::Threads;
+use crate::waits::{DiskWaits, INDIRECT_GRACE, WaitReading};
 
 /// A flush that takes longer than this, in µs, mostly waits for the disk, so others can run beside it.
 const SLOW_FLUSH_US: u64 = 1_000;
@@ -49,6 +50,11 @@ pub(crate) enum Work {
 pub(crate) trait Flushable: Send + Sync {
     /// Does the work. Returns the next work for the same log, which is queued behind that of other logs.
     fn work(&self, work: Work) -> Option<Work>;
+
+    /// Whether commits wait for its flushes.
+    fn is_awaited(&self) -> bool {
+        false
+    }
 }
 
 /// A pool of flushing threads.
@@ -68,11 +74,16 @@ struct Shared {
     /// Time of a flush in µs, averaged over the last few.
     average_us: AtomicU64,
     observer: Mutex<Option<Arc<dyn FlushObserver>>>,
+    waits: Arc<DiskWaits>,
 }
 
 #[derive(Default)]
 struct Queue {
     ready: VecDeque<(Weak<dyn Flushable>, Work)>,
+    /// Number of [`Work::Flush`] in `ready`.
+    ready_flushes: usize,
+    /// The last time at which a thread took work, or `ready_flushes` rose from zero.
+    moved_at: Duration,
     /// Flushes that are due later, by time; the counter keeps equal times apart.
     later: BTreeMap<(Duration, u64), Weak<dyn Flushable>>,
     counter: u64,
@@ -82,6 +93,31 @@ struct Queue {
     notified: usize,
     closing: bool,
     manual: bool,
+}
+
+impl Queue {
+    fn push(&mut self, log: Weak<dyn Flushable>, work: Work, now: Duration) {
+        if self.ready_flushes == 0 {
+            self.moved_at = now;
+        }
+        self.ready_flushes += usize::from(work == Work::Flush);
+        self.ready.push_back((log, work));
+    }
+
+    fn pop(&mut self, now: Duration) -> Option<(Weak<dyn Flushable>, Work)> {
+        let (log, work) = self.ready.pop_front()?;
+        self.ready_flushes -= usize::from(work == Work::Flush);
+        self.moved_at = now;
+        Some((log, work))
+    }
+
+    /// How long a flush has waited while no thread took any work. A long queue that moves is not stuck.
+    fn stuck_for(&self, now: Duration) -> Duration {
+        if self.ready_flushes == 0 {
+            return Duration::ZERO;
+        }
+        now.saturating_sub(self.moved_at)
+    }
 }
 
 impl fmt::Debug for Flusher {
@@ -100,10 +136,21 @@ impl Flusher {
 
     /// As [`Flusher::new`]; in a simulation each flush takes simulated time.
     pub fn on(threads: Threads, max_threads: usize) -> Self {
-        Self::named("dlog-flush", threads, max_threads)
+        let waits = Arc::new(DiskWaits::new(threads.clone()));
+        Self::named("dlog-flush", threads, max_threads, waits)
     }
 
-    pub(crate) fn named(name: &'static str, threads: Threads, max_threads: usize) -> Self {
+    /// Another pool for the same disk. It shares the [`DiskWaits`] of this one.
+    pub(crate) fn sibling(&self, name: &'static str, threads: Threads, max_threads: usize) -> Self {
+        Self::named(name, threads, max_threads, self.shared.waits.clone())
+    }
+
+    fn named(
+        name: &'static str,
+        threads: Threads,
+        max_threads: usize,
+        waits: Arc<DiskWaits>,
+    ) -> Self {
         Self {
             shared: Arc::new(Shared {
                 name,
@@ -114,6 +161,7 @@ impl Flusher {
                 max_threads: max_threads.max(1),
                 average_us: AtomicU64::new(SLOW_FLUSH_US),
                 observer: Mutex::new(None),
+                waits,
             }),
         }
     }
@@ -131,7 +179,7 @@ impl Flusher {
             let next = {
                 let mut queue = self.shared.queue.lock();
                 let later = queue.later.pop_first().map(|(_, log)| (log, Work::Flush));
-                queue.ready.pop_front().or(later)
+                queue.pop(self.shared.threads.now()).or(later)
             };
             let Some((log, work)) = next else { return };
             self.shared.perform(log, work);
@@ -141,6 +189,23 @@ impl Flusher {
     /// Sets the observer.
     pub fn observe(&self, observer: Arc<dyn FlushObserver>) {
         *self.shared.observer.lock() = Some(observer);
+    }
+
+    /// The disk operations that the commits of this pool's logs wait for. The owner of the logs may add its own.
+    pub fn waits(&self) -> &DiskWaits {
+        &self.shared.waits
+    }
+
+    /// How long commits wait for the disk. It returns at once, also while the disk hangs.
+    pub fn reading(&self) -> WaitReading {
+        let now = self.shared.threads.now();
+        // The threads may all hang in background work, which registers no wait.
+        let stuck_for = self.shared.queue.lock().stuck_for(now);
+        let mut reading = self.shared.waits.reading();
+        reading.stalled_for = stuck_for
+            .saturating_sub(INDIRECT_GRACE)
+            .max(reading.stalled_for);
+        reading
     }
 
     pub(crate) fn report(&self, elapsed: Duration, ok: bool) {
@@ -156,8 +221,9 @@ impl Flusher {
         if matches!(self.shared.threads, Threads::Simulated(_)) {
             return self.shared.simulate(log, work, Duration::ZERO);
         }
+        let now = self.shared.threads.now();
         let mut queue = self.shared.queue.lock();
-        queue.ready.push_back((log, work));
+        queue.push(log, work, now);
         self.shared.wake_or_spawn(&mut queue);
     }
 
@@ -229,7 +295,15 @@ impl Shared {
             return;
         };
         let shared = self.clone();
+        // The time until the closure runs is the time of the simulated sync.
+        let is_awaited = delay.is_zero()
+            && matches!(work, Work::Flush | Work::Acknowledge)
+            && log.upgrade().is_some_and(|log| log.is_awaited());
+        let ticket = is_awaited.then(|| self.waits.begin(Duration::ZERO));
         let flush = move || {
+            if let Some(ticket) = ticket {
+                shared.waits.end_sync(ticket);
+            }
             let next = log.upgrade().and_then(|log| log.work(work));
             if let Some(next) = next {
                 shared.simulate(log, next, Duration::ZERO);
@@ -249,7 +323,8 @@ impl Shared {
     fn perform(&self, log: Weak<dyn Flushable>, work: Work) {
         let next = log.upgrade().and_then(|log| log.work(work));
         if let Some(next) = next {
-            self.queue.lock().ready.push_back((log, next));
+            let now = self.threads.now();
+            self.queue.lock().push(log, next, now);
         }
     }
 
@@ -257,12 +332,15 @@ impl Shared {
     fn next(&self) -> Option<(Weak<dyn Flushable>, Work)> {
         let mut queue = self.queue.lock();
         loop {
+            let now = self.threads.now();
             if let Some(entry) = queue.later.first_entry()
-                && entry.key().0 <= self.threads.now()
+                && entry.key().0 <= now
             {
-                return Some((entry.remove(), Work::Flush));
+                let log = entry.remove();
+                queue.moved_at = now;
+                return Some((log, Work::Flush));
             }
-            if let Some(work) = queue.ready.pop_front() {
+            if let Some(work) = queue.pop(now) {
                 return Some(work);
             }
             if queue.closing {
@@ -365,6 +443,20 @@ mod tests {
             self.0.wait();
             None
         }
+    }
+
+    #[test]
+    fn a_queue_is_stuck_while_a_flush_waits_and_no_work_begins() {
+        let (mut queue, at) = (Queue::default(), Duration::from_secs);
+        queue.push(Weak::<Meets>::new(), Work::Checkpoint, at(0));
+        assert_eq!(queue.stuck_for(at(10)), at(0));
+        queue.push(Weak::<Meets>::new(), Work::Flush, at(10));
+        queue.push(Weak::<Meets>::new(), Work::Enroll, at(12));
+        assert_eq!(queue.stuck_for(at(15)), at(5));
+        queue.pop(at(15)).unwrap();
+        assert_eq!(queue.stuck_for(at(16)), at(1));
+        queue.pop(at(16)).unwrap();
+        assert_eq!(queue.stuck_for(at(30)), at(0));
     }
 
     /// Two jobs that wait for each other are submitted while one thread is idle. The second must get a

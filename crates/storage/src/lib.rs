@@ -46,6 +46,7 @@ mod rolling;
 mod salvage;
 mod segment;
 mod threads;
+mod waits;
 mod walk;
 
 pub use compaction::{
@@ -69,3 +70,4 @@ pub use log::{
 pub use producer_state::{EndMarker, OpenTransaction, ProducerSummary, VerificationGuard};
 pub use salvage::{Kept, SalvageFile, SalvagedPiece, SoundBatches};
 pub use threads::{SimThreads, Threads};
+pub use waits::{DiskWait, DiskWaits, WaitReading};

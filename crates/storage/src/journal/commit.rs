@@ -20,6 +20,7 @@ use crate::disk::{DiskFile, OpenMode};
 use crate::error::{IoContext, Result};
 use crate::log::{LogCore, TakenEntry};
 use crate::threads::Threads;
+use crate::waits::INDIRECT_GRACE;
 
 /// State of the writer. Its lock is held while a frame is written.
 #[derive(Default)]
@@ -132,7 +133,8 @@ impl JournalCore {
             Ok(true) => return true,
             // The preparation wakes the writer when it has ended.
             Ok(false) if self.mode() == Mode::Open => {
-                self.state.lock().is_writer_waiting = true;
+                let begin = || self.env.flusher.waits().begin(INDIRECT_GRACE);
+                self.state.lock().writer_wait.get_or_insert_with(begin);
                 self.jobs.prepare.request();
                 return false;
             }
@@ -176,7 +178,9 @@ impl JournalCore {
                 return Ok(false);
             };
             let path = state::file_path(&self.folder, listed.number);
+            let opening = self.env.flusher.waits().direct(0);
             let opened = self.env.disk.open(&path, OpenMode::ReadWrite);
+            drop(opening);
             let mut state = self.state.lock();
             // The file may have expired meanwhile.
             if state.files.next_ready() == Some(listed) {
@@ -235,11 +239,14 @@ impl JournalCore {
         let path = || state::file_path(&self.folder, listed.number);
         let frame = writer.frame.finish(listed.salt, listed.synced_bytes);
         let started = self.env.threads.now();
+        let (waits, bytes) = (self.env.flusher.waits(), frame.len() as u64);
+        let writing = waits.direct(bytes);
         let written = file.write_all_at(&mut [IoSlice::new(frame)], listed.synced_bytes);
+        drop(writing);
         let synced = match written {
             Ok(()) if is_planted(JournalFault::UnsyncedFrame) => Ok(()),
-            Ok(()) => file
-                .sync_data()
+            Ok(()) => waits
+                .sync(bytes, || file.sync_data())
                 .or_else(|error| Err(error).context("sync", &path())),
             Err(error) => Err(error).context("write", &path()),
         };
@@ -248,14 +255,14 @@ impl JournalCore {
             .flusher
             .report(now.saturating_sub(started), synced.is_ok());
         synced?;
-        listed.synced_bytes += frame.len() as u64;
+        listed.synced_bytes += bytes;
         let mut state = self.state.lock();
         let streams = writer.entries.iter().map(|entry| &entry.stream);
         state.files.note_frame(streams, listed.synced_bytes);
         state.demand.count(writer.entries.len() as u64, now);
         state.counts.frames += 1;
         state.counts.entries += writer.entries.len() as u64;
-        state.counts.written_bytes += frame.len() as u64;
+        state.counts.written_bytes += bytes;
         Ok(())
     }
 

@@ -51,4 +51,9 @@ impl Flushable for Job {
         (self.run)(&journal);
         self.queue.end().then_some(Work::Flush)
     }
+
+    fn is_awaited(&self) -> bool {
+        let journal = self.journal.upgrade();
+        journal.is_some_and(|journal| journal.jobs.commit.this.ptr_eq(&self.this))
+    }
 }

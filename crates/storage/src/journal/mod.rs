@@ -61,8 +61,8 @@ pub(crate) use stream::Stream;
 use crate::config::LogConfig;
 use crate::disk::{DirLock, Disk};
 use crate::error::{Result, StorageError};
-use crate::flush::Flusher;
 use crate::log::{History, Log, LogCore, LogEnv, RecoveryReport};
+use crate::waits::Ticket;
 use budget::Budget;
 use commit::Writer;
 use demand::Demand;
@@ -177,8 +177,8 @@ struct State {
     is_stopped: bool,
     /// Whether the timer of the next pass runs.
     is_tick_due: bool,
-    /// Whether the writer waits for the end of a preparation.
-    is_writer_waiting: bool,
+    /// The writer's wait for the end of a preparation.
+    writer_wait: Option<Ticket>,
     counts: JournalFigures,
 }
 
@@ -198,7 +198,7 @@ impl State {
             failure: None,
             is_stopped: false,
             is_tick_due: false,
-            is_writer_waiting: false,
+            writer_wait: None,
             counts: JournalFigures::default(),
         }
     }
@@ -215,7 +215,8 @@ struct Jobs {
 impl Jobs {
     /// The pools start their threads with the first work.
     fn new(journal: &Weak<JournalCore>, env: &LogEnv) -> Self {
-        let pool = |name, threads| Arc::new(Flusher::named(name, env.threads.clone(), threads));
+        let pool =
+            |name, threads| Arc::new(env.flusher.sibling(name, env.threads.clone(), threads));
         let (writer, upkeep) = (pool("dlog-journal", 1), pool("dlog-keep", 3));
         Self {
             commit: Job::new(journal, &writer, JournalCore::commit),

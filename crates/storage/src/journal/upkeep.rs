@@ -105,7 +105,8 @@ impl JournalCore {
         if (is_wanted || has_files) && !std::mem::replace(&mut state.is_tick_due, true) {
             self.jobs.tick.request_after(self.options.pass_interval);
         }
-        if std::mem::take(&mut state.is_writer_waiting) {
+        if let Some(ticket) = state.writer_wait.take() {
+            self.env.flusher.waits().end(ticket);
             self.wake_writer();
         }
     }

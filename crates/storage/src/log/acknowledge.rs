@@ -240,7 +240,7 @@ impl LogCore {
             }
             *busy = true;
             drop(busy);
-            let result = self.flush();
+            let result = self.flush_for_commits();
             busy = self.group.busy.lock();
             *busy = false;
             self.group.done.notify_all();

@@ -367,8 +367,10 @@ impl LogCore {
         let old = writer.active.clone();
         let interval = config.index_interval_bytes;
         if old.size() > 0 && base_offset <= self.holes_before() {
+            let _wait = self.env.flusher.waits().direct(old.size());
             self.sync_before_roll(writer)?;
         }
+        let _wait = self.env.flusher.waits().direct(0);
         // Create the new segment before sealing the old one: if that fails (disk full), smaller appends
         // still fit in the old one.
         let new = Arc::new(Segment::create(
@@ -412,11 +414,12 @@ impl LogCore {
         group: &[Outgoing],
     ) -> Result<()> {
         let active = writer.active.clone();
+        let len: u64 = group.iter().map(Outgoing::len).sum();
+        let _wait = self.env.flusher.waits().direct(len);
         // Kept open until the end, because undoing a partial write must not fail for want of a file
         // descriptor.
         let _open = active.file()?;
         let start = active.size();
-        let len: u64 = group.iter().map(Outgoing::len).sum();
         let saves_space = self.env.shared.saves_space.load(Ordering::Relaxed);
         let mut zeros = if saves_space || self.expects_journal(config.flush, writer) {
             0

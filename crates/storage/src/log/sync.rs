@@ -33,6 +33,8 @@ struct FlushTarget {
     /// The active segment is the last.
     segments: Vec<Arc<Segment>>,
     sync_dir: bool,
+    /// The durable end before the flush, if commits wait for the flush.
+    awaited_from: Option<LogPosition>,
     /// Number of undone writes before it.
     undos: u64,
     /// Whether it has so few bytes that the journal should serve the next ones.
@@ -98,11 +100,22 @@ impl LogCore {
     /// synced then, and a later flush does it.
     pub fn flush(&self) -> Result<()> {
         let guard = self.flushing.lock();
-        self.flush_locked(&guard)
+        self.flush_locked(&guard, false)
     }
 
-    pub(super) fn flush_locked(&self, flushing: &MutexGuard<'_, ()>) -> Result<()> {
-        if let Some(synced) = self.sync_appended(flushing)? {
+    /// As [`Self::flush`], and registers its [waits](crate::DiskWaits) if the policy lets commits wait for flushes.
+    pub(super) fn flush_for_commits(&self) -> Result<()> {
+        let is_awaited = self.is_awaited();
+        let guard = self.flushing.try_lock().unwrap_or_else(|| {
+            // A checkpoint or a pass of the journal may hang with the lock.
+            let _wait = is_awaited.then(|| self.env.flusher.waits().indirect());
+            self.flushing.lock()
+        });
+        self.flush_locked(&guard, is_awaited)
+    }
+
+    fn flush_locked(&self, flushing: &MutexGuard<'_, ()>, is_awaited: bool) -> Result<()> {
+        if let Some(synced) = self.sync_appended(flushing, is_awaited)? {
             self.acknowledge_synced(synced);
         }
         Ok(())
@@ -110,7 +123,11 @@ impl LogCore {
 
     /// The first half of a flush: syncs what was appended, without acknowledging it. `None` if there was nothing to
     /// sync.
-    fn sync_appended(&self, _flushing: &MutexGuard<'_, ()>) -> Result<Option<Synced>> {
+    fn sync_appended(
+        &self,
+        _flushing: &MutexGuard<'_, ()>,
+        is_awaited: bool,
+    ) -> Result<Option<Synced>> {
         self.check_online()?;
         if self.abandoned.load(Ordering::Acquire) {
             return Err(StorageError::Closed {
@@ -118,7 +135,7 @@ impl LogCore {
             });
         }
         let truncations = self.truncations();
-        let target = self.flush_target();
+        let target = self.flush_target(is_awaited);
         if self.is_synced(target.end.offset) && target.segments.len() == 1 && !target.sync_dir {
             return Ok(None);
         }
@@ -135,9 +152,11 @@ impl LogCore {
             }
         };
         let started = self.env.threads.now();
-        let result = self
-            .sync_target(&target, &open)
-            .and_then(|()| self.note_first_flush());
+        let result = self.sync_target(&target, &open).and_then(|()| {
+            let has_syncs = is_awaited && self.first_flush.is_pending();
+            let _wait = has_syncs.then(|| self.env.flusher.waits().indirect());
+            self.note_first_flush()
+        });
         let elapsed = self.env.threads.now().saturating_sub(started);
         self.env.flusher.report(elapsed, result.is_ok());
         if let Err(error) = result {
@@ -206,7 +225,7 @@ impl LogCore {
     /// The first half of a flush in a simulation. The second half follows as work of its own, so that records are
     /// appended in between. On a flusher thread that happens by itself.
     fn flush_in_halves(&self) -> (Result<()>, Option<Work>) {
-        let synced = self.sync_appended(&self.flushing.lock());
+        let synced = self.sync_appended(&self.flushing.lock(), self.is_awaited());
         let next = match &synced {
             Ok(Some(_)) => Some(Work::Acknowledge),
             Ok(None) | Err(_) => self.flush_queue.end().then_some(Work::Flush),
@@ -227,7 +246,7 @@ impl LogCore {
         self.flush_queue.end().then_some(Work::Flush)
     }
 
-    fn flush_target(&self) -> FlushTarget {
+    fn flush_target(&self, is_awaited: bool) -> FlushTarget {
         let mut writer = self.writer.lock();
         let mut segments = std::mem::take(&mut writer.unsynced);
         segments.push(writer.active.clone());
@@ -241,6 +260,7 @@ impl LogCore {
             end: ends.end,
             segments,
             sync_dir,
+            awaited_from: is_awaited.then_some(ends.durable),
             undos: ends.undos,
             is_small,
             buffer: self.begin_direct_flush(&mut ends, is_small),
@@ -274,6 +294,7 @@ impl LogCore {
             end: self.ends.lock().end,
             segments: vec![writer.active.clone()],
             sync_dir: true,
+            awaited_from: None,
             undos: 0,
             is_small: false,
             buffer: None,
@@ -294,13 +315,19 @@ impl LogCore {
     }
 
     fn sync_files(&self, target: &FlushTarget, open: &OpenTarget<'_>) -> Result<()> {
+        let waits = self.env.flusher.waits();
         for (segment, file) in target.segments.iter().zip(&open.files) {
-            file.sync_data().context("sync", segment.path())?;
+            let synced = match target.awaited_from {
+                Some(durable) => waits.sync(bytes_after(segment, durable), || file.sync_data()),
+                None => file.sync_data(),
+            };
+            synced.context("sync", segment.path())?;
         }
-        match &open.folder {
-            Some(folder) => folder.sync().context("sync", &self.dir),
-            None => Ok(()),
-        }
+        let Some(folder) = &open.folder else {
+            return Ok(());
+        };
+        let _wait = target.awaited_from.is_some().then(|| waits.direct(0));
+        folder.sync().context("sync", &self.dir)
     }
 
     /// Has a background thread make all appends durable soon. One flush serves all requests made before it starts.
@@ -488,6 +515,15 @@ impl LogCore {
     }
 }
 
+/// Bytes of an unsynced segment that lie behind the durable end.
+fn bytes_after(segment: &Segment, durable: LogPosition) -> u64 {
+    if segment.base_offset() == durable.segment {
+        segment.size().saturating_sub(durable.position)
+    } else {
+        segment.size()
+    }
+}
+
 /// The producer snapshot for the next open; `None` when there are neither producers nor aborted
 /// transactions.
 pub(super) fn snapshot_of(
@@ -529,7 +565,7 @@ impl Flushable for LogCore {
                 } else if matches!(self.env.threads, Threads::Simulated(_)) {
                     self.flush_in_halves()
                 } else {
-                    let result = self.flush();
+                    let result = self.flush_for_commits();
                     (result, self.flush_queue.end().then_some(Work::Flush))
                 }
             }
@@ -549,5 +585,12 @@ impl Flushable for LogCore {
             Ok(()) => {}
         }
         next
+    }
+
+    fn is_awaited(&self) -> bool {
+        matches!(
+            self.config.load().flush,
+            FlushPolicy::Always | FlushPolicy::Messages(_)
+        )
     }
 }
