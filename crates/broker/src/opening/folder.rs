@@ -14,6 +14,7 @@ use dlog_storage::{Journal, LogEnv, lock_dir};
 use super::security::first_image;
 use super::{empty_folder, io, journal, log_limits, rejoin};
 use crate::config::BrokerConfig;
+use crate::disk_watch::DiskWatch;
 use crate::error::{BrokerError, Result};
 use crate::guard;
 use crate::identity::{self, Identity};
@@ -29,6 +30,7 @@ pub(crate) struct Folder {
     pub(super) most_connections: u32,
     pub(super) metrics: Arc<Metrics>,
     pub(super) journal: Arc<Journal>,
+    pub(crate) disk_watch: Arc<DiskWatch>,
     pub(super) lost: LostData,
     pub(super) lock: Box<dyn DirLock>,
     pub(super) owner: Owner,
@@ -64,6 +66,7 @@ impl Folder {
         let peer = peer.unwrap_or_default();
         let owner = find_owner(process, &logs, &config, peer, may_be_unmounted)?;
         let (journal, lost) = journal::start(&logs, &dir, &process.boot, &values.upkeep)?;
+        let disk_watch = Arc::new(DiskWatch::open(&logs, &dir));
         Ok(Self {
             process: process.clone(),
             logs,
@@ -71,6 +74,7 @@ impl Folder {
             most_connections,
             metrics,
             journal: Arc::new(journal),
+            disk_watch,
             lost,
             lock,
             owner,
