@@ -42,6 +42,7 @@ pub mod config;
 mod context;
 pub mod coordinator;
 mod deletions;
+mod disk_watch;
 pub mod error;
 pub mod expiry_clock;
 mod features;
