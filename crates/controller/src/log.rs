@@ -251,6 +251,7 @@ impl Shared {
 
     /// Writes the file `voter`. The new content takes effect when it is on the disk.
     fn replace_voter(&self, next: VoterFile) -> Result<()> {
+        let _wait = self.env.flusher.waits().direct(0);
         next.write(&*self.env.disk, &self.dir)?;
         *self.voter.lock() = next;
         Ok(())
@@ -285,6 +286,7 @@ impl Shared {
                 self.incomplete(format!("its log begins at {start}, but should at {begins}"))
             );
         }
+        let _wait = self.env.flusher.waits().indirect();
         if begins > end {
             self.log.reset_to(begins)?;
         } else if begins > start {
@@ -348,6 +350,7 @@ impl Shared {
         if offset(keep) >= self.log.log_end_offset() {
             return Ok(());
         }
+        let _wait = self.env.flusher.waits().indirect();
         let end = self.log.truncate_to(offset(keep))?;
         if end != offset(keep) {
             return Err(
@@ -426,6 +429,7 @@ impl RaftLogStorage<RaftTypes> for RaftLog {
         bytes[8..16].copy_from_slice(&id.index.to_be_bytes());
         let crc = crc32c::crc32c(&bytes[..16]);
         bytes[16..].copy_from_slice(&crc.to_be_bytes());
+        let _wait = self.shared.env.flusher.waits().direct(0);
         let written = self.committed.write_all_at(&mut [IoSlice::new(&bytes)], 0);
         if let Err(error) = written {
             // Not returned, because Raft would stop for good, and the file is only a hint.
