@@ -1,17 +1,23 @@
 //! Structured logs on standard error: text for people, JSON for machines. Levels can be changed while the
-//! server runs.
+//! server runs. A thread of its own writes the lines, so that a blocked output does not stop the server.
+
+mod queue;
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Write};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+use std::{panic, thread};
 
-use anyhow::anyhow;
+use anyhow::{Context as _, anyhow};
 use dlog_broker::loggers::{self, ROOT};
 use dlog_broker::request_id;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::fmt::MakeWriter;
 
 use crate::config::{LogFormat, ServerConfig};
+use queue::LineQueue;
 
 /// The loggers that tools can see and change: the crates of the program.
 const LOGGERS: &[&str] = &[
@@ -27,6 +33,11 @@ const LOGGERS: &[&str] = &[
 /// The target of the audit log. Tools cannot change its level.
 const AUDIT: &str = "audit";
 
+/// A flush gives up when the output takes no line for this time.
+const FLUSH_PATIENCE: Duration = Duration::from_secs(10);
+
+static QUEUE: LazyLock<LineQueue> = LazyLock::new(LineQueue::default);
+
 /// The filter for these directives. Raft is off unless they name it: it logs each of its steps, and the controller logs the
 /// important ones.
 fn filter(directives: &str) -> Result<EnvFilter, ParseError> {
@@ -36,7 +47,7 @@ fn filter(directives: &str) -> Result<EnvFilter, ParseError> {
 /// Starts logging for the process; returns what changes its levels.
 ///
 /// # Errors
-/// When the level cannot be parsed, or something logs already.
+/// When the level cannot be parsed, no thread can be started, or something logs already.
 pub fn start(config: &ServerConfig) -> anyhow::Result<Arc<Loggers>> {
     let filter = filter(&config.log_level)?;
     let is_terminal = io::stderr().is_terminal();
@@ -47,13 +58,11 @@ pub fn start(config: &ServerConfig) -> anyhow::Result<Arc<Loggers>> {
     };
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        // Otherwise a failed write to standard error is reported on standard error, which fails too and panics: a full disk with
-        // the log on it, or a log reader that ended, would stop the server.
+        // Such errors would go straight to standard error, which may block, or fail and panic.
         .log_internal_errors(false)
-        .with_writer(io::stderr);
+        .with_writer(ToQueue);
     let (started, reload): (_, Box<Reload>) = if json {
         let builder = builder
-            .with_writer(|| WithIds(io::stderr()))
             .json()
             .flatten_event(true)
             .with_span_list(false)
@@ -68,6 +77,7 @@ pub fn start(config: &ServerConfig) -> anyhow::Result<Arc<Loggers>> {
         (builder.try_init(), Box::new(reload))
     };
     started.map_err(|error| anyhow!("cannot start logging: {error}"))?;
+    start_writer().context("cannot start the thread that writes the log")?;
     Ok(Arc::new(Loggers {
         levels: Mutex::new(Levels {
             base: config.log_level.clone(),
@@ -75,6 +85,81 @@ pub fn start(config: &ServerConfig) -> anyhow::Result<Arc<Loggers>> {
         }),
         reload,
     }))
+}
+
+/// Starts the thread that writes the queued lines. It sleeps while the queue is empty, and ends with the process.
+fn start_writer() -> io::Result<()> {
+    let named = thread::Builder::new().name("dlog-log".to_owned());
+    named.spawn(write_lines)?;
+    let print_panic = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        flush();
+        print_panic(info);
+    }));
+    Ok(())
+}
+
+fn write_lines() {
+    loop {
+        let lines = QUEUE.write_next(&mut io::stderr());
+        if lines > 0 {
+            tracing::warn!(
+                event = "log_lines_dropped",
+                lines,
+                "standard error was blocked or too slow, so log lines were dropped"
+            );
+        }
+    }
+}
+
+/// Waits until all lines so far are written, unless the output hangs.
+pub fn flush() {
+    QUEUE.flush(FLUSH_PATIENCE);
+}
+
+/// Calls [`flush`] when it is dropped, so that the process does not end with lines in the queue.
+pub struct FlushOnDrop;
+
+impl Drop for FlushOnDrop {
+    fn drop(&mut self) {
+        flush();
+    }
+}
+
+/// Sends the subscriber's lines to the queue.
+struct ToQueue;
+
+impl MakeWriter<'_> for ToQueue {
+    type Writer = WithIds<QueueWriter>;
+
+    fn make_writer(&self) -> Self::Writer {
+        WithIds(QueueWriter { is_audit: false })
+    }
+
+    fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self::Writer {
+        let is_audit = event.target() == AUDIT;
+        WithIds(QueueWriter { is_audit })
+    }
+}
+
+/// Queues each write as one line.
+struct QueueWriter {
+    is_audit: bool,
+}
+
+impl Write for QueueWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        if self.is_audit {
+            QUEUE.push_audit(line.to_vec());
+        } else {
+            QUEUE.push(line.to_vec());
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The id of this broker, once it is known.
