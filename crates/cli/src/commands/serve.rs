@@ -58,6 +58,7 @@ pub fn run(arguments: &ServeArgs) -> anyhow::Result<ExitCode> {
         Err(error) => bail!("{error}"),
     };
     let loggers = logging::start(&resolved.server)?;
+    let _flush = logging::FlushOnDrop;
     reload::warn_of_idle_settings(&resolved);
     let config = resolved.server;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -257,6 +258,8 @@ fn announce(
         line += &format!(" registry={}", registry.address());
     }
     line += "\n";
+    // The log of the start is complete when the ready line appears.
+    logging::flush();
     let mut out = std::io::stdout().lock();
     if out.is_terminal() {
         // The path by which the program was started: after `cargo run` it is not on PATH.
