@@ -12,7 +12,7 @@ use dlog_metadata::Endpoint;
 use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_storage::FlushObserver;
-use dlog_storage::disk::DirLock;
+use dlog_storage::disk::{BoundedDisk, DirLock, Disk, RealDisk};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tokio::runtime::Handle;
@@ -223,9 +223,25 @@ impl Broker {
         config: BrokerConfig,
         watch: impl FnOnce(&Metrics, Option<TlsServer>),
     ) -> Result<Self> {
+        Self::start_watched_on(Arc::new(RealDisk), config, watch).await
+    }
+
+    /// As [`Self::start_watched`], on another disk.
+    ///
+    /// # Errors
+    /// As [`Self::start_in`].
+    pub async fn start_watched_on(
+        disk: Arc<dyn Disk>,
+        config: BrokerConfig,
+        watch: impl FnOnce(&Metrics, Option<TlsServer>),
+    ) -> Result<Self> {
         // First, since it bounds what the disk keeps open.
         listener::raise_open_file_limit();
-        Self::begin(Env::real(), config, watch).await
+        let env = Env {
+            disk: Arc::new(BoundedDisk::new(disk)),
+            ..Env::real()
+        };
+        Self::begin(env, config, watch).await
     }
 
     /// Opens the data folder, recovers the logs, and listens. When this returns, clients are served. Must be called on

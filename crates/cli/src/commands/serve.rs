@@ -26,6 +26,7 @@ use dlog_broker::{Broker, BrokerError, identity};
 use dlog_console::{Console, ConsoleState, Health, Reach};
 use dlog_env::Env;
 use dlog_grpc::GrpcServer;
+use dlog_storage::disk::{Disk, RealDisk};
 
 use super::connection::DEFAULT_BROKER;
 use crate::config::{ConfigError, PortAddress, ServerConfig};
@@ -43,6 +44,11 @@ pub const WRONG_USAGE: u8 = 2;
 /// # Errors
 /// The reason why it cannot start, or could not stop cleanly, in one line.
 pub fn run(arguments: &ServeArgs) -> anyhow::Result<ExitCode> {
+    run_on(Arc::new(RealDisk), arguments)
+}
+
+/// As [`run`], on another disk.
+pub(super) fn run_on(disk: Arc<dyn Disk>, arguments: &ServeArgs) -> anyhow::Result<ExitCode> {
     let resolved = arguments.resolve();
     let resolved = resolved.and_then(|resolved| resolved.check_data_dir().map(|()| resolved));
     if let Err(ConfigError::Kafka { equivalent, .. }) = &resolved {
@@ -66,13 +72,14 @@ pub fn run(arguments: &ServeArgs) -> anyhow::Result<ExitCode> {
         .enable_all()
         .build()
         .context("cannot start threads")?;
-    let code = runtime.block_on(serve(config, arguments, loggers))?;
+    let code = runtime.block_on(serve(disk, config, arguments, loggers))?;
     // Tasks that outlived the shutdown must not delay the end of the process.
     runtime.shutdown_background();
     Ok(code)
 }
 
 async fn serve(
+    disk: Arc<dyn Disk>,
     config: ServerConfig,
     arguments: &ServeArgs,
     loggers: Arc<Loggers>,
@@ -95,7 +102,7 @@ async fn serve(
         logging::set_broker_id(identity.node_id);
     }
     let (mut console, limits) = (None, http::limits(&config.broker.settings));
-    let starting = Broker::start_watched(config.broker, |metrics, tls| {
+    let starting = Broker::start_watched_on(disk, config.broker, |metrics, tls| {
         state.set_metrics(metrics.registry(), metrics.details());
         state.set_start_progress(Box::new(metrics.start_progress()));
         console = http::serve(http_port, &state, tls, limits);
