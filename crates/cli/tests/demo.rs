@@ -66,6 +66,28 @@ fn a_node_is_killed_and_revived_and_nothing_is_lost() {
 }
 
 #[test]
+fn a_node_with_a_slow_disk_is_degraded() {
+    let folder = tempfile::tempdir().unwrap();
+    let script = "0s slow 2, 0s heal 2, 0s slow 3, 120s";
+    let mut demo = demo(folder.path(), script)
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut stdout = BufReader::new(demo.stdout.take().unwrap());
+    let expected = [
+        "the disk of node 2 is fast again",
+        "node 3 is degraded",
+        "the others go on without node 3",
+    ];
+    let is_complete = |told: &str| expected.iter().all(|text| told.contains(text));
+    let mut told = String::new();
+    while !is_complete(&told) && stdout.read_line(&mut told).unwrap() > 0 {}
+    kill_process(Pid::from_child(&demo), Signal::TERM).unwrap();
+    demo.wait().unwrap();
+    assert!(is_complete(&told), "{told}");
+}
+
+#[test]
 fn nodes_end_with_the_demo_whatever_ends_it() {
     for signal in [Signal::TERM, Signal::HUP, Signal::KILL] {
         let folder = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! `dlog demo`: three nodes in one terminal. Records are written and read all the time, while the user kills, pauses and revives
-//! nodes with keys, or a script does.
+//! `dlog demo`: three nodes in one terminal. Records are written and read all the time, while the user kills, pauses, slows and
+//! revives nodes with keys, or a script does.
 //!
 //! `stage` starts and kills the nodes. `numbers`, `story`, `writes` and `screen` are pure functions and state machines.
 
@@ -8,6 +8,7 @@ mod nodes;
 mod numbers;
 mod screen;
 mod script;
+mod slow_disk;
 mod stage;
 mod story;
 mod svg;
@@ -44,12 +45,15 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Args, Debug)]
 pub struct DemoArgs {
     /// Run these steps and print what happens, such as `3s kill 2, 3s revive 2, 2s`. A step is a time to wait, then an action on
-    /// a node (kill, pause, resume, revive). Exit code 1 if a record was lost.
+    /// a node (kill, pause, resume, revive; slow and heal for its disk). Exit code 1 if a record was lost.
     #[arg(long, value_name = "STEPS")]
     script: Option<Script>,
     /// Write the screen into this file when the script has ended, as an SVG picture.
     #[arg(long, value_name = "FILE", hide = true, value_parser = crate::paths::parser())]
     svg: Option<PathBuf>,
+    /// As a node of a demo, have a slow disk while this file exists.
+    #[arg(long, value_name = "FILE", hide = true, value_parser = crate::paths::parser())]
+    slow_marker: Option<PathBuf>,
     /// Be a node of a demo: arguments of `dlog serve`.
     #[arg(last = true, hide = true)]
     node: Vec<OsString>,
@@ -58,7 +62,7 @@ pub struct DemoArgs {
 /// Runs `dlog demo`.
 pub fn run(arguments: &DemoArgs) -> Result<ExitCode> {
     if !arguments.node.is_empty() {
-        return nodes::become_node(&arguments.node);
+        return nodes::become_node(&arguments.node, arguments.slow_marker.as_deref());
     }
     connection::run(async {
         // Dropping the demo ends its nodes and restores the terminal.
@@ -162,12 +166,20 @@ async fn show(stage: &mut Stage) -> Result<()> {
             Some(KeyAction::Choose(node)) => chosen = node,
             Some(KeyAction::Act(action)) => {
                 let is_done = stage.act(action, chosen)?;
-                // The key that pauses a node resumes it, too.
-                if !is_done && action == Action::Pause {
-                    stage.act(Action::Resume, chosen)?;
+                if !is_done && let Some(opposite) = opposite_on_same_key(action) {
+                    stage.act(opposite, chosen)?;
                 }
             }
         }
+    }
+}
+
+/// The action of a second press of an action's key.
+fn opposite_on_same_key(action: Action) -> Option<Action> {
+    match action {
+        Action::Pause => Some(Action::Resume),
+        Action::Slow => Some(Action::Heal),
+        _ => None,
     }
 }
 
@@ -201,6 +213,7 @@ fn key_action(key: KeyEvent) -> Option<KeyAction> {
         KeyCode::Char('k') => Some(KeyAction::Act(Action::Kill)),
         KeyCode::Char('r') => Some(KeyAction::Act(Action::Revive)),
         KeyCode::Char('p') => Some(KeyAction::Act(Action::Pause)),
+        KeyCode::Char('s') => Some(KeyAction::Act(Action::Slow)),
         KeyCode::Char(digit) => {
             let node = (1..=nodes::COUNT).find(|node| node.to_string() == digit.to_string());
             node.map(KeyAction::Choose)
@@ -219,6 +232,10 @@ mod tests {
         assert_eq!(plain(KeyCode::Char('3')), Some(KeyAction::Choose(3)));
         assert_eq!(plain(KeyCode::Char('4')), None);
         assert_eq!(plain(KeyCode::Char('c')), None);
+        assert_eq!(
+            plain(KeyCode::Char('s')),
+            Some(KeyAction::Act(Action::Slow))
+        );
         let stop = KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL);
         assert_eq!(key_action(stop), Some(KeyAction::Quit));
     }

@@ -7,14 +7,18 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use clap::{Args as _, FromArgMatches as _};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::script::Action;
+use super::slow_disk::SlowDisk;
+use crate::commands::serve::{self, ServeArgs};
 
 /// Number of nodes. Their ids begin with 1.
 pub const COUNT: i32 = 3;
@@ -41,6 +45,8 @@ pub struct NodeProcess {
     pub id: i32,
     /// State of its process.
     pub process: Process,
+    /// Whether its disk is slow. A restart does not change that.
+    pub is_slow: bool,
     /// Where clients reach it.
     pub address: SocketAddr,
     /// Its HTTP port, with the console.
@@ -75,6 +81,7 @@ impl Nodes {
             let now = NodeProcess {
                 id,
                 process: Process::Ended,
+                is_slow: false,
                 address: addresses.next()?,
                 http: addresses.next()?,
             };
@@ -131,6 +138,16 @@ impl Nodes {
                 node.child = Some(child.with_context(|| format!("cannot start node {id}"))?);
                 Process::Runs
             }
+            (Action::Slow, process, _) if !node.now.is_slow => {
+                File::create(slow_marker(&path))?;
+                node.now.is_slow = true;
+                process
+            }
+            (Action::Heal, process, _) if node.now.is_slow => {
+                std::fs::remove_file(slow_marker(&path))?;
+                node.now.is_slow = false;
+                process
+            }
             _ => return Ok(false),
         };
         Ok(true)
@@ -170,7 +187,10 @@ impl Node {
         let log = data.with_extension("log");
         let log = File::options().create(true).append(true).open(log)?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["demo", "--", "--cluster-name", "demo", "--join", join]);
+        command
+            .args(["demo", "--slow-marker"])
+            .arg(slow_marker(&data));
+        command.args(["--", "--cluster-name", "demo", "--join", join]);
         command.args(["--http", &self.now.http.to_string()]);
         command.args(["--node-id", &self.now.id.to_string()]);
         command.args(["--kafka", &self.now.address.to_string()]);
@@ -186,6 +206,11 @@ impl Node {
         let command = command.process_group(0).stdin(Stdio::null());
         Ok(command.stdout(Stdio::null()).stderr(log).spawn()?)
     }
+}
+
+/// The file that makes the disk of the node with this data folder slow.
+fn slow_marker(data: &Path) -> PathBuf {
+    data.with_extension("slow")
 }
 
 fn listed(addresses: impl Iterator<Item = SocketAddr>) -> String {
@@ -208,13 +233,18 @@ fn free_addresses(count: i32) -> Result<Vec<SocketAddr>> {
     Ok(free.into_iter().map(|(address, _)| address).collect())
 }
 
-/// Turns this process into a node: `dlog serve` with these arguments. It ends when the thread that started it ends.
+/// Turns this process into a node: `dlog serve` with these arguments. It ends when the thread that started it ends. Its disk is
+/// slow while the file `marker` exists.
 ///
 /// # Errors
-/// When the program cannot be started.
-pub fn become_node(arguments: &[OsString]) -> Result<ExitCode> {
+/// As [`serve::run`].
+pub fn become_node(arguments: &[OsString], marker: Option<&Path>) -> Result<ExitCode> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    let mut serve = Command::new(std::env::current_exe()?);
-    Err(serve.arg("serve").args(arguments).exec().into())
+    let flags = ServeArgs::augment_args(clap::Command::new("serve").no_binary_name(true));
+    let arguments = ServeArgs::from_arg_matches(&flags.try_get_matches_from(arguments)?)?;
+    match marker.map(Arc::<Path>::from) {
+        Some(marker) => serve::run_on(Arc::new(SlowDisk { marker }), &arguments),
+        None => serve::run(&arguments),
+    }
 }

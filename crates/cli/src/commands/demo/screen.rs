@@ -129,7 +129,11 @@ impl Scene<'_> {
     }
 
     fn state(&self, node: &NodeProcess) -> Span<'static> {
+        let is_degraded = self.seen.degraded.contains(&node.id);
         match node.process {
+            Process::Runs if is_degraded && node.is_slow => " degraded: slow".red().bold(),
+            Process::Runs if is_degraded => " degraded".yellow().bold(),
+            Process::Runs if node.is_slow => " slow disk".yellow().bold(),
             Process::Runs if self.seen.serves(node.id) => " serving".green(),
             Process::Runs => " coming back".yellow(),
             Process::Paused => " paused".yellow().bold(),
@@ -188,8 +192,11 @@ impl Scene<'_> {
 
     fn keys(&self) -> Line<'static> {
         let process = self.nodes.iter().find(|node| node.id == self.chosen);
+        let is_slow = process.is_some_and(|node| node.is_slow);
+        let disk = if is_slow { "heal disk" } else { "slow disk" };
+        let while_running = [("k", "kill"), ("p", "pause"), ("s", disk)];
         let possible: &[_] = match process.map(|node| node.process) {
-            Some(Process::Runs) => &[("k", "kill"), ("p", "pause")],
+            Some(Process::Runs) => &while_running,
             Some(Process::Paused) => &[("k", "kill"), ("p", "resume")],
             _ => &[("r", "revive")],
         };
@@ -288,6 +295,7 @@ mod tests {
         NodeProcess {
             id,
             process,
+            is_slow: false,
             address,
             http: address,
         }
@@ -365,6 +373,29 @@ mod tests {
                 .iter()
                 .any(|line| line.contains("coming back"))
         );
+    }
+
+    #[test]
+    fn a_degraded_node_shows_its_state_and_the_key_that_heals_it() {
+        let mut seen = seen(Some(2), &[(2, &[2, 3])]);
+        seen.degraded.insert(1);
+        let scene = Scene {
+            chosen: 1,
+            nodes: vec![NodeProcess {
+                is_slow: true,
+                ..node(1, Process::Runs)
+            }],
+            seen: &seen,
+            totals: Totals::default(),
+            history: Vec::new(),
+            rate: 0,
+            pause: Duration::ZERO,
+            trouble: "the start",
+            events: &[],
+        };
+        let drawn = drawn(&scene, 80, 24).join("\n");
+        assert!(drawn.contains("degraded: slow"), "{drawn}");
+        assert!(drawn.contains("s heal disk    q quit"), "{drawn}");
     }
 
     #[test]

@@ -17,13 +17,19 @@ pub enum Action {
     Resume,
     /// Start it again on the data that it had.
     Revive,
+    /// Delays each sync of its disk.
+    Slow,
+    /// Ends that delay.
+    Heal,
 }
 
-const ACTIONS: [(&str, Action); 4] = [
+const ACTIONS: [(&str, Action); 6] = [
     ("kill", Action::Kill),
     ("pause", Action::Pause),
     ("resume", Action::Resume),
     ("revive", Action::Revive),
+    ("slow", Action::Slow),
+    ("heal", Action::Heal),
 ];
 
 impl fmt::Display for Action {
@@ -112,7 +118,7 @@ mod tests {
             ("3", "none of"),
             ("xs", "none of"),
             ("3s kill", "none of"),
-            ("3s eat 2", "kill, pause, resume, revive"),
+            ("3s eat 2", "kill, pause, resume, revive, slow, heal"),
             ("3s kill 4", "1 to 3"),
         ] {
             let error = text.parse::<Script>().unwrap_err();

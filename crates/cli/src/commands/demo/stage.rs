@@ -17,6 +17,7 @@ use super::nodes::{COUNT, Nodes, Process};
 use super::numbers::Totals;
 use super::screen::{Event, HISTORY, Scene, span};
 use super::script::Action;
+use super::slow_disk::SYNC_DELAY;
 use super::story::{ClusterState, Story};
 use super::writes::Writes;
 use crate::commands::cluster;
@@ -169,6 +170,14 @@ impl Stage {
             Action::Pause => self.add_trouble(format!("node {node} was paused"))?,
             Action::Resume => self.add_event(format!("node {node} was resumed"))?,
             Action::Revive => self.add_event(format!("node {node} was started again"))?,
+            Action::Slow => {
+                self.add_trouble(format!("node {node} got a slow disk"))?;
+                self.add_event(format!(
+                    "each of its syncs takes {} longer",
+                    span(SYNC_DELAY)
+                ))?;
+            }
+            Action::Heal => self.add_event(format!("the disk of node {node} is fast again"))?,
         }
         let nodes = self.nodes.now();
         let running = nodes.iter().filter(|one| one.process == Process::Runs);
@@ -178,14 +187,15 @@ impl Stage {
         Ok(true)
     }
 
-    /// Revives all nodes and reads all acknowledged records. A record that is still missing then is lost for good.
+    /// Heals and revives all nodes, and reads all acknowledged records. A record that is still missing then is lost for good.
     ///
     /// # Errors
     /// When a node does not start, or a client has given up.
     pub async fn finish(&mut self) -> Result<Totals> {
         let end = Instant::now() + CLUSTER_TIMEOUT;
         for node in self.nodes.now() {
-            // Only the action that fits the state of the node has an effect.
+            // Only the actions that fit the state of the node have an effect.
+            self.act(Action::Heal, node.id)?;
             self.act(Action::Resume, node.id)?;
             self.act(Action::Revive, node.id)?;
         }
@@ -284,8 +294,17 @@ async fn observe(client: Client, statistics: Arc<Statistics>, reports: mpsc::Sen
 async fn see(client: &Client) -> Result<ClusterState> {
     // This request first: after a timeout it closes the connection to a hanging node.
     let topic = client.refresh(TOPIC, false).await?;
+    let status = cluster::status(client).await?;
+    let is_degraded = |node: &&NodeStatus| status.state_of(node) == "degraded";
+    let degraded = status
+        .nodes
+        .iter()
+        .filter(is_degraded)
+        .map(|node| node.id)
+        .collect();
     Ok(ClusterState {
-        status: cluster::status(client).await?,
+        status,
+        degraded,
         partitions: topic.partitions,
     })
 }

@@ -13,6 +13,8 @@ pub struct ClusterState {
     pub status: Status,
     /// The partitions of the demo's topic.
     pub partitions: Vec<PartitionInfo>,
+    /// The nodes that the controller has degraded.
+    pub degraded: BTreeSet<i32>,
 }
 
 impl ClusterState {
@@ -51,12 +53,20 @@ pub struct Story {
     leaders: BTreeMap<i32, i32>,
     /// Nodes that were in sync in no partition, and are not yet in sync in all of them again.
     left_behind: BTreeSet<i32>,
+    degraded: BTreeSet<i32>,
 }
 
 impl Story {
     /// The changes since the last call, as sentences.
     pub fn take_changes(&mut self, seen: &ClusterState) -> Vec<String> {
         let mut changes = Vec::new();
+        for node in seen.degraded.difference(&self.degraded) {
+            changes.push(format!("node {node} is degraded"));
+        }
+        for node in self.degraded.difference(&seen.degraded) {
+            changes.push(format!("node {node} is no longer degraded"));
+        }
+        self.degraded.clone_from(&seen.degraded);
         let controller = seen.status.controller;
         if let Some(node) = controller.filter(|_| controller != self.controller) {
             self.controller = controller;
@@ -139,7 +149,19 @@ pub mod tests {
         ClusterState {
             status,
             partitions: (0..).zip(partitions).map(partition).collect(),
+            degraded: BTreeSet::new(),
         }
+    }
+
+    #[test]
+    fn a_verdict_and_its_end_are_reported_once() {
+        let mut story = Story::default();
+        let mut seen = seen(None, &[(-1, &[1, 2, 3])]);
+        seen.degraded.insert(3);
+        assert_eq!(story.take_changes(&seen), ["node 3 is degraded"]);
+        assert_eq!(story.take_changes(&seen), [""; 0]);
+        seen.degraded.clear();
+        assert_eq!(story.take_changes(&seen), ["node 3 is no longer degraded"]);
     }
 
     #[test]
