@@ -9,9 +9,9 @@ use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use bytes::BytesMut;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags};
@@ -198,6 +198,24 @@ impl Listener {
             Self::Sim(listener) => {
                 let (stream, peer) = listener.accept().await;
                 Ok((Stream::Sim(stream), peer))
+            }
+        }
+    }
+
+    /// Closes the connections that wait to be accepted. It never waits, and needs no runtime.
+    pub fn close_backlog(&self) {
+        for _ in 0..BACKLOG {
+            let has_closed = match self {
+                Self::Tcp(listener) => SockRef::from(listener).accept().is_ok(),
+                Self::Sim(listener) => {
+                    let accepting = pin!(listener.accept());
+                    accepting
+                        .poll(&mut Context::from_waker(Waker::noop()))
+                        .is_ready()
+                }
+            };
+            if !has_closed {
+                break;
             }
         }
     }

@@ -623,3 +623,26 @@ async fn a_server_with_version_1_of_x509_is_explained() {
         "{reason}"
     );
 }
+
+#[tokio::test]
+async fn a_shared_socket_is_shut_although_its_relay_does_not_run() {
+    let issuer = authority();
+    let server = TlsServer::new(&issued(&issuer, &["127.0.0.1"]), ClientAuth::None).unwrap();
+    let (listener, port) = listen();
+    let (net, address) = (
+        Net::Tls(client_of(&issuer, None)),
+        format!("127.0.0.1:{port}"),
+    );
+    let accepting = async {
+        let socket = Arc::new(listener.accept().await.unwrap().0);
+        let weak = Arc::downgrade(&socket);
+        (weak, server.accept_shared(socket, STALL).await.unwrap())
+    };
+    let ((socket, accepted), halves) = tokio::join!(accepting, net.connect(&address));
+    let (mut reading, _writing) = halves.unwrap();
+    socket.upgrade().unwrap().finish().unwrap();
+    let error = reading.read_u8().await.unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
+    drop(accepted);
+    assert!(socket.upgrade().is_none());
+}

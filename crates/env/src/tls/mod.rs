@@ -23,6 +23,7 @@ mod keys;
 mod plaintext;
 mod relay;
 mod server;
+mod socket;
 mod system;
 mod trial;
 mod versions;

@@ -5,9 +5,11 @@ use std::io;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsStream;
+use tokio_rustls::server::TlsStream;
+
+use super::socket::SharedSocket;
 
 /// Bytes that are copied at once while a connection is busy.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -26,14 +28,14 @@ const QUIET_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A TLS connection whose decrypted bytes are at the other end of a socket pair.
 pub struct Relay {
-    tls: TlsStream<TcpStream>,
+    tls: TlsStream<SharedSocket>,
     inner: UnixStream,
     stall_timeout: Duration,
 }
 
 impl Relay {
     pub(super) fn new(
-        tls: TlsStream<TcpStream>,
+        tls: TlsStream<SharedSocket>,
         inner: UnixStream,
         stall_timeout: Duration,
     ) -> Self {
@@ -76,14 +78,17 @@ impl Relay {
 
 /// Reads until the client has ended its side, or sends nothing more. If the connection were closed while it holds unread bytes, the
 /// operating system would reset it, and the client would lose the rest of the last answer.
-async fn drain(tls: &mut ReadHalf<TlsStream<TcpStream>>) {
+async fn drain(tls: &mut ReadHalf<TlsStream<SharedSocket>>) {
     let mut unread = vec![0; BUFFER_BYTES];
     while let Ok(Ok(1..)) = timeout(QUIET_TIMEOUT, tls.read(&mut unread)).await {}
 }
 
 /// Copies what the client sends. When the server reads no more, the rest is dropped: the connection must stay open until the
 /// client has the last answer.
-async fn decrypt(tls: &mut ReadHalf<TlsStream<TcpStream>>, inner: &UnixStream) -> io::Result<()> {
+async fn decrypt(
+    tls: &mut ReadHalf<TlsStream<SharedSocket>>,
+    inner: &UnixStream,
+) -> io::Result<()> {
     let mut first = [0; IDLE_BYTES];
     let mut buffer = Vec::new();
     let mut is_read = true;
@@ -146,7 +151,7 @@ async fn write_all(inner: &UnixStream, mut bytes: &[u8]) -> io::Result<()> {
 /// Copies what the server sends.
 async fn encrypt(
     inner: &UnixStream,
-    mut tls: WriteHalf<TlsStream<TcpStream>>,
+    mut tls: WriteHalf<TlsStream<SharedSocket>>,
     stall_timeout: Duration,
 ) -> io::Result<()> {
     let mut buffer = Vec::new();

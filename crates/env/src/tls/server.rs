@@ -16,11 +16,12 @@ use rustls::{
     DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_rustls::TlsAcceptor;
 
 use super::files::{CertificateError, Certificates, describe};
 use super::relay::Relay;
+use super::socket::SharedSocket;
 use super::versions::TlsVersions;
 use crate::net::Stream;
 
@@ -117,29 +118,38 @@ impl TlsServer {
     /// # Errors
     /// When the client does not speak TLS, or when one side refuses the other's certificate.
     pub async fn accept(&self, stream: Stream, stall_timeout: Duration) -> io::Result<Accepted> {
-        let Stream::Tcp(stream) = stream else {
-            return Err(io::ErrorKind::Unsupported.into());
-        };
+        self.accept_shared(Arc::new(stream), stall_timeout).await
+    }
+
+    /// As [`TlsServer::accept`]. The caller may keep a reference to the socket, to [finish](Stream::finish) it from any thread.
+    ///
+    /// # Errors
+    /// As [`TlsServer::accept`].
+    pub async fn accept_shared(
+        &self,
+        stream: Arc<Stream>,
+        stall_timeout: Duration,
+    ) -> io::Result<Accepted> {
         let mut config = self.config.load_full();
         if let Some(protocol) = self.application_protocol {
             Arc::make_mut(&mut config).alpn_protocols = vec![protocol.to_vec()];
         }
         let acceptor = TlsAcceptor::from(config);
         let accepting = async {
-            let accepted = acceptor.accept(stream).await;
+            let accepted = acceptor.accept(SharedSocket(stream)).await;
             accepted.map_err(|error| match REFUSED.with(Cell::take) {
                 Some(refused) => io::Error::new(error.kind(), format!("{error}; {refused}")),
                 None => error,
             })
         };
         let stream = REFUSED.scope(Cell::default(), accepting).await?;
-        let (_, connection): (&TcpStream, _) = stream.get_ref();
+        let (_, connection) = stream.get_ref();
         let certificates = connection.peer_certificates();
         let certificate = certificates.and_then(|chain| Some(chain.first()?.as_ref().to_vec()));
         let (own, other) = UnixStream::pair()?;
         Ok(Accepted {
             stream: Stream::Pair(own),
-            relay: Relay::new(stream.into(), other, stall_timeout),
+            relay: Relay::new(stream, other, stall_timeout),
             certificate,
         })
     }
