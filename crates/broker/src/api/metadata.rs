@@ -23,8 +23,8 @@ use crate::context::Context;
 use crate::internal_topics::is_internal;
 use crate::partitions::{HostedTopic, TopicRef};
 use crate::topics::{self, NewTopic};
-use dlog_metadata::schemas_topic;
 use dlog_metadata::{BrokerImage, Endpoint, MetadataImage, PartitionImage, TopicImage};
+use dlog_metadata::{schemas_topic, verdicts};
 use dlog_security::acl::{Operation, Resource};
 
 /// Requests name topics by id from this version on. The versions 10 and 11 have the field, but a response of these versions
@@ -95,11 +95,16 @@ fn brokers(ctx: &Context, image: &MetadataImage) -> Vec<MetadataResponseBroker> 
     reachable.collect()
 }
 
-/// The broker that clients send their changes to. Each node passes them on, so it is this one, unless the answer does not list it.
+/// The broker that clients send their changes to. Each node passes them on, so it is this one, unless it is degraded or the answer
+/// does not list it.
 pub(super) fn controller_for(ctx: &Context, image: &MetadataImage) -> BrokerId {
     let own = ctx.state.node_id();
     let listed = reachable_brokers(ctx, image).map(|(broker, _)| broker.node_id);
-    let best = listed.min_by_key(|node| (*node != own, !image.is_active(*node)));
+    let best = listed.min_by_key(|&node| {
+        let is_inactive = node != own && !image.is_active(node);
+        let is_degraded = verdicts::degraded_for(image, node).is_some();
+        (is_inactive, is_degraded, node != own)
+    });
     BrokerId(best.unwrap_or(own))
 }
 
