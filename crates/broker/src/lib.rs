@@ -47,6 +47,7 @@ pub mod error;
 pub mod expiry_clock;
 mod features;
 pub mod force_quorum;
+mod gate;
 pub mod groups;
 pub mod guard;
 pub mod host;

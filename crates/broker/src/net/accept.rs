@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use dlog_env::task::boxed;
@@ -24,6 +24,7 @@ use super::listener::BoundListener;
 use super::login::{Beginning, LOGIN_TIMEOUT, Login};
 use super::usage::{Meter, UsedTopics};
 use crate::config::Protocol;
+use crate::gate::{ClientGate, GateEntry};
 use crate::state::BrokerState;
 
 /// How long accepting pauses after an error such as "too many open files".
@@ -36,6 +37,7 @@ pub async fn accept(
     tasks: TaskTracker,
     stop: CancellationToken,
 ) {
+    state.cluster.gate.add_listener(&listener.socket);
     loop {
         let accepted = tokio::select! {
             biased;
@@ -108,6 +110,7 @@ fn admit(
         endpoint: listener.endpoint.clone(),
         protocol: listener.protocol,
         tls: listener.tls.clone(),
+        encrypted_socket: None,
         is_node: false,
     };
     admit_at(entry, state, tasks, stop, stream, peer);
@@ -116,7 +119,7 @@ fn admit(
 /// Serves a connection of another node after its handshake, if it had one.
 pub(crate) fn admit_peer(
     listener: &BoundListener,
-    is_encrypted: bool,
+    encrypted_socket: Option<Weak<Stream>>,
     state: &Arc<BrokerState>,
     tasks: &TaskTracker,
     stop: &CancellationToken,
@@ -125,11 +128,12 @@ pub(crate) fn admit_peer(
 ) {
     let entry = Entry {
         endpoint: listener.endpoint.clone(),
-        protocol: match is_encrypted {
-            true => Protocol::Ssl,
-            false => Protocol::Plaintext,
+        protocol: match encrypted_socket {
+            Some(_) => Protocol::Ssl,
+            None => Protocol::Plaintext,
         },
         tls: None,
+        encrypted_socket,
         is_node: true,
     };
     admit_at(entry, state, tasks, stop, stream, peer);
@@ -150,6 +154,7 @@ pub(crate) fn connect_inside(
         endpoint: endpoint.clone(),
         protocol: Protocol::Plaintext,
         tls: None,
+        encrypted_socket: None,
         is_node: true,
     };
     let here = SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, 0));
@@ -162,6 +167,8 @@ struct Entry {
     endpoint: Arc<Endpoint>,
     protocol: Protocol,
     tls: Option<TlsServer>,
+    /// The socket below a stream that is decrypted already.
+    encrypted_socket: Option<Weak<Stream>>,
     /// Whether the connection comes from a node of this cluster.
     is_node: bool,
 }
@@ -209,14 +216,35 @@ impl Entry {
         }
     }
 
+    /// Lets the gate end the connection. It shuts the socket below TLS, because the relay needs a worker.
+    fn add_to(
+        &self,
+        gate: &Arc<ClientGate>,
+        stream: &Arc<Stream>,
+        info: Arc<ConnectionInfo>,
+    ) -> GateEntry {
+        let socket = self.encrypted_socket.clone();
+        let socket = socket.unwrap_or_else(|| Arc::downgrade(stream));
+        let id = info.id;
+        let shut = move || {
+            // The client sends its open requests to another node. This one must not execute them later.
+            info.revoke();
+            if let Some(socket) = socket.upgrade() {
+                // An error means that the connection has ended already.
+                let _ = socket.finish();
+            }
+        };
+        gate.add_connection(id, Box::new(shut))
+    }
+
     /// Does the TLS handshake, if the listener has TLS. Returns the stream of requests.
     async fn open(
         &self,
         state: &BrokerState,
         info: &ConnectionInfo,
-        stream: Stream,
+        stream: Arc<Stream>,
         tasks: &TaskTracker,
-    ) -> Result<Stream, Ended> {
+    ) -> Result<Arc<Stream>, Ended> {
         let Some(tls) = &self.tls else {
             return Ok(stream);
         };
@@ -229,7 +257,7 @@ impl Entry {
         if self.protocol == Protocol::Ssl {
             identify(state, info, certificate.as_deref())?;
         }
-        Ok(stream)
+        Ok(Arc::new(stream))
     }
 }
 
@@ -257,6 +285,8 @@ fn admit_at(
     };
     set_options(state, &stream, peer);
     let info = Arc::new(entry.info(state.connections.next_id(), peer, stop.child_token()));
+    let stream = Arc::new(stream);
+    let gate_entry = entry.add_to(&state.cluster.gate, &stream, info.clone());
     let (state, relays) = (state.clone(), tasks.clone());
     tasks.spawn(boxed(async move {
         state.metrics.connection_opened();
@@ -269,7 +299,6 @@ fn admit_at(
                     None if entry.is_node => Beginning::Node,
                     None => Beginning::Open,
                 };
-                let stream = Arc::new(stream);
                 connection::serve(state.clone(), stream, info.clone(), beginning).await
             }
             Err(ended) => ended,
@@ -277,6 +306,7 @@ fn admit_at(
         state.metrics.connection_closed();
         state.clients.remove(&info);
         state.share.disconnected(&state, info.id);
+        drop(gate_entry);
         drop(permit);
         log_end(&state, &info, &ended);
     }));
@@ -315,14 +345,14 @@ fn identify(
 /// Does the TLS handshake of a connection. Returns the stream of its decrypted bytes, and the client's certificate in DER.
 pub(crate) async fn shake_hands(
     tls: &TlsServer,
-    stream: Stream,
+    stream: Arc<Stream>,
     stall_timeout: Duration,
     tasks: &TaskTracker,
 ) -> Result<(Stream, Option<Vec<u8>>), Ended> {
     let accepting = async {
         // Probes of load balancers connect, and send nothing.
         match stream.peek().await? {
-            Some(_) => tls.accept(stream, stall_timeout).await.map(Some),
+            Some(_) => tls.accept_shared(stream, stall_timeout).await.map(Some),
             None => Ok(None),
         }
     };

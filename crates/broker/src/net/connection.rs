@@ -21,8 +21,7 @@ use super::backlog::Backlog;
 use super::frame::{FrameBuffer, FrameError};
 use super::login::{Beginning, LOGIN_TIMEOUT};
 use super::reply::{Outcome, Reply};
-use super::writer;
-use super::{ConnectionInfo, Next};
+use super::{ConnectionInfo, Next, outdated, writer};
 use crate::api::served::SERVED;
 use crate::api::{self, operator};
 use crate::context::Context;
@@ -64,7 +63,7 @@ pub enum Ended {
     /// The client did not log in again in time.
     #[error("the login has expired")]
     Expired,
-    /// The user of the connection was removed, or nodes must use TLS now.
+    /// The user of the connection was removed, nodes must use TLS now, or this node is degraded and sends its clients away.
     #[error("the caller is no longer admitted")]
     Revoked,
     /// The bytes are no frame.
@@ -234,6 +233,9 @@ impl Reading<'_> {
             Err(error) => return Err(error.into()),
         };
         self.trusted = true;
+        if outdated::restricts(&self.state.cluster.gate, &self.info) {
+            self.check_while_outdated(&raw)?;
+        }
         let timer = self.state.metrics.request(raw.api);
         // Reserve room in the queue before executing the request, so that there is always a place for its
         // reply.
@@ -270,6 +272,18 @@ impl Reading<'_> {
         }
     }
 
+    /// Ends the connection if another node must answer the request.
+    #[cold]
+    fn check_while_outdated(&self, raw: &RawRequest) -> Result<(), Ended> {
+        if outdated::may_answer(&self.state.image(), self.state.node_id(), raw)? {
+            return Ok(());
+        }
+        tracing::debug!(connection = self.info.id, api = ?raw.api, "request refused: the metadata of this node are outdated");
+        // Earlier replies may wait for the disk, and the client must not wait for them.
+        let _ = self.stream.finish();
+        Err(Ended::Shutdown)
+    }
+
     /// Answers the APIs that `ApiKey` lacks: that of our own commands, and UnregisterController. `None` for all other frames.
     async fn answer_without_codec(
         &self,
@@ -282,7 +296,7 @@ impl Reading<'_> {
         let (timer, outcome) = if let Some((correlation_id, question)) = operator::request_in(frame)
         {
             let (timer, context) = begin(None);
-            let answer = Box::pin(operator::answer(&context, question));
+            let answer = Box::pin(outdated::answer_operator(&context, question));
             let answer = self.with_id(correlation_id, answer).await;
             (timer, Outcome::Ready(own_reply(correlation_id, &answer)?))
         } else if let Some(request) = UnregisterController::parse(frame)? {

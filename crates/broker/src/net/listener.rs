@@ -17,7 +17,7 @@ const MAX_PORT_ATTEMPTS: usize = 20;
 /// A bound listener with the endpoint that is advertised to its clients.
 #[derive(Debug)]
 pub struct BoundListener {
-    socket: Listener,
+    pub(super) socket: Arc<Listener>,
     /// Address that was bound, with the port that was taken.
     pub address: SocketAddr,
     /// The endpoint that is advertised to clients.
@@ -167,7 +167,7 @@ pub fn bind(net: &Net, config: &ListenerConfig) -> Result<BoundListener> {
         port: config.advertised_port.unwrap_or(address.port()),
     };
     Ok(BoundListener {
-        socket,
+        socket: Arc::new(socket),
         address,
         endpoint: Arc::new(endpoint),
         protocol: Protocol::Plaintext,

@@ -3,7 +3,8 @@
 //! Each connection is one task, which reads requests, handles them and writes replies. `connection` has its loop, `frame` the
 //! receive buffer, `writer` sends, `reply` is what it sends. `login` answers clients until they have logged in. `registry` has the
 //! open connections, `usage` their bytes and topics, and `fetches` their last fetches; `clients` lists them. `listener` binds ports,
-//! `accept` begins connections within the limits of `counts`, and `ending` logs their end.
+//! `accept` begins connections within the limits of `counts`, and `ending` logs their end. `outdated` limits the requests of a node
+//! whose metadata are behind.
 
 pub(crate) mod accept;
 mod backlog;
@@ -16,6 +17,7 @@ pub mod frame;
 pub mod listener;
 pub(crate) mod log_limit;
 pub(crate) mod login;
+mod outdated;
 pub mod refused_batches;
 pub(crate) mod registry;
 pub mod reply;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dlog_env::Stream;
@@ -36,7 +36,8 @@ struct Begun {
     stream: Stream,
     /// Whether it carries frames of nodes.
     is_greeting: bool,
-    is_encrypted: bool,
+    /// The socket below `stream`, if the connection has TLS.
+    encrypted_socket: Option<Weak<Stream>>,
 }
 
 /// The state that all connections of the port share.
@@ -111,8 +112,9 @@ impl Connections {
         let Begun {
             stream,
             is_greeting,
-            is_encrypted,
+            encrypted_socket,
         } = begun;
+        let is_encrypted = encrypted_socket.is_some();
         let plaintext = self.listener.plaintext.as_ref().filter(|_| !is_encrypted);
         let _counted = plaintext.map(PlaintextPeers::count);
         let forbidden = async {
@@ -127,7 +129,7 @@ impl Connections {
             }
             let state = self.port.state.wait().await;
             let (listener, tasks, stop) = (&self.listener, &self.tasks, &self.stop);
-            accept::admit_peer(listener, is_encrypted, state, tasks, stop, stream, peer);
+            accept::admit_peer(listener, encrypted_socket, state, tasks, stop, stream, peer);
         };
         tokio::select! {
             biased;
@@ -145,21 +147,21 @@ impl Connections {
             }
             (tls, _) => tls.as_ref(),
         };
-        let stream = match tls {
+        let (stream, encrypted_socket) = match tls {
             Some(tls) => {
+                let stream = Arc::new(stream);
+                let socket = Arc::downgrade(&stream);
                 let shaken = accept::shake_hands(tls, stream, STALL_TIMEOUT, &self.tasks).await;
-                shaken
-                    .inspect_err(|error| self.log_refusal(peer, error))
-                    .ok()?
-                    .0
+                let shaken = shaken.inspect_err(|error| self.log_refusal(peer, error));
+                (shaken.ok()?.0, Some(socket))
             }
-            None => stream,
+            None => (stream, None),
         };
         let first = first_byte(&stream).await?;
         // A port without TLS ends a handshake at once, so that a node with `migrate` tries plaintext.
-        (!is_handshake(first)).then(|| Begun {
+        (!is_handshake(first)).then_some(Begun {
             is_greeting: first == GREETING,
-            is_encrypted: tls.is_some(),
+            encrypted_socket,
             stream,
         })
     }
