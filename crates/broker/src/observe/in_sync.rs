@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_metadata::MetadataImage;
+use dlog_metadata::verdicts::{Sign, Stage};
 use dlog_replication::{NodeId, PartitionState};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::offline::{self, Offline};
+use crate::cluster::Cluster;
 use crate::partitions::PartitionKey;
 use crate::state::BrokerState;
 
@@ -70,6 +72,13 @@ impl InSyncCheck {
         progress.behind = Some(behind);
         reason
     }
+}
+
+/// Whether this node is degraded for a slow disk. Only this verdict may take a node out of a load balancer, because it is limited
+/// to one node or rack.
+pub fn is_slow(cluster: &Cluster) -> bool {
+    let verdict = cluster.watchdog.own_verdict();
+    verdict.is_some_and(|it| it.stage == Stage::Degraded && matches!(it.sign, Sign::Slow { .. }))
 }
 
 /// Whether a node has a replica that counts, and that is not in sync.
