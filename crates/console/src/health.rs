@@ -11,6 +11,7 @@ use prometheus_client::registry::Registry;
 use crate::access::Access;
 use crate::api::Api;
 use crate::api::registry::SchemaApi;
+use crate::blocking::BlockingSlot;
 use crate::node::Node;
 
 /// The phase of the server between its start and its end.
@@ -53,6 +54,11 @@ pub struct ConsoleState {
     start_progress: OnceLock<StartProgress>,
     api: OnceLock<Arc<Api>>,
     schema_api: OnceLock<SchemaApi>,
+    is_slow: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    vitals: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
+    pub(crate) metrics_slot: BlockingSlot,
+    pub(crate) details_slot: BlockingSlot,
+    pub(crate) catch_up_slot: BlockingSlot,
 }
 
 /// Returns the number of partitions that a start has opened, and of those that remain.
@@ -141,6 +147,17 @@ impl ConsoleState {
         drop(self.catch_up.set(catch_up));
     }
 
+    /// Sets the source of the answer whether the node is degraded for a slow disk. Only the first call has an effect.
+    pub fn set_is_slow(&self, is_slow: Box<dyn Fn() -> bool + Send + Sync>) {
+        drop(self.is_slow.set(is_slow));
+    }
+
+    /// Sets the source of the metrics for a scrape that takes too long. It must not wait, and returns text without `# EOF`. Only
+    /// the first call has an effect.
+    pub fn set_vitals(&self, vitals: Box<dyn Fn() -> String + Send + Sync>) {
+        drop(self.vitals.set(vitals));
+    }
+
     /// Sets the settings of the console. Only a call before the first request has an effect.
     pub fn set_access(&self, access: Access) {
         drop(self.access.set(access));
@@ -183,6 +200,14 @@ impl ConsoleState {
         self.is_superseded
             .get()
             .is_some_and(|is_superseded| is_superseded())
+    }
+
+    pub(crate) fn is_slow(&self) -> bool {
+        self.is_slow.get().is_some_and(|is_slow| is_slow())
+    }
+
+    pub(crate) fn vitals(&self) -> Option<String> {
+        self.vitals.get().map(|vitals| vitals())
     }
 
     pub(crate) fn reason_not_in_sync(&self) -> Option<String> {

@@ -17,14 +17,16 @@
 //!
 //! Invariants: the port opens before the logs, so that a long recovery can be watched. Clients cannot use more resources than
 //! [`Limits`] allows. No GET request changes the cluster. Records are read and changes are made as a Kafka client, so ACLs and
-//! quotas apply.
+//! quotas apply. Health and metrics need no worker of the server: see [`ConsolePort::bind_apart`].
 
 mod access;
 mod api;
+mod blocking;
 mod health;
 mod idle;
 mod node;
 mod page;
+mod port_thread;
 mod process;
 mod routes;
 mod server;

@@ -1,23 +1,34 @@
 //! All paths, and the handlers of those outside the console. Each is a small function of the state.
 
+use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Query, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use dlog_security::http::Refusal;
-use parking_lot::Mutex;
 use prometheus_client::encoding::text;
-use prometheus_client::registry::Registry;
+use tokio::task::JoinError;
 
 use crate::health::{ConsoleState, Health};
 use crate::server::Peer;
 use crate::{api, page, process};
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Time limit for the full metrics, and for the check of the replicas. Prometheus waits 10 s by default, and the chart's probes 5 s.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Time limit for the metrics of all partitions.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The parameter with which `/health/in-sync` also fails for a slow disk. Earlier releases ignore it, so the chart works with their
+/// images.
+const FAIL_IF_SLOW: &str = "slow=fail";
 
 const HELP: &str = "<!doctype html>
 <html lang=\"en\">
@@ -41,6 +52,14 @@ const HELP: &str = "<!doctype html>
 /// The paths of the health: whether the process runs, whether it serves clients, and whether its replicas have caught up.
 pub(crate) const HEALTH_PATHS: [&str; 3] = ["/health/live", "/health/ready", "/health/in-sync"];
 
+/// The paths of the metrics: those of the node, and those of all partitions.
+const METRICS_PATHS: [&str; 2] = ["/metrics", "/metrics/partitions"];
+
+/// Whether the handler of a path runs on the server's workers. *The other handlers must never block their thread.*
+pub(crate) fn needs_workers(path: &str) -> bool {
+    !HEALTH_PATHS.contains(&path) && !METRICS_PATHS.contains(&path)
+}
+
 /// All paths. Those of the health need no login.
 pub fn router(state: Arc<ConsoleState>) -> Router {
     let [live_path, ready_path, in_sync_path] = HEALTH_PATHS;
@@ -51,10 +70,11 @@ pub fn router(state: Arc<ConsoleState>) -> Router {
         )
         .route(ready_path, get(ready))
         .route(in_sync_path, get(in_sync));
+    let [metrics_path, partitions_path] = METRICS_PATHS;
     let others = Router::new()
         .route("/help", get(|| async { Html(HELP) }))
-        .route("/metrics", get(metrics))
-        .route("/metrics/partitions", get(partitions))
+        .route(metrics_path, get(metrics))
+        .route(partitions_path, get(partitions))
         .route("/cluster/safe-to-stop", get(safe_to_stop))
         .fallback(|| async { (StatusCode::NOT_FOUND, "no such path; see /help\n") })
         .layer(from_fn_with_state(state.clone(), with_login));
@@ -138,10 +158,25 @@ async fn ready(State(state): State<Arc<ConsoleState>>) -> Response {
     health_answer(reason_not_ready(&state), Health::Ready.word())
 }
 
-async fn in_sync(State(state): State<Arc<ConsoleState>>) -> Response {
-    let reason = reason_not_ready(&state).map(str::to_owned);
-    let reason = reason.or_else(|| state.reason_not_in_sync());
+async fn in_sync(State(state): State<Arc<ConsoleState>>, uri: Uri) -> Response {
+    let query = uri.query().unwrap_or_default();
+    let fails_if_slow = query.split('&').any(|it| it == FAIL_IF_SLOW);
+    let reason = match reason_not_ready(&state) {
+        Some(reason) => Some(reason.to_owned()),
+        None if fails_if_slow && state.is_slow() => Some("degraded: slow disk".to_owned()),
+        None => reason_not_in_sync(&state).await,
+    };
     health_answer(reason.as_deref(), "in sync")
+}
+
+async fn reason_not_in_sync(state: &Arc<ConsoleState>) -> Option<String> {
+    let shared = state.clone();
+    let check = move || shared.reason_not_in_sync();
+    match state.catch_up_slot.run(LOCK_TIMEOUT, check).await {
+        Some(Ok(reason)) => reason,
+        // The check takes locks of the server only while replicas are behind.
+        _ => Some("catching up: the replicas cannot be checked".to_owned()),
+    }
 }
 
 /// The query of `/cluster/safe-to-stop`.
@@ -162,30 +197,54 @@ async fn safe_to_stop(
 }
 
 async fn metrics(State(state): State<Arc<ConsoleState>>) -> Response {
-    encode(state.metrics(), true).await
+    let Some(registry) = state.metrics() else {
+        return no_metrics_yet();
+    };
+    let encode = move || {
+        let mut text = String::new();
+        text::encode_registry(&mut text, &registry.lock())?;
+        end_with_process(text)
+    };
+    let encoded = state.metrics_slot.run(LOCK_TIMEOUT, encode).await;
+    let encoded = encoded.or_else(|| state.vitals().map(|text| Ok(end_with_process(text))));
+    encoded.map_or_else(no_metrics_in_time, metrics_answer)
 }
 
 async fn partitions(State(state): State<Arc<ConsoleState>>) -> Response {
-    encode(state.details(), false).await
-}
-
-async fn encode(registry: Option<Arc<Mutex<Registry>>>, with_process: bool) -> Response {
-    let Some(registry) = registry else {
-        return no_store(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "no metrics yet: starting\n",
-        );
+    let Some(registry) = state.details() else {
+        return no_metrics_yet();
     };
-    // With many topics this takes long enough to delay the requests of clients, so it runs on a blocking thread.
-    let encoded = tokio::task::spawn_blocking(move || {
+    let encode = move || {
         let mut text = String::new();
         text::encode_registry(&mut text, &registry.lock())?;
-        if with_process {
-            text::encode_registry(&mut text, &process::registry())?;
-        }
         text::encode_eof(&mut text).map(|()| text)
-    });
-    match encoded.await {
+    };
+    let encoded = state.details_slot.run(DETAILS_TIMEOUT, encode).await;
+    encoded.map_or_else(no_metrics_in_time, metrics_answer)
+}
+
+/// Appends the metrics of the process, and the last line.
+fn end_with_process(mut text: String) -> Result<String, fmt::Error> {
+    text::encode_registry(&mut text, &process::registry())?;
+    text::encode_eof(&mut text).map(|()| text)
+}
+
+fn no_metrics_yet() -> Response {
+    no_store(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "no metrics yet: starting\n",
+    )
+}
+
+fn no_metrics_in_time() -> Response {
+    no_store(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "no metrics in time: check the disk of this node\n",
+    )
+}
+
+fn metrics_answer(encoded: Result<Result<String, fmt::Error>, JoinError>) -> Response {
+    match encoded {
         Ok(Ok(text)) => {
             let headers = [
                 (header::CONTENT_TYPE, OPEN_METRICS),

@@ -22,14 +22,17 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, join};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
+use tokio::task::JoinError;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::api::registry;
 use crate::health::ConsoleState;
 use crate::idle::{Activity, IdleConnections};
-use crate::routes::{HEALTH_PATHS, router};
+use crate::port_thread::PortThread;
+use crate::routes::{HEALTH_PATHS, needs_workers, router};
 
 /// Bounds of the port.
 #[derive(Clone, Debug)]
@@ -79,6 +82,7 @@ pub struct ConsoleError {
 pub struct ConsolePort {
     listener: TcpListener,
     address: SocketAddr,
+    thread: Option<PortThread>,
 }
 
 impl ConsolePort {
@@ -90,7 +94,26 @@ impl ConsolePort {
         let failed = |source| ConsoleError { address, source };
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        Ok(Self { listener, address })
+        Ok(Self {
+            listener,
+            address,
+            thread: None,
+        })
+    }
+
+    /// As [`ConsolePort::bind`], with a thread of its own for connections, health and metrics. They answer while the caller's
+    /// runtime is blocked. All other requests run on that runtime.
+    ///
+    /// # Errors
+    /// [`ConsoleError`] also if the thread cannot start.
+    pub async fn bind_apart(address: SocketAddr) -> Result<Self, ConsoleError> {
+        let failed = |source| ConsoleError { address, source };
+        let thread = PortThread::start().await.map_err(failed)?;
+        // A socket gets its events from the runtime that creates it.
+        let bound = thread.runtime.spawn(Self::bind(address)).await;
+        let mut port = bound.map_err(|error| failed(error.into()))??;
+        port.thread = Some(thread);
+        Ok(port)
     }
 
     /// Starts to answer requests, with TLS if there is one.
@@ -119,6 +142,7 @@ impl ConsolePort {
             listener: self.listener,
             tls,
             router,
+            workers: self.thread.is_some().then(Handle::current),
             places: Places::new(
                 limits.max_connections.max(1),
                 limits.max_connections_per_address,
@@ -128,7 +152,16 @@ impl ConsolePort {
             stop: stop.clone(),
             tasks: tasks.clone(),
         };
-        tasks.spawn(port.accept());
+        if let Some(thread) = self.thread {
+            let (runtime, tasks) = (thread.runtime.clone(), tasks.clone());
+            tasks.spawn_on(port.accept(), &runtime);
+            runtime.spawn(async move {
+                tasks.wait().await;
+                drop(thread);
+            });
+        } else {
+            tasks.spawn(port.accept());
+        }
         Console {
             address: self.address,
             stop,
@@ -187,6 +220,8 @@ struct Port {
     listener: TcpListener,
     tls: Option<TlsServer>,
     router: Router,
+    /// The runtime of the server, if the port has another one.
+    workers: Option<Handle>,
     places: Arc<Places>,
     idle: Arc<IdleConnections>,
     limits: Limits,
@@ -211,6 +246,7 @@ impl Port {
                             certificate: None,
                         },
                         router: self.router.clone(),
+                        workers: self.workers.clone(),
                         limits: self.limits.clone(),
                         stop: self.stop.clone(),
                         activity: Arc::new(Activity::new(&self.idle, place)),
@@ -230,6 +266,7 @@ impl Port {
 struct Connection {
     peer: Peer,
     router: Router,
+    workers: Option<Handle>,
     limits: Limits,
     stop: CancellationToken,
     activity: Arc<Activity>,
@@ -274,17 +311,18 @@ impl Connection {
     }
 
     async fn answer(&self, stream: impl AsyncRead + AsyncWrite + Unpin) {
-        let (router, peer) = (TowerToHyperService::new(self.router.clone()), &self.peer);
+        let peer = &self.peer;
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(peer.clone());
             self.activity.set_busy();
-            let (router, activity, host) = (router.clone(), self.activity.clone(), peer.host);
+            let (router, activity, host) = (self.router.clone(), self.activity.clone(), peer.host);
+            let workers = self.workers.clone();
             async move {
                 let is_health_check = HEALTH_PATHS.contains(&request.uri().path());
                 if !is_health_check && let Err(limit) = activity.take_regular_place().await {
                     return Ok(refuse(activity.place(), host, limit));
                 }
-                let mut answer = router.call(request).await;
+                let mut answer = route(router, workers, request).await;
                 if let Ok(answer) = answer.as_mut()
                     && !activity.place().is_regular()
                 {
@@ -330,6 +368,22 @@ impl Connection {
             tracing::debug!(%error, "HTTP connection ended");
         }
     }
+}
+
+/// Runs the handler of a request. It is cancelled when its connection ends, and its panic ends the connection.
+async fn route(
+    router: Router,
+    workers: Option<Handle>,
+    request: Request<Incoming>,
+) -> Result<Response, JoinError> {
+    let is_for_workers = needs_workers(request.uri().path());
+    // The future is lazy: the handler starts on the thread that polls it.
+    let handling = TowerToHyperService::new(router).call(request);
+    let Ok(answer) = match workers {
+        Some(workers) if is_for_workers => AbortOnDropHandle::new(workers.spawn(handling)).await?,
+        _ => handling.await,
+    };
+    Ok(answer)
 }
 
 /// The last answer of a connection above a limit.

@@ -321,3 +321,48 @@ async fn an_old_connection_finishes_a_slow_answer() {
     }
     assert!(read_all(&mut stream).await.contains("# EOF"));
 }
+
+/// The test's runtime stands for the workers. It is blocked from the last `await` on.
+#[tokio::test]
+async fn health_and_metrics_answer_while_workers_and_locks_hang() {
+    let state = ConsoleState::new();
+    state.set_health(Health::Ready);
+    let registry = Arc::new(Mutex::new(Registry::default()));
+    state.set_metrics(registry.clone(), Arc::default());
+    state.set_vitals(Box::new(|| "dlog_vital 1\n".to_owned()));
+    let port = ConsolePort::bind_apart(([127, 0, 0, 1], 0).into());
+    let console = port.await.unwrap().serve(state, None, Limits::default());
+    assert_eq!(status(&get(&console, "/help").await), "200");
+
+    let _frozen = registry.lock();
+    let get_blocking = |path: &str| {
+        let mut stream = std::net::TcpStream::connect(console.address()).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        let request = format!("GET {path} HTTP/1.1\r\nhost: here\r\nconnection: close\r\n\r\n");
+        std::io::Write::write_all(&mut stream, request.as_bytes()).unwrap();
+        std::io::read_to_string(stream).unwrap()
+    };
+    let metrics = get_blocking("/metrics");
+    assert_eq!(status(&metrics), "200");
+    assert!(metrics.contains("\ndlog_vital 1\n"), "{metrics}");
+    assert!(metrics.contains("\nprocess_threads "), "{metrics}");
+    assert!(metrics.ends_with("# EOF\n"), "{metrics}");
+    for path in ["/health/live", "/health/ready", "/health/in-sync"] {
+        assert_eq!(status(&get_blocking(path)), "200", "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_slow_disk_fails_only_the_check_that_asks_for_it() {
+    let (console, state) = start(Limits::default()).await;
+    state.set_health(Health::Ready);
+    let strict = "/health/in-sync?slow=fail";
+    assert_eq!(status(&get(&console, strict).await), "200");
+    state.set_is_slow(Box::new(|| true));
+    let response = get(&console, strict).await;
+    assert_eq!(status(&response), "503");
+    assert!(response.ends_with("slow disk\n"), "{response}");
+    for path in ["/health/live", "/health/ready", "/health/in-sync"] {
+        assert_eq!(status(&get(&console, path).await), "200", "{path}");
+    }
+}

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use anyhow::anyhow;
 use dlog_broker::BrokerState;
 use dlog_broker::access::PortLogins;
-use dlog_broker::observe::in_sync::InSyncCheck;
+use dlog_broker::observe::in_sync::{InSyncCheck, is_slow};
+use dlog_broker::observe::vitals;
 use dlog_console::{Console, ConsolePort, ConsoleState, Limits};
 use dlog_env::tls::TlsServer;
 use dlog_metadata::configs::StaticConfigs;
@@ -23,7 +24,7 @@ pub async fn bind(at: Option<PortAddress>) -> anyhow::Result<Option<(ConsolePort
     let Some(at) = at else {
         return Ok(None);
     };
-    match ConsolePort::bind(at.address).await {
+    match ConsolePort::bind_apart(at.address).await {
         Ok(port) => Ok(Some((port, at))),
         Err(error) => Err(anyhow!("{error}{}", another_address(&error.source, "http"))),
     }
@@ -66,6 +67,10 @@ pub fn show(state: &ConsoleState, broker: &Arc<BrokerState>) {
     }));
     let cluster = broker.cluster.clone();
     state.set_has_lost_majority(Box::new(move || cluster.has_lost_majority()));
+    let cluster = broker.cluster.clone();
+    state.set_is_slow(Box::new(move || is_slow(&cluster)));
+    let cluster = broker.cluster.clone();
+    state.set_vitals(Box::new(move || vitals::encode(&cluster)));
     let host = broker.host.clone();
     state.set_is_superseded(Box::new(move || host.remote.is_superseded()));
     let check = InSyncCheck::new(broker.clone());
