@@ -205,8 +205,9 @@ containers:
       periodSeconds: 10
       timeoutSeconds: 5
       failureThreshold: 6
+    # A slow pod leaves the first address of clients, and uses up the disruption budget. Its own name still reaches it.
     readinessProbe:
-      httpGet: {path: /health/in-sync, port: http, scheme: {{ $scheme }}}
+      httpGet: {path: "/health/in-sync?slow=fail", port: http, scheme: {{ $scheme }}}
       periodSeconds: 2
       timeoutSeconds: 5
       failureThreshold: 3
