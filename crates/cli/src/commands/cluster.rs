@@ -14,7 +14,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use dlog_broker::observe::admin::{KEY, Question, Reply};
 use dlog_broker::observe::status::{Named, NodeStatus, Status};
-use dlog_client::Client;
+use dlog_client::{Client, ClientError};
 use dlog_metadata::BrokerLife;
 use kafka_protocol::ResponseError;
 
@@ -117,7 +117,7 @@ pub fn run(arguments: ClusterArgs) -> Result<ExitCode> {
         return secure::run(arguments);
     }
     connection::run(async move {
-        let client = remote.connect().await?;
+        let client = remote.connect().await.map_err(with_advice)?;
         match command {
             ClusterCommand::Status => {
                 let status = status(&client).await?;
@@ -243,6 +243,15 @@ pub(super) async fn send(client: &Client, question: &impl serde::Serialize) -> R
     answer.await.context(
         "the request failed; Kafka's brokers, and releases before 0.2, do not support this command",
     )
+}
+
+/// Names the way out if a node closes a new connection. A node with blocked workers can give no reason.
+fn with_advice(error: ClientError) -> anyhow::Error {
+    const ADVICE: &str = "no answer (if this node is degraded, ask another one with --bootstrap)";
+    match error {
+        ClientError::Disconnected { .. } => anyhow::Error::new(error).context(ADVICE),
+        error => error.into(),
+    }
 }
 
 /// Parses an answer. A refusal becomes an error.
