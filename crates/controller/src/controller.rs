@@ -11,7 +11,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dlog_env::Random;
@@ -24,19 +23,22 @@ use openraft::errors::Fatal;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ReadPolicy;
 use openraft::rt::deterministic_rng::DeterministicRng;
-use openraft::{Config, Instant, Raft, RaftMetrics, SnapshotPolicy};
-use openraft_rt_tokio::TokioRuntime;
+use openraft::{Config, Instant, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
+use crate::candidacy::Candidacy;
 use crate::error::{ControllerError, Result};
 use crate::network::{Network, Transport};
 use crate::past::MetadataHistory;
 use crate::proposals::{PendingProposal, ProposalCounts, ProposalResult, follow_proposals};
+use crate::runtime::{MIN_ELECTION_TIMEOUT_MS, RaftRuntime};
+use crate::serving::DiskWait;
 use crate::state_machine::{MetadataState, Published};
+use crate::succession::LostLeader;
 use crate::types::{Change, RaftTypes, VoterId};
-use crate::wire::{Answer, Call};
+use crate::wire::Answer;
 use crate::{Start, StateMachine, Touched, stop};
 
 /// Raft with the types of this crate.
@@ -44,13 +46,6 @@ pub(crate) type Node = Raft<RaftTypes, StateMachine>;
 
 /// A leader that gets no confirmation from a majority for longer than this no longer acts as the leader.
 const LEADER_LEASE: Duration = Duration::from_secs(2);
-
-/// Number of elections that a controller starts in a row after the leader's process has ended. Then it waits for its normal
-/// election timeout.
-const MAX_ELECTIONS: u32 = 20;
-
-/// Time limit for storing a vote on the disk. After it the controller leaves the election to others.
-const VOTE_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Entries between two snapshots.
 pub const ENTRIES_PER_SNAPSHOT: u64 = 10_000;
@@ -115,12 +110,14 @@ pub struct Controller {
     planned: tokio::sync::Mutex<Planned>,
     pending: mpsc::UnboundedSender<PendingProposal>,
     counts: watch::Receiver<ProposalCounts>,
-    /// The last leader whose process is known to have ended.
-    dead_leader: Mutex<Option<VoterId>>,
+    /// The last leader that has resigned, or whose process has ended.
+    pub(crate) lost: Mutex<Option<LostLeader>>,
+    /// Notified when the leader reports its resignation.
+    pub(crate) leader_resigned: Notify,
     /// The last other leader, and the time of its last request.
-    last_contact: Mutex<Option<(VoterId, tokio::time::Instant)>>,
-    /// A voter with a newer log rejected this node's vote request.
-    is_behind: Arc<AtomicBool>,
+    pub(crate) last_contact: Mutex<Option<(VoterId, tokio::time::Instant)>>,
+    pub(crate) disk_wait: Mutex<Option<DiskWait>>,
+    pub(crate) candidacy: Arc<Candidacy>,
     /// Raft has a runtime of its own, so that a busy broker causes no election. `None` in a simulation.
     _runtime: Option<OwnRuntime>,
 }
@@ -178,15 +175,15 @@ impl Controller {
         let (pending, proposals) = mpsc::unbounded_channel();
         let (ends, counts) = watch::channel(ProposalCounts::default());
         let seed = random.uuid().as_u64_pair().0;
-        let is_behind = Arc::new(AtomicBool::new(false));
+        let candidacy = log.candidacy().clone();
         let network = Network {
             transport,
-            is_behind: is_behind.clone(),
+            candidacy: candidacy.clone(),
         };
         let starting = async move {
             let config = Arc::new(config(entries_per_snapshot));
             let node = Raft::new(voter, config, network, log, state_machine);
-            let node = DeterministicRng::<TokioRuntime>::scope(seed, node).await?;
+            let node = DeterministicRng::<RaftRuntime>::scope(seed, node).await?;
             tokio::spawn(boxed(follow_proposals(node.clone(), proposals, ends)));
             // Raft's metrics do not contain the voters yet.
             let is_only_voter = node.with_raft_state(move |state| {
@@ -221,9 +218,11 @@ impl Controller {
             planned: tokio::sync::Mutex::default(),
             pending,
             counts,
-            dead_leader: Mutex::default(),
+            lost: Mutex::default(),
+            leader_resigned: Notify::new(),
             last_contact: Mutex::default(),
-            is_behind,
+            disk_wait: Mutex::default(),
+            candidacy,
             _runtime: runtime,
         };
         if is_only_voter {
@@ -290,89 +289,29 @@ impl Controller {
         &self.node
     }
 
-    /// Records that the process of a leader has ended. This controller then votes without waiting for the leader's lease.
-    pub fn mark_leader_dead(&self, leader: VoterId) {
-        *self.dead_leader.lock() = Some(leader);
-    }
-
-    /// Hands the leadership to another voter that has nearly all entries. Without such a voter an election follows when
-    /// this controller stops.
-    pub async fn resign(&self) {
-        let next = self.up_to_date().into_iter();
-        let voters = self.voters();
-        let mut next = next.filter(|node| *node != self.voter && voters.contains(node));
-        if self.leads()
-            && let Some(next) = next.next()
-            && let Err(error) = self.node.trigger().transfer_leader(next).await
-        {
-            tracing::debug!(%error, "cannot hand over the leadership of the metadata quorum");
-        }
-    }
-
-    /// Starts an election if `leader` is still the last known leader. Starts another one if there is no leader after `pause`,
-    /// because voters reject the request until they notice that the old leader is gone.
-    ///
-    /// Two controllers may start elections at the same time. The one with fewer entries gives up: it cannot win, and each of its
-    /// elections raises the term and so invalidates the votes for the other one. The other one may lose its leadership to the
-    /// first of these elections, and then starts another one.
-    pub async fn elect_successor(&self, leader: VoterId, pause: Duration) {
-        if self.leader() != Some(leader) {
-            return;
-        }
-        for _ in 0..MAX_ELECTIONS {
-            self.is_behind.store(false, Ordering::Relaxed);
-            if !self.begin_election(leader).await {
-                return;
-            }
-            let has_leader = |metrics: &RaftMetrics<RaftTypes>| {
-                let current = metrics.current_leader;
-                current.is_some_and(|current| current != leader)
-            };
-            let wait = self.node.wait(Some(pause));
-            let elected = wait.metrics(has_leader, "another leader").await;
-            let is_over = match elected {
-                Ok(metrics) if metrics.current_leader == Some(self.voter) => {
-                    self.is_accepted().await
-                }
-                Ok(_) => true,
-                Err(_) => self.is_behind.load(Ordering::Relaxed),
-            };
-            if is_over {
-                return;
-            }
-        }
-    }
-
-    /// Whether a majority follows this controller, which was just elected.
-    async fn is_accepted(&self) -> bool {
-        let is_decided = |metrics: &RaftMetrics<RaftTypes>| {
-            let applied = metrics.last_applied.map(|last| last.leader_id.term);
-            metrics.current_leader != Some(self.voter) || applied == Some(metrics.current_term)
-        };
-        let wait = self.node.wait(Some(VOTE_WRITE_TIMEOUT));
-        let decided = wait.metrics(is_decided, "a majority").await;
-        decided.is_ok_and(|metrics| metrics.current_leader == Some(self.voter))
-    }
-
-    /// Starts an election, and returns when the vote of this controller for itself is on the disk. Returns whether that
-    /// succeeded. An election that starts earlier would have a higher term and invalidate the votes for this one. With a slow
-    /// disk that would repeat, and no election would succeed.
-    async fn begin_election(&self, without: VoterId) -> bool {
-        let term = self.node.metrics().borrow_watched().current_term;
-        if let Err(error) = self.node.trigger().elect(false).await {
-            tracing::debug!(%error, "cannot start an election: the controller is shutting down");
-            return false;
-        }
-        let has_begun = |metrics: &RaftMetrics<RaftTypes>| {
-            metrics.current_term > term && metrics.current_leader != Some(without)
-        };
-        let begun = self.node.wait(Some(VOTE_WRITE_TIMEOUT));
-        begun.metrics(has_begun, "an election").await.is_ok()
-    }
-
-    /// The current leader, as far as this controller knows.
+    /// The current leader, as far as this controller knows. A controller that has resigned does not name itself.
     pub fn leader(&self) -> Option<VoterId> {
-        self.node.metrics().borrow_watched().current_leader
+        let leader = self.node.metrics().borrow_watched().current_leader;
+        self.unless_resigned(leader)
+    }
+
+    fn unless_resigned(&self, leader: Option<VoterId>) -> Option<VoterId> {
+        leader.filter(|leader| *leader != self.voter || self.resigned_term().is_none())
+    }
+
+    /// Waits until [`leader`](Self::leader) meets a condition. The condition is checked whenever Raft's leader changes.
+    pub async fn until_leader(&self, is_wanted: impl Fn(Option<VoterId>) -> bool + Send) {
+        let mut metrics = self.node.server_metrics();
+        loop {
+            let leader = metrics.borrow_watched().current_leader;
+            if is_wanted(self.unless_resigned(leader)) {
+                return;
+            }
+            if metrics.changed().await.is_err() {
+                // Raft has stopped, so its leader stays the same.
+                std::future::pending::<()>().await;
+            }
+        }
     }
 
     /// The leader before this one, if it has not answered since, and the time since its last request.
@@ -416,7 +355,7 @@ impl Controller {
             let confirmed = metrics.last_quorum_acked.map(|at| at.elapsed());
             (metrics.current_leader, metrics.current_term, confirmed)
         };
-        if leader != Some(self.voter) || self.stopped().is_some() {
+        if self.unless_resigned(leader) != Some(self.voter) || self.stopped().is_some() {
             return Err(leader.filter(|leader| *leader != self.voter));
         }
         let is_alone = self.node.voter_ids().eq([self.voter]);
@@ -439,7 +378,12 @@ impl Controller {
     /// The current leader, if another controller leads and is known.
     pub async fn read_index(&self) -> Result<u64, Option<VoterId>> {
         let confirmed = self.node.ensure_linearizable(ReadPolicy::ReadIndex);
-        match stop::unless_stopped(&self.node, confirmed).await {
+        let confirmed = tokio::select! {
+            biased;
+            () = self.until_resigned() => return Err(self.leader()),
+            confirmed = stop::unless_stopped(&self.node, confirmed) => confirmed,
+        };
+        match confirmed {
             Ok(Ok(read)) => Ok(read.log_id().index),
             Ok(Err(error)) => Err(error.forward_to_leader().and_then(|to| to.leader_id)),
             Err(_) => Err(None),
@@ -452,6 +396,21 @@ impl Controller {
     /// # Errors
     /// [`ChangeError`].
     pub async fn change<T: Send, E: Send>(
+        &self,
+        decide: impl FnOnce(&MetadataImage) -> Result<(Vec<MetadataRecord>, T), E> + Send,
+    ) -> Result<T, ChangeError<E>> {
+        if self.resigned_term().is_some() && self.stopped().is_none() {
+            return Err(ChangeError::NotLeader(self.leader()));
+        }
+        tokio::select! {
+            biased;
+            changed = self.plan_and_commit(decide) => changed,
+            // Raft may never learn the result: its disk is frozen, or the next leader cannot reach it.
+            () = self.until_resigned() => Err(ChangeError::Unknown),
+        }
+    }
+
+    async fn plan_and_commit<T: Send, E: Send>(
         &self,
         decide: impl FnOnce(&MetadataImage) -> Result<(Vec<MetadataRecord>, T), E> + Send,
     ) -> Result<T, ChangeError<E>> {
@@ -579,29 +538,6 @@ impl Controller {
         }
     }
 
-    /// Answers a request of another controller; see [`Transport`].
-    pub async fn serve(&self, request: &[u8]) -> Vec<u8> {
-        self.serve_boxed(request).await
-    }
-
-    fn serve_boxed<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Vec<u8>> {
-        Box::pin(async move {
-            let answer = match serde_json::from_slice::<Call>(request) {
-                Ok(call) => {
-                    if let Some(leader) = call.leader() {
-                        *self.last_contact.lock() = Some((leader, tokio::time::Instant::now()));
-                    }
-                    let gone = *self.dead_leader.lock();
-                    let has_no_leader = gone.is_some() && gone == self.leader();
-                    call.of_leaderless(has_no_leader).answer(&self.node).await
-                }
-                Err(error) => Answer::Failed(format!("the request cannot be read: {error}")),
-            };
-            // Cannot fail: answers consist of numbers and texts.
-            serde_json::to_vec(&answer).unwrap_or_default()
-        })
-    }
-
     /// Waits until this node has applied the entry with this index.
     pub async fn applied(&self, index: u64) {
         let mut state = self.watch();
@@ -666,7 +602,7 @@ fn config(entries_per_snapshot: u64) -> Config {
         // A restarted leader that resumed its leadership would answer from old metadata.
         enable_leader_restore: Some(false),
         heartbeat_interval: 150,
-        election_timeout_min: 600,
+        election_timeout_min: MIN_ELECTION_TIMEOUT_MS,
         election_timeout_max: 1_200,
         install_snapshot_timeout: 10_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(entries_per_snapshot),

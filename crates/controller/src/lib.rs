@@ -8,6 +8,8 @@
 //! * [`state_machine`]: the metadata as of the last applied entry ([`StateMachine`]), and its snapshots.
 //! * [`controller`]: the member of the quorum on this node ([`Controller`]), which reads and changes the metadata.
 //! * [`network`]: Raft's requests to other controllers, over a [`Transport`].
+//! * `serving`: the answers to these requests, also while the disk is slow.
+//! * `succession`: replaces a leader that resigns or ends. `candidacy`: when this voter stands for election.
 //! * [`founding`]: a new quorum of one voter.
 //! * [`stored`]: reading the metadata in a folder before Raft starts on it.
 //! * [`elections`]: the leaders of partitions when brokers start, stop or fail.
@@ -30,6 +32,7 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod candidacy;
 mod codec;
 pub mod controller;
 pub mod elections;
@@ -42,9 +45,12 @@ mod observer;
 mod past;
 mod proposals;
 mod reader;
+mod runtime;
+mod serving;
 pub mod state_machine;
 mod stop;
 pub mod stored;
+mod succession;
 mod touched;
 pub mod types;
 mod voter;

@@ -16,6 +16,7 @@
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use dlog_env::task::run_blocking;
@@ -25,8 +26,10 @@ use dlog_storage::{AppendMode, Appended, FlushPolicy, History, Log, LogConfig, L
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+use crate::candidacy::Candidacy;
 use crate::codec;
 use crate::error::{ControllerError, Result, failed};
 use crate::reader::LogReader;
@@ -43,6 +46,7 @@ pub struct RaftLog {
     /// not reported.
     flushing: JoinSet<()>,
     committed: Arc<dyn DiskFile>,
+    candidacy: Arc<Candidacy>,
 }
 
 /// State that the writer and the readers share.
@@ -100,6 +104,11 @@ impl RaftLog {
         &self.shared.log
     }
 
+    /// The state to which this log reports each stored vote.
+    pub(crate) fn candidacy(&self) -> &Arc<Candidacy> {
+        &self.candidacy
+    }
+
     /// Opens the log in a controller's folder. `snapshot` is the last entry in the newest snapshot.
     pub(crate) fn open(
         env: &LogEnv,
@@ -149,6 +158,7 @@ impl RaftLog {
         *shared.last.lock() = shared.find_last()?;
         Ok(Self {
             committed: open_committed(env, dir)?,
+            candidacy: Arc::new(Candidacy::new(env.threads.clone(), known.vote())),
             shared: Arc::new(shared),
             flushing: JoinSet::new(),
         })
@@ -229,6 +239,21 @@ pub(crate) async fn blocking<T: Send + 'static>(
     let shared = shared.clone();
     let done = run_blocking(&threads, move || work(&shared)).await;
     Ok(done.map_err(io::Error::other)??)
+}
+
+/// In a simulation, waits as long as the syncs of a vote take. Blocking work takes no time there.
+async fn simulate_vote_syncs(threads: &Threads) {
+    /// The file and its folder are synced, and a simulated sync has two steps.
+    const STEPS: usize = 4;
+    let Threads::Simulated(simulation) = threads else {
+        return;
+    };
+    for _ in 0..STEPS {
+        let (step, ended) = oneshot::channel::<()>();
+        simulation.flush_later(Duration::ZERO, Box::new(move || drop(step)));
+        // The drop of the sender is the signal.
+        let _ = ended.await;
+    }
 }
 
 /// Opens the file `committed`, and creates it if it is missing. It is only a hint and never synced, so a missing or damaged one is
@@ -414,10 +439,14 @@ impl RaftLogStorage<RaftTypes> for RaftLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let began = self.candidacy.now();
         self.report_flushes().await;
+        simulate_vote_syncs(&self.shared.env.threads).await;
         let next = self.shared.voter.lock().with_vote(vote);
         self.blocking(move |shared| shared.replace_voter(next))
-            .await
+            .await?;
+        self.candidacy.note_stored(*vote, began);
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

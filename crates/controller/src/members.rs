@@ -70,7 +70,11 @@ impl Controller {
     /// The reason, as a text for people.
     pub async fn add_member(&self, id: VoterId, address: &str) -> Result<(), String> {
         let added = self.raft().add_learner(id, BasicNode::new(address), false);
-        stop::done(self.raft(), added).await
+        tokio::select! {
+            biased;
+            () = self.until_resigned() => Err("this controller has resigned".to_owned()),
+            added = stop::done(self.raft(), added) => added,
+        }
     }
 
     /// Records the current peer addresses of members, where `current` knows them. Returns the members whose address changed.

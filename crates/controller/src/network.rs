@@ -3,7 +3,6 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,12 +18,19 @@ use openraft::raft::{
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
+use crate::candidacy::Candidacy;
 use crate::codec::SnapshotAbout;
 use crate::types::{RaftTypes, Vote, VoterId};
 use crate::wire::{Answer, Call};
 
 /// How long a follower may take to install a snapshot of the whole metadata.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time limit of one attempt of a request that waits for the receiver's disk. The next attempt replaces a broken connection.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(450);
+
+/// Largest number of attempts of such a request.
+const MAX_ATTEMPTS: u32 = 32;
 
 /// Carries requests to other controllers, which hand them to [`crate::Controller::serve`].
 pub trait Transport: Send + Sync + 'static {
@@ -37,6 +43,17 @@ pub trait Transport: Send + Sync + 'static {
         request: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, io::Result<Bytes>>;
+
+    /// As [`call`](Self::call), for entries and snapshots. Heartbeats and votes must not wait behind these requests.
+    fn replicate(
+        &self,
+        to: VoterId,
+        address: String,
+        request: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'static, io::Result<Bytes>> {
+        self.call(to, address, request, timeout)
+    }
 }
 
 /// The transport of a controller without peers. Every call fails.
@@ -63,8 +80,7 @@ impl Transport for NoPeers {
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
-    /// Set when a voter with a newer log rejects this node's vote request.
-    pub(crate) is_behind: Arc<AtomicBool>,
+    pub(crate) candidacy: Arc<Candidacy>,
 }
 
 impl RaftNetworkFactory<RaftTypes> for Network {
@@ -73,35 +89,76 @@ impl RaftNetworkFactory<RaftTypes> for Network {
     async fn new_client(&mut self, to: VoterId, node: &BasicNode) -> Peer {
         Peer {
             transport: self.transport.clone(),
-            is_behind: self.is_behind.clone(),
+            candidacy: self.candidacy.clone(),
+            is_for_heartbeats: false,
             to,
             address: node.addr.clone(),
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, to: VoterId, node: &BasicNode) -> Peer {
+        let mut peer = self.new_client(to, node).await;
+        peer.is_for_heartbeats = true;
+        peer
     }
 }
 
 /// Another controller.
 pub(crate) struct Peer {
     transport: Arc<dyn Transport>,
-    is_behind: Arc<AtomicBool>,
+    candidacy: Arc<Candidacy>,
+    is_for_heartbeats: bool,
     to: VoterId,
     address: String,
 }
 
 impl Peer {
-    /// Sends a request. Its time limit is `timeout`, and more for a large one. Raft gives entries only the time of a heartbeat, and
-    /// sends the same ones again after a timeout, so a slow follower would never get them.
-    async fn call(&self, call: Call, timeout: Duration) -> Result<Answer, Unreachable<RaftTypes>> {
-        let asked = async {
-            let request = serde_json::to_vec(&call).map_err(io::Error::other)?;
-            let timeout = (timeout + send_time(request.len())).min(SNAPSHOT_TIMEOUT);
-            let (transport, address) = (&self.transport, self.address.clone());
-            let answer = transport.call(self.to, address, request.into(), timeout);
-            let answer: Answer =
-                serde_json::from_slice(&answer.await?).map_err(io::Error::other)?;
-            Ok::<_, io::Error>(answer)
+    /// Sends a request once. Its time limit is `timeout`, and more for a large one.
+    async fn send(&self, call: &Call, timeout: Duration) -> io::Result<Answer> {
+        let leader_term = call.leader_vote().map(|vote| vote.leader_id.term);
+        if leader_term.is_some() && leader_term == self.candidacy.resigned_term() {
+            return Err(io::Error::other("this controller has resigned"));
+        }
+        let request = Bytes::from(serde_json::to_vec(call).map_err(io::Error::other)?);
+        let timeout = (timeout + send_time(request.len())).min(SNAPSHOT_TIMEOUT);
+        let address = self.address.clone();
+        let answer = if leader_term.is_some() && !self.is_for_heartbeats {
+            self.transport.replicate(self.to, address, request, timeout)
+        } else {
+            self.transport.call(self.to, address, request, timeout)
         };
-        asked.await.map_err(|error| Unreachable::new(&error))
+        serde_json::from_slice(&answer.await?).map_err(io::Error::other)
+    }
+
+    async fn call(&self, call: Call, timeout: Duration) -> Result<Answer, Unreachable<RaftTypes>> {
+        let answer = self.send(&call, timeout).await;
+        answer.map_err(|error| Unreachable::new(&error))
+    }
+
+    /// Repeats a request until the receiver has stored it, or `vote` is no longer the vote of this node. Raft itself would
+    /// send a later term or more entries. These need another sync, so a slow receiver would never answer in time.
+    async fn call_until_stored(
+        &self,
+        call: Call,
+        vote: Vote,
+    ) -> Result<Answer, Unreachable<RaftTypes>> {
+        let mut attempts = 0;
+        loop {
+            let error = match self.send(&call, ATTEMPT_TIMEOUT).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            attempts += 1;
+            let may_pass = match error.kind() {
+                io::ErrorKind::TimedOut => attempts < MAX_ATTEMPTS,
+                io::ErrorKind::ConnectionRefused => false,
+                // An idle connection may lead to an earlier process.
+                _ => attempts == 1,
+            };
+            if !may_pass || self.candidacy.stored_vote() != Some(vote) {
+                return Err(Unreachable::new(&error));
+            }
+        }
     }
 }
 
@@ -117,20 +174,26 @@ impl RaftNetworkV2<RaftTypes> for Peer {
         request: AppendEntriesRequest<RaftTypes>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftTypes>, RPCError<RaftTypes>> {
-        let answer = self.call(request.into(), option.soft_ttl()).await?;
+        let vote = request.vote;
+        let answer = if self.is_for_heartbeats {
+            self.call(request.into(), option.soft_ttl()).await?
+        } else {
+            self.call_until_stored(request.into(), vote).await?
+        };
         Ok(answer.appended().map_err(unusable)?)
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<RaftTypes>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<RaftTypes>, RPCError<RaftTypes>> {
+        let _open = self.candidacy.open_request(self.to);
         let call = Call::vote(&request, false);
-        let answer = self.call(call, option.soft_ttl()).await?;
+        let answer = self.call_until_stored(call, request.vote).await?;
         let voted = answer.voted().map_err(unusable)?;
         if !voted.vote_granted && voted.last_log_id > request.last_log_id {
-            self.is_behind.store(true, Ordering::Relaxed);
+            self.candidacy.note_newer_log(self.to);
         }
         Ok(voted)
     }
@@ -140,6 +203,10 @@ impl RaftNetworkV2<RaftTypes> for Peer {
         request: VoteRequest<RaftTypes>,
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes>, RPCError<RaftTypes>> {
+        let term = request.vote.leader_id.term;
+        if !self.candidacy.admit_pre_vote(self.to, term) {
+            return Err(unusable("this voter does not stand for election yet".to_owned()).into());
+        }
         let call = Call::vote(&request, true);
         let answer = self.call(call, option.soft_ttl()).await?;
         Ok(answer.voted().map_err(unusable)?)

@@ -9,9 +9,10 @@ use dlog_metadata::MetadataRecord;
 use openraft::BasicNode;
 use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::vote::leader_id_std;
-use openraft_rt_tokio::TokioRuntime;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+use crate::runtime::RaftRuntime;
 
 /// The identity of a member of Raft: a node with one data folder.
 ///
@@ -64,7 +65,7 @@ openraft::declare_raft_types!(
         Term = u64,
         LeaderId = leader_id_std::LeaderId<Self::Term, Self::NodeId>,
         // In a simulation Raft's random timeouts must come from the seed.
-        AsyncRuntime = DeterministicRng<TokioRuntime>,
+        AsyncRuntime = DeterministicRng<RaftRuntime>,
 );
 
 /// A term and an index, which identify an entry.

@@ -38,12 +38,6 @@ pub(crate) struct WrittenVote {
     elected: bool,
 }
 
-impl WrittenVote {
-    pub(crate) fn voted_for(self) -> VoterId {
-        self.voted_for
-    }
-}
-
 impl From<&Vote> for WrittenVote {
     fn from(vote: &Vote) -> Self {
         Self {

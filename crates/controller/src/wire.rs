@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{SnapshotAbout, WrittenId, WrittenMembership};
 use crate::controller::Node;
-use crate::types::{Change, Entry, RaftTypes, Vote, VoterId};
+use crate::types::{Change, Entry, LogId, RaftTypes, Vote, VoterId};
 use crate::voter::WrittenVote;
 
 /// A request.
@@ -120,11 +120,24 @@ impl From<AppendEntriesRequest<RaftTypes>> for Call {
 }
 
 impl Call {
-    /// The sender, if only a leader sends this request.
-    pub(crate) fn leader(&self) -> Option<VoterId> {
+    /// The vote of the sender, if only a leader sends this request.
+    pub(crate) fn leader_vote(&self) -> Option<Vote> {
         match self {
-            Self::Append { vote, .. } | Self::Snapshot { vote, .. } => Some(vote.voted_for()),
+            Self::Append { vote, .. } | Self::Snapshot { vote, .. } => Some((*vote).into()),
             Self::Vote { .. } | Self::TransferLeader { .. } => None,
+        }
+    }
+
+    /// The leader's vote and the previous entry, if this is an append without entries.
+    pub(crate) fn heartbeat(&self) -> Option<(Vote, Option<LogId>)> {
+        match self {
+            Self::Append {
+                vote,
+                previous,
+                entries,
+                ..
+            } if entries.is_empty() => Some(((*vote).into(), previous.map(Into::into))),
+            _ => None,
         }
     }
 
@@ -153,8 +166,8 @@ impl Call {
         }
     }
 
-    /// With `has_no_leader` this node knows that the leader's process has ended. It then votes at once, as if the leader had
-    /// requested the election, because the lease of a dead leader needs no protection.
+    /// With `has_no_leader` this node knows that the leader has resigned or ended. It then votes at once, as if the leader had
+    /// requested the election, because the lease of such a leader needs no protection.
     pub(crate) fn of_leaderless(mut self, has_no_leader: bool) -> Self {
         if let Self::Vote { is_transfer, .. } = &mut self {
             *is_transfer |= has_no_leader;

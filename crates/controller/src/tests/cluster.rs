@@ -113,7 +113,10 @@ impl Net {
 }
 
 /// The records of an allocation. There are none if an earlier leader has committed it without being able to answer.
-fn allocation(image: &MetadataImage, next: i64) -> Result<(Vec<MetadataRecord>, ()), Infallible> {
+pub(super) fn allocation(
+    image: &MetadataImage,
+    next: i64,
+) -> Result<(Vec<MetadataRecord>, ()), Infallible> {
     let is_new = image.next_producer_id() < next;
     let record = is_new.then_some(MetadataRecord::ProducerIdsAllocated { next });
     Ok((record.into_iter().collect(), ()))
@@ -128,7 +131,7 @@ fn try_to_found_on(disk: &SimDisk, voter: VoterId) -> crate::Result<()> {
     found_quorum(&env(disk), Path::new(DIR), voter, "1", &image, None)
 }
 
-fn found_on(disk: &SimDisk, voter: VoterId) {
+pub(super) fn found_on(disk: &SimDisk, voter: VoterId) {
     try_to_found_on(disk, voter).unwrap();
 }
 
@@ -329,7 +332,7 @@ async fn three_voters() -> ThreeVoters {
     }
 }
 
-fn term(of: &Controller) -> u64 {
+pub(super) fn term(of: &Controller) -> u64 {
     of.raft().metrics().borrow_watched().current_term
 }
 

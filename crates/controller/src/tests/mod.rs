@@ -5,6 +5,7 @@ mod crashes;
 mod damage;
 mod format;
 mod released;
+mod sick;
 mod state;
 mod suite;
 
