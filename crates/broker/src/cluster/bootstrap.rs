@@ -139,6 +139,24 @@ pub(crate) async fn ask_all(links: &Links, join: &[String]) -> (Answers, Vec<Str
     (answers, missing)
 }
 
+/// Waits until most voters name another controller than `member` did.
+async fn until_controller_changes(links: &Links, member: &Member) {
+    let voters: Vec<_> = member.voters.iter().map(|(_, at)| at.clone()).collect();
+    let named_by = |member: &Member| member.controller.as_ref().map(|(node, _)| *node);
+    loop {
+        tokio::time::sleep(ANSWER_TIMEOUT).await;
+        let (answers, _) = ask_all(links, &voters).await;
+        let others = answers
+            .iter()
+            .filter_map(|(_, hello)| named_by(hello.member.as_ref()?))
+            .filter(|node| Some(*node) != named_by(member))
+            .count();
+        if others * 2 > voters.len() {
+            return;
+        }
+    }
+}
+
 /// The hosts under which others may reach a node that starts again on its data folder.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OwnHosts {
@@ -337,7 +355,12 @@ impl Newcomer<'_> {
             &request,
             JOIN_TIMEOUT,
         );
-        match answer.await {
+        let answer = tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = until_controller_changes(self.links, member) => return Ok(None),
+        };
+        match answer {
             Ok(PeerAnswer::Joined {
                 cluster_id,
                 voter,

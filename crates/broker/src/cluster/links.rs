@@ -26,9 +26,9 @@ use crate::request_id;
 pub enum Purpose {
     /// Comparisons of replicas, which wait for disks.
     Checks,
-    /// Heartbeats, entries and votes of Raft.
+    /// Heartbeats and votes of Raft.
     Raft,
-    /// Large requests of Raft.
+    /// Entries and snapshots of Raft, which wait for disks.
     Snapshots,
     /// Questions, and commands to the controller.
     Commands,
@@ -54,7 +54,7 @@ pub enum Purpose {
     View,
     /// Offsets for one page of the console.
     Offsets,
-    /// Other questions for one page of the console, which are answered from memory.
+    /// Other questions for one page of the console, which are answered from memory. Also questions that pass a waiting command.
     Pages,
     /// Those that read logs.
     Samples,
@@ -183,6 +183,17 @@ impl Links {
             None => drop(ended.remove(address)),
         }
         self.has_ended.store(!ended.is_empty(), Ordering::Relaxed);
+    }
+
+    /// The connection for a question that must not wait behind a command, whose commit may take seconds.
+    pub(super) fn purpose_of_question(&self, address: &str) -> Purpose {
+        let open = self.open.lock();
+        let commands = open.get(&(address.to_owned(), Purpose::Commands));
+        if commands.is_some_and(|link| link.try_lock().is_err()) {
+            Purpose::Pages
+        } else {
+            Purpose::Commands
+        }
     }
 
     /// Sends a request, and waits for the answer. The time in which their bytes move does not count for the limit.

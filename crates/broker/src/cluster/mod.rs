@@ -14,6 +14,7 @@
 //!   `fencings`: when it lost them. `auto_rebalance`: when it spreads the replicas.
 //! * `health`: the in-sync replicas that clients and operators see.
 //! * `removal`: how a node learns that it was removed.
+//! * `forwarding`: requests to the controller on another node. `waiting`: when a request stops waiting for a sick node.
 //! * `read_index`: reads that include all earlier decisions.
 //! * `links`, `frames`, `message`: the messages between nodes; `peers`: connections that speak Kafka's protocol;
 //!   `ends`: notices processes that end.
@@ -27,6 +28,7 @@ pub(crate) mod command;
 mod connecting;
 mod ends;
 mod fencings;
+mod forwarding;
 pub(crate) mod frames;
 pub mod health;
 mod isr;
@@ -46,9 +48,11 @@ pub(crate) mod removal;
 pub(crate) mod restore;
 pub(crate) mod supervisor;
 pub mod tiering;
+pub(crate) mod waiting;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -95,9 +99,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long clients wait for a new leader in place of one whose process has ended. An election takes less.
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(1);
-
-/// Number of times that a request is redirected to another controller.
-const MAX_REDIRECTS: u32 = 3;
 
 /// The cluster as this node sees it.
 pub struct Cluster {
@@ -266,10 +267,10 @@ impl Cluster {
                         TopicError::new(ResponseError::RequestTimedOut, reason)
                     });
                 }
-                PeerAnswer::Refused { .. } if is_repeated && command.was_done(&self.image()) => {
-                    return Ok(Answer::Done);
-                }
                 PeerAnswer::Refused { code, message } => {
+                    if is_repeated && self.was_done(&command).await {
+                        return Ok(Answer::Done);
+                    }
                     let code = ResponseError::try_from_code(code);
                     let code = code.unwrap_or(ResponseError::UnknownServerError);
                     return Err(TopicError::new(code, message));
@@ -293,6 +294,18 @@ impl Cluster {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// Whether an earlier attempt has carried out a command whose repetition was refused.
+    async fn was_done(&self, command: &Command) -> bool {
+        if matches!(
+            command,
+            Command::AddPartitions { .. } | Command::DeleteTopic { .. }
+        ) {
+            // A new controller may refuse before this node has applied the entries of the old one.
+            self.has_majority().await;
+        }
+        command.was_done(&self.image())
     }
 
     /// Hands over the partitions that this node leads before it stops, if other nodes can lead them.
@@ -325,30 +338,6 @@ impl Cluster {
         let own = self.decide(command).await;
         let request = PeerRequest::Submit(command.clone());
         self.ask_controller(&request, own).await
-    }
-
-    /// Sends a request to the controller, unless this node's `own` answer shows that it is the controller.
-    async fn ask_controller(&self, request: &PeerRequest, own: PeerAnswer) -> PeerAnswer {
-        let controller = match own {
-            PeerAnswer::NotController(Some((_, address))) => Some(address),
-            PeerAnswer::NotController(None) => self.find_controller().await,
-            answer => return answer,
-        };
-        let Some(mut address) = controller else {
-            return PeerAnswer::NotController(None);
-        };
-        // The asked node may know a newer controller.
-        for _ in 0..MAX_REDIRECTS {
-            let asked = ask(&self.links, &address, request, COMMAND_TIMEOUT).await;
-            match asked {
-                Ok(PeerAnswer::NotController(Some((_, newer)))) if newer != address => {
-                    address = newer;
-                }
-                Ok(answer) => return answer,
-                Err(error) => return PeerAnswer::Unavailable(error.to_string()),
-            }
-        }
-        PeerAnswer::NotController(None)
     }
 
     /// Carries out a command, if this node is the controller.
@@ -502,7 +491,7 @@ impl Cluster {
     /// Sends a request to another node. It may be sent twice, so repeating it must do no harm.
     ///
     /// # Errors
-    /// When the node cannot be reached, or does not answer in time.
+    /// When the node cannot be reached, or does not answer in time. A stuck node has only a short time.
     pub(crate) async fn ask_node(
         &self,
         node: i32,
@@ -515,11 +504,14 @@ impl Cluster {
             io::Error::other(format!("node {node} has no port for other nodes (--peer)"))
         })?;
         let asked = || ask_over(&self.links, purpose, &address, request, time_limit);
-        match asked().await {
-            // The open connection was to a process that has ended since.
-            Err(error) if error.kind() != io::ErrorKind::TimedOut => asked().await,
-            answer => answer,
-        }
+        let answer = async {
+            match asked().await {
+                // The open connection was to a process that has ended since.
+                Err(error) if error.kind() != io::ErrorKind::TimedOut => asked().await,
+                answer => answer,
+            }
+        };
+        self.unless_stuck(node, pin!(answer)).await
     }
 
     /// Sends a request to all other nodes at once; `None` for those that are not there, or do not answer.
@@ -541,23 +533,9 @@ impl Cluster {
         join_all(asked).await
     }
 
-    /// Asks the other nodes for the controller. They may know it when this node was away for long.
-    async fn find_controller(&self) -> Option<String> {
-        let image = self.image();
-        let own = self.identity.node_id;
-        let others = image.brokers().filter(|broker| broker.node_id != own);
-        let known = others.filter_map(|broker| address_in(&image, broker.node_id));
-        let known: Vec<_> = known.chain(self.seeds.iter().cloned()).collect();
-        for address in known {
-            let hello = ask(&self.links, &address, &PeerRequest::Hello, RETRY_PAUSE * 10).await;
-            if let Ok(PeerAnswer::Hello(hello)) = hello
-                && let Some((node, controller)) = hello.member.and_then(|one| one.controller)
-                && node != own
-            {
-                return Some(controller);
-            }
-        }
-        None
+    /// Records that the controller has given up a term, and has a successor elected. Any thread may call this repeatedly.
+    pub(crate) fn note_resignation(&self, leader: VoterId, term: u64) {
+        self.controller.note_resignation(leader, term);
     }
 }
 
@@ -617,7 +595,14 @@ pub(crate) async fn report(cluster: &Cluster, leader: i32, report: Report) -> io
     let address = address.ok_or_else(|| io::Error::other("the leader has no peer port"))?;
     let request = PeerRequest::Report(report);
     let links = &cluster.links;
-    match ask_over(links, Purpose::Reports, &address, &request, REPORT_TIMEOUT).await? {
+    let answer = pin!(ask_over(
+        links,
+        Purpose::Reports,
+        &address,
+        &request,
+        REPORT_TIMEOUT
+    ));
+    match cluster.unless_stuck(leader, answer).await? {
         PeerAnswer::Ack => Ok(()),
         answer => Err(io::Error::other(format!("the leader answers {answer:?}"))),
     }
@@ -631,12 +616,32 @@ pub(crate) struct RaftTransport {
     pub(crate) relocations: Arc<Relocations>,
 }
 
-/// Requests of Raft from this size on, in bytes, use another connection than heartbeats.
-const LARGE_REQUEST_BYTES: usize = 64 << 10;
-
 impl Transport for RaftTransport {
     fn call(
         &self,
+        to: VoterId,
+        address: String,
+        request: Bytes,
+        time_limit: Duration,
+    ) -> BoxFuture<'static, io::Result<Bytes>> {
+        self.send(Purpose::Raft, to, address, request, time_limit)
+    }
+
+    fn replicate(
+        &self,
+        to: VoterId,
+        address: String,
+        request: Bytes,
+        time_limit: Duration,
+    ) -> BoxFuture<'static, io::Result<Bytes>> {
+        self.send(Purpose::Snapshots, to, address, request, time_limit)
+    }
+}
+
+impl RaftTransport {
+    fn send(
+        &self,
+        purpose: Purpose,
         to: VoterId,
         address: String,
         request: Bytes,
@@ -647,10 +652,6 @@ impl Transport for RaftTransport {
         let (links, relocations) = (self.links.clone(), self.relocations.clone());
         Box::pin(async move {
             let address = relocations.current(to, registered.unwrap_or(address));
-            let purpose = match request.len() {
-                LARGE_REQUEST_BYTES.. => Purpose::Snapshots,
-                _ => Purpose::Raft,
-            };
             let frame = [&[RAFT], to.directory.as_bytes().as_slice(), &request].concat();
             let answer = links.call(&address, purpose, &frame, time_limit).await;
             let is_from_member = |answer: &Bytes| **answer != message::not_addressed();

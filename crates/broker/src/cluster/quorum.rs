@@ -6,9 +6,9 @@ use dlog_controller::VoterId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::Cluster;
 use super::bootstrap::named;
 use super::message::{PeerAnswer, PeerRequest};
-use super::{COMMAND_TIMEOUT, Cluster, ask};
 
 /// The metadata quorum.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,10 +44,9 @@ impl Cluster {
         if self.controller.leads() {
             return Some(self.own_quorum());
         }
-        let leader = self.controller.leader()?;
-        let (_, address) = self.controller_at(leader)?;
-        match ask(&self.links, &address, &PeerRequest::Quorum, COMMAND_TIMEOUT).await {
-            Ok(PeerAnswer::Quorum(quorum)) => Some(quorum),
+        let own = self.not_controller(Some(self.controller.leader()?));
+        match self.ask_controller(&PeerRequest::Quorum, own).await {
+            PeerAnswer::Quorum(quorum) => Some(quorum),
             _ => None,
         }
     }

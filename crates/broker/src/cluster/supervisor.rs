@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dlog_controller::VoterId;
+use dlog_controller::{Controller, VoterId};
 use dlog_metadata::record::BrokerLife;
+use dlog_metadata::verdicts::{avoids_leading, degraded_for};
 use dlog_metadata::{BrokerImage, MetadataImage};
 use dlog_view::events::Fencing;
 use tokio::time::Instant;
@@ -30,7 +31,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause before the next check of a leader whose connection broke.
 const LEADER_CHECK_PAUSE: Duration = Duration::from_millis(5);
 
-/// Delay between the voters that try to take over after the process of the Raft leader ended, so that they do not try
+/// Delay between the voters that try to take over after the Raft leader has resigned or ended, so that they do not try
 /// all at once.
 const ELECTION_STAGGER: Duration = Duration::from_millis(40);
 
@@ -361,6 +362,7 @@ async fn change_quorum(cluster: &Cluster, last_answers: &LastAnswers) {
         .up_to_date()
         .into_iter()
         .filter(|voter| *voter == controller.voter() || last_answers.is_answering(*voter))
+        .filter(|voter| degraded_for(&image, voter.node).is_none())
         .collect();
     let Some(next) = members::next_voters(&voters, &lost, &up_to_date) else {
         return;
@@ -374,9 +376,44 @@ async fn change_quorum(cluster: &Cluster, last_answers: &LastAnswers) {
     }
 }
 
-/// Watches the process of the Raft leader, and asks for an election as soon as it has ended. Without this the others
+/// Asks for an election as soon as the Raft leader has resigned, or its process has ended. Without this the others
 /// would wait for heartbeats that cannot come.
 pub(crate) async fn watch_leader(cluster: Arc<Cluster>, stop: CancellationToken) {
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => {}
+        () = watch_leader_process(&cluster) => {}
+        () = watch_resignations(&cluster) => {}
+    }
+}
+
+async fn watch_resignations(cluster: &Cluster) {
+    loop {
+        let leader = cluster.controller.until_leader_resigns().await;
+        replace_leader(&cluster.controller, leader).await;
+    }
+}
+
+/// Stands for election in this voter's turn. Voters that avoid leading come last.
+async fn replace_leader(controller: &Controller, leader: VoterId) {
+    let (image, voters) = (controller.image(), controller.voters());
+    if !voters.contains(&controller.voter()) {
+        return;
+    }
+    let turn = |voter: VoterId| (avoids_leading(&image, voter.node), voter);
+    let own = turn(controller.voter());
+    let earlier = voters
+        .iter()
+        .filter(|voter| **voter != leader && turn(**voter) < own)
+        .count();
+    let rank = u32::try_from(earlier).unwrap_or(0);
+    tokio::time::sleep(ELECTION_STAGGER * rank).await;
+    controller
+        .elect_successor(leader, ELECTION_RETRY * (rank + 1))
+        .await;
+}
+
+async fn watch_leader_process(cluster: &Cluster) {
     let own = cluster.controller.voter();
     // The last leader that was connected, with its address.
     let mut connected = None;
@@ -384,22 +421,22 @@ pub(crate) async fn watch_leader(cluster: Arc<Cluster>, stop: CancellationToken)
         let leader = cluster.controller.leader().filter(|leader| *leader != own);
         let address = leader.and_then(|leader| cluster.peer_address(leader));
         let (Some(leader), Some(address)) = (leader, address) else {
-            tokio::select! {
-                biased;
-                () = tokio::time::sleep(CHECK_INTERVAL) => continue,
-                () = stop.cancelled() => return,
-            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            continue;
         };
         let ended = tokio::select! {
             biased;
             ended = cluster.links.until_gone(&address) => ended,
-            () = stop.cancelled() => return,
+            // The process of a former leader may run on.
+            () = cluster.controller.until_leader(move |now| now != Some(leader)) => {
+                Err(io::ErrorKind::Interrupted.into())
+            }
         };
         let looked_at = Some((leader, address));
         let is_gone = match ended {
             Ok(()) if connected == looked_at => true,
             // It may have moved, and not be registered at its new address yet.
-            Ok(()) => is_silent(&cluster, leader).await,
+            Ok(()) => is_silent(cluster, leader).await,
             Err(error) => {
                 if error.kind() == io::ErrorKind::ConnectionReset {
                     connected = looked_at;
@@ -408,18 +445,8 @@ pub(crate) async fn watch_leader(cluster: Arc<Cluster>, stop: CancellationToken)
             }
         };
         if is_gone {
-            let voters = cluster.controller.voters();
-            let others = voters.iter().filter(|voter| **voter != leader);
-            if let Some(rank) = others.clone().position(|voter| *voter == own) {
-                cluster.controller.mark_leader_dead(leader);
-                let rank = u32::try_from(rank).unwrap_or(0);
-                tokio::time::sleep(ELECTION_STAGGER * rank).await;
-                tokio::select! {
-                    biased;
-                    () = cluster.controller.elect_successor(leader, ELECTION_RETRY * (rank + 1)) => {}
-                    () = stop.cancelled() => return,
-                }
-            }
+            cluster.controller.mark_leader_dead(leader);
+            replace_leader(&cluster.controller, leader).await;
         }
         // A process that ends closes its connections before its port: the next look finds that out.
         tokio::time::sleep(LEADER_CHECK_PAUSE).await;

@@ -1,8 +1,10 @@
 //! Requests to a share coordinator on another node, each about one share-partition.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use dlog_client::ClientError;
+use dlog_metadata::MetadataImage;
 use dlog_protocol::newer::share::{
     self, PartitionWrite, WriteStateRequest, read_summary, summary_request, write_state,
 };
@@ -18,12 +20,25 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 
-use super::store::Change;
+use super::store::{Change, STATE_TOPIC};
+use crate::cluster::Cluster;
+use crate::cluster::waiting::coordinates;
 use crate::coordinator::CoordinatorState;
 
-fn unreachable(error: &ClientError) -> StateError {
-    tracing::debug!(%error, "a share coordinator does not answer");
-    StateError::CoordinatorNotAvailable
+/// Waits for the answer of `node` while it coordinates `key`.
+async fn answer_of<T>(
+    cluster: &Cluster,
+    node: i32,
+    key: &ShareKey,
+    asked: Pin<&mut impl Future<Output = Result<T, ClientError>>>,
+) -> Result<T, StateError> {
+    let name = key.to_string();
+    let is_leader = |image: &MetadataImage| coordinates(image, node, STATE_TOPIC, &name);
+    let answer = cluster.while_leader(node, is_leader, asked).await;
+    answer.map_err(|error| {
+        tracing::debug!(%error, "a share coordinator does not answer");
+        StateError::CoordinatorNotAvailable
+    })
 }
 
 /// Translates the error code of another share coordinator.
@@ -49,10 +64,11 @@ fn outcome(code: i16) -> Result<(), StateError> {
 async fn call<R: Request>(
     state: &Arc<CoordinatorState>,
     node: i32,
+    key: &ShareKey,
     request: &R,
 ) -> Result<R::Response, StateError> {
     let asked = async { state.cluster.lane(node).await?.call(request, 0).await };
-    asked.await.map_err(|error| unreachable(&error))
+    answer_of(&state.cluster, node, key, pin!(asked)).await
 }
 
 fn group_of(key: &ShareKey) -> StrBytes {
@@ -77,7 +93,7 @@ pub(super) async fn initialize(
     let request = InitializeShareGroupStateRequest::default()
         .with_group_id(group_of(key))
         .with_topics(vec![topic]);
-    let answer = call(state, node, &request).await?;
+    let answer = call(state, node, key, &request).await?;
     let mut results = answer.results.iter().flat_map(|topic| &topic.partitions);
     outcome(results.next().ok_or(StateError::Unknown)?.error_code)
 }
@@ -98,7 +114,7 @@ pub(super) async fn read(
     let request = ReadShareGroupStateRequest::default()
         .with_group_id(group_of(key))
         .with_topics(vec![topic]);
-    let answer = call(state, node, &request).await?;
+    let answer = call(state, node, key, &request).await?;
     let mut results = answer.results.iter().flat_map(|topic| &topic.partitions);
     let found = results.next().ok_or(StateError::Unknown)?;
     outcome(found.error_code)?;
@@ -152,7 +168,7 @@ pub(super) async fn write(
         let request = request.map_err(|error| ClientError::Usage(error.to_string()))?;
         peer.call_prepared(&request).await
     };
-    let answer = asked.await.map_err(|error| unreachable(&error))?;
+    let answer = answer_of(&state.cluster, node, key, pin!(asked)).await?;
     let results = answer.results.iter().flat_map(|topic| &topic.partitions);
     let outcomes: Vec<_> = results.map(|one| outcome(one.error_code)).collect();
     match outcomes.first() {
@@ -187,7 +203,7 @@ pub(super) async fn delete(
     let request = DeleteShareGroupStateRequest::default()
         .with_group_id(group_of(key))
         .with_topics(vec![topic]);
-    let answer = call(state, node, &request).await?;
+    let answer = call(state, node, key, &request).await?;
     let mut results = answer.results.iter().flat_map(|topic| &topic.partitions);
     outcome(results.next().ok_or(StateError::Unknown)?.error_code)
 }
@@ -211,7 +227,7 @@ pub(super) async fn summary(
         let request = request.map_err(|error| ClientError::Usage(error.to_string()))?;
         peer.read_prepared(&request, read_summary).await
     };
-    let answer = asked.await.map_err(|error| unreachable(&error))?;
+    let answer = answer_of(&state.cluster, node, key, pin!(asked)).await?;
     let mut results = answer.into_iter().flat_map(|(_, partitions)| partitions);
     let found = results.next().ok_or(StateError::Unknown)?;
     outcome(found.error.map_or(0, |(code, _)| code))?;

@@ -2,9 +2,11 @@
 //! of a transaction (KIP-890).
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 
 use dlog_client::ClientError;
+use dlog_metadata::MetadataImage;
 use dlog_transactions::{AddPartitions, TopicPartition};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::{
@@ -14,7 +16,9 @@ use kafka_protocol::messages::{AddPartitionsToTxnRequest, ProducerId, TopicName,
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
 
+use super::STATE_TOPIC;
 use super::partitions::{Membership, retry_limits};
+use crate::cluster::waiting::coordinates;
 use crate::coordinator::CoordinatorState;
 
 /// The version that brokers send.
@@ -31,8 +35,12 @@ pub(super) async fn join(
     let deadline = Instant::now() + max_wait;
     let asked = question(request, membership != Membership::Add);
     let busy = ResponseError::ConcurrentTransactions.code();
+    let id = &request.transactional_id;
+    let is_leader = |image: &MetadataImage| coordinates(image, coordinator, STATE_TOPIC, id);
     let codes = loop {
-        match ask(state, coordinator, &asked).await {
+        let answer = pin!(ask(state, coordinator, &asked));
+        let answer = state.cluster.while_leader(coordinator, is_leader, answer);
+        match answer.await {
             Ok(codes) => {
                 let is_busy = codes.values().any(|code| *code == busy);
                 if membership != Membership::Add || !is_busy || Instant::now() >= deadline {

@@ -6,6 +6,7 @@
 //! partition again, by the metadata of that time.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 
 use dlog_client::ClientError;
@@ -24,6 +25,7 @@ use kafka_protocol::messages::{ProducerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
 use super::Shard;
+use crate::cluster::waiting::leads;
 use crate::coordinator::CoordinatorState;
 use crate::groups::OFFSETS_TOPIC;
 use crate::partitions::append_marker;
@@ -178,7 +180,17 @@ async fn send(
     partitions: Vec<TopicPartition>,
     marker: TransactionMarker,
 ) -> Vec<(TopicPartition, MarkerOutcome)> {
-    let codes = match ask(state, node, &partitions, marker).await {
+    // The wait lasts while the node leads any partition. If it got a marker twice, the late one could end the next transaction.
+    let is_leader = |image: &MetadataImage| {
+        let mut asked = partitions.iter();
+        asked.any(|at| leads(image, node, &at.topic, at.partition))
+    };
+    let asked = ask(state, node, &partitions, marker);
+    let answer = state
+        .cluster
+        .while_leader(node, is_leader, pin!(asked))
+        .await;
+    let codes = match answer {
         Ok(codes) => codes,
         Err(error) => {
             tracing::debug!(node, %error, "transaction markers could not be sent to a node");

@@ -4,9 +4,11 @@
 //! *The offsets are those of the leader. The follower's own high watermark may lack acknowledged records.*
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::pin::pin;
 use std::time::Duration;
 
 use dlog_client::ClientError;
+use dlog_metadata::MetadataImage;
 use dlog_replication::{NodeId, ReplicaRole};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -15,6 +17,7 @@ use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionRespons
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};
 
 use super::EARLIEST;
+use crate::cluster::waiting::leads;
 use crate::context::Context;
 use crate::state::BrokerState;
 
@@ -113,6 +116,19 @@ async fn ask(
     leader: NodeId,
     request: ListOffsetsRequest,
 ) -> Result<ListOffsetsResponse, ClientError> {
-    let lane = ctx.state.cluster.lane(leader).await?;
-    lane.call(&request, ctx.version).await
+    let cluster = &ctx.state.cluster;
+    let is_leader = |image: &MetadataImage| {
+        request.topics.iter().any(|topic| {
+            let mut asked = topic.partitions.iter();
+            asked.any(|one| leads(image, leader, &topic.name, one.partition_index))
+        })
+    };
+    let asked = async {
+        cluster
+            .lane(leader)
+            .await?
+            .call(&request, ctx.version)
+            .await
+    };
+    cluster.while_leader(leader, is_leader, pin!(asked)).await
 }
