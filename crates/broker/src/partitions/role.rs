@@ -662,6 +662,8 @@ impl Partition {
             RoleState::Follow(following) if following.epoch == epoch => following.agrees = true,
             _ => return,
         }
+        // A report may still be queued for an earlier leader that does not answer. The new leader's commits must not wait for it.
+        self.roles.is_reporting.store(false, Ordering::SeqCst);
         self.report();
     }
 
