@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{NodeId, PartitionState};
+use crate::{NodeId, PartitionState, Rank};
 
 /// The last report of a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -85,6 +85,9 @@ pub struct Leadership {
     /// - `proposed.isr ≠ state.isr`
     /// - `∀ n ∈ proposed'.isr ∖ state.isr: on_disk(n) ≥ high_watermark`, at the time of the proposal
     proposed: Option<IsrChange>,
+    /// Members that lack records before this offset lag, and stay only until a degraded follower can replace them. Each proposal
+    /// resets it to `i64::MIN`, so one check of the lag causes at most one replacement.
+    unresolved_overdue: i64,
 }
 
 impl Leadership {
@@ -106,6 +109,7 @@ impl Leadership {
             high_watermark,
             followers: BTreeMap::new(),
             proposed: None,
+            unresolved_overdue: i64::MIN,
         };
         leadership.assert_invariants();
         leadership
@@ -234,6 +238,18 @@ impl Leadership {
         min_insync: usize,
         can_join: impl Fn(NodeId, i64) -> bool,
     ) -> Option<IsrChange> {
+        self.propose_ranked(overdue, min_insync, can_join, |_| Some(Rank::Healthy))
+    }
+
+    /// As [`Self::propose`], but a degraded follower joins only an ISR that needs it: too many members are missing, do not serve,
+    /// lag, or have a worse rank. `rank` is not called while all replicas are in sync.
+    pub fn propose_ranked(
+        &mut self,
+        overdue: i64,
+        min_insync: usize,
+        can_join: impl Fn(NodeId, i64) -> bool,
+        rank: impl Fn(NodeId) -> Option<Rank>,
+    ) -> Option<IsrChange> {
         if self.proposed.is_some() {
             return None;
         }
@@ -246,15 +262,44 @@ impl Leadership {
                         && can_join(*node, follower.registered)
                 })
         };
-        let joining: Vec<_> = self.state.replicas.iter().copied().filter(joins).collect();
+        let caught_up = self.state.replicas.iter().copied().filter(joins).collect();
+        let overdue = overdue.max(self.unresolved_overdue);
         let mut leaving = self.lagging(overdue);
+        let joining = self.admitted(caught_up, &leaving, min_isr_size, &rank);
+        let has_lagging = !leaving.is_empty();
         leaving.truncate((isr.len() + joining.len()).saturating_sub(min_isr_size));
         if joining.is_empty() && leaving.is_empty() {
+            let mut outside = self.state.replicas.iter().filter(|it| !isr.contains(it));
+            if has_lagging && outside.any(|node| rank(*node).is_some_and(Rank::is_degraded)) {
+                self.unresolved_overdue = overdue;
+            }
             return None;
         }
         let stays = isr.iter().filter(|node| !leaving.contains(node));
         let next = stays.copied().chain(joining).collect();
+        self.unresolved_overdue = i64::MIN;
         Some(self.begin(&next))
+    }
+
+    /// The followers among `caught_up` that would not be spare members of the ISR. Better ones join first.
+    fn admitted(
+        &self,
+        mut caught_up: Vec<NodeId>,
+        lagging: &[NodeId],
+        min_isr_size: usize,
+        rank: impl Fn(NodeId) -> Option<Rank>,
+    ) -> Vec<NodeId> {
+        // A rank may change between two calls, and a sort needs fixed keys.
+        caught_up.sort_by_cached_key(|node| rank(*node));
+        let mut admitted: Vec<NodeId> = Vec::new();
+        for node in caught_up {
+            let working = self.state.isr.iter().filter(|it| !lagging.contains(it));
+            let others = working.chain(&admitted).filter_map(|other| rank(*other));
+            if !rank(node).is_some_and(|own| own.is_spare_beside(others, min_isr_size)) {
+                admitted.push(node);
+            }
+        }
+        admitted
     }
 
     /// Proposes an ISR. Until the controller has decided, a record needs the members of the old and the new ISR.
@@ -458,6 +503,38 @@ mod tests {
         assert_eq!(change.members().collect::<Vec<_>>(), [1, 2]);
         let mut leads = leadership(&[1, 2]);
         assert_eq!(leads.propose(12, 2, any_node), None);
+    }
+
+    /// The next proposal while node 1 is healthy, node 2 has this rank, and node 3 is slow.
+    fn beside_slow(leads: &mut Leadership, second: Option<Rank>, overdue: i64) -> Vec<NodeId> {
+        let ranks = [Some(Rank::Healthy), second, Some(Rank::Slow)];
+        let change = leads.propose_ranked(overdue, 2, |_, _| true, |node| ranks[node as usize - 1]);
+        change.iter().flat_map(IsrChange::members).collect()
+    }
+
+    #[test]
+    fn a_degraded_follower_joins_only_when_a_member_is_dead_or_worse() {
+        for (second, proposed) in [
+            (Some(Rank::Healthy), vec![]),
+            (Some(Rank::Slow), vec![]),
+            (Some(Rank::Stuck), vec![1, 2, 3]),
+            (None, vec![1, 2, 3]),
+        ] {
+            let mut leads = leadership(&[1, 2]);
+            leads.reported(3, 300, 10);
+            assert_eq!(beside_slow(&mut leads, second, i64::MIN), proposed);
+        }
+    }
+
+    #[test]
+    fn a_degraded_follower_replaces_a_lagging_member_as_soon_as_it_has_caught_up() {
+        let (mut leads, healthy) = (leadership(&[1, 2]), Some(Rank::Healthy));
+        leads.reported(2, 200, 11);
+        assert!(beside_slow(&mut leads, healthy, 12).is_empty());
+        leads.reported(3, 300, 12);
+        assert_eq!(beside_slow(&mut leads.clone(), healthy, i64::MIN), [1, 3]);
+        leads.reported(2, 200, 12);
+        assert!(beside_slow(&mut leads, healthy, i64::MIN).is_empty());
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! | controller | the leader and the ISR (the in-sync replicas) | [`PartitionState`] |
 //! | broker | whether it leads or follows, according to the metadata | [`ReplicaRole::of`] |
 //! | leader | the high watermark, and the next ISR change to propose | [`Leadership`] |
+//! | controller and leader | the preference for nodes that work well | [`Rank`] |
 //! | follower | the offset where its log diverges from the leader's | [`truncation_offset`] |
 //! | each node | the ISR that clients and operators see | [`ReportedIsr`] |
 //!
@@ -28,11 +29,13 @@
 mod follower;
 mod leader;
 mod partition;
+mod rank;
 mod reported;
 
 pub use follower::truncation_offset;
 pub use leader::{IsrChange, Leadership};
 pub use partition::{IsrRefusal, PartitionState, ReplicaRole};
+pub use rank::Rank;
 pub use reported::ReportedIsr;
 
 /// The id of a node.
