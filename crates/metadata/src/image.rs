@@ -18,6 +18,7 @@ use crate::record::{
 use crate::restore::Restore;
 use crate::security::SecurityImage;
 use crate::tiering::Tiering;
+use crate::verdicts::{self, Verdicts};
 
 /// Result of a metadata operation.
 pub type Result<T, E = MetadataError> = std::result::Result<T, E>;
@@ -188,6 +189,8 @@ pub struct MetadataImage {
     /// The topics of all mirrors.
     mirrored: RedBlackTreeMapSync<Uuid, Mirrored>,
     tiering: Tiering,
+    /// A parsed copy of a part of `broker_configs`.
+    verdicts: Verdicts,
 }
 
 /// The name of a topic in metrics, where `a.b` and `a_b` are equal. `None` if no other name can collide with it.
@@ -387,6 +390,11 @@ impl MetadataImage {
     /// The state of tiered storage.
     pub fn tiering(&self) -> &Tiering {
         &self.tiering
+    }
+
+    /// The verdicts and demotions.
+    pub(crate) fn verdicts(&self) -> &Verdicts {
+        &self.verdicts
     }
 
     /// The registered brokers that cannot read a version of the encoding.
@@ -678,6 +686,9 @@ impl MetadataImage {
         name: &str,
         value: Option<&str>,
     ) -> Result<()> {
+        if verdicts::is_owner(resource) {
+            self.verdicts.apply(name, value);
+        }
         match resource {
             ConfigResource::Topic(topic) => {
                 let topic = self

@@ -5,6 +5,8 @@
 //! They are stored as settings of a broker that does not exist, like the [keys of sessions](crate::session_keys). Earlier releases
 //! keep such records and never use them, so a node can go back to these releases.
 
+use dlog_replication::Rank;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
 use crate::image::MetadataImage;
@@ -92,9 +94,34 @@ pub struct Verdict {
     pub relapses: u32,
 }
 
+/// The parsed settings. Leaders read them for single partitions and requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Verdicts {
+    judged: RedBlackTreeMapSync<i32, Verdict>,
+    demoted: RedBlackTreeSetSync<i32>,
+}
+
+impl Verdicts {
+    /// Applies a changed setting. A verdict that only a later release can read counts as none.
+    pub(crate) fn apply(&mut self, name: &str, value: Option<&str>) {
+        let node_after = |prefix: &str| name.strip_prefix(prefix)?.parse::<i32>().ok();
+        if let Some(node) = node_after(VERDICT_PREFIX) {
+            match value.and_then(|json| serde_json::from_str(json).ok()) {
+                Some(verdict) => self.judged.insert_mut(node, verdict),
+                None => _ = self.judged.remove_mut(&node),
+            }
+        } else if let Some(node) = node_after(DEMOTED_PREFIX) {
+            match value {
+                Some(_) => self.demoted.insert_mut(node),
+                None => _ = self.demoted.remove_mut(&node),
+            }
+        }
+    }
+}
+
 /// The verdict on a node, in any stage.
 pub fn verdict(image: &MetadataImage, node: i32) -> Option<Verdict> {
-    serde_json::from_str(setting(image, VERDICT_PREFIX, node)?).ok()
+    image.verdicts().judged.get(&node).copied()
 }
 
 /// The sign of a node in the stage [`Stage::Degraded`].
@@ -105,12 +132,35 @@ pub fn degraded_for(image: &MetadataImage, node: i32) -> Option<Sign> {
 
 /// Whether an operator has demoted a node.
 pub fn is_demoted(image: &MetadataImage, node: i32) -> bool {
-    setting(image, DEMOTED_PREFIX, node).is_some()
+    image.verdicts().demoted.contains(&node)
 }
 
 /// Whether a node should lead only where no other node can: it is degraded, recovering or demoted.
 pub fn avoids_leading(image: &MetadataImage, node: i32) -> bool {
     is_demoted(image, node) || verdict(image, node).is_some_and(|it| it.stage != Stage::Recovered)
+}
+
+/// Whether any node [avoids leading](avoids_leading).
+pub fn any_avoids_leading(image: &MetadataImage) -> bool {
+    let Verdicts { judged, demoted } = image.verdicts();
+    !demoted.is_empty() || judged.keys().any(|node| avoids_leading(image, *node))
+}
+
+/// The rank of a node in elections and ISRs. `None` if the node does not serve.
+pub fn rank(image: &MetadataImage, node: i32) -> Option<Rank> {
+    let rank = match degraded_for(image, node) {
+        Some(Sign::Stall { .. } | Sign::Blocked { .. } | Sign::Unreachable) => Rank::Stuck,
+        Some(Sign::Link { .. } | Sign::Full { .. }) => Rank::Impaired,
+        Some(Sign::Slow { .. }) => Rank::Slow,
+        None if avoids_leading(image, node) => Rank::Standby,
+        None => Rank::Healthy,
+    };
+    image.is_active(node).then_some(rank)
+}
+
+/// Whether verdicts count under this controller. One of an earlier release never ends them. They count during an election.
+pub fn are_in_force(image: &MetadataImage, controller: Option<i32>) -> bool {
+    controller.is_none_or(|node| are_known_to(image, node))
 }
 
 /// Whether the release of a node knows verdicts and demotions.
@@ -136,15 +186,33 @@ pub fn is_owner(resource: &ConfigResource) -> bool {
     *resource == ConfigResource::Broker(OWNER)
 }
 
-fn setting<'a>(image: &'a MetadataImage, prefix: &str, node: i32) -> Option<&'a str> {
-    let settings = image.broker_configs(OWNER)?;
-    settings.get(&format!("{prefix}{node}")).map(String::as_str)
-}
-
 fn record(prefix: &str, node: i32, value: Option<String>) -> MetadataRecord {
     MetadataRecord::ConfigChanged {
         resource: ConfigResource::Broker(OWNER),
         name: format!("{prefix}{node}"),
         value,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_is_read_and_an_unknown_sign_counts_as_no_verdict() {
+        let mut image = MetadataImage::default();
+        for (kind, sign) in [("link", Some(Sign::Link { peer: 2 })), ("later", None)] {
+            let json = format!(
+                r#"{{"sign":{{"kind":"{kind}","peer":2}},"stage":"degraded","relapses":0}}"#
+            );
+            image.apply(&record("verdict.", 3, Some(json))).unwrap();
+            assert_eq!(degraded_for(&image, 3), sign);
+            assert_eq!(any_avoids_leading(&image), sign.is_some());
+        }
+        image.apply(&set_demoted(3, true)).unwrap();
+        assert!(is_demoted(&image, 3) && !is_demoted(&image, 2));
+        image.apply(&set_demoted(3, false)).unwrap();
+        image.apply(&set_verdict(3, None)).unwrap();
+        assert_eq!(image, MetadataImage::default());
     }
 }
