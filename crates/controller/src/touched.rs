@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dlog_metadata::tiering::TieringChange;
-use dlog_metadata::{ConfigResource, MetadataImage, MetadataRecord};
+use dlog_metadata::{ConfigResource, MetadataImage, MetadataRecord, verdicts};
 use uuid::Uuid;
 
 /// The parts that have changed since the last call of [`take_touched`](crate::Controller::take_touched). Bounded: it has
@@ -14,7 +14,7 @@ pub struct Touched {
     pub everything: bool,
     /// Topics that were created or deleted, or whose partitions or settings changed.
     pub topics: BTreeSet<Uuid>,
-    /// Brokers joined, left, or changed their state or address.
+    /// Brokers joined, left, or changed their state, address, verdict or demotion.
     pub brokers: bool,
     /// Settings of brokers, groups or client metrics subscriptions changed.
     pub settings: bool,
@@ -41,6 +41,9 @@ impl Touched {
                 resource: ConfigResource::Topic(name),
                 ..
             } => self.topics.extend(image.topic(name).map(|topic| topic.id)),
+            MetadataRecord::ConfigChanged { resource, .. } if verdicts::is_owner(resource) => {
+                self.brokers = true;
+            }
             MetadataRecord::ConfigChanged { .. } => self.settings = true,
             MetadataRecord::BrokerRegistered { .. }
             | MetadataRecord::BrokerLifeChanged { .. }
