@@ -26,6 +26,7 @@ const PARALLEL_TOPICS: usize = 4;
 pub(crate) async fn follow(state: Arc<HostState>) {
     let mut metadata = state.cluster.controller.watch();
     let mut level = state.image().level();
+    let mut obeys_verdicts = true;
     loop {
         // First: something may have changed since the partitions were opened.
         let (touched, image) = state.cluster.controller.take_touched();
@@ -43,7 +44,9 @@ pub(crate) async fn follow(state: Arc<HostState>) {
         if touched.users || touched.everything {
             state.users_removed.notify_one();
         }
-        if touched.brokers || touched.everything {
+        // A new controller appends an entry, which wakes this loop.
+        let obeyed = std::mem::replace(&mut obeys_verdicts, state.cluster.are_verdicts_in_force());
+        if touched.brokers || touched.everything || obeyed != obeys_verdicts {
             state.replication.brokers_changed();
         }
         let mut topics: Vec<Uuid> = touched.topics.into_iter().collect();
@@ -238,8 +241,7 @@ pub(crate) fn apply_role(
     let taken = match part {
         ReplicaRole::Lead => {
             let registered = image.broker(node).map_or(0, |own| own.epoch);
-            let serves = |node, epoch| state.cluster.serves(node, epoch);
-            let led = partition.lead((node, registered), now, min_insync, serves);
+            let led = partition.lead((node, registered), now, min_insync, &*state.cluster);
             led.map(|next| state.replication.carry_out(partition, next))
         }
         ReplicaRole::Follow(leader) => {

@@ -5,11 +5,14 @@
 //! *Nodes of older releases read and write these types during a rolling upgrade.* The documentation of `tests/messages`
 //! says which changes they bear; its samples show what they read.
 
+mod ranks;
+
 use std::ops::Range;
 
 use dlog_controller::elections::{self, LostData};
 use dlog_env::Random;
 use dlog_metadata::record::{BrokerLife, NEWEST_LEVEL, PartitionState};
+use dlog_metadata::verdicts::Verdict;
 use dlog_metadata::{
     BrokerImage, ConfigResource, Endpoint, MetadataImage, MetadataRecord, TopicImage, renewal,
 };
@@ -166,6 +169,22 @@ pub enum Command {
         /// The epoch in the manifest.
         above: i32,
     },
+    /// Store or remove the verdict on a node, and change leaders and ISRs accordingly.
+    Judge {
+        /// The node.
+        node: i32,
+        /// The verdict; `None` removes it.
+        verdict: Option<Verdict>,
+    },
+    /// Bring leaders and ISRs in line with all verdicts and demotions.
+    ApplyVerdicts,
+    /// Move the leaderships of a node to other nodes, or let it lead again.
+    Demote {
+        /// The node.
+        node: i32,
+        /// `false` ends its demotion and its verdict.
+        is_demoted: bool,
+    },
 }
 
 /// The registration of a broker that has started.
@@ -287,6 +306,13 @@ impl Command {
     /// # Errors
     /// The reason why the command is refused.
     pub(crate) fn plan(&self, planner: &Planner<'_>) -> Plan {
+        let (mut records, answer) = self.plan_unranked(planner)?;
+        ranks::adjust(planner, self, &mut records);
+        Ok((records, answer))
+    }
+
+    /// As [`Self::plan`], without the effect of verdicts and demotions on partitions.
+    fn plan_unranked(&self, planner: &Planner<'_>) -> Plan {
         let image = planner.image;
         if self.is_done(image) {
             return done(Vec::new());
@@ -353,6 +379,11 @@ impl Command {
             Self::RaiseLeaderEpoch { partition, above } => {
                 done(raise_leader_epoch(image, *partition, *above))
             }
+            Self::Judge { node, verdict } => {
+                done(Vec::from_iter(ranks::judge(image, *node, *verdict)))
+            }
+            Self::ApplyVerdicts => done(Vec::new()),
+            Self::Demote { node, is_demoted } => done(ranks::demote(image, *node, *is_demoted)?),
         }
     }
 }
@@ -479,6 +510,7 @@ fn unregister(planner: &Planner<'_>, node: i32) -> Plan {
     let mut records = elections::change_partitions(planner.image, |_, now| {
         now.registered(node, true, can_lead).0
     });
+    records.extend(ranks::clear(planner.image, node));
     records.push(MetadataRecord::BrokerRemoved { node_id: node });
     done(records)
 }
@@ -555,6 +587,7 @@ fn register(planner: &Planner<'_>, new: &Registration) -> Plan {
     if level > image.level() {
         records.push(MetadataRecord::LevelRaised { level });
     }
+    records.extend(ranks::clear_outdated(image, new, has_new_disk));
     records.extend(partitions);
     Ok((records, Answer::Registered { epoch, lossy }))
 }
@@ -611,7 +644,10 @@ mod tests {
     use crate::settings::Settings;
     use crate::tests::{apply, registered, serves, topic_records};
 
-    fn carry_out(image: &mut MetadataImage, command: &Command) -> Result<Answer, TopicError> {
+    pub(super) fn carry_out(
+        image: &mut MetadataImage,
+        command: &Command,
+    ) -> Result<Answer, TopicError> {
         carry_out_without(&[], image, command)
     }
 

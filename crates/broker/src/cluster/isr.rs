@@ -2,15 +2,17 @@
 
 use dlog_controller::elections;
 use dlog_metadata::record::PartitionState;
-use dlog_metadata::{MetadataRecord, TopicImage};
-use dlog_replication::IsrChange;
+use dlog_metadata::{MetadataRecord, TopicImage, verdicts};
+use dlog_replication::{IsrChange, Rank};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::Cluster;
 use super::command::Answer;
 use super::moves::Changes;
 use crate::cluster::plan::{Planner, TopicError};
+use crate::partitions::Brokers;
 
 /// A change of the in-sync replicas of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +23,26 @@ pub struct IsrProposal {
     pub partition: i32,
     /// The change that its leader proposes.
     pub change: IsrChange,
+}
+
+impl Cluster {
+    /// Whether verdicts and demotions count under the current controller.
+    pub(crate) fn are_verdicts_in_force(&self) -> bool {
+        let controller = self.controller.leader().map(|leader| leader.node);
+        verdicts::are_in_force(&self.image(), controller)
+    }
+}
+
+impl Brokers for Cluster {
+    fn can_join(&self, node: i32, registered: i64) -> bool {
+        self.serves(node, registered)
+    }
+
+    fn rank(&self, node: i32) -> Option<Rank> {
+        let rank = verdicts::rank(&self.image(), node)?;
+        let counts = rank != Rank::Healthy && self.are_verdicts_in_force();
+        Some(if counts { rank } else { Rank::Healthy })
+    }
 }
 
 /// Changes a partition to the state that `next` returns. Returns whether it changed.

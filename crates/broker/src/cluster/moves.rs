@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::record::{PartitionChange, PartitionState};
-use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage};
+use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage, verdicts};
 use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub struct PartitionName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Election {
-    /// The first replica, if it is in sync.
+    /// The first replica, if it is in sync, and no other member of the ISR has a better rank.
     Preferred,
     /// Any replica, if no in-sync one is there: acknowledged records may be lost.
     Unclean,
@@ -225,8 +225,9 @@ impl Planner<'_> {
             Election::Unclean => now.leader.is_some_and(|leader| !is_gone(leader)),
             _ => now.leader.is_some(),
         };
+        let rank = |node| verdicts::rank(self.image, node);
         let next = match election {
-            Election::Preferred => now.elect_preferred(can_lead),
+            Election::Preferred => now.elect_preferred(|node| now.ranks_first(node, rank)),
             _ if is_led => now.clone(),
             Election::UncleanWhereAllowed if !self.may_elect_unclean(topic) => now.clone(),
             Election::Unclean | Election::UncleanWhereAllowed => now.elect_unclean(can_lead),

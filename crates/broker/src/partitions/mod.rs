@@ -34,7 +34,7 @@ pub use markers::append_marker;
 pub(crate) use open::{Opener, TopicToOpen, check_descriptors};
 pub use partition::Partition;
 pub use registry::{HostedTopic, Partitions, TopicLock, TopicLocks};
-pub(crate) use role::NextStep;
+pub(crate) use role::{Brokers, NextStep};
 pub use role::{PartitionAlerts, ServedBy, Standing, Uncommitted};
 pub use settings::{AppendCondition, TopicSettings};
 pub use upstream::{CopyError, FetcherMessage, Held, ReporterMessage, Upstream};

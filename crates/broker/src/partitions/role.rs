@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use dlog_metadata::MetadataImage;
-use dlog_replication::{IsrChange, Leadership, NodeId, PartitionState, ReplicaRole};
+use dlog_replication::{IsrChange, Leadership, NodeId, PartitionState, Rank, ReplicaRole};
 use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::RecordError;
 use dlog_storage::{FlushPolicy, Journal, Log, Role, StorageError};
@@ -79,13 +79,22 @@ pub struct Uncommitted {
     pub since: Instant,
 }
 
+/// The facts about brokers from which a leader plans its ISR.
+pub(crate) trait Brokers {
+    /// Whether a broker serves in the epoch of this registration.
+    fn can_join(&self, node: NodeId, registered: i64) -> bool;
+
+    /// The rank of a broker; `None` if it does not serve.
+    fn rank(&self, node: NodeId) -> Option<Rank>;
+}
+
 /// Actions that a leader requests after a step.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub(crate) struct NextStep {
     /// Propose this change of the ISR to the controller.
     pub(crate) proposal: Option<IsrChange>,
-    /// A follower can join the ISR as soon as its broker serves: look again then.
+    /// A follower can join the ISR after a change of a broker's state or rank: look again then.
     pub(crate) awaits_broker: bool,
 }
 
@@ -279,13 +288,13 @@ impl Partition {
     }
 
     /// Leads in the epoch of `now`, or continues to lead with its other changes. `own` is this node, and the epoch of
-    /// its registration. `serves` tells whether a broker serves in the epoch of a registration.
+    /// its registration.
     pub(crate) fn lead(
         self: &Arc<Self>,
         own: (NodeId, i64),
         now: &PartitionState,
         min_insync: usize,
-        serves: impl Fn(NodeId, i64) -> bool,
+        brokers: &dyn Brokers,
     ) -> Result<NextStep, StorageError> {
         let _changing = self.roles.changing.lock();
         let (epoch, is_replicated) = (now.leader_epoch, now.replicas.len() > 1);
@@ -310,7 +319,7 @@ impl Partition {
         if self.offline_reason().is_some() {
             self.give_up();
         }
-        Ok(self.step(serves, i64::MIN, |leads| leads.learned(now.clone())))
+        Ok(self.step(brokers, i64::MIN, |leads| leads.learned(now.clone())))
     }
 
     /// Follows a leader in the epoch of `now`.
@@ -433,20 +442,25 @@ impl Partition {
     /// records before the offset `overdue` leaves the ISR.
     fn step(
         &self,
-        serves: impl Fn(NodeId, i64) -> bool,
+        brokers: &dyn Brokers,
         overdue: i64,
         act: impl FnOnce(&mut Leadership),
     ) -> NextStep {
         let min_insync = self.standing().min_insync;
         let awaits_broker = Cell::new(false);
         let can_join = |node: NodeId, registered: i64| {
-            let can = serves(node, registered);
+            let can = brokers.can_join(node, registered);
             awaits_broker.set(awaits_broker.get() || !can);
             can
         };
+        let rank = |node: NodeId| {
+            let rank = brokers.rank(node);
+            awaits_broker.set(awaits_broker.get() || rank.is_some_and(Rank::is_degraded));
+            rank
+        };
         let change = self.with_leadership(|leads| {
             act(leads);
-            leads.propose(overdue, min_insync, can_join)
+            leads.propose_ranked(overdue, min_insync, can_join, rank)
         });
         NextStep {
             proposal: change.flatten(),
@@ -460,7 +474,7 @@ impl Partition {
         node: NodeId,
         registered: i64,
         held: &Held,
-        serves: impl Fn(NodeId, i64) -> bool,
+        brokers: &dyn Brokers,
     ) -> NextStep {
         {
             let mut reported_ends = self.roles.reported_ends.lock();
@@ -470,7 +484,7 @@ impl Partition {
             }
         }
         let mut has_deleted = false;
-        let next = self.step(serves, i64::MIN, |leads| {
+        let next = self.step(brokers, i64::MIN, |leads| {
             if leads.epoch() == held.leader_epoch {
                 leads.reported(node, registered, held.end);
                 has_deleted = leads.deleted(node, held.start);
@@ -517,9 +531,9 @@ impl Partition {
         &self,
         now: Option<&PartitionState>,
         change: &IsrChange,
-        serves: impl Fn(NodeId, i64) -> bool,
+        brokers: &dyn Brokers,
     ) -> NextStep {
-        self.step(serves, i64::MIN, |leads| {
+        self.step(brokers, i64::MIN, |leads| {
             if let Some(now) = now {
                 leads.refused_in(now, change);
             }
@@ -528,26 +542,23 @@ impl Partition {
 
     /// Checks the partition after brokers came or went: a follower may be able to join the ISR now, or to lead in place
     /// of a broken disk.
-    pub(crate) fn check_after_broker_change(
-        self: &Arc<Self>,
-        serves: impl Fn(NodeId, i64) -> bool,
-    ) -> NextStep {
+    pub(crate) fn check_after_broker_change(self: &Arc<Self>, brokers: &dyn Brokers) -> NextStep {
         if self.leads() && self.offline_reason().is_some() {
             self.give_up();
         }
-        self.check_followers(serves)
+        self.check_followers(brokers)
     }
 
     /// Checks whether a follower can join the ISR now.
-    pub(crate) fn check_followers(&self, serves: impl Fn(NodeId, i64) -> bool) -> NextStep {
-        self.step(serves, i64::MIN, |_| ())
+    pub(crate) fn check_followers(&self, brokers: &dyn Brokers) -> NextStep {
+        self.step(brokers, i64::MIN, |_| ())
     }
 
     /// Takes followers out of the ISR that lack records before `overdue`, which were appended long enough ago.
     pub(crate) fn expire_followers(
         self: &Arc<Self>,
         overdue: i64,
-        serves: impl Fn(NodeId, i64) -> bool,
+        brokers: &dyn Brokers,
     ) -> NextStep {
         // First: an append during this check has to schedule the next one.
         self.roles.is_watched.store(false, Ordering::SeqCst);
@@ -559,7 +570,7 @@ impl Partition {
             // The flushes of this node are too slow. Another replica should lead.
             self.give_up();
         }
-        let next = self.step(serves, overdue, |_| ());
+        let next = self.step(brokers, overdue, |_| ());
         let is_committed = |log: &Arc<Log>| log.high_watermark() >= log.log_end_offset();
         if !self.log().is_ok_and(is_committed) {
             self.watch();

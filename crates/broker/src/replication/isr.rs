@@ -57,8 +57,7 @@ pub(super) async fn propose(
                 .as_ref()
                 .and_then(|it| it.partition(proposal.partition));
             if let Some(partition) = hosted {
-                let serves = |node, epoch| replication.cluster.serves(node, epoch);
-                let next = partition.refused(now, &proposal.change, serves);
+                let next = partition.refused(now, &proposal.change, &*replication.cluster);
                 replication.carry_out(partition, next);
             }
         }
@@ -124,8 +123,7 @@ pub(super) async fn expire(
         {
             let lag = replication.node.settings().server.replica_lag_time_max_ms;
             tokio::time::sleep_until(since + Duration::from_millis(lag)).await;
-            let next = partition
-                .expire_followers(end, |node, epoch| replication.cluster.serves(node, epoch));
+            let next = partition.expire_followers(end, &*replication.cluster);
             replication.carry_out(&partition, next);
             if let Some(late) = Overdue::of(partition, end) {
                 // The receiver ends with the server.

@@ -68,7 +68,7 @@ pub struct Replication {
     proposals: UnboundedSender<IsrProposal>,
     /// The channels to the fetch sessions of followers.
     sessions: Mutex<BTreeMap<NodeId, UnboundedSender<FetchNotice>>>,
-    /// Partitions to check again as soon as another broker serves.
+    /// Partitions to check again as soon as the state or rank of a broker changes.
     awaiting_brokers: Mutex<BTreeSet<PartitionKey>>,
     /// Throttles for replicas that are not in sync: bytes that this node sent to them, and bytes that it copied as one.
     sent: Mutex<Throttle>,
@@ -170,8 +170,8 @@ impl Replication {
         self.propose(partition, next.proposal);
         if next.awaits_broker {
             self.check_later(partition);
-            // The broker may have begun to serve since the step. An idle partition would then never be checked again.
-            let again = partition.check_followers(|node, epoch| self.cluster.serves(node, epoch));
+            // A broker may have changed since the step. An idle partition would then never be checked again.
+            let again = partition.check_followers(&*self.cluster);
             self.propose(partition, again.proposal);
         }
     }
@@ -187,19 +187,18 @@ impl Replication {
         }
     }
 
-    /// Has a partition checked as soon as another broker serves.
+    /// Has a partition checked as soon as the state or rank of a broker changes.
     pub(crate) fn check_later(&self, partition: &Partition) {
         self.awaiting_brokers.lock().insert(partition.key());
     }
 
-    /// Checks the waiting partitions, since brokers came, went, or serve again.
+    /// Checks the waiting partitions, since brokers came, went, serve again, or have another rank.
     pub(crate) fn brokers_changed(&self) {
         let keys = std::mem::take(&mut *self.awaiting_brokers.lock());
         for (topic, index) in keys {
             let topic = self.partitions.topic_by_id(topic);
             if let Some(partition) = topic.as_ref().and_then(|topic| topic.partition(index)) {
-                let next = partition
-                    .check_after_broker_change(|node, epoch| self.cluster.serves(node, epoch));
+                let next = partition.check_after_broker_change(&*self.cluster);
                 self.carry_out(partition, next);
             }
         }
@@ -247,8 +246,8 @@ pub(crate) fn handle_report(replication: &Replication, report: &Report) {
             .and_then(|topic| topic.partition(held.partition));
         // Otherwise it was moved or deleted. The follower learns that from the metadata, too.
         if let Some(partition) = partition {
-            let serves = |node, epoch| replication.cluster.serves(node, epoch);
-            let next = partition.reported(report.node, report.registered, held, serves);
+            let next =
+                partition.reported(report.node, report.registered, held, &*replication.cluster);
             replication.carry_out(partition, next);
         }
     }

@@ -9,7 +9,7 @@ use kafka_protocol::messages::FetchRequest;
 
 use super::wanted::{DEBUGGING_REPLICA, replica_of};
 use crate::host::HostState;
-use crate::partitions::ServedBy;
+use crate::partitions::{Brokers, ServedBy};
 
 /// Clients send their rack from this version on.
 const RACKS: i16 = 11;
@@ -17,7 +17,7 @@ const RACKS: i16 = 11;
 /// The replicas that a client can read from besides the leader.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
-    /// The brokers that are nearer to it than this one.
+    /// The brokers that are nearer to it than this one, and not degraded.
     pub(super) nearer: Vec<NodeId>,
     /// The replicas that may serve it.
     pub(super) served_by: ServedBy,
@@ -48,7 +48,13 @@ impl Reader {
             false => {
                 let others = image.brokers().map(|broker| broker.node_id);
                 let there = others.filter(|node| is_in_rack(*node));
-                there.filter(|node| image.is_active(*node)).collect()
+                let works = |node: &NodeId| {
+                    state
+                        .cluster
+                        .rank(*node)
+                        .is_some_and(|it| !it.is_degraded())
+                };
+                there.filter(works).collect()
             }
         };
         Self {
