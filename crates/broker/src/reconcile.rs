@@ -1,15 +1,16 @@
 //! Brings the partitions of this node in line with the newest metadata.
 //!
 //! While the server runs, this is the only place where partitions are opened, configured, given a role and removed.
-//! *Each function reads the newest metadata under the lock of the topic's name. So it may be called at any time and any
+//! *Each change reads the newest metadata under the lock of the topic's name. So it may be called at any time and any
 //! number of times, and an older state never replaces a newer one.*
 
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use dlog_metadata::{MetadataImage, TopicImage};
+use dlog_metadata::{MetadataImage, TopicImage, verdicts};
 use dlog_replication::ReplicaRole;
 use dlog_storage::Role;
+use dlog_storage::planted::{Fault, is_planted};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -24,6 +25,37 @@ const PARALLEL_TOPICS: usize = 4;
 
 /// Follows the metadata until the server stops.
 pub(crate) async fn follow(state: Arc<HostState>) {
+    tokio::select! {
+        biased;
+        () = depose_while_degraded(&state) => {}
+        () = apply_changes(state.clone()) => {}
+    }
+}
+
+/// Refuses the requests of partitions that this node has lost while it is degraded. It takes no lock of a topic or a log:
+/// [`apply_changes`] may wait for the disk for as long as a sync hangs.
+async fn depose_while_degraded(state: &HostState) {
+    let mut metadata = state.cluster.controller.watch();
+    while metadata.changed().await.is_ok() {
+        let (image, own) = (state.image(), state.node_id());
+        if verdicts::degraded_for(&image, own).is_none()
+            || is_planted(Fault::DeposedAcknowledgement)
+        {
+            continue;
+        }
+        for hosted in state.partitions.topics() {
+            let topic = image.topic_by_id(hosted.id);
+            for partition in hosted.partitions() {
+                let now = topic.and_then(|topic| topic.partition(partition.index));
+                if let Some(now) = now.filter(|now| now.leader != Some(own)) {
+                    partition.depose(now.leader_epoch);
+                }
+            }
+        }
+    }
+}
+
+async fn apply_changes(state: Arc<HostState>) {
     let mut metadata = state.cluster.controller.watch();
     let mut level = state.image().level();
     let mut obeys_verdicts = true;

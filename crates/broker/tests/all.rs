@@ -44,4 +44,5 @@ mod topics_power_loss;
 mod transactional;
 mod transactions;
 mod users_and_acls;
+mod verdicts;
 mod wall_clock;

@@ -4,6 +4,7 @@
 //! The answer is sent when all markers are committed or refused, or when it takes too long for some of them.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_coordination::{PersistError, Producer, TransactionMarker};
@@ -21,7 +22,7 @@ use crate::context::Context;
 use crate::error::storage_error_code;
 use crate::groups::OFFSETS_TOPIC;
 use crate::net::reply::Outcome;
-use crate::partitions::append_marker;
+use crate::partitions::{Partition, append_marker};
 use crate::transactions::{end_marker, through_groups};
 use dlog_protocol::{ProtocolError, RawRequest, newer};
 
@@ -121,8 +122,8 @@ impl Wait {
 
 /// A marker that is not acknowledged yet.
 enum Pending {
-    /// It was appended to the log.
-    Appended(CommittedAppend),
+    /// It was appended to the log of this partition, in this leader epoch.
+    Appended(Arc<Partition>, i32, CommittedAppend),
     /// It is for a partition of `__consumer_offsets`. The group coordinator writes it, because the marker
     /// decides whether offsets become valid.
     ThroughGroups(i32, TransactionMarker),
@@ -131,10 +132,14 @@ enum Pending {
 impl Pending {
     async fn end(self, ctx: &Context) -> i16 {
         match self {
-            Self::Appended(committed) => match committed.await {
-                Ok(()) => 0,
-                Err(error) => storage_error_code(&error).code(),
-            },
+            Self::Appended(partition, epoch, committed) => {
+                let result = tokio::select! {
+                    biased;
+                    error = partition.deposed(epoch) => Err(error),
+                    result = committed => result,
+                };
+                result.map_or_else(|error| storage_error_code(&error).code(), |()| 0)
+            }
             Self::ThroughGroups(partition, marker) => {
                 match through_groups(&ctx.state, partition, marker).await {
                     Ok(()) => 0,
@@ -223,8 +228,9 @@ fn append_one(
     if image.mirrored(partition.topic_id).is_some() {
         return Err(ResponseError::PolicyViolation);
     }
+    let epoch = partition.leader_epoch();
     append_marker(&partition, end_marker(&marker, ctx.state.now_ms()))
-        .map(Pending::Appended)
+        .map(|committed| Pending::Appended(partition, epoch, committed))
         .map_err(|error| storage_error_code(&error))
 }
 

@@ -255,7 +255,7 @@ impl<K: Kind> Shard<K> {
     /// Runs a step that is answered later, and waits for the answer.
     ///
     /// # Errors
-    /// [`Kind::UNAVAILABLE`] when the server stops first.
+    /// [`Kind::UNAVAILABLE`] when the server stops first, [`Kind::NOT_COORDINATOR`] when this node is deposed.
     pub async fn ask(
         self: &Arc<Self>,
         state: &Arc<CoordinatorState>,
@@ -265,6 +265,7 @@ impl<K: Kind> Shard<K> {
         tokio::select! {
             biased;
             answer = answer => answer.map_err(|_| K::UNAVAILABLE),
+            _ = self.partition.deposed(self.leader_epoch) => Err(K::NOT_COORDINATOR),
             () = state.stopping.cancelled() => Err(K::UNAVAILABLE),
         }
     }
@@ -371,6 +372,7 @@ impl<K: Kind> Shard<K> {
         tokio::spawn(async move {
             let result = tokio::select! {
                 biased;
+                error = shard.partition.deposed(shard.leader_epoch) => Err(error),
                 result = committed => result,
                 () = shard.ended() => return,
             };

@@ -2,7 +2,7 @@
 //!
 //! * `registry`: finds a partition without a lock; `lookup`: the names that requests give topics.
 //! * `partition`: one partition with its log; `role`: its role among the replicas; `upstream`: its link to the leader;
-//!   `followers`: the followers that copy it.
+//!   `followers`: the followers that copy it; `deposed`: the answers of a degraded node that no longer leads it.
 //! * `waiting`: the fetches that wait; `markers`: end markers of transactions.
 //! * `settings`: the resolved settings of a topic.
 //! * `open`: opens partitions, several at a time; `folders`: which topic a folder belongs to; `flushed`: which folders
@@ -10,6 +10,7 @@
 //! * `agenda`: the partitions that retention and compaction have to visit.
 
 mod agenda;
+mod deposed;
 pub(crate) mod filler;
 mod flushed;
 pub(crate) mod folders;

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
+use super::deposed::Deposal;
 use super::followers::Followers;
 use super::{Held, Partition, Upstream};
 
@@ -109,6 +110,7 @@ pub(super) struct Roles {
     reported_ends: Mutex<Vec<(NodeId, i64)>>,
     /// The followers that fetch from here.
     pub(super) followers: Followers,
+    pub(super) deposal: Deposal,
     alerts: PartitionAlerts,
     /// Whether a check for late followers is planned.
     is_watched: AtomicBool,
@@ -151,6 +153,7 @@ impl Roles {
             role_state: Mutex::new(RoleState::Nothing),
             reported_ends: Mutex::default(),
             followers: Followers::default(),
+            deposal: Deposal::default(),
             alerts,
             is_watched: AtomicBool::new(false),
             is_reporting: AtomicBool::new(false),
@@ -212,7 +215,7 @@ impl Partition {
         let standing = self.standing();
         let current = standing.state.leader_epoch;
         let can_be_read = match standing.part {
-            ReplicaRole::Lead => true,
+            ReplicaRole::Lead => self.roles.deposal.successor_of(current).is_none(),
             ReplicaRole::Follow(_) => match served_by {
                 ServedBy::Leader => false,
                 ServedBy::InSyncFollower(node) => standing.state.isr.contains(&node),

@@ -21,6 +21,7 @@ use dlog_storage::record::{RecordError, TimestampType};
 use dlog_storage::{
     Acknowledged, AppendMode, Appended, CommittedAppend, Conditional, StorageError,
 };
+use futures_util::FutureExt;
 use futures_util::future::Either;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -74,9 +75,27 @@ fn named(version: i16, id: Uuid, name: &TopicName) -> TopicRef<'_> {
 struct Wait {
     topic: usize,
     partition: usize,
-    /// The partition, if other replicas have to have the records as well.
-    replicated: Option<Arc<Partition>>,
+    target: Arc<Partition>,
+    leader_epoch: i32,
+    /// Whether other replicas have to have the records as well.
+    is_replicated: bool,
     acknowledged: Either<Acknowledged, CommittedAppend>,
+}
+
+impl Wait {
+    /// The result of the append; `None` when other replicas take too long.
+    async fn end(&mut self, timeout: &mut ReplicaTimeout) -> Option<Result<(), StorageError>> {
+        let acknowledged = if self.is_replicated {
+            Either::Left(timeout.wait(&self.target, &mut self.acknowledged))
+        } else {
+            Either::Right((&mut self.acknowledged).map(Some))
+        };
+        tokio::select! {
+            biased;
+            error = self.target.deposed(self.leader_epoch) => Some(Err(error)),
+            result = acknowledged => result,
+        }
+    }
 }
 
 /// Whether a request has batches of a transaction, or of a topic with checks of schemas.
@@ -258,7 +277,7 @@ fn reply(
 }
 
 /// Waits until all appends are acknowledged, and marks those that fail. Returns the time that was waited, by cause. This node's
-/// flush may take as long as it needs; `replica_timeout` limits the wait for other replicas.
+/// flush may take as long as it needs, unless the node is deposed; `replica_timeout` limits the wait for other replicas.
 async fn acknowledge(
     response: &mut ProduceResponse,
     waits: Vec<Wait>,
@@ -266,19 +285,12 @@ async fn acknowledge(
 ) -> Waits {
     let began = Instant::now();
     let mut is_local = false;
-    for wait in waits {
-        let acknowledged = match &wait.replicated {
-            Some(partition) => replica_timeout.wait(partition, wait.acknowledged).await,
-            None => {
-                is_local = true;
-                Some(wait.acknowledged.await)
-            }
-        };
+    for mut wait in waits {
+        is_local |= !wait.is_replicated;
+        let acknowledged = wait.end(&mut replica_timeout).await;
         let refusal = match acknowledged {
             Some(Ok(()))
-                if wait
-                    .replicated
-                    .is_none_or(|it| it.standing().has_enough_in_sync(|_| true)) =>
+                if !wait.is_replicated || wait.target.standing().has_enough_in_sync(|_| true) =>
             {
                 continue;
             }
@@ -511,7 +523,9 @@ impl Appending<'_> {
                 self.waits.push(Wait {
                     topic: self.topic,
                     partition: at,
-                    replicated: is_replicated.then(|| partition.clone()),
+                    target: partition.clone(),
+                    leader_epoch: partition.leader_epoch(),
+                    is_replicated,
                     acknowledged,
                 });
             }
@@ -591,7 +605,9 @@ impl Appending<'_> {
         self.waits.push(Wait {
             topic: self.topic,
             partition: at,
-            replicated: is_replicated.then(|| partition.clone()),
+            target: partition.clone(),
+            leader_epoch: partition.leader_epoch(),
+            is_replicated,
             acknowledged: Either::Right(committed),
         });
     }
