@@ -160,6 +160,13 @@ pub enum FurtherQuestion {
         /// The task.
         task: FurtherStoreTask,
     },
+    /// Moves the leaderships of a node to other nodes, or lets it lead again.
+    Demote {
+        /// The node.
+        node: i32,
+        /// `false` ends its demotion and its verdict.
+        is_demoted: bool,
+    },
 }
 
 /// An answer that [`Reply`] lacks.

@@ -1,6 +1,7 @@
 //! `dlog cluster`: the state of a cluster, and changes to its nodes.
 
 pub(super) mod authority;
+mod demote;
 mod secure;
 mod verify;
 
@@ -44,6 +45,17 @@ enum ClusterCommand {
     /// Check whether a node can be stopped now: the cluster and every partition must keep the nodes that they need. Exit code 1
     /// if not.
     SafeToStop {
+        /// Id of the node.
+        node: i32,
+    },
+    /// Move the leaderships of a node to other nodes until `undemote`. It keeps its replicas, and still leads partitions that have
+    /// no better in-sync replica.
+    Demote {
+        /// Id of the node.
+        node: i32,
+    },
+    /// Let a demoted or degraded node lead again. A node that still works badly is degraded again.
+    Undemote {
         /// Id of the node.
         node: i32,
     },
@@ -130,6 +142,8 @@ pub fn run(arguments: ClusterArgs) -> Result<ExitCode> {
             ClusterCommand::SafeToStop { node } => {
                 return safe_to_stop(&remote, &client, node).await;
             }
+            ClusterCommand::Demote { node } => demote::run(&remote, &client, node, true).await?,
+            ClusterCommand::Undemote { node } => demote::run(&remote, &client, node, false).await?,
             ClusterCommand::Remove {
                 node,
                 cancel,
