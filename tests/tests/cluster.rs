@@ -337,6 +337,32 @@ fn a_removed_node_stops_serving_and_can_join_again_with_an_empty_folder() {
     cluster.stop().unwrap();
 }
 
+#[test]
+fn a_demoted_node_stays_in_sync_and_leads_again_after_undemote() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(&binary().unwrap(), dir.path(), NODES).unwrap();
+    cluster.create_topic(TOPIC, 1).unwrap();
+    cluster.until_whole().unwrap();
+    let first = |cluster: &Cluster| cluster.partitions(TOPIC).ok()?.pop();
+    let node = wait_for("the topic", || first(&cluster)).unwrap().replicas[0];
+    for (command, leads) in [("demote", false), ("undemote", true)] {
+        must(&mut cluster.command(&["cluster", command, &node.to_string()])).unwrap();
+        wait_for("another leader", || {
+            first(&cluster).filter(|now| (now.leader == node) == leads)
+        })
+        .unwrap();
+        cluster.until_whole().unwrap();
+        let audited = format!("{command}d node {node}");
+        wait_for("the audit line", || {
+            (0..NODES).find(|at| cluster.log(*at).unwrap().contains(&audited))
+        })
+        .unwrap();
+        let unknown = cluster.command(&["cluster", command, "9"]).output();
+        assert_eq!(unknown.unwrap().status.code(), Some(3));
+    }
+    cluster.stop().unwrap();
+}
+
 /// After most nodes have failed, the remaining one knows only the old state, and says so.
 #[test]
 fn a_node_without_a_majority_says_so() {

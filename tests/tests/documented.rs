@@ -254,6 +254,9 @@ impl Session<'_> {
             "dlog cluster safe-to-stop N" => {
                 shell.repeat_until_success("dlog cluster safe-to-stop 2");
             }
+            "dlog cluster demote N" | "dlog cluster undemote N" => {
+                shell.run(&line.replace('N', "2"));
+            }
             // No other node could take over its data.
             "dlog cluster remove N" => {
                 shell.run("dlog topic create full --replicas 3");

@@ -75,6 +75,16 @@ async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<
                 None => Ok(encode(&Reply::GoesOn)),
             }
         }
+        FurtherQuestion::Demote { node, is_demoted } => {
+            ctx.rights().check(Operation::Alter, Resource::CLUSTER)?;
+            if !state.cluster.are_verdicts_in_force() {
+                let message = "the controller runs an earlier release, which knows no demotions: upgrade it first";
+                return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
+            }
+            let command = Command::Demote { node, is_demoted };
+            state.cluster.submit(command).await?;
+            Ok(encode(&Reply::Done))
+        }
     }
 }
 
