@@ -5,7 +5,7 @@ use std::fmt;
 
 use dlog_controller::elections::MinInsync;
 use dlog_metadata::record::PartitionState;
-use dlog_metadata::{BrokerLife, MetadataImage, TopicImage};
+use dlog_metadata::{BrokerLife, MetadataImage, TopicImage, verdicts};
 use dlog_view::ReportIsr;
 use serde::{Deserialize, Serialize};
 
@@ -217,7 +217,9 @@ pub(crate) fn reasons_to_keep(
         )];
     }
     let mut reasons = Vec::new();
-    let is_left = |other: &&i32| **other != node && (quorum.is_there)(**other);
+    let degraded = degraded_besides(image, quorum.controller, node);
+    let counts = |other: &&i32| **other != node && !degraded.contains(*other);
+    let is_left = |other: &&i32| counts(other) && (quorum.is_there)(**other);
     let voters = quorum.voters;
     let majority = voters.len() / 2 + 1;
     if !quorum.has_majority {
@@ -239,7 +241,7 @@ pub(crate) fn reasons_to_keep(
                 continue;
             }
             let isr = (quorum.reported_isr)(topic, index, now);
-            let left = isr.in_sync.iter().filter(|other| **other != node).count();
+            let left = isr.in_sync.iter().filter(counts).count();
             let needed = now.min_isr_size(min_insync(topic, now)).max(1);
             if left < needed {
                 below.add(topic, index);
@@ -259,7 +261,22 @@ pub(crate) fn reasons_to_keep(
             }
         ));
     }
+    if !reasons.is_empty() {
+        let named = |other: &i32| format!("node {other} is degraded, and counts as missing");
+        reasons.extend(degraded.iter().map(named));
+    }
     reasons
+}
+
+/// The degraded nodes other than `node`.
+fn degraded_besides(image: &MetadataImage, controller: Option<i32>, node: i32) -> Vec<i32> {
+    if !verdicts::are_in_force(image, controller) {
+        return Vec::new();
+    }
+    let is_degraded =
+        |other: &i32| *other != node && verdicts::degraded_for(image, *other).is_some();
+    let nodes = image.brokers().map(|broker| broker.node_id);
+    nodes.filter(is_degraded).collect()
 }
 
 /// Topics that have no replica to spare, even when all are in sync. Displayed as the end of a sentence.
@@ -350,6 +367,27 @@ mod tests {
         let probe = image_of(PROBE_TOPIC, vec![PartitionState::new(vec![1])], &[1, 2, 3]);
         assert_eq!(reasons(&probe, true, &[], 1), [""; 0], "nobody misses it");
         assert!(reasons(&alone, true, &[], 9)[0].contains("no node 9"));
+    }
+
+    #[test]
+    fn a_degraded_node_counts_as_missing_and_may_stop_unless_it_is_needed() {
+        let reasons = |replicas: &[i32], node: i32| {
+            let mut image = image(vec![PartitionState::new(replicas.to_vec())], &[1, 2, 3]);
+            let verdict = verdicts::Verdict {
+                sign: verdicts::Sign::Unreachable,
+                stage: verdicts::Stage::Degraded,
+                relapses: 0,
+            };
+            apply(&mut image, [verdicts::set_verdict(3, Some(verdict))]);
+            with_quorum(true, &[], |quorum| {
+                reasons_to_keep(&image, quorum, node, TWO)
+            })
+        };
+        assert_eq!(reasons(&[1, 2, 3], 3), [""; 0]);
+        assert!(reasons(&[1, 3], 3)[0].contains("t-0"));
+        let other = reasons(&[1, 2, 3], 2);
+        assert!(other[0].contains("no majority") && other[1].contains("t-0"));
+        assert_eq!(other[2], "node 3 is degraded, and counts as missing");
     }
 
     #[test]
