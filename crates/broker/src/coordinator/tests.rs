@@ -166,3 +166,14 @@ async fn waiting_callers_get_an_error_and_their_write_is_served_once_it_is_commi
     }
     assert_eq!(committed(&new), Ok(Some(7)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deposed_coordinator_answers_before_its_log_changes_its_role() {
+    let server = Server::start().await;
+    let epoch = server.partition.leader_epoch() + 1;
+    server.log().lead(epoch, true).unwrap();
+    server.follow(Some(epoch));
+    let waiting = server.commit(&server.shard().await, 7);
+    server.partition.depose(epoch + 1);
+    assert_eq!(error_of(waiting).await, Some(GroupError::NotCoordinator));
+}
