@@ -9,6 +9,7 @@
 //! before an eighth of the free space is written; without an answer of the file system nothing is refused.
 
 pub mod policy;
+mod room;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
@@ -21,6 +22,7 @@ use parking_lot::Mutex;
 use crate::node::{NodeState, UpkeepWork};
 use policy::{Admission, ReserveFile};
 pub use policy::{Level, Limits, Refused, used_ratio};
+pub(crate) use room::{FillLimit, Room};
 
 /// Name of the reserve file in the data folder.
 pub const RESERVE_FILE: &str = ".reserve";
@@ -35,6 +37,10 @@ pub struct DiskGuard {
     /// Bytes that may be appended before the file system is asked again; none when producers are slowed down.
     allowance: AtomicI64,
     level: AtomicU8,
+    /// The state for other nodes. This lock is never held during I/O or logging.
+    room: Mutex<Option<Room>>,
+    /// Size of the last refused batch, until it would fit. A small disk refuses large batches before [`Level::Refuse`].
+    refused_bytes: AtomicU64,
     /// Whether the file system gave no answer the last time. This is logged once.
     is_space_unknown: AtomicBool,
     refused_batches: AtomicU64,
@@ -61,6 +67,11 @@ impl DiskGuard {
             2 => Level::Throttle,
             _ => Level::Refuse,
         }
+    }
+
+    /// The state of the disk at the last check; `None` while it is unknown. Never waits for the disk.
+    pub(crate) fn room(&self) -> Option<Room> {
+        *self.room.lock()
     }
 
     /// The free and the reserved bytes, while producers are refused.
@@ -106,11 +117,15 @@ impl DiskGuard {
         }
         match admission.admit(state.now_ms(), bytes) {
             Ok(wait_ms) => {
+                if let Some(room) = self.room.lock().as_mut() {
+                    room.free_bytes = room.free_bytes.saturating_sub(bytes);
+                }
                 let wait_ms = u64::try_from(wait_ms).unwrap_or(0);
                 self.throttled_ms.fetch_add(wait_ms, Ordering::Relaxed);
                 Ok(Duration::from_millis(wait_ms))
             }
             Err(refused) => {
+                self.publish_refusal(&admission, bytes);
                 self.refused_batches.fetch_add(1, Ordering::Relaxed);
                 Err(refused)
             }
@@ -155,6 +170,7 @@ impl DiskGuard {
                     tracing::warn!(event = "disk_unknown", dir = %dir.display(), %error, "the free space of the disk is unknown: producers are not refused before the disk is full");
                 }
                 self.allowance.store(i64::MAX, Ordering::Relaxed);
+                *self.room.lock() = None;
                 self.level.store(Level::Normal as u8, Ordering::Relaxed);
                 None
             }
@@ -173,10 +189,27 @@ impl DiskGuard {
         let allowance = i64::try_from(allowance).unwrap_or(i64::MAX);
         self.allowance.store(allowance, Ordering::Relaxed);
         self.level.store(level as u8, Ordering::Relaxed);
+        self.publish(admission);
         if changed {
             log_level_change(before, level, space, &admission.limits());
         }
         changed
+    }
+
+    fn publish_refusal(&self, admission: &Admission, bytes: u64) {
+        self.refused_bytes.store(bytes, Ordering::Relaxed);
+        self.publish(admission);
+    }
+
+    /// Updates the state for other nodes.
+    fn publish(&self, admission: &Admission) {
+        let mut room = Room::new(admission.space(), &admission.limits(), admission.level());
+        if self.refused_bytes.load(Ordering::Relaxed) <= admission.room_bytes() {
+            self.refused_bytes.store(0, Ordering::Relaxed);
+        } else if admission.level() >= Level::Alert {
+            room.refuses = true;
+        }
+        *self.room.lock() = Some(room);
     }
 }
 
