@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dlog_metadata::MetadataImage;
+use dlog_metadata::verdicts::{self, Sign};
 
 /// Time between two steps of a rebalance. Each step looks at all partitions.
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,16 +46,23 @@ impl AutoRebalance {
         is_due
     }
 
-    /// Notes that the replicas are spread evenly.
+    /// Notes that the replicas are spread as evenly as the disks allow.
     pub(super) fn finish(&mut self) {
         (self.is_wanted, self.next_step) = (false, None);
     }
 }
 
-/// Whether all nodes serve and stay, and no restore needs their disks.
+/// Whether all nodes serve, work well and stay, and no restore needs their disks.
 fn is_settled(image: &MetadataImage) -> bool {
+    // A rebalance relieves a full node.
+    let works = |node| {
+        matches!(
+            verdicts::degraded_for(image, node),
+            None | Some(Sign::Full { .. })
+        )
+    };
     let mut brokers = image.brokers();
-    brokers.all(|broker| image.is_active(broker.node_id) && !broker.is_leaving)
+    brokers.all(|it| image.is_active(it.node_id) && !it.is_leaving && works(it.node_id))
         && image.restores().next().is_none()
 }
 
@@ -131,6 +139,26 @@ mod tests {
         assert_eq!(due(&mut auto, &image, [61, 500]), [false; 2]);
         apply(&mut image, [serves(2)]);
         assert_eq!(due(&mut auto, &image, [501, 561]), [false, true]);
+    }
+
+    #[test]
+    fn a_rebalance_waits_for_a_degraded_node_unless_it_is_full() {
+        for (sign, begins) in [
+            (Sign::Unreachable, false),
+            (Sign::Full { free_bytes: 0 }, true),
+        ] {
+            let mut image = image(vec![PartitionState::new(vec![1, 2, 3]); 4], 4);
+            let verdict = verdicts::Verdict {
+                sign,
+                stage: verdicts::Stage::Degraded,
+                relapses: 0,
+            };
+            apply(&mut image, [verdicts::set_verdict(2, Some(verdict))]);
+            assert_eq!(
+                due(&mut AutoRebalance::default(), &image, [0, 60]),
+                [false, begins]
+            );
+        }
     }
 
     #[test]

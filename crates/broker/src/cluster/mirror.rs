@@ -554,6 +554,7 @@ impl Planner<'_> {
             node_id: self.node_id,
             settings: Guard::from_inner(Arc::clone(&self.settings)),
             silent: self.silent.clone(),
+            disks: Default::default(),
         }
     }
 }

@@ -20,6 +20,8 @@ use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
 use super::mirror::check_not_mirrored;
+use super::room::{Budget, Disks};
+use crate::guard::FillLimit;
 use crate::partitions::TopicSettings;
 use crate::settings::CurrentSettings;
 pub(crate) use readers::{check_reader, check_readers};
@@ -45,6 +47,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) settings: Guard<Arc<CurrentSettings>>,
     /// Brokers that have not answered this controller yet. After a restart of all nodes they still count as active.
     pub(crate) silent: BTreeSet<i32>,
+    /// The disks of the brokers.
+    pub(crate) disks: Disks,
 }
 
 impl Planner<'_> {
@@ -189,13 +193,16 @@ impl Planner<'_> {
 
     /// Places the partitions from `first` on, spread over the brokers. Topics begin with different brokers, by their
     /// ids. The other replicas of a leader's partitions are on different brokers, so that its load goes to many when it
-    /// is gone.
+    /// is gone. Other brokers replace those that are nearly full or degraded, where they can.
     fn placed(&self, id: Uuid, first: i32, count: i32, replicas: usize) -> Vec<PartitionState> {
         let brokers = self.placeable();
         let start = id.as_u128() as usize % brokers.len().max(1);
+        let avoided = self.avoided();
+        let rank = |node: i32| u8::from(avoided.contains(&node));
         let place = |index: i32| {
             let at = start + usize::try_from(index).unwrap_or_default();
-            PartitionState::new(replicas_at(&brokers, at, replicas))
+            let spread = replicas_at(&brokers, at, brokers.len());
+            PartitionState::new(self.choose_replicas(&[], &spread, replicas, &rank))
         };
         (first..first.saturating_add(count)).map(place).collect()
     }
@@ -207,7 +214,7 @@ impl Planner<'_> {
     }
 
     /// The records that add replicas to some partitions after the cluster has grown. Topics with a requested number of
-    /// replicas are left out. `None` when all have enough.
+    /// replicas are left out. `None` when all have enough, or no more replicas fit.
     pub(crate) fn grow_replicas(&self) -> Option<Vec<MetadataRecord>> {
         let brokers = self.placeable();
         let wanted = self.default_replicas(brokers.len());
@@ -220,6 +227,7 @@ impl Planner<'_> {
         let moving = partitions.filter(|now| !now.adding.is_empty()).count();
         let mut room = MAX_GROWING_PARTITIONS.saturating_sub(moving);
         let mut is_done = moving == 0;
+        let mut budget = Budget::new(self, FillLimit::Plan);
         let mut records = Vec::new();
         for topic in topics() {
             let mut changes = Vec::new();
@@ -228,26 +236,23 @@ impl Planner<'_> {
                 if !is_small || !now.adding.is_empty() {
                     continue;
                 }
-                is_done = false;
                 if room == 0 {
                     break;
                 }
                 let start = topic.id.as_u128() as usize % brokers.len().max(1);
                 let spread = replicas_at(&brokers, start + index as usize, brokers.len());
-                let others = spread
-                    .into_iter()
-                    .filter(|node| !now.replicas.contains(node));
-                let target: Vec<_> = now
-                    .replicas
-                    .iter()
-                    .copied()
-                    .chain(others)
-                    .take(wanted)
-                    .collect();
+                let key = (topic.id, index);
+                let rank = |node| budget.rank(key, node);
+                let target = self.choose_replicas(&now.replicas, &spread, wanted, &rank);
+                if !budget.allows(key, &now.replicas, &target) {
+                    continue;
+                }
+                is_done = false;
                 let min_insync = self.min_insync(topic, now);
                 let can_lead = |node| self.image.is_active(node);
                 if let Some(state) = now.reassign(&target, min_insync, can_lead) {
                     room -= 1;
+                    budget.charge(key, &now.replicas, &target);
                     let from = now.partition_epoch;
                     changes.push(PartitionChange { index, from, state });
                 }

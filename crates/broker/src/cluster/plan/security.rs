@@ -378,6 +378,7 @@ mod tests {
             node_id: 1,
             settings: settings.now(),
             silent: BTreeSet::new(),
+            disks: Default::default(),
         };
         let records = change.plan(&planner)?;
         let count = records.len();
