@@ -51,6 +51,15 @@ pub(super) struct Unlinked {
 }
 
 impl Step {
+    /// The size of the records to append.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Append(records) => records.len(),
+            Self::Disk(DiskStep::Append(unlinked)) => unlinked.records.len(),
+            Self::Disk(_) | Self::AskForOffloaded => 0,
+        }
+    }
+
     /// Whether the leader has agreed to all that the log has.
     pub(super) fn agrees(&self) -> bool {
         matches!(self, Self::Append(_) | Self::Disk(DiskStep::Append(_)))
@@ -125,18 +134,13 @@ fn whole_batches(records: &Bytes) -> Result<Bytes, RecordError> {
     Ok(records.slice(..records.len() - rest.len()))
 }
 
-/// Appends records as they came. The disk guard keeps the reserve from them, as from those of producers.
+/// Appends records as they came. The disk guard must have admitted them.
 pub(super) fn append(
     replication: &Replication,
     log: &Log,
     epoch: i32,
     records: Bytes,
 ) -> Result<(), CopyError> {
-    let admitted = replication
-        .node
-        .guard
-        .admit(&replication.node, records.len());
-    admitted.map_err(CopyError::DiskFull)?;
     let mode = AppendMode::Follower {
         leader_epoch: epoch,
     };
@@ -169,6 +173,10 @@ impl DiskStep {
                 tracing::info!(%topic, partition = index, start = prefix.local_start, "the log was reset: the leader has offloaded the records that follow");
             }
             Self::Append(unlinked) => {
+                // Other appends may have used the room while this one waited.
+                let node = &replication.node;
+                let admitted = node.guard.admit(node, unlinked.records.len());
+                admitted.map_err(CopyError::DiskFull)?;
                 let compacted = unlinked.compacted;
                 partition.while_following(epoch, |log| {
                     if let Some(offset) = unlinked.begins_at {

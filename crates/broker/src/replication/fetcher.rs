@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::copy::{self, DiskStep, Step};
+use super::room::NoRoom;
 use super::{Replication, Side, offloaded};
 use crate::cluster::Traffic;
 use crate::partitions::{CopyError, FetcherMessage, Partition, PartitionKey, Upstream};
@@ -56,7 +57,7 @@ enum Activity {
     Fetch,
     /// Its log is being changed in a way that waits for the disk.
     Disk,
-    /// It pauses until this time, after an error or because it copied more than the throttle allows.
+    /// It pauses until this time, after an error, for lack of room, or because it copied more than the throttle allows.
     Paused(Instant),
 }
 
@@ -71,6 +72,8 @@ struct CopiedPartition {
     pause: Duration,
     /// Records before the first offset are being deleted, and those before the second one offloaded.
     starts_at: (i64, i64),
+    /// Size of the records for which the disk had no room. Until they fit, fetches ask for as few records as possible.
+    refused_bytes: usize,
 }
 
 /// Fetches from one leader.
@@ -198,6 +201,7 @@ impl Fetcher {
                     activity: Activity::Fetch,
                     pause: FIRST_RETRY_PAUSE,
                     starts_at: (0, 0),
+                    refused_bytes: 0,
                 };
                 self.copied.insert(key, copied);
                 self.fetch_again(key);
@@ -345,13 +349,17 @@ impl Fetcher {
                 // The leader's own epoch ends at the end of its log.
                 last_epoch = copied.epoch;
             }
+            let max_bytes = match copied.refused_bytes {
+                0 => MAX_PARTITION_BYTES,
+                _ => 1,
+            };
             let wanted = FetchPartition::default()
                 .with_partition(key.1)
                 .with_current_leader_epoch(copied.epoch)
                 .with_fetch_offset(end)
                 .with_last_fetched_epoch(last_epoch)
                 .with_log_start_offset(log.log_start_offset())
-                .with_partition_max_bytes(MAX_PARTITION_BYTES);
+                .with_partition_max_bytes(max_bytes);
             topics.entry(key.0).or_default().push(wanted);
         }
         let topics = topics.into_iter().map(|(id, partitions)| {
@@ -505,6 +513,11 @@ impl Fetcher {
         if step.agrees() && !std::mem::replace(&mut copied.agrees, true) {
             partition.agrees(epoch);
         }
+        let refused_bytes = std::mem::take(&mut copied.refused_bytes);
+        if step.agrees() && !self.admit(&partition, step.bytes().max(refused_bytes)) {
+            // A follower has no retention of its own, so only the leader's deletions free its space.
+            return self.follow_offsets(key, log, &data);
+        }
         let records = match step {
             Step::Append(records) => records,
             Step::Disk(step) => return self.begin(key, Some(step)),
@@ -515,17 +528,42 @@ impl Fetcher {
             if let Err(error) = copy::append(&self.replication, log, epoch, records) {
                 return self.pause_after_error(key, &error);
             }
-            self.to_fetch.insert(key);
             self.pace(key, bytes);
         }
         let Some(copied) = self.copied.get_mut(&key) else {
             return;
         };
         copied.pause = FIRST_RETRY_PAUSE;
+        self.follow_offsets(key, log, &data);
+    }
+
+    /// Returns whether the disk has room for so many bytes of a partition. If so, the next request asks for more. Otherwise the
+    /// partition pauses.
+    fn admit(&mut self, partition: &Partition, bytes: usize) -> bool {
+        if bytes == 0 {
+            return true;
+        }
+        let key = partition.key();
+        let Err(no_room) = self.replication.admit(partition, bytes) else {
+            self.fetch_again(key);
+            return true;
+        };
+        if let Some(copied) = self.copied.get_mut(&key) {
+            copied.refused_bytes = bytes;
+        }
+        match no_room {
+            NoRoom::Full(refused) => self.pause_after_error(key, &CopyError::DiskFull(refused)),
+            NoRoom::MovePaused => self.pause_until(key, Instant::now() + MAX_RETRY_PAUSE),
+        }
+        false
+    }
+
+    /// Takes over the high watermark and the starts of the leader's log.
+    fn follow_offsets(&mut self, key: PartitionKey, log: &Log, data: &PartitionData) {
         if let Ok(committed) = log.advance_high_watermark(data.high_watermark) {
             let starts = (
                 data.log_start_offset,
-                offloaded::local_start_in(&data).unwrap_or(0),
+                offloaded::local_start_in(data).unwrap_or(0),
             );
             self.follow_starts(key, log, starts, committed);
         }
