@@ -456,10 +456,16 @@ fn leave(planner: &Planner<'_>, node: i32, is_leaving: bool) -> Plan {
         node_id: node,
         is_leaving,
     };
-    done(match broker.is_leaving == is_leaving {
-        true => Vec::new(),
-        false => vec![changed],
-    })
+    if broker.is_leaving == is_leaving {
+        return done(Vec::new());
+    }
+    let mut records = vec![changed];
+    if is_leaving {
+        planner.check_room_without(node)?;
+    } else {
+        records.extend(planner.cancel_moves_from(node));
+    }
+    done(records)
 }
 
 fn unregister(planner: &Planner<'_>, node: i32) -> Plan {
@@ -663,6 +669,7 @@ mod tests {
             node_id: 1,
             settings: settings.now(),
             silent: silent.iter().copied().collect(),
+            disks: Default::default(),
         };
         let (records, answer) = command.plan(&planner)?;
         apply(image, records);

@@ -169,6 +169,7 @@ mod tests {
                 node_id: 1,
                 settings: settings.now(),
                 silent: BTreeSet::new(),
+                disks: Default::default(),
             };
             let (records, _) = change(&planner, 1, &proposal);
             apply(&mut image, records);

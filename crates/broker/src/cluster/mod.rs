@@ -9,6 +9,7 @@
 //! * `members`: the members of the metadata quorum, and its voters; `quorum`: their progress.
 //! * `moves`: moves of replicas and leaders that operators request. `plan`: the records that create, grow and configure
 //!   topics, and that change users, ACLs and quotas.
+//! * `room`: keeps moves from filling disks.
 //! * `restore`: the records that begin, place and end restores from object storage.
 //! * `supervisor`: the controller's own tasks: it fences silent brokers, admits those that return, and adds replicas.
 //!   `fencings`: when it lost them. `auto_rebalance`: when it spreads the replicas.
@@ -46,6 +47,7 @@ mod quorum;
 mod read_index;
 pub(crate) mod removal;
 pub(crate) mod restore;
+mod room;
 pub(crate) mod supervisor;
 pub mod tiering;
 pub(crate) mod waiting;
@@ -124,6 +126,8 @@ pub struct Cluster {
     pub(crate) serves: AtomicBool,
     /// Whether a majority of the voters can be reached.
     pub(crate) majority: Majority,
+    /// The sizes for plans of moves, and the moves that wait for room.
+    pub(crate) room: room::RoomState,
     /// The nodes that this node has fenced.
     pub(crate) fencings: fencings::Fencings,
     /// The lagging followers that leaders have announced.
@@ -157,6 +161,7 @@ impl Cluster {
             relocations,
             serves: AtomicBool::new(false),
             majority: Majority::default(),
+            room: Default::default(),
             fencings: Default::default(),
             lagging: Default::default(),
             last_read: Default::default(),
@@ -194,10 +199,11 @@ impl Cluster {
             node_id: self.identity.node_id,
             settings: self.settings.now(),
             silent: BTreeSet::new(),
+            disks: Default::default(),
         }
     }
 
-    /// The reason why the removal of a node would be refused now.
+    /// The reason why the removal of a node would be refused now, apart from a lack of room: see [`Cluster::check_removal`].
     pub fn removal_refusal(&self, node: i32) -> Option<String> {
         let leave = Command::Leave {
             node,
@@ -374,13 +380,18 @@ impl Cluster {
             Command::Register(_) => self.silent_brokers(),
             _ => BTreeSet::new(),
         };
+        let disks = self.disks_for(command).await;
         let decided = self.controller.change(|image| {
             let mut planner = self.planner(image);
             planner.silent.clone_from(&silent);
-            command.plan(&planner)
+            planner.disks = disks;
+            self.room.plan(command, planner)
         });
         match decided.await {
-            Ok(answer) => PeerAnswer::Done {
+            Ok(None) => {
+                PeerAnswer::Unavailable("the nodes have not reported their sizes yet".to_owned())
+            }
+            Ok(Some(answer)) => PeerAnswer::Done {
                 answer,
                 index: self.applied_index(),
             },

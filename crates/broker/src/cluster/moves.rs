@@ -11,6 +11,9 @@ use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::plan::{Planner, TopicError};
+use crate::cluster::room::Budget;
+use crate::guard::FillLimit;
+use crate::partitions::PartitionKey;
 
 /// Largest number of partitions that copy to new replicas at a time, because a broker is removed or for an even
 /// distribution. Moves that are requested by name have no limit.
@@ -101,9 +104,11 @@ impl Planner<'_> {
         may_change_factor: bool,
     ) -> (Vec<MetadataRecord>, Each) {
         let mut changes = Changes::default();
+        let mut budget = Budget::new(self, FillLimit::Plan);
         let each = wanted.iter().map(|(name, target)| {
             let (topic, now) = find(self.image, name)?;
             let state = self.reassigned(topic, now, target.as_deref(), may_change_factor)?;
+            budget.admit((topic.id, name.index), &now.replicas, &state.replicas)?;
             changes.add(topic, name.index, now, state);
             Ok(())
         });
@@ -258,21 +263,20 @@ impl Planner<'_> {
         TopicValues::resolve(own, self.image, self.node_id, given).unclean_leader_election_enable
     }
 
-    /// The next moves away from brokers that are being removed. `None` when they have no replicas any more.
+    /// The next moves away from brokers that are being removed. `None` when no move runs or can begin.
     pub(crate) fn empty_leaving(&self) -> Option<Vec<MetadataRecord>> {
         let concerned = |now: &PartitionState| {
             now.replicas
                 .iter()
                 .any(|node| self.is_leaving(*node) && !now.removing.contains(node))
         };
-        let moves = self.next_moves(self.partitions(), &|now, load| {
+        let moves = self.next_moves(self.partitions(), FillLimit::Plan, &|now, load| {
             let leaving = now
                 .replicas
                 .iter()
                 .copied()
                 .find(|node| self.is_leaving(*node))?;
-            let next = self.successor(now, leaving, load);
-            let next = next.or_else(|| load.least(|node| !now.replicas.contains(&node)))?;
+            let next = self.successor_of_leaving(now, leaving, load)?;
             concerned(now).then(|| replaced(now, leaving, next))
         });
         (moves.are_more || moves.are_under_way).then_some(moves.records)
@@ -285,10 +289,11 @@ impl Planner<'_> {
         let part =
             |(topic, index, _): &Located<'_>| f64::from(*index) / topic.partitions.len() as f64;
         partitions.cold_sort_by(|one, other| part(one).total_cmp(&part(other)));
-        let moves = self.next_moves(partitions, &|now, load| {
+        let moves = self.next_moves(partitions, FillLimit::Rebalance, &|now, load| {
             let moves = now.replicas.iter().filter_map(|&old| {
                 let new = self.successor(now, old, load)?;
-                (load.of(old) > load.of(new) + 1).then_some((old, new))
+                let fits = load.budget.fits(load.partition, new);
+                (fits && load.of(old) > load.of(new) + 1).then_some((old, new))
             });
             let (old, new) = moves.max_by_key(|(old, _)| load.of(*old))?;
             Some(replaced(now, old, new))
@@ -298,17 +303,33 @@ impl Planner<'_> {
 
     /// The node with the fewest replicas that can take the place of `old`, so that the partition stays in as many racks.
     fn successor(&self, now: &PartitionState, old: i32, load: &Load) -> Option<i32> {
+        load.least(|new| self.can_replace(&now.replicas, old, new))
+    }
+
+    /// As [`Self::successor`], in any rack if there is no such node.
+    pub(super) fn successor_of_leaving(
+        &self,
+        now: &PartitionState,
+        old: i32,
+        load: &Load,
+    ) -> Option<i32> {
+        let next = self.successor(now, old, load);
+        next.or_else(|| load.least(|node| !now.replicas.contains(&node)))
+    }
+
+    /// Whether the replicas are on as many nodes and in as many racks with `new` in the place of `old`.
+    pub(super) fn can_replace(&self, replicas: &[i32], old: i32, new: i32) -> bool {
         let shares_rack = |node| {
-            let mut others = now.replicas.iter().filter(|other| **other != old);
+            let mut others = replicas.iter().filter(|other| **other != old);
             self.rack(node)
                 .is_some_and(|rack| others.any(|other| self.rack(*other) == Some(rack)))
         };
-        load.least(|new| !now.replicas.contains(&new) && (shares_rack(old) || !shares_rack(new)))
+        !replicas.contains(&new) && (shares_rack(old) || !shares_rack(new))
     }
 
     /// The next moves of replicas from unregistered nodes to others. `None` when no such move can begin.
     pub(crate) fn replace_unregistered(&self) -> Option<Vec<MetadataRecord>> {
-        let moves = self.next_moves(self.partitions(), &|_, _| None);
+        let moves = self.next_moves(self.partitions(), FillLimit::Plan, &|_, _| None);
         moves.are_more.then_some(moves.records)
     }
 
@@ -354,7 +375,7 @@ impl Planner<'_> {
         )
     }
 
-    fn is_leaving(&self, node: i32) -> bool {
+    pub(super) fn is_leaving(&self, node: i32) -> bool {
         self.image.broker(node).is_some_and(|it| it.is_leaving)
     }
 
@@ -362,7 +383,7 @@ impl Planner<'_> {
         self.image.broker(node)?.rack.as_deref()
     }
 
-    fn partitions(&self) -> Vec<Located<'_>> {
+    pub(super) fn partitions(&self) -> Vec<Located<'_>> {
         let topics = self.image.topics();
         topics
             .flat_map(|topic| {
@@ -377,9 +398,10 @@ impl Planner<'_> {
     fn next_moves(
         &self,
         partitions: Vec<Located<'_>>,
+        limit: FillLimit,
         target: &dyn Fn(&PartitionState, &Load) -> Option<Vec<i32>>,
     ) -> Moves {
-        let mut load = Load::new(self);
+        let mut load = Load::new(self, limit);
         let mut changes = Changes::default();
         // A move to an unregistered node does not end by itself.
         let is_moving = |now: &PartitionState| {
@@ -390,6 +412,7 @@ impl Planner<'_> {
         let mut room = MAX_PARALLEL_MOVES.saturating_sub(under_way);
         let mut are_more = false;
         for (topic, index, now) in partitions {
+            load.partition = (topic.id, index);
             let begins = !is_moving(now);
             let target = match begins {
                 true if room == 0 && are_more => None,
@@ -399,6 +422,9 @@ impl Planner<'_> {
                 false => self.without_leaving_target(now, &load),
             };
             let Some(target) = target else { continue };
+            if !load.budget.allows(load.partition, &now.replicas, &target) {
+                continue;
+            }
             are_more = true;
             if begins && room == 0 {
                 continue;
@@ -420,7 +446,7 @@ impl Planner<'_> {
 }
 
 /// A partition with its topic and its index.
-type Located<'a> = (&'a TopicImage, i32, &'a PartitionState);
+pub(super) type Located<'a> = (&'a TopicImage, i32, &'a PartitionState);
 
 /// The next moves of partitions to other replicas.
 struct Moves {
@@ -432,16 +458,22 @@ struct Moves {
 }
 
 /// The replicas with one in the place of another.
-fn replaced(now: &PartitionState, old: i32, new: i32) -> Vec<i32> {
+pub(super) fn replaced(now: &PartitionState, old: i32, new: i32) -> Vec<i32> {
     let replace = |node: &i32| if *node == old { new } else { *node };
     now.replicas.iter().map(replace).collect()
 }
 
-/// Number of replicas on each broker that can get more.
-struct Load(BTreeMap<i32, usize>);
+/// The replicas and the room of the brokers during a plan.
+pub(super) struct Load {
+    /// Number of replicas on each broker that can get more.
+    pub(super) counts: BTreeMap<i32, usize>,
+    pub(super) budget: Budget,
+    /// The partition that is being placed.
+    pub(super) partition: PartitionKey,
+}
 
 impl Load {
-    fn new(planner: &Planner<'_>) -> Self {
+    pub(super) fn new(planner: &Planner<'_>, limit: FillLimit) -> Self {
         let mut load: BTreeMap<_, _> = planner
             .placeable()
             .into_iter()
@@ -455,28 +487,34 @@ impl Load {
                 *count += 1;
             }
         }
-        Self(load)
+        Self {
+            counts: load,
+            budget: Budget::new(planner, limit),
+            partition: PartitionKey::default(),
+        }
     }
 
     fn of(&self, node: i32) -> usize {
-        self.0.get(&node).copied().unwrap_or(0)
+        self.counts.get(&node).copied().unwrap_or(0)
     }
 
+    /// The candidate with the fewest replicas among those that the budget ranks best. It may lack room.
     fn least(&self, can_be: impl Fn(i32) -> bool) -> Option<i32> {
-        let candidates = self.0.iter().filter(|(node, _)| can_be(**node));
+        let candidates = self.counts.iter().filter(|(node, _)| can_be(**node));
         candidates
-            .min_by_key(|(_, count)| **count)
+            .min_by_key(|(node, count)| (self.budget.rank(self.partition, **node), **count))
             .map(|(node, _)| *node)
     }
 
-    fn moved(&mut self, from: &[i32], to: &[i32]) {
+    pub(super) fn moved(&mut self, from: &[i32], to: &[i32]) {
+        self.budget.charge(self.partition, from, to);
         for node in from.iter().filter(|node| !to.contains(node)) {
-            if let Some(count) = self.0.get_mut(node) {
+            if let Some(count) = self.counts.get_mut(node) {
                 *count -= 1;
             }
         }
         for node in to.iter().filter(|node| !from.contains(node)) {
-            if let Some(count) = self.0.get_mut(node) {
+            if let Some(count) = self.counts.get_mut(node) {
                 *count += 1;
             }
         }
@@ -511,6 +549,7 @@ mod tests {
             node_id: 1,
             settings: settings.now(),
             silent: BTreeSet::new(),
+            disks: Default::default(),
         })
     }
 

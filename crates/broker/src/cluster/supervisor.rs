@@ -23,7 +23,7 @@ use super::auto_rebalance::AutoRebalance;
 use super::ends::ProcessWatcher;
 use super::moves::Election;
 use super::restore::Restorers;
-use super::{Answer, Cluster, Command, PeerAnswer, PeerRequest, address_in, ask, members};
+use super::{Answer, Cluster, Command, PeerAnswer, PeerRequest, address_in, ask, members, room};
 
 /// Interval of the checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -82,6 +82,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, stop: CancellationToken) {
         biased;
         () = stop.cancelled() => {}
         () = run_tasks(&cluster) => {}
+        () = room::run(&cluster) => {}
     }
 }
 
@@ -312,18 +313,25 @@ async fn rebalance(cluster: &Cluster, auto: &mut AutoRebalance, leads_for: Durat
         return;
     }
     let delay = Duration::from_millis(settings.upkeep.dlog_rebalance_delay_ms);
-    if auto.is_due(&cluster.image(), leads_for, delay)
-        && let PeerAnswer::Done {
+    if !auto.is_due(&cluster.image(), leads_for, delay) {
+        return;
+    }
+    match cluster.decide(&Command::Rebalance).await {
+        PeerAnswer::Done {
             answer: Answer::Done,
             ..
-        } = cluster.decide(&Command::Rebalance).await
-    {
-        auto.finish();
-        tracing::info!(
+        } => tracing::info!(
             event = "rebalanced",
             "all nodes have about the same number of replicas"
-        );
+        ),
+        PeerAnswer::Refused { code, message } if code == room::NO_ROOM.code() => tracing::warn!(
+            event = "rebalance_stopped",
+            reason = message,
+            "no more replicas fit: run dlog cluster rebalance when there is room"
+        ),
+        _ => return,
     }
+    auto.finish();
 }
 
 /// Has Raft record the peer addresses that members have registered. A node that restarts on older metadata finds the

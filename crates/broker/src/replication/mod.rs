@@ -14,6 +14,7 @@
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
 //! * `lagging`: announces the followers that lag and must stay in the ISR.
 //! * `offloaded`: lets a follower begin at the local start of its leader.
+//! * `room`: keeps copies from filling the disk.
 //! * `throttled`: the replicas to which the throttles apply.
 //!
 //! [`crate::partitions`] has the role of each partition, and `dlog-replication` the decisions.
@@ -27,6 +28,7 @@ mod fetcher;
 mod isr;
 mod lagging;
 mod offloaded;
+mod room;
 mod throttled;
 mod upstream;
 
