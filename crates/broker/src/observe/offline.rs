@@ -19,6 +19,7 @@ const MAX_REASON_CHARS: usize = 400;
 pub(crate) fn here(state: &BrokerState) -> Offline {
     let mut offline = Offline {
         full_disks: full_disk(state).into_iter().collect(),
+        paused_moves: state.cluster.room.pauses.reasons(),
         ..Offline::default()
     };
     for topic in state.partitions.topics() {
@@ -61,6 +62,7 @@ pub(crate) async fn everywhere(state: &Arc<BrokerState>) -> Offline {
         match answer {
             Some(PeerAnswer::Offline(offline)) => {
                 all.count += offline.count;
+                all.paused_moves.extend(offline.paused_moves);
                 all.examples.extend(offline.examples);
                 all.full_disks.extend(offline.full_disks);
             }

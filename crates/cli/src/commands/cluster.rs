@@ -2,6 +2,7 @@
 
 pub(super) mod authority;
 mod demote;
+mod pauses;
 mod secure;
 mod verify;
 
@@ -63,7 +64,7 @@ enum ClusterCommand {
     Remove {
         /// Id of the node.
         node: i32,
-        /// Cancel the removal and keep the node.
+        /// Cancel the removal and its running moves, and keep the node.
         #[arg(long)]
         cancel: bool,
         /// Return at once instead of waiting until the node is removed.
@@ -87,7 +88,7 @@ enum ClusterCommand {
         node: i32,
     },
     /// Move replicas until all nodes have about the same number. Exit code 1 if some nodes are not
-    /// serving.
+    /// serving, or lack room.
     Rebalance,
     /// Compare the replicas of partitions, record by record. Damaged replicas are replaced automatically. Exit code 1 if a
     /// replica was damaged or could not be compared.
@@ -181,9 +182,7 @@ pub fn run(arguments: ClusterArgs) -> Result<ExitCode> {
             // Handled above: they work without a running broker.
             ClusterCommand::ForceQuorum { .. } | ClusterCommand::Secure(_) => {}
             ClusterCommand::Rebalance => {
-                while matches!(ask(&client, &Question::Rebalance).await?, Reply::GoesOn) {
-                    tokio::time::sleep(STATUS_INTERVAL).await;
-                }
+                rebalance(&client).await?;
                 return print_balanced(&remote, &status(&client).await?);
             }
         }
@@ -221,6 +220,18 @@ fn force_quorum(data_dir: &Path, newer_is_lost: bool) -> Result<ExitCode> {
         );
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Requests the steps of a rebalance until it ends.
+async fn rebalance(client: &Client) -> Result<()> {
+    let mut pauses = pauses::KnownPauses::default();
+    while matches!(ask(client, &Question::Rebalance).await?, Reply::GoesOn) {
+        tokio::time::sleep(STATUS_INTERVAL).await;
+        if let Ok(status) = status(client).await {
+            pauses.print_new(&status);
+        }
+    }
+    Ok(())
 }
 
 /// Prints the result of a rebalance. Nodes that are not serving get no replicas, and are listed.
@@ -333,6 +344,7 @@ async fn safe_to_stop(remote: &RemoteArgs, client: &Client, node: i32) -> Result
 /// Waits until a node that is being removed has left the cluster.
 pub(super) async fn until_gone(client: &Client, node: i32) -> Result<()> {
     let (mut left, mut failures) = (usize::MAX, 0);
+    let mut pauses = pauses::KnownPauses::default();
     loop {
         let status = match status(client).await {
             Ok(status) => status,
@@ -351,6 +363,7 @@ pub(super) async fn until_gone(client: &Client, node: i32) -> Result<()> {
         if !leaving.is_leaving {
             bail!("node {node} is not being removed any more");
         }
+        pauses.print_new(&status);
         if leaving.replicas < left {
             left = leaving.replicas;
             connection::note(&format!("{left} partitions are still on node {node}"));
@@ -450,6 +463,9 @@ fn print(status: &Status) -> Result<()> {
             full.dir,
             full.reserve_bytes >> 20
         )?;
+    }
+    for reason in &offline.paused_moves {
+        write_line!(out, "{reason}")?;
     }
     for node in &offline.silent {
         writeln!(out, "node {node} did not report its offline partitions")?;

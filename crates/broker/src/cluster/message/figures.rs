@@ -39,6 +39,9 @@ pub struct Offline {
     /// Disks that are full. Nodes of earlier releases do not send them.
     #[serde(default)]
     pub full_disks: Vec<FullDisk>,
+    /// The reasons why moves wait for room: the fact, a colon, and the figures. Nodes of earlier releases do not send them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paused_moves: Vec<String>,
 }
 
 /// A range of records of a partition.
