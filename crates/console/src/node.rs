@@ -107,7 +107,7 @@ pub trait Node: Send + Sync + 'static {
     fn has_policy(&self, topic: &TopicImage, policy: &str) -> bool;
 
     /// The reason why the removal of a node would be refused now.
-    fn removal_refusal(&self, node: i32) -> Option<String>;
+    fn removal_refusal(&self, node: i32) -> Answer<'_, Option<String>>;
 
     /// The causes of a group's lag. The broker checks the rights of `client`.
     fn why(&self, client: Client, group: String) -> Answer<'_, Result<Explanation, ClientError>>;

@@ -258,10 +258,11 @@ pub(super) async fn plan_removal(
     InPath(node): InPath<i32>,
 ) -> Result<Json<RemovalPlan>> {
     caller.require(Operation::Describe, Resource::CLUSTER)?;
-    Ok(Json(removal(&caller, node)?))
+    Ok(Json(removal(&caller, node).await?))
 }
 
-fn removal(caller: &Caller, node: i32) -> Result<RemovalPlan> {
+async fn removal(caller: &Caller, node: i32) -> Result<RemovalPlan> {
+    let refusal = caller.node().removal_refusal(node).await;
     let (broker, image, topics) = (caller.broker(node)?, caller.node().image(), caller.topics());
     let is_only = |it: &PartitionImage| it.isr.iter().eq([&node]);
     let only: Vec<_> = partitions(&topics).filter(|it| is_only(it.2)).collect();
@@ -276,7 +277,7 @@ fn removal(caller: &Caller, node: i32) -> Result<RemovalPlan> {
             "node {node} does not serve, and has the only copy of some records: start it first"
         )),
         false if image.brokers().count() == 1 => Some("it is the only node".to_owned()),
-        false => caller.node().removal_refusal(node),
+        false => refusal,
     };
     Ok(RemovalPlan {
         is_leaving: broker.is_leaving,
@@ -301,7 +302,7 @@ pub(super) async fn remove(
 ) -> Result<StatusCode> {
     caller.require(Operation::Alter, Resource::CLUSTER)?;
     let _turn = caller.turn().await?;
-    let plan = removal(&caller, node)?;
+    let plan = removal(&caller, node).await?;
     if plan.is_leaving {
         return Err(ApiError::changed(format!(
             "the removal of node {node} has already begun"

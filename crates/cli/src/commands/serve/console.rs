@@ -174,8 +174,8 @@ impl Node for ThisNode {
         values.cleanup_policy.iter().any(|it| it == policy)
     }
 
-    fn removal_refusal(&self, node: i32) -> Option<String> {
-        self.broker.cluster.removal_refusal(node)
+    fn removal_refusal(&self, node: i32) -> Answer<'_, Option<String>> {
+        Box::pin(self.broker.cluster.check_removal(node))
     }
 
     fn why(&self, client: Client, group: String) -> Answer<'_, Result<Explanation, ClientError>> {
