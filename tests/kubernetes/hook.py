@@ -5,10 +5,12 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
 import unittest
+from pathlib import Path
 
 from commands import refusal, run, until
 from mock_api import Api
@@ -35,12 +37,16 @@ class Hook(unittest.TestCase):
         self.api = self.enterContext(Api())
         self.addCleanup(self.api.shutdown)
         os.environ.update(KUBERNETES_SERVICE_HOST="127.0.0.1", KUBERNETES_SERVICE_PORT=str(self.api.server_port))
+        self.folders: dict[int, Path] = {}
         self.processes = [self.start(0), self.start(1)]
         until("two nodes", lambda: [node["life"] for node in nodes().values()] == ["active"] * 2, seconds=60)
         self.set_pods("++")
 
     def start(self, node: int) -> subprocess.Popen:
         folder, host = self.enterContext(tempfile.TemporaryDirectory()), f"127.0.0.{node + 1}"
+        run("mount", "--types", "tmpfs", "--options", "size=32m", "none", folder)
+        self.addCleanup(run, "umount", "--lazy", folder)
+        self.folders[node] = Path(folder)
         flags = f"--node-id={node} --kafka={host}:9092 --peer={host}:9093 --http={host}:0 --join=127.0.0.1:9093,127.0.0.2:9093"
         command = [DLOG, "serve", f"--data-dir={folder}", "--dlog-probe-interval-ms=0", "--log-level=error", *flags.split()]
         process = self.enterContext(subprocess.Popen(command, stdout=subprocess.DEVNULL))
@@ -109,8 +115,20 @@ class Hook(unittest.TestCase):
         job = self.enterContext(subprocess.Popen(command, stderr=subprocess.DEVNULL))
         self.addCleanup(job.kill)
         until("the removal", lambda: nodes()[1]["is_leaving"], seconds=60)
+        until("the move", lambda: nodes()[0]["replicas"] == 2, seconds=60)
         job.kill()
         prepare(2)
+        self.assertEqual([node["replicas"] for node in nodes().values()], [1, 1])
+        self.assertEqual((self.api.deleted(), nodes()[1]["is_leaving"]), (set(), False))
+        self.assertEqual(self.api.objects["data-dlog-1"]["metadata"]["annotations"], {"dlog/removal": None})
+
+    def test_a_removal_without_room_is_refused_with_the_figures(self) -> None:
+        dlog("topic create orders --partitions=2 --replicas=1")
+        for partition in range(2):
+            words = f"produce orders --partition={partition} --compression=none --bootstrap=127.0.0.1:9092"
+            run(DLOG, *words.split(), stdin=("x" * 16384 + "\n") * 192)
+        (self.folders[0] / "filler").write_bytes(bytes(shutil.disk_usage(self.folders[0]).free - (3 << 20)))
+        self.assertIn("node 0 would get 3.0 MiB, and has room for", refusal(lambda: prepare(1)))
         self.assertEqual((self.api.deleted(), nodes()[1]["is_leaving"]), (set(), False))
         self.assertEqual(self.api.objects["data-dlog-1"]["metadata"]["annotations"], {"dlog/removal": None})
 

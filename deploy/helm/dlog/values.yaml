@@ -22,7 +22,7 @@ config: {}
 #  log.retention.ms: 3d
 
 persistence:
-  # These two values cannot change after the installation.
+  # These two values change only with a new StatefulSet: see "Larger volumes" in docs/KUBERNETES.md.
   size: 20Gi
   storageClass: ""
 

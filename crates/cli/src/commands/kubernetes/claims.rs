@@ -98,15 +98,23 @@ impl<'a> Claims<'a> {
         claim.mark = Some(mark);
     }
 
+    /// Clears the mark of a member that stays.
+    pub async fn unmark(&self, ordinal: i32) -> Result<()> {
+        if let Some(claim) = self.by_ordinal.get(&ordinal)
+            && claim.mark.is_some()
+        {
+            self.api.annotate(CLAIMS, &claim.name, MARK, None).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes the claims of removed nodes, and clears the marks of `members`. Removed nodes below `replicas` return in new pods, with
     /// empty volumes.
     pub async fn settle(&self, members: &[i32], replicas: i32) -> Result<()> {
         for (&ordinal, claim) in &self.by_ordinal {
             let (name, pod) = (&claim.name, pod_name(self.set, ordinal));
             if members.contains(&ordinal) {
-                if claim.mark.is_some() {
-                    self.api.annotate(CLAIMS, name, MARK, None).await?;
-                }
+                self.unmark(ordinal).await?;
             } else if claim.is_deleted || self.is_marked(ordinal) {
                 self.api.delete(CLAIMS, name, Some(&claim.uid)).await?;
                 println!("deleted the claim {name}");

@@ -1,6 +1,6 @@
 //! `dlog kubernetes prepare`: runs before Helm changes the StatefulSet. The id of a node is the ordinal of its pod.
 //!
-//! *Each refusal comes before the first change.* [`Claims`] decides which claims are deleted.
+//! *A refusal comes before the first change, or cancels the removals of this run.* [`Claims`] decides which claims are deleted.
 //! An interrupted run can be repeated, also with another number of replicas.
 
 use std::time::{Duration, Instant};
@@ -122,7 +122,18 @@ async fn change(
     for &node in &surplus {
         claims.mark(node).await;
     }
-    remove_nodes(client, &surplus).await?;
+    if let Err(refusal) = begin_removals(client, &surplus).await {
+        if let Err(error) = unmark_staying(client, &claims, &before.cluster_id).await {
+            note(&format!(
+                "{error:#}; the next run clears the marks of the claims"
+            ));
+        }
+        return Err(refusal);
+    }
+    for &node in &surplus {
+        until_gone(client, node).await?;
+        println!("node {node} is removed");
+    }
     let members = confirmed_members(client, &before.cluster_id, &surplus).await?;
     claims.settle(&members, arguments.replicas).await
 }
@@ -277,8 +288,8 @@ async fn keep_nodes(
     Ok(())
 }
 
-/// Removes these nodes together, so that no replica moves from one of them to another.
-async fn remove_nodes(client: &Client, nodes: &[i32]) -> Result<()> {
+/// Begins to remove these nodes together, so that no replica moves from one of them to another.
+async fn begin_removals(client: &Client, nodes: &[i32]) -> Result<()> {
     for (at, &node) in nodes.iter().enumerate() {
         let cancel = false;
         if let Err(refusal) = ask(client, &Question::Remove { node, cancel }).await {
@@ -289,9 +300,18 @@ async fn remove_nodes(client: &Client, nodes: &[i32]) -> Result<()> {
             return Err(refusal.context(format!("node {node} cannot be removed")));
         }
     }
-    for &node in nodes {
-        until_gone(client, node).await?;
-        println!("node {node} is removed");
+    Ok(())
+}
+
+/// Clears the marks of the members that are not leaving. A later run would otherwise delete the claim of a node that an operator removes.
+async fn unmark_staying(client: &Client, claims: &Claims<'_>, cluster_id: &str) -> Result<()> {
+    let status = status(client).await?;
+    ensure!(
+        status.cluster_id == cluster_id && status.has_majority,
+        "the cluster does not confirm its members"
+    );
+    for node in status.nodes.iter().filter(|node| !node.is_leaving) {
+        claims.unmark(node.id).await?;
     }
     Ok(())
 }
