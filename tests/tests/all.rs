@@ -35,6 +35,7 @@ mod permissions;
 mod refused_apis;
 mod released;
 mod restored;
+mod room;
 mod salvage;
 mod schemas;
 mod secured;
