@@ -14,11 +14,12 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 use serde::Deserialize;
 
+use crate::faults::{Disk, Fault, Injected, Medium, Target};
 use crate::network::Network;
 use crate::operator::Operator;
 use crate::process::{ended, must, signal};
 use crate::secured::Secured;
-use crate::server::{Launched, ServerOptions};
+use crate::server::{Launched, ServerOptions, http_answer};
 use crate::wait_for;
 
 /// How long a cluster may take, after all nodes are back, until all partitions have leaders and are
@@ -26,11 +27,28 @@ use crate::wait_for;
 const WHOLE_BOUND: Duration = Duration::from_secs(120);
 /// Interval between checks of the cluster.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Time that a degraded node gets to return by itself. The back-off of a relapse can be ten minutes.
+const BACK_OFF_BOUND: Duration = Duration::from_secs(15);
+/// Number of racks that `{rack}` stands for.
+const RACKS: usize = 3;
+
+/// Options of [`Cluster::start_apart`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Setup<'a> {
+    /// Whether clients log in, and all connections are encrypted.
+    pub secure: bool,
+    /// Gives each node its own file system.
+    pub medium: Option<Medium>,
+    /// Settings, as for [`Cluster::start_here`].
+    pub settings: &'a [(&'a str, &'a str)],
+}
 
 /// Nodes by their places, from 0 on. Dropping it kills them.
 pub struct Cluster {
     // Dropped before the network, whose hosts exist until no process runs on them.
     nodes: Vec<Node>,
+    /// Empty if the nodes share the file system of their folder.
+    disks: Vec<Disk>,
     network: Network,
     program: PathBuf,
     /// Certificates and the administrator, if clients have to log in.
@@ -91,30 +109,34 @@ impl Cluster {
     /// # Errors
     /// When they do not.
     pub fn start(program: &Path, folder: &Path, count: usize) -> Result<Self> {
-        Self::start_apart(program, folder, count, false)
+        Self::start_apart(program, folder, count, Setup::default())
     }
 
-    /// As [`Self::start`]. With `secure`, clients log in, and all connections are encrypted.
+    /// As [`Self::start`], with options.
     ///
     /// # Errors
     /// When they do not serve.
-    pub fn start_apart(program: &Path, folder: &Path, count: usize, secure: bool) -> Result<Self> {
+    pub fn start_apart(
+        program: &Path,
+        folder: &Path,
+        count: usize,
+        setup: Setup<'_>,
+    ) -> Result<Self> {
         let network = Network::new(count + 1)?;
         network.enter(count)?;
-        // The clients are on another host.
-        let settings = [("console.access", "open")];
-        Self::start_on(
-            network,
-            program,
-            folder,
-            count,
-            if secure { &[] } else { &settings },
-            secure,
-        )
+        let mut settings = setup.settings.to_vec();
+        if !setup.secure {
+            // The clients are on another host.
+            settings.push(("console.access", "open"));
+        }
+        let mount = |place| Some(Disk::mount(&node_folder(folder, place), setup.medium?));
+        let disks = (0..count).filter_map(mount).collect::<Result<_>>()?;
+        let cluster = Self::start_on(network, program, folder, count, &settings, setup.secure)?;
+        Ok(Self { disks, ..cluster })
     }
 
     /// As [`Self::start`], on loopback addresses that any process of this machine reaches, and with settings by Kafka's names
-    /// that are not the defaults. `{ip}` in a value stands for the node's address.
+    /// that are not the defaults. `{ip}` in a value stands for the node's address, and `{rack}` for one of three racks.
     ///
     /// # Errors
     /// When they do not serve.
@@ -157,7 +179,7 @@ impl Cluster {
         let peers: Vec<_> = hosts.iter().map(|ip| format!("{ip}:9093")).collect();
         let node = |place: usize| {
             let ip = network.address(place);
-            let options = ServerOptions::of(program, folder.join(format!("node-{place}")))
+            let options = ServerOptions::of(program, node_folder(folder, place))
                 .set("http", format!("{ip}:9644"))
                 .set("peer", format!("{ip}:9093"))
                 .set("join", peers.join(","));
@@ -171,6 +193,7 @@ impl Cluster {
                     .set("grpc", format!("{ip}:9640")),
             };
             let options = settings.iter().fold(options, |options, (name, value)| {
+                let value = value.replace("{rack}", &format!("rack-{}", place % RACKS));
                 options.set(name, value.replace("{ip}", &ip.to_string()))
             });
             Node {
@@ -182,6 +205,7 @@ impl Cluster {
         let program = program.to_owned();
         let mut cluster = Self {
             nodes,
+            disks: Vec::new(),
             network,
             program,
             secured,
@@ -248,6 +272,29 @@ impl Cluster {
     /// The folder that a node keeps its data in.
     pub fn data_dir(&self, node: usize) -> &Path {
         self.nodes[node].options.data_dir()
+    }
+
+    /// Begins a fault of a node.
+    ///
+    /// # Errors
+    /// When the node is down, or lacks the disk or the namespace for this fault.
+    pub fn inject(&self, node: usize, fault: Fault) -> Result<Injected> {
+        let target = Target {
+            pid: self.pid(node).context("the node is down")?,
+            network: &self.network,
+            host: node,
+            disk: self.disks.get(node),
+            kafka_logs: None,
+        };
+        target.inject(fault)
+    }
+
+    /// The answer of a node's HTTP port without TLS, with its headers.
+    ///
+    /// # Errors
+    /// When the node does not answer.
+    pub fn http(&self, node: usize, path: &str) -> Result<String> {
+        http_answer((self.network.address(node), 9644).into(), path)
     }
 
     /// SIGKILL for a node, paused or not; nothing when it is down.
@@ -425,6 +472,22 @@ impl Cluster {
         self.until_right(Status::not_whole)
     }
 
+    /// As [`Self::until_whole`], but ends long back-offs of verdicts with `dlog cluster undemote`.
+    pub(crate) fn until_whole_without_back_off(&mut self) -> Result<Duration> {
+        let operator = self.operator();
+        let mut since = Instant::now();
+        until_right(&operator, Status::not_whole, || {
+            if since.elapsed() > BACK_OFF_BOUND {
+                for id in self.places().unwrap_or_default().keys() {
+                    // It fails without a controller, and the next round repeats it.
+                    let _ = operator.run(&format!("cluster undemote {id} --timeout 5"));
+                }
+                since = Instant::now();
+            }
+            self.must_run()
+        })
+    }
+
     /// Waits until all partitions have leaders while some nodes are down.
     ///
     /// # Errors
@@ -477,6 +540,15 @@ impl Cluster {
             .iter()
             .filter_map(|node| Some((node.id, self.place(&status, node.id)?)));
         Ok(places.collect())
+    }
+
+    /// The id of the node at a place.
+    ///
+    /// # Errors
+    /// When no node answers, or this one has not joined.
+    pub fn id(&self, node: usize) -> Result<i32> {
+        let found = self.places()?.into_iter().find(|(_, at)| *at == node);
+        Ok(found.context("the node has no id")?.0)
     }
 
     fn place(&self, status: &Status, id: i32) -> Option<usize> {
@@ -559,6 +631,10 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+fn node_folder(folder: &Path, place: usize) -> PathBuf {
+    folder.join(format!("node-{place}"))
 }
 
 /// Waits for the end of a node that was asked to stop.

@@ -6,7 +6,7 @@
 //!   of partitions.
 //! * [`secured`]: certificates and an administrator; [`operator`]: commands for users and ACLs; [`securing`]: the steps from an
 //!   open cluster to a secured one.
-//! * [`mount`]: a small file system that can be filled.
+//! * [`mount`]: a small file system that can be filled; [`faults`]: slow, frozen and full disks, and bad links.
 //! * [`compat`]: every client does the same steps, against this server or Apache Kafka.
 //! * [`dataset`]: a real data set through real clients, while the server is killed.
 //! * [`eos`]: transactions of real clients, with kills of server and clients.
@@ -14,7 +14,7 @@
 //! * [`backup`]: copies, backups and recoveries, with real clients and test stores.
 //! * [`upgrade`]: three nodes of a release go to the current version one by one, and back, under load.
 //! * [`mirror`]: clusters of Apache Kafka move here, with their clients.
-//! * [`failover`]: how long writes wait after a node has failed.
+//! * [`failover`]: how long writes wait after a node has failed or become sick.
 //! * [`examples`]: the programs of the manual in four languages; [`python`]: virtual environments.
 //! * [`grpc`]: the examples of gRPC clients, in Python and Go, while a node is killed.
 //! * [`permissions`]: which rights each request needs, tried against this server and Apache Kafka.
@@ -27,7 +27,7 @@
 //! * [`kubernetes`]: the Helm chart, on a real kubelet; [`conda`]: programs from conda-forge.
 //! * [`steps`]: the steps of a run, and the summary at its end.
 //!
-//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|mirror|failover|grpc|permissions|security|schemas|share|watch|containers|kubernetes` start
+//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|mirror|failover|verdicts|grpc|permissions|security|schemas|share|watch|containers|kubernetes` start
 //! them. The judges decide only from recorded histories, and have their own tests.
 
 pub mod backup;
@@ -40,6 +40,7 @@ pub mod dataset;
 pub mod eos;
 pub mod examples;
 pub mod failover;
+pub mod faults;
 pub mod grpc;
 pub mod kafka;
 pub mod kubernetes;

@@ -136,6 +136,16 @@ impl Network {
         self.rules("del", losses)
     }
 
+    /// A command that runs in the router's namespace.
+    pub(crate) fn on_router(&self, program: &str) -> Result<Command> {
+        let namespaces = self.namespaces.as_ref();
+        let namespaces = namespaces.context("loopback addresses have no router")?;
+        let [starter, namespace] = namespaces.router.starter();
+        let mut command = Command::new(starter);
+        command.arg(namespace).arg(program);
+        Ok(command)
+    }
+
     fn rules(&self, change: &str, losses: &[Loss]) -> Result<()> {
         let namespaces = self.namespaces.as_ref();
         let namespaces = namespaces.context("packets cannot be lost between loopback addresses")?;
@@ -153,6 +163,12 @@ impl Network {
             .router
             .ip(&losses.iter().map(rule).collect::<String>())
     }
+}
+
+/// Runs `work` on a new thread, so that it can [enter](Network::enter) a host while the caller stays outside.
+pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    let outcome = std::thread::scope(|threads| threads.spawn(work).join());
+    outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 fn address(host: usize) -> Result<Ipv4Addr> {

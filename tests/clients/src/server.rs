@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
-pub use dlog_launch::server::{Launched, Server, ServerOptions, binary, on_one_port};
-pub(crate) use dlog_launch::server::{http_answer, value_in};
+pub use dlog_launch::server::{
+    Launched, Server, ServerOptions, binary, http_answer, on_one_port, value_in,
+};
 
 use crate::process::must;
 use crate::steps::cargo;

@@ -1,6 +1,6 @@
 //! `cargo xtask chaos`: a cluster with failures, and real clients that should not notice.
 //!
-//! Nodes are killed, paused and cut off according to a seed (`plan`), while clients of Java and librdkafka with their default
+//! Nodes are killed, paused, cut off and made sick according to a seed (`plan`), while clients of Java and librdkafka with their default
 //! settings write, read and run transactions (`run`). After the last failure the run is judged: no acknowledged record is lost,
 //! duplicated, reordered or invented, and transactions are atomic (`dlog-history`); the replicas are identical below the high
 //! watermark ([`replicas`](crate::replicas)). *The same seed gives the same failures at the same times, but the processes do not
@@ -16,6 +16,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 
 use crate::eos::programs::Programs;
+use crate::network::on_own_thread;
 use crate::server;
 use crate::steps::{Outcome, Steps};
 
@@ -90,13 +91,7 @@ fn one_run(root: &std::path::Path, programs: &Programs, options: &ChaosOptions) 
     };
     println!("seed {seed}, {connections}");
     let folder = root.join("target/compat/chaos");
-    // A thread of its own, because it moves to the clients' host, and the cluster ends with it.
-    let outcome = std::thread::scope(|threads| {
-        let run = threads.spawn(|| run::run(programs, options, seed, &folder));
-        run.join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    });
-    match outcome {
+    match on_own_thread(|| run::run(programs, options, seed, &folder)) {
         Ok(summary) => {
             println!("  {summary}");
             Ok(())

@@ -10,12 +10,36 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
+use crate::faults::Fault;
+
 /// Time without failures before each failure, in milliseconds.
 const QUIET_MS: std::ops::Range<u64> = 1_000..6_000;
 /// How long a failure lasts, in milliseconds: some end before a timeout, others after all timeouts.
 const LASTS_MS: [std::ops::Range<u64>; 3] = [50..500, 500..3_000, 3_000..14_000];
 /// One in this many failures overlaps with a second one.
 const DOUBLE: u32 = 6;
+/// The faults of a node that keeps running. [`Failure::LinkLost`] is the cut link.
+const FAULTS: [Fault; 8] = [
+    Fault::WritesHang,
+    Fault::SyncsHang,
+    Fault::SlowSyncs(Duration::from_secs(2)),
+    Fault::SlowSyncs(Duration::from_millis(100)),
+    Fault::Frozen,
+    Fault::Full,
+    Fault::PeerPortDropped,
+    Fault::Distant(Duration::from_millis(30)),
+];
+
+/// The failures that a machine can cause. Each level includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// Kills and pauses.
+    Signals,
+    /// Lost packets.
+    Packets,
+    /// Each [`Fault`].
+    Faults,
+}
 
 /// A failure of nodes, which are given by their places.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +60,8 @@ pub enum Failure {
     ReceivesLost(usize),
     /// Packets between two nodes are lost. All others reach both.
     LinkLost(usize, usize),
+    /// The node runs with a fault.
+    Sick(usize, Fault),
 }
 
 impl fmt::Display for Failure {
@@ -49,6 +75,7 @@ impl fmt::Display for Failure {
             Self::SendsLost(node) => write!(f, "packets from node {node} are lost"),
             Self::ReceivesLost(node) => write!(f, "packets to node {node} are lost"),
             Self::LinkLost(a, b) => write!(f, "nodes {a} and {b} do not reach each other"),
+            Self::Sick(node, fault) => write!(f, "on node {node}, {fault}"),
         }
     }
 }
@@ -73,8 +100,8 @@ pub enum Change {
     Ends(Failure),
 }
 
-/// Plans failures for a span of time. Without `can_lose`, none of them loses packets.
-pub fn plan(seed: u64, span: Duration, nodes: usize, can_lose: bool) -> Vec<PlannedFailure> {
+/// Plans failures for a span of time.
+pub fn plan(seed: u64, span: Duration, nodes: usize, level: Level) -> Vec<PlannedFailure> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut planned = Vec::new();
     let mut now = Duration::ZERO;
@@ -82,7 +109,7 @@ pub fn plan(seed: u64, span: Duration, nodes: usize, can_lose: bool) -> Vec<Plan
         let begins = now + Duration::from_millis(random.random_range(QUIET_MS));
         let mut order: Vec<_> = (0..nodes).collect();
         order.shuffle(&mut random);
-        let failure = choose(&mut random, &order, can_lose);
+        let failure = choose(&mut random, &order, level);
         let ends = begins + lasts(&mut random);
         if ends > span {
             return planned;
@@ -100,7 +127,7 @@ pub fn plan(seed: u64, span: Duration, nodes: usize, can_lose: bool) -> Vec<Plan
         };
         if !free.is_empty() && random.random_ratio(1, DOUBLE) {
             // It begins within the first one, and may outlast it.
-            let failure = choose(&mut random, &free[..1], can_lose);
+            let failure = choose(&mut random, &free[..1], level);
             let begins = begins + (ends - begins).mul_f64(random.random());
             let ends = (begins + lasts(&mut random)).min(span);
             planned.push(PlannedFailure {
@@ -119,7 +146,7 @@ fn lasts(random: &mut StdRng) -> Duration {
 }
 
 /// Chooses a failure for the first of these nodes, or for several if there are more.
-fn choose(random: &mut StdRng, nodes: &[usize], can_lose: bool) -> Failure {
+fn choose(random: &mut StdRng, nodes: &[usize], level: Level) -> Failure {
     let node = nodes[0];
     let mut all = vec![
         Failure::Killed(node),
@@ -129,7 +156,7 @@ fn choose(random: &mut StdRng, nodes: &[usize], can_lose: bool) -> Failure {
     if nodes.len() > 1 {
         all.push(Failure::AllKilled);
     }
-    if can_lose {
+    if level >= Level::Packets {
         all.extend([
             Failure::Isolated(node),
             Failure::PowerLoss(node),
@@ -137,6 +164,9 @@ fn choose(random: &mut StdRng, nodes: &[usize], can_lose: bool) -> Failure {
             Failure::ReceivesLost(node),
         ]);
         all.extend(nodes.get(1).map(|other| Failure::LinkLost(node, *other)));
+    }
+    if level >= Level::Faults {
+        all.extend(FAULTS.map(|fault| Failure::Sick(node, fault)));
     }
     all[random.random_range(0..all.len())]
 }
@@ -168,6 +198,7 @@ mod tests {
             Failure::LinkLost(a, b) => vec![a, b],
             Failure::Killed(node)
             | Failure::Paused(node)
+            | Failure::Sick(node, _)
             | Failure::PowerLoss(node)
             | Failure::Isolated(node)
             | Failure::SendsLost(node)
@@ -178,8 +209,8 @@ mod tests {
     #[test]
     fn troubles_are_repeatable_and_never_meet_on_a_node() {
         for seed in 0..300 {
-            let planned = plan(seed, SPAN, 3, true);
-            assert_eq!(planned, plan(seed, SPAN, 3, true));
+            let planned = plan(seed, SPAN, 3, Level::Faults);
+            assert_eq!(planned, plan(seed, SPAN, 3, Level::Faults));
             assert!(planned.len() > 10 && planned.iter().all(|one| one.ends <= SPAN));
             for (at, one) in planned.iter().enumerate() {
                 for other in &planned[..at] {
@@ -191,13 +222,16 @@ mod tests {
                 }
             }
         }
-        assert_ne!(plan(1, SPAN, 3, true), plan(2, SPAN, 3, true));
+        assert_ne!(
+            plan(1, SPAN, 3, Level::Faults),
+            plan(2, SPAN, 3, Level::Faults)
+        );
     }
 
     #[test]
     fn most_of_the_time_a_majority_is_there() {
         for seed in 0..100 {
-            let planned = plan(seed, SPAN, 3, true);
+            let planned = plan(seed, SPAN, 3, Level::Faults);
             let is_down = |at: Duration| {
                 let now = planned
                     .iter()
@@ -211,8 +245,8 @@ mod tests {
 
     #[test]
     fn every_trouble_comes_and_none_of_the_network_where_there_is_none() {
-        let kinds = |can_lose| {
-            let all = (0..50).flat_map(|seed| plan(seed, SPAN, 3, can_lose));
+        let kinds = |level| {
+            let all = (0..50).flat_map(|seed| plan(seed, SPAN, 3, level));
             let mut kinds: Vec<_> = all.map(|s| std::mem::discriminant(&s.failure)).collect();
             let mut seen = Vec::new();
             kinds.retain(|kind| {
@@ -223,14 +257,17 @@ mod tests {
             });
             kinds.len()
         };
-        assert_eq!((kinds(true), kinds(false)), (8, 3));
+        assert_eq!(
+            [Level::Faults, Level::Packets, Level::Signals].map(kinds),
+            [9, 8, 3]
+        );
     }
 
     #[test]
     fn every_trouble_ends_after_it_began() {
         for seed in 0..100 {
             let mut open = Vec::new();
-            for (_, change) in changes(&plan(seed, SPAN, 3, true)) {
+            for (_, change) in changes(&plan(seed, SPAN, 3, Level::Faults)) {
                 match change {
                     Change::Begins(failure) => open.push(failure),
                     Change::Ends(failure) => {

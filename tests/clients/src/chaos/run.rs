@@ -1,6 +1,7 @@
 //! One run: starts a cluster and clients, lets nodes fail, waits for recovery, and judges the
 //! history.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, File};
 use std::io::BufWriter;
@@ -14,10 +15,11 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use super::ChaosOptions;
-use super::plan::{self, Change, Failure};
-use crate::cluster::Cluster;
+use super::plan::{self, Change, Failure, Level};
+use crate::cluster::{Cluster, Setup};
 use crate::eos::clients::{CHECK_INTERVAL, Clients, Role, Setting, now};
 use crate::eos::programs::{Library, Programs};
+use crate::faults::{self, Injected, Medium};
 use crate::network::Loss;
 use crate::process::must;
 use crate::replicas;
@@ -90,11 +92,28 @@ pub fn run(
         folder,
         plain: options.plain,
     };
+    let can_inject = faults::prepare_all()
+        .inspect_err(|error| println!("  no node will be sick: {error:#}"))
+        .is_ok();
+    let setup = Setup {
+        secure: options.secure,
+        medium: can_inject.then_some(Medium::Loop),
+        settings: &[],
+    };
     let start = |folder: &Path| {
         let nodes = options.nodes.into();
-        Cluster::start_apart(&programs.dlog, folder, nodes, options.secure)
+        Cluster::start_apart(&programs.dlog, folder, nodes, setup)
     };
-    run_on(programs, &load, start, |run| run.fail_nodes(options, seed))
+    run_on(programs, &load, start, |run| {
+        let level = if can_inject {
+            Level::Faults
+        } else if run.cluster.network().can_lose() {
+            Level::Packets
+        } else {
+            Level::Signals
+        };
+        run.fail_nodes(options, seed, level)
+    })
 }
 
 /// Starts a cluster and clients, calls `happens`, waits until the cluster and all clients have recovered, and judges their
@@ -150,6 +169,8 @@ pub fn run_on(
     let faults = [run.judge_history(seed)?, run.judge_replicas(&expected)?];
     let faults: Vec<_> = faults.into_iter().flatten().collect();
     ensure!(faults.is_empty(), "{}", faults.join("; "));
+    // Unmounts the nodes' disks.
+    drop(run.cluster);
     // After a failed run, the folder stays for analysis.
     fs::remove_dir_all(folder)?;
     Ok(run.summary)
@@ -236,11 +257,11 @@ impl Run<'_> {
     }
 
     /// Executes the plan, and prints each event.
-    fn fail_nodes(&mut self, options: &ChaosOptions, seed: u64) -> Result<()> {
-        let can_lose = self.cluster.network().can_lose();
-        let planned = plan::plan(seed, options.span(), self.cluster.size(), can_lose);
+    fn fail_nodes(&mut self, options: &ChaosOptions, seed: u64, level: Level) -> Result<()> {
+        let planned = plan::plan(seed, options.span(), self.cluster.size(), level);
         println!("  {} failures", planned.len());
         let begun = Instant::now();
+        let mut sick = BTreeMap::new();
         for (time, change) in plan::changes(&planned) {
             self.wait(begun + time)?;
             let at = begun.elapsed().as_secs_f64();
@@ -250,8 +271,8 @@ impl Run<'_> {
             };
             println!("  {at:>7.2} s  {word}{failure}");
             match change {
-                Change::Begins(failure) => self.begin(failure),
-                Change::Ends(failure) => self.end(failure),
+                Change::Begins(failure) => self.begin(failure, &mut sick),
+                Change::Ends(failure) => self.end(failure, &mut sick),
             }
             .with_context(|| failure.to_string())?;
         }
@@ -269,7 +290,7 @@ impl Run<'_> {
         }
     }
 
-    fn begin(&mut self, failure: Failure) -> Result<()> {
+    fn begin(&mut self, failure: Failure, sick: &mut BTreeMap<usize, Injected>) -> Result<()> {
         let losses = losses(failure);
         if !losses.is_empty() {
             self.cluster.network().lose(&losses)?;
@@ -280,6 +301,10 @@ impl Run<'_> {
                 (0..self.cluster.size()).try_for_each(|node| self.cluster.kill(node))
             }
             Failure::Paused(node) => self.cluster.pause(node),
+            Failure::Sick(node, fault) => {
+                sick.insert(node, self.cluster.inject(node, fault)?);
+                Ok(())
+            }
             Failure::Isolated(_)
             | Failure::SendsLost(_)
             | Failure::ReceivesLost(_)
@@ -287,7 +312,7 @@ impl Run<'_> {
         }
     }
 
-    fn end(&mut self, failure: Failure) -> Result<()> {
+    fn end(&mut self, failure: Failure, sick: &mut BTreeMap<usize, Injected>) -> Result<()> {
         let losses = losses(failure);
         if !losses.is_empty() {
             self.cluster.network().heal(&losses)?;
@@ -298,6 +323,10 @@ impl Run<'_> {
                 (0..self.cluster.size()).try_for_each(|node| self.cluster.launch(node))
             }
             Failure::Paused(node) => self.cluster.resume(node),
+            Failure::Sick(node, _) => {
+                sick.remove(&node);
+                Ok(())
+            }
             Failure::Isolated(_)
             | Failure::SendsLost(_)
             | Failure::ReceivesLost(_)
@@ -305,36 +334,23 @@ impl Run<'_> {
         }
     }
 
-    /// After the last failure, the cluster and every client must recover without help.
+    /// After the last failure, the cluster and every client must recover. Their only help is the end of long back-offs.
     fn recover(&mut self) -> Result<()> {
         let since = now();
-        self.summary.whole_after = self.cluster.until_whole()?;
+        self.summary.whole_after = self.cluster.until_whole_without_back_off()?;
         self.summary.back_after = self.summary.whole_after + self.until_at_work(since)?;
         Ok(())
     }
 
     /// Reads everything to its end, for the history.
     fn read(&mut self) -> Result<()> {
-        let (process, history) = self.clients.number();
-        let setting = self.clients.setting();
-        let read = self.folder.join("read");
-        fs::create_dir_all(&read)?;
         let groups = match self.plain {
             true => String::new(),
             false => ["java", "confluent", "mixers"]
                 .map(|group| format!("{PREFIX}-{group}"))
                 .join(","),
         };
-        let mut command = setting.programs.script("eos_read.py", "read");
-        command
-            .envs(setting.login(Library::Confluent))
-            .args([&setting.bootstrap, &process.to_string()])
-            .arg(history)
-            .arg(read)
-            .arg(groups)
-            .args(TOPICS.map(|(topic, _)| format!("+{PREFIX}-{topic}")));
-        must(&mut command)?;
-        Ok(())
+        read_to_end(&mut self.clients, &groups, &TOPICS.map(|(topic, _)| topic))
     }
 
     /// Checks the history, which is kept beside the nodes. Returns its fault, if it has one.
@@ -383,6 +399,27 @@ impl Run<'_> {
     }
 }
 
+/// Adds all records of the topics, and the offsets of the groups, to the history. The topics lack the prefix.
+pub fn read_to_end(clients: &mut Clients<'_>, groups: &str, topics: &[&str]) -> Result<()> {
+    let (process, history) = clients.number();
+    let setting = clients.setting();
+    let read = setting.folder.join("read");
+    fs::create_dir_all(&read)?;
+    let mut command = setting.programs.script("eos_read.py", "read");
+    command
+        .envs(setting.login(Library::Confluent))
+        .args([&setting.bootstrap, &process.to_string()])
+        .arg(history)
+        .arg(read)
+        .arg(groups)
+        .args(
+            topics
+                .iter()
+                .map(|topic| format!("+{}-{topic}", setting.prefix)),
+        );
+    must(&mut command).map(drop)
+}
+
 /// The packets that a failure loses.
 fn losses(failure: Failure) -> Vec<Loss> {
     match failure {
@@ -392,12 +429,14 @@ fn losses(failure: Failure) -> Vec<Loss> {
         Failure::SendsLost(node) => vec![Loss::From(node)],
         Failure::ReceivesLost(node) => vec![Loss::To(node)],
         Failure::LinkLost(a, b) => vec![Loss::Between(a, b), Loss::Between(b, a)],
-        Failure::Killed(_) | Failure::AllKilled | Failure::Paused(_) => Vec::new(),
+        Failure::Killed(_) | Failure::AllKilled | Failure::Paused(_) | Failure::Sick(..) => {
+            Vec::new()
+        }
     }
 }
 
 /// Checks the checker: it must find a fault after a record was removed from the history.
-fn must_notice(events: &[Event], seed: u64) -> Result<()> {
+pub fn must_notice(events: &[Event], seed: u64) -> Result<()> {
     let mut random = StdRng::seed_from_u64(seed);
     let planted = plant::plant(events, Anomaly::LostWrite, &mut random);
     let planted = planted.context("the history has no acknowledged record that could be lost")?;
