@@ -4,6 +4,7 @@
 //! in the target folder for as long as that file does not change. A broker runs in KRaft mode, both
 //! roles in one process, on the loopback address, and ends with the value that owns it. Only Kafka 2.8 runs with ZooKeeper.
 
+mod apart;
 mod cluster;
 mod zookeeper;
 
@@ -23,6 +24,7 @@ use sha2::{Digest, Sha256};
 use crate::lock;
 use crate::process::{free_port, is_installed, must, terminate};
 use crate::secured::Secured;
+pub(crate) use apart::KafkaHosts;
 pub use cluster::KafkaCluster;
 pub use zookeeper::ZooKeeper;
 

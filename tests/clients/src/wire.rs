@@ -7,9 +7,10 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, RequestHeader, RequestKind, ResponseHeader,
-    SaslAuthenticateRequest, SaslHandshakeRequest,
+    ApiKey, ApiVersionsRequest, MetadataRequest, MetadataResponse, RequestHeader, RequestKind,
+    ResponseHeader, SaslAuthenticateRequest, SaslHandshakeRequest, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
@@ -210,6 +211,20 @@ impl Connection {
             response.error_code
         );
         Ok(response.api_keys)
+    }
+
+    /// The brokers and one topic, as this server knows them.
+    ///
+    /// # Errors
+    /// The connection ended.
+    pub fn metadata(&mut self, topic: &str) -> Result<MetadataResponse> {
+        let name = TopicName(StrBytes::from_string(topic.to_owned()));
+        let request = MetadataRequest::default()
+            .with_topics(Some(vec![
+                MetadataRequestTopic::default().with_name(Some(name)),
+            ]))
+            .with_allow_auto_topic_creation(false);
+        self.call(9, &request)
     }
 
     /// The socket.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom};
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -55,6 +56,36 @@ impl Tail {
     pub fn wait(&self, since: u64, logs: &[String]) -> Option<Duration> {
         self.sends.wait(since, logs)
     }
+
+    /// The longest time between two acknowledgements of one partition, among those times that overlap `span`.
+    pub fn longest_pause(&self, span: &Range<u64>) -> Duration {
+        let sends = self.sends.0.values();
+        let mut acknowledged: Vec<_> = sends
+            .filter_map(|(log, _, at)| Some((log, (*at)?)))
+            .collect();
+        acknowledged.sort_unstable();
+        let pauses = acknowledged.windows(2).filter_map(|pair| {
+            let ((log, from), (next_log, to)) = (pair[0], pair[1]);
+            (log == next_log && from < span.end && to > span.start).then(|| to - from)
+        });
+        Duration::from_nanos(pauses.max().unwrap_or_default())
+    }
+
+    /// The 99th percentile of the latency of the records that were sent in `span`. It is `None` if there are none, or if more
+    /// than 1 % of them have no acknowledgement.
+    pub fn p99(&self, span: &Range<u64>) -> Option<Duration> {
+        let sends = self
+            .sends
+            .0
+            .values()
+            .filter(|(_, began, _)| span.contains(began));
+        let mut times: Vec<_> = sends
+            .map(|(_, began, at)| at.map(|at| at.saturating_sub(*began)))
+            .collect();
+        times.sort_unstable_by_key(|time| time.unwrap_or(u64::MAX));
+        let rank = (times.len() * 99).div_ceil(100).checked_sub(1)?;
+        times[rank].map(Duration::from_nanos)
+    }
 }
 
 impl Sends {
@@ -97,6 +128,32 @@ mod tests {
         format!(
             r#"{{"at":{at},"process":1,"type":"{phase}","f":"send","log":"{log}","value":{value}}}"#
         ) + "\n"
+    }
+
+    #[test]
+    fn a_busy_partition_hides_no_pause_and_a_missing_acknowledgement_counts() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        let mut tail = Tail::at_the_end(file.path()).unwrap();
+        let sends = [
+            ("a-0", 1, 10),
+            ("a-0", 20, 90),
+            ("a-1", 30, 40),
+            ("a-1", 50, 60),
+            ("a-0", 95, 99),
+        ];
+        for (value, (log, began, ended)) in (1..).zip(sends) {
+            let lines = line(began, "invoke", log, value) + &line(ended, "ok", log, value);
+            file.write_all(lines.as_bytes()).unwrap();
+        }
+        file.write_all(line(100, "invoke", "a-1", 9).as_bytes())
+            .unwrap();
+        tail.read().unwrap();
+        assert_eq!(tail.longest_pause(&(30..70)), Duration::from_nanos(80));
+        assert_eq!(tail.longest_pause(&(91..99)), Duration::from_nanos(9));
+        assert_eq!(tail.p99(&(0..100)), Some(Duration::from_nanos(70)));
+        assert_eq!(tail.p99(&(30..100)), Some(Duration::from_nanos(10)));
+        assert_eq!(tail.p99(&(0..101)), None);
+        assert_eq!(tail.p99(&(200..300)), None);
     }
 
     #[test]

@@ -4,10 +4,14 @@
 //! each round a node is killed or cut off, and the time is measured until a record that was sent afterwards is acknowledged
 //! (`measure`). Clients notice a dead process at once, but wait for a silent machine until a timeout. For those rounds the
 //! timeouts are one second. The times of the `console` must agree with those of the clients.
+//!
+//! `sick` measures nodes that keep running with a fault, in this server and in Apache Kafka (`brokers`).
 
+mod brokers;
 mod console;
 mod idle;
 mod measure;
+mod sick;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -21,7 +25,7 @@ use clap::{Args, ValueEnum};
 use crate::cluster::Cluster;
 use crate::eos::clients::{CHECK_INTERVAL, Clients, Role, Setting, now};
 use crate::eos::programs::{Library, Programs};
-use crate::network::Loss;
+use crate::network::{Loss, on_own_thread};
 use crate::server;
 use crate::steps::{Outcome, Steps};
 use measure::Tail;
@@ -29,15 +33,17 @@ use measure::Tail;
 /// Options of `cargo xtask failover`.
 #[derive(Clone, Debug, Args)]
 pub struct FailoverOptions {
-    /// Number of failures for each kind of node and of failure.
+    /// Number of kills and of silences for each kind of node.
     #[arg(long, default_value_t = 10)]
     pub rounds: usize,
-    /// Only this kind of failure; both by default.
+    /// Only this kind of failure; by default both, and then the faults of sick nodes.
     #[arg(long, value_enum)]
     blow: Option<Failure>,
     /// Also create this many idle partitions, and print their cost.
     #[arg(long, default_value_t = 0)]
     idle_partitions: usize,
+    #[command(flatten)]
+    sick: sick::SickOptions,
     /// The server's program instead of the one that cargo builds.
     #[arg(long, env = "DLOG_BIN")]
     pub dlog: Option<PathBuf>,
@@ -78,7 +84,7 @@ enum Victim {
 /// How long a client's writes waited: for partitions that the failed node led, and for the others.
 type Waits = BTreeMap<(Failure, Victim, &'static str), (Vec<Duration>, Vec<Duration>)>;
 
-/// Runs it as one step, and prints a table.
+/// Runs it as one step, and prints the tables.
 pub fn run(steps: &mut Steps, options: &FailoverOptions) {
     steps.record("failover", |root| {
         let dlog = match &options.dlog {
@@ -91,25 +97,30 @@ pub fn run(steps: &mut Steps, options: &FailoverOptions) {
         };
         println!("{}", programs.versions);
         let folder = root.join("target/compat/failover");
-        let mut waits = Waits::new();
-        let mut blows = vec![Failure::Killed, Failure::Silent];
-        blows.retain(|blow| options.blow.is_none_or(|only| only == *blow));
-        let outcome = blows.into_iter().try_for_each(|blow| {
-            // A thread of its own, because it moves to the clients' host, and the cluster ends with
-            // it.
-            thread::scope(|threads| {
-                let rounds =
-                    threads.spawn(|| rounds(&programs, blow, options, &folder, &mut waits));
-                rounds
-                    .join()
-                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            })
-            .with_context(|| format!("what it left is in {}", folder.display()))
-        });
-        // Prints the results also after an error.
-        println!("\n{}", table(&waits));
-        outcome.map(|()| Outcome::Passed)
+        let selects_dead = options.blow.is_some() || options.idle_partitions > 0;
+        let selects_sick = options.sick.selects();
+        if selects_dead || !selects_sick {
+            dead_nodes(&programs, options, &folder)?;
+        }
+        if selects_sick || !selects_dead {
+            sick::run(&programs, &options.sick, &folder)?;
+        }
+        Ok(Outcome::Passed)
     });
+}
+
+/// Measures killed and silent nodes, and prints a table.
+fn dead_nodes(programs: &Programs, options: &FailoverOptions, folder: &Path) -> Result<()> {
+    let mut waits = Waits::new();
+    let mut blows = vec![Failure::Killed, Failure::Silent];
+    blows.retain(|blow| options.blow.is_none_or(|only| only == *blow));
+    let outcome = blows.into_iter().try_for_each(|blow| {
+        on_own_thread(|| rounds(programs, blow, options, folder, &mut waits))
+            .with_context(|| format!("what it left is in {}", folder.display()))
+    });
+    // Prints the results also after an error.
+    println!("\n{}", table(&waits));
+    outcome
 }
 
 fn rounds(
