@@ -5,13 +5,15 @@
 //! consume --group` of both versions take part (`own`). The program of each node is replaced with an operator's commands
 //! (`roll`), as in docs/UPGRADING.md. At the end the same judges as in `chaos` look for records that are lost, duplicated or
 //! reordered, for offsets of groups that went back, and for replicas that differ. If the release has logins and object storage, the
-//! nodes use both (`secured`). The same holds for tiered topics, mirrors and schemas ([`features`]).
+//! nodes use both (`secured`). The same holds for tiered topics, mirrors and schemas ([`features`]). The way back begins with a
+//! degraded node in a mixed cluster (`verdict`).
 
 pub mod features;
 mod own;
 mod release;
 mod roll;
 mod secured;
+mod verdict;
 
 use std::path::{Path, PathBuf};
 
@@ -118,6 +120,9 @@ fn one_run(
                 let after_each =
                     |cluster: &Cluster| own.go_on(cluster).and_then(|()| check(cluster));
                 roll::all(run, versions, program, after_each).context(way)?;
+                if *program == versions.new {
+                    verdict::store_and_go_back(run, &versions.old).context("with a verdict")?;
+                }
             }
         }
         Ok(())

@@ -59,7 +59,8 @@ pub fn all(
     Ok(())
 }
 
-fn one(run: &mut Run<'_>, place: usize, program: &Path) -> Result<()> {
+/// Replaces the program of one node, and waits until the cluster is whole.
+pub fn one(run: &mut Run<'_>, place: usize, program: &Path) -> Result<()> {
     let begun = Instant::now();
     until_safe_to_stop(run, place)?;
     let cluster = run.cluster_mut();
@@ -78,9 +79,7 @@ fn one(run: &mut Run<'_>, place: usize, program: &Path) -> Result<()> {
 
 /// Waits until `dlog cluster safe-to-stop` agrees.
 fn until_safe_to_stop(run: &mut Run<'_>, place: usize) -> Result<()> {
-    let places = run.cluster().places()?;
-    let id = places.iter().find(|(_, at)| **at == place);
-    let id = id.context("the node has no id")?.0.to_string();
+    let id = run.cluster().id(place)?.to_string();
     let begun = Instant::now();
     loop {
         run.attend()?;
