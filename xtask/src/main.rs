@@ -24,7 +24,7 @@ use clap::{Parser, Subcommand};
 use dlog_test_clients::steps::{self, Steps};
 use dlog_test_clients::{
     backup, chaos, compat, containers, dataset, eos, examples, failover, grpc, kafka, kubernetes,
-    mirror, permissions, schemas, security, share, upgrade, watch,
+    mirror, permissions, schemas, security, share, upgrade, verdicts, watch,
 };
 
 /// Automation of this repository.
@@ -59,7 +59,7 @@ enum Command {
     Dataset(dataset::DatasetOptions),
     /// Runs transactions of real clients while the server and the clients are killed, and judges the outcome.
     Eos(eos::EosOptions),
-    /// Runs a cluster whose nodes are killed, paused and cut off, with real clients, and judges the outcome.
+    /// Runs a cluster whose nodes are killed, paused, cut off and made sick, with real clients, and judges the outcome.
     Chaos(chaos::ChaosOptions),
     /// Loses a cluster under the load of real clients, and recovers it from test stores.
     Backup(backup::BackupOptions),
@@ -67,8 +67,10 @@ enum Command {
     Upgrade(upgrade::UpgradeOptions),
     /// Moves clusters of Apache Kafka here with their clients, while brokers on both sides are killed.
     Mirror(mirror::MirrorOptions),
-    /// Measures how long writes wait when a node is killed or falls silent.
+    /// Measures how long writes wait when a node is killed, falls silent or becomes sick.
     Failover(failover::FailoverOptions),
+    /// Checks that no healthy node is degraded: under full load, during a stall of all disks, and at a distance.
+    Verdicts(verdicts::VerdictsOptions),
     /// Runs the programs of docs/CLIENTS.md against an open and a secured node.
     Examples(examples::ExamplesOptions),
     /// Runs the examples of gRPC clients against three nodes, and kills one.
@@ -137,6 +139,7 @@ fn main() -> ExitCode {
         Command::Upgrade(options) => upgrade::run(&mut steps, &options),
         Command::Mirror(options) => mirror::run(&mut steps, &options),
         Command::Failover(options) => failover::run(&mut steps, &options),
+        Command::Verdicts(options) => verdicts::run(&mut steps, &options),
         Command::Examples(options) => examples::run(&mut steps, &options),
         Command::Grpc(options) => grpc::run(&mut steps, &options),
         Command::Permissions(options) => permissions::run(&mut steps, &options, docs::served),

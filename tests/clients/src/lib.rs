@@ -15,6 +15,7 @@
 //! * [`upgrade`]: three nodes of a release go to the current version one by one, and back, under load.
 //! * [`mirror`]: clusters of Apache Kafka move here, with their clients.
 //! * [`failover`]: how long writes wait after a node has failed or become sick.
+//! * [`verdicts`]: healthy nodes get no verdict, also under full load.
 //! * [`examples`]: the programs of the manual in four languages; [`python`]: virtual environments.
 //! * [`grpc`]: the examples of gRPC clients, in Python and Go, while a node is killed.
 //! * [`permissions`]: which rights each request needs, tried against this server and Apache Kafka.
@@ -64,6 +65,7 @@ pub mod tls;
 pub mod upgrade;
 pub mod usage;
 pub mod users;
+pub mod verdicts;
 pub mod watch;
 pub mod wire;
 
