@@ -4,7 +4,7 @@
 //! * [`command`]: the commands that talk to a broker.
 //! * [`log`]: the lines that a server logs.
 //! * [`server`]: start, kill, restart `dlog serve` on a data folder.
-//! * [`mount`]: a small file system that can be filled.
+//! * [`mount`]: a small file system that can be filled; [`faults`]: slow, frozen and full disks, and bad links.
 //! * [`cluster`], [`network`]: several servers, each on its own host that can be cut off.
 //! * [`wire`]: one connection, one request at a time, and the bytes themselves.
 //! * [`produce`]: an idempotent producer that goes on through crashes, and reading a log back.
@@ -25,8 +25,8 @@ pub mod transactions;
 
 pub use dlog_history as history;
 pub use dlog_test_clients::{
-    CONDITION_TIMEOUT, cluster, mount, network, operator, process, retry, secured, securing,
-    server, skip, tls, usage, users, wait_for, wire,
+    CONDITION_TIMEOUT, cluster, faults, mount, network, operator, process, retry, secured,
+    securing, server, skip, tls, usage, users, wait_for, wire,
 };
 
 /// The seed of a randomised test: from `DLOG_SEED`, else from the operating system. Printed, so that

@@ -13,6 +13,7 @@ mod cluster;
 mod committed;
 mod compaction;
 mod crash;
+mod degraded;
 mod disk;
 mod disk_guard;
 mod documented;
