@@ -80,11 +80,17 @@ pub enum Fault {
     UnknownTopicDeleted,
     /// A leader offloads records although its store lacks the id of the cluster.
     UncheckedStoreId,
+    /// A controller keeps its role although it is sick.
+    ControllerNeverResigns,
+    /// Slow syncs never lead to a verdict.
+    SlowDiskIgnored,
+    /// A node with outdated metadata or blocked workers keeps the connections of its clients open.
+    FrozenNodeKeepsClients,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 40] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -122,6 +128,9 @@ impl Fault {
         Self::UnheldSegments,
         Self::UnknownTopicDeleted,
         Self::UncheckedStoreId,
+        Self::ControllerNeverResigns,
+        Self::SlowDiskIgnored,
+        Self::FrozenNodeKeepsClients,
     ];
 }
 

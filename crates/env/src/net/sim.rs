@@ -7,6 +7,7 @@
 //! - The connections of a process are closed when it ends, as by an operating system.
 //! - A host without power sends nothing. When its power is back, it answers writes to old connections with a reset.
 //! - Bytes on a route that is cut wait, because TCP sends them again and again. They arrive when the route is open.
+//! - A port that is cut holds all connections to it in the same way. The connections that its host opens still work.
 //!
 //! Invariants: events happen only in [`SimNet::advance`], in the order of their times, and at equal times in the order in
 //! which they were caused. Wakers are called without the lock.
@@ -52,13 +53,27 @@ struct State {
     dark: BTreeSet<IpAddr>,
     /// Routes that are cut.
     cut: BTreeSet<Route>,
-    /// Events that wait on these routes, in order: route, connection, receiving side, event.
-    held: Vec<(Route, u64, usize, Event)>,
+    /// Ports that are cut.
+    cut_ports: BTreeSet<SocketAddr>,
+    /// Events that wait on these routes and ports, in order.
+    held: Vec<Held>,
     trace: Vec<TraceEvent>,
 }
 
 /// The route from one host to another, in one direction.
 pub type Route = (IpAddr, IpAddr);
+
+/// An event that waits for a route or a port.
+#[derive(Debug)]
+struct Held {
+    route: Route,
+    /// The address to which the connection was opened.
+    port: SocketAddr,
+    connection: u64,
+    /// The receiving side.
+    to: usize,
+    arrival: Event,
+}
 
 /// An event in the trace, for comparing runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,6 +174,7 @@ impl SimNet {
             last_connection: 0,
             dark: BTreeSet::new(),
             cut: BTreeSet::new(),
+            cut_ports: BTreeSet::new(),
             held: Vec::new(),
             trace: Vec::new(),
         })))
@@ -234,13 +250,14 @@ impl SimNet {
     pub fn cut(&self, routes: BTreeSet<Route>) {
         let mut state = self.0.lock();
         state.cut = routes;
-        for (route, connection, to, arrival) in std::mem::take(&mut state.held) {
-            if state.cut.contains(&route) {
-                state.held.push((route, connection, to, arrival));
-            } else {
-                state.deliver(connection, to, arrival);
-            }
-        }
+        state.release();
+    }
+
+    /// Cuts these ports, and opens all others. Events that waited for an open port continue.
+    pub fn cut_ports(&self, ports: BTreeSet<SocketAddr>) {
+        let mut state = self.0.lock();
+        state.cut_ports = ports;
+        state.release();
     }
 
     /// All events since the last call, in order. Equal runs have equal traces.
@@ -250,12 +267,34 @@ impl SimNet {
 }
 
 impl State {
+    fn is_cut(&self, route: Route, port: SocketAddr) -> bool {
+        self.cut.contains(&route) || self.cut_ports.contains(&port)
+    }
+
+    /// Delivers the held events whose route and port are open.
+    fn release(&mut self) {
+        for held in std::mem::take(&mut self.held) {
+            if self.is_cut(held.route, held.port) {
+                self.held.push(held);
+            } else {
+                self.deliver(held.connection, held.to, held.arrival);
+            }
+        }
+    }
+
     fn send(&mut self, connection: u64, to: usize, bytes: usize, arrival: Event) {
         if let Some(ends) = self.connections.get_mut(&connection) {
             ends[to].under_way += bytes;
             let route = (ends[1 - to].address.ip(), ends[to].address.ip());
-            if self.cut.contains(&route) {
-                return self.held.push((route, connection, to, arrival));
+            let port = ends[1].address;
+            if self.is_cut(route, port) {
+                return self.held.push(Held {
+                    route,
+                    port,
+                    connection,
+                    to,
+                    arrival,
+                });
             }
         }
         self.deliver(connection, to, arrival);
@@ -372,5 +411,33 @@ impl State {
             };
             self.send(id, 1 - side, 0, Event::StreamEnd(id, 1 - side, ending));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll};
+
+    use super::*;
+
+    #[test]
+    fn a_cut_port_holds_only_the_connections_to_it() {
+        let net = SimNet::new(1);
+        let ports = ["10.0.0.1:1", "10.0.0.2:1"].map(|it| it.parse::<SocketAddr>().unwrap());
+        let _listeners = ports.map(|it| net.host(it.ip()).listen(it).unwrap());
+        let [cut, other] = ports.map(|it| net.host(it.ip()));
+        net.cut_ports(BTreeSet::from([ports[0]]));
+        let mut incoming = pin!(other.connect("10.0.0.1:1"));
+        let mut outgoing = pin!(cut.connect("10.0.0.2:1"));
+        let context = &mut Context::from_waker(Waker::noop());
+        assert!(incoming.as_mut().poll(context).is_pending());
+        assert!(outgoing.as_mut().poll(context).is_pending());
+        (1..5).for_each(|now_ms| net.advance(now_ms));
+        assert!(incoming.as_mut().poll(context).is_pending());
+        assert!(matches!(outgoing.poll(context), Poll::Ready(Ok(_))));
+        net.cut_ports(BTreeSet::new());
+        (5..9).for_each(|now_ms| net.advance(now_ms));
+        assert!(matches!(incoming.poll(context), Poll::Ready(Ok(_))));
     }
 }

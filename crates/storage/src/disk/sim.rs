@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, Mapping, OpenMode};
+use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, Mapping, OpenMode, Space};
 use content::{Content, SECTOR};
 use names::{Names, Node, NodeId};
 pub use random::{SplitMix, each_seed};
@@ -54,6 +54,7 @@ struct State {
     newest: NodeId,
     locks: BTreeSet<PathBuf>,
     fault: SimFault,
+    space: Option<Space>,
     changes: u64,
     syncs: u64,
     file_syncs: u64,
@@ -86,6 +87,11 @@ impl SimDisk {
         state.syncs = 0;
         state.file_syncs = 0;
         state.opens = 0;
+    }
+
+    /// Sets the answer of [`Disk::space`] until the next kill or power loss. It does not limit writes.
+    pub fn report_space(&self, space: Space) {
+        self.state.lock().space = Some(space);
     }
 
     /// Runs `hook` just before the next read of a file, to produce a race reliably.
@@ -381,6 +387,11 @@ impl Disk for SimDisk {
             disk: self.clone(),
             path: path.to_path_buf(),
         })))
+    }
+
+    fn space(&self, _: &Path) -> io::Result<Space> {
+        let space = self.state.lock().space;
+        space.ok_or_else(|| io::ErrorKind::Unsupported.into())
     }
 }
 
