@@ -9,7 +9,7 @@ mod aim;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use anyhow::Result;
 use dlog_env::{SimNet, SplitMix};
@@ -17,10 +17,14 @@ use dlog_objects::SimFaults;
 use dlog_storage::disk::SimFault;
 
 use self::aim::{Aim, Step};
-use crate::machine::Machine;
+use crate::Feature;
+use crate::machine::{Machine, PEER_PORT, Sickness};
 
 /// Shortest and longest time between two faults of a server, in ms.
 const FAULT_INTERVAL_MS: (u64, u64) = (200, 4_000);
+
+/// The share of sicknesses among the faults of a run with sick nodes, in percent.
+const SICK_PERCENT: u64 = 30;
 
 /// A fault, or an operation that is logged like one. Times are in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +41,8 @@ pub enum Fault {
     FullDisk(u64),
     /// The process is paused for this time.
     Pause(u64),
+    /// The server runs but works badly for this time.
+    Sick(Sickness, u64),
     /// The network of the machine fails in this way for this time.
     Cut(Cut, u64),
     /// One in this number of connections breaks.
@@ -77,6 +83,10 @@ pub enum Cut {
     Incoming,
     /// Between this node and everything else.
     All,
+    /// On all connections to its peer port. The connections that it opens still work.
+    PeerPort,
+    /// Between this node and the server with this number, from 1.
+    Link(usize),
 }
 
 /// A fault with the time when it began.
@@ -162,6 +172,22 @@ impl FaultInjector {
         }
     }
 
+    /// Draws a fault of the feature `sick-nodes` for a server. Most last long enough for a verdict.
+    fn draw_sickness(&mut self, at: usize) -> Fault {
+        let (servers, lasts_ms) = (self.active.len(), 1 + self.random.below(8_000));
+        match self.random.below(if servers > 1 { 8 } else { 6 }) {
+            0..=1 => Fault::Sick(Sickness::SlowDisk(50 + self.random.below(1_000)), lasts_ms),
+            2..=3 => Fault::Sick(Sickness::HangingDisk, lasts_ms),
+            4 => Fault::Sick(Sickness::BlockedWorkers, lasts_ms),
+            5 => Fault::Sick(Sickness::NoSpace, lasts_ms),
+            6 => Fault::Cut(Cut::PeerPort, lasts_ms),
+            _ => {
+                let peer = (at + 1 + self.random.index(servers - 1)) % servers;
+                Fault::Cut(Cut::Link(peer + 1), lasts_ms)
+            }
+        }
+    }
+
     /// Ends the faults whose time is over, and begins the next one if it is due.
     ///
     /// # Errors
@@ -181,7 +207,7 @@ impl FaultInjector {
         let (least_ms, most_ms) = FAULT_INTERVAL_MS;
         let calm_ms = least_ms + self.random.below(most_ms - least_ms);
         self.next_ms = now_ms + calm_ms / servers;
-        let fault = self.draw();
+        let mut fault = self.draw();
         let node = match fault {
             Fault::Reset(of) => {
                 net.break_connections(of);
@@ -198,6 +224,10 @@ impl FaultInjector {
                 };
                 if self.active[at].is_some() || !machines[at].is_in_use {
                     return Ok(());
+                }
+                if machines[at].features.has(Feature::SickNodes) && self.random.chance(SICK_PERCENT)
+                {
+                    fault = self.draw_sickness(at);
                 }
                 self.begin_fault(now_ms, fault, at, &mut machines[at], net);
                 Some(at + 1)
@@ -249,7 +279,7 @@ impl FaultInjector {
     }
 
     /// Begins a fault of one server.
-    fn begin_fault(
+    pub fn begin_fault(
         &mut self,
         now_ms: u64,
         fault: Fault,
@@ -299,6 +329,10 @@ impl FaultInjector {
                 machine.pause();
                 lasts_ms
             }
+            Fault::Sick(sickness, lasts_ms) => {
+                machine.set_sickness(Some(sickness));
+                lasts_ms
+            }
             Fault::Cut(_, lasts_ms) => lasts_ms,
         };
         self.active[at] = Some((now_ms + lasts_ms, fault));
@@ -320,6 +354,10 @@ impl FaultInjector {
                 machine.resume();
                 return Ok(());
             }
+            Fault::Sick(..) => {
+                machine.set_sickness(None);
+                return Ok(());
+            }
             Fault::BadDisk(_) => machine.lose_power(),
             // Even if no process runs: a kill also clears the faults of the disk.
             _ => machine.kill(),
@@ -330,13 +368,18 @@ impl FaultInjector {
     /// Applies the current network faults of all servers.
     fn cut(&self, net: &SimNet) {
         let servers = &self.hosts[..self.active.len()];
-        let mut ways = BTreeSet::new();
+        let (mut ways, mut ports) = (BTreeSet::new(), BTreeSet::new());
         for (own, active) in servers.iter().zip(&self.active) {
             let Some((_, Fault::Cut(cut, _))) = active else {
                 continue;
             };
-            let others = match cut {
+            let others: &[IpAddr] = match *cut {
                 Cut::All => &self.hosts,
+                Cut::Link(number) => &servers[number - 1..number],
+                Cut::PeerPort => {
+                    ports.insert(SocketAddr::new(*own, PEER_PORT));
+                    continue;
+                }
                 _ => servers,
             };
             for other in others.iter().filter(|other| *other != own) {
@@ -349,6 +392,7 @@ impl FaultInjector {
             }
         }
         net.cut(ways);
+        net.cut_ports(ports);
     }
 
     /// Ends all faults.

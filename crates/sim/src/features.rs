@@ -51,6 +51,8 @@ pub enum Feature {
     Restore,
     /// Readers look up times.
     Lookups,
+    /// Nodes run but work badly. One such fault does not end.
+    SickNodes,
 }
 
 impl Feature {

@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
-use dlog_broker::cluster::PEER_LISTENER;
+use dlog_broker::cluster::{Command, PEER_LISTENER};
 use dlog_broker::{Broker, BrokerConfig, BrokerState, ListenerConfig};
+use dlog_env::task::BoxFuture;
 use dlog_env::{Env, Net, Random, SimNet, SplitMix, Stores};
-use dlog_storage::disk::{SimDisk, SimFault};
+use dlog_storage::disk::{SimDisk, SimFault, Space};
 use dlog_storage::{SimThreads, Threads};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -42,6 +43,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.segment.delete.delay.ms", "1000"),
     // The timestamps of most clients are small numbers.
     ("log.retention.ms", "-1"),
+    // The reserve file takes memory.
+    ("dlog.disk.reserve.bytes", "4096"),
 ];
 
 /// Further settings of a run in which records are deleted or offloaded.
@@ -55,6 +58,15 @@ const SECURED: &[(&str, &str)] = &[
     ("peer.security", "trusted-network"),
     ("super.users", "User:admin"),
 ];
+
+/// Further settings of a run with a mirror and without sick nodes. The slow follower of a cut-over then stays in the ISR.
+const WITHOUT_VERDICTS: &[(&str, &str)] = &[("dlog.degraded.auto", "false")];
+
+/// The size that disks report in a run with sick nodes.
+const DISK_BYTES: u64 = 1 << 40;
+
+/// Time between two looks of a flush at a disk that hangs.
+const HANG_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Sizes of the journal, of which each start chooses one. Small ones fill up within a run, and have small limits for an entry.
 const JOURNAL_BYTES: [u64; 5] = [0, 32 << 10, 128 << 10, 512 << 10, 2 << 20];
@@ -70,6 +82,19 @@ pub const PEER_PORT: u16 = 9093;
 
 /// The time of a simulation, in ms since its beginning.
 pub type SimTime = Arc<AtomicU64>;
+
+/// A way in which a server runs but works badly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sickness {
+    /// Each half of a flush takes this much longer, in ms.
+    SlowDisk(u64),
+    /// No flush ends.
+    HangingDisk,
+    /// Only the watchdog runs.
+    BlockedWorkers,
+    /// The disk reports no free space, so its guard refuses records. Other writes still succeed.
+    NoSpace,
+}
 
 /// A machine with a server.
 pub struct Machine {
@@ -89,6 +114,7 @@ pub struct Machine {
     clock_is_off_by: Arc<AtomicI64>,
     /// The time that each flush takes longer, in ms.
     flush_delay_ms: Arc<AtomicU64>,
+    sickness: Arc<Mutex<Option<Sickness>>>,
     net: SimNet,
     now: SimTime,
     random: SplitMix,
@@ -110,6 +136,8 @@ pub struct Machine {
 /// A process, and the result of starting the server in it.
 struct Running {
     process: Process,
+    /// The thread of the watchdog, in a run with sick nodes. Other runs leave the watchdog in `process`.
+    watchdog: Option<Process>,
     server: Arc<Mutex<Option<Result<Broker, String>>>>,
     /// The server during its shutdown.
     stopping: Option<Arc<BrokerState>>,
@@ -129,6 +157,7 @@ impl Machine {
             recover: None,
             clock_is_off_by: Arc::default(),
             flush_delay_ms: Arc::default(),
+            sickness: Arc::default(),
             net: net.clone(),
             now: now.clone(),
             random: SplitMix(seed),
@@ -169,7 +198,11 @@ impl Machine {
         };
         let deletes = has(Feature::Tiering) || has(Feature::Changes);
         let deleting = if deletes { DELETING } else { &[] };
-        let settings = SETTINGS.iter().chain(further).chain(deleting);
+        let has_verdicts = has(Feature::SickNodes) || !has(Feature::Mirror);
+        let verdicts: &[_] = if has_verdicts { &[] } else { WITHOUT_VERDICTS };
+        let settings = [SETTINGS, further, deleting, verdicts]
+            .into_iter()
+            .flatten();
         let settings = settings.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let of_store = self.bucket.iter().flat_map(|it| it.settings.clone());
         BrokerConfig {
@@ -188,12 +221,19 @@ impl Machine {
             self.backup = Some(self.disk.process_kill());
         }
         self.is_disk_used = true;
+        self.report_space();
+        let may_block = self.features.has(Feature::SickNodes);
+        let watchdog = may_block
+            .then(|| Process::begin(self.now_ms()))
+            .transpose()?;
         let (now, off_by) = (self.now.clone(), self.clock_is_off_by.clone());
         let clock =
             move || BEGIN_MS + now.load(Ordering::Relaxed) as i64 + off_by.load(Ordering::Relaxed);
-        let threads = FlushTimes {
+        let threads = MachineThreads {
             now: self.now.clone(),
             delay_ms: self.flush_delay_ms.clone(),
+            sickness: self.sickness.clone(),
+            watchdog: watchdog.as_ref().map(Process::handle),
             random: Mutex::new(SplitMix(self.random.next())),
         };
         let env = Env {
@@ -233,6 +273,7 @@ impl Machine {
         });
         self.running = Some(Running {
             process,
+            watchdog,
             server,
             stopping: None,
             is_paused: false,
@@ -243,7 +284,12 @@ impl Machine {
     /// Runs the process until this time, unless it is paused.
     pub fn run_until(&self, now_ms: u64) {
         if let Some(running) = self.running.as_ref().filter(|running| !running.is_paused) {
-            running.process.run_until(now_ms);
+            if !self.are_workers_blocked() {
+                running.process.run_until(now_ms);
+            }
+            if let Some(watchdog) = &running.watchdog {
+                watchdog.run_until(now_ms);
+            }
         }
     }
 
@@ -260,6 +306,65 @@ impl Machine {
         if let Some(running) = self.running.as_mut().filter(|running| running.is_paused) {
             running.is_paused = false;
             running.process.wake_at(now_ms);
+            if let Some(watchdog) = &running.watchdog {
+                watchdog.wake_at(now_ms);
+            }
+        }
+    }
+
+    /// Begins or ends a sickness. A kill ends it, too.
+    pub fn set_sickness(&self, sickness: Option<Sickness>) {
+        let were_blocked = self.are_workers_blocked();
+        *self.sickness.lock() = sickness;
+        self.report_space();
+        if were_blocked && let Some(running) = &self.running {
+            running.process.wake_at(self.now_ms());
+        }
+    }
+
+    /// Whether it has a sickness, or slow flushes.
+    pub fn is_sick(&self) -> bool {
+        self.sickness.lock().is_some() || self.flush_delay_ms.load(Ordering::Relaxed) > 0
+    }
+
+    fn are_workers_blocked(&self) -> bool {
+        *self.sickness.lock() == Some(Sickness::BlockedWorkers)
+    }
+
+    /// Sets the space that the disk guard sees. In a run without sick nodes the space is unknown.
+    fn report_space(&self) {
+        if self.features.has(Feature::SickNodes) {
+            let is_full = *self.sickness.lock() == Some(Sickness::NoSpace);
+            let free_bytes = if is_full { 0 } else { DISK_BYTES / 2 };
+            self.disk.report_space(Space {
+                total_bytes: DISK_BYTES,
+                used_bytes: DISK_BYTES - free_bytes,
+                free_bytes,
+            });
+        }
+    }
+
+    /// Whether its server takes itself for the controller.
+    pub fn is_controller(&self) -> bool {
+        // `Controller::leads` would read the real clock outside the runtime of the server.
+        self.server().is_some_and(|server| {
+            let controller = &server.cluster.controller;
+            controller.leader() == Some(controller.voter())
+        })
+    }
+
+    /// Lets the server ask the controller to end its verdict. A client could not always do so: a recovered cluster may lack users.
+    pub fn undemote(&self) {
+        if let (Some(running), Some(server)) = (&self.running, self.server()) {
+            let command = Command::Judge {
+                node: server.node_id(),
+                verdict: None,
+            };
+            running.process.spawn(async move {
+                if let Err(error) = server.cluster.submit(command).await {
+                    tracing::debug!(?error, "a verdict stays");
+                }
+            });
         }
     }
 
@@ -335,6 +440,7 @@ impl Machine {
         // Replace the disk first, so that destructors of the process cannot write to the disk of the next one.
         self.disk = self.disk.process_kill();
         self.running = None;
+        *self.sickness.lock() = None;
     }
 
     /// Replaces the disk with an empty one.
@@ -398,15 +504,17 @@ impl fmt::Debug for Machine {
     }
 }
 
-/// Simulates the duration of flushes.
+/// Simulates the duration of flushes, and the thread of the watchdog.
 #[derive(Debug)]
-struct FlushTimes {
+struct MachineThreads {
     now: SimTime,
     delay_ms: Arc<AtomicU64>,
+    sickness: Arc<Mutex<Option<Sickness>>>,
+    watchdog: Option<Handle>,
     random: Mutex<SplitMix>,
 }
 
-impl SimThreads for FlushTimes {
+impl SimThreads for MachineThreads {
     fn now(&self) -> Duration {
         Duration::from_millis(self.now.load(Ordering::Relaxed))
     }
@@ -422,9 +530,25 @@ impl SimThreads for FlushTimes {
         let Ok(process) = Handle::try_current() else {
             return;
         };
+        let sickness = self.sickness.clone();
+        let current = move || *sickness.lock();
         process.spawn(async move {
             tokio::time::sleep(delay + Duration::from_millis(takes_ms)).await;
+            if let Some(Sickness::SlowDisk(delay_ms)) = current() {
+                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+            }
+            while current() == Some(Sickness::HangingDisk) {
+                tokio::time::sleep(HANG_INTERVAL).await;
+            }
             flush();
         });
+    }
+
+    fn spawn_apart(&self, task: BoxFuture<'static, ()>) -> Option<BoxFuture<'static, ()>> {
+        let Some(watchdog) = &self.watchdog else {
+            return Some(task);
+        };
+        watchdog.spawn(task);
+        None
     }
 }

@@ -55,6 +55,9 @@ pub const SEARCHES: &[Search] = &[
     (Fault::UnheldSegments,          "--nodes 1 --work 1 --tiered",      1..=100),
     (Fault::UnknownTopicDeleted,     "--nodes 1 --work 1 --tiered",      1..=100),
     (Fault::UncheckedStoreId,        "--nodes 1 --work 1 --tiered",      1..=100),
+    (Fault::ControllerNeverResigns,  "--nodes 3 --work 1 --plain --with sick-nodes", 1..=200),
+    (Fault::SlowDiskIgnored,         "--nodes 3 --work 1 --plain --with sick-nodes", 1..=200),
+    (Fault::FrozenNodeKeepsClients,  "--nodes 3 --work 1 --plain --with sick-nodes", 1..=200),
 ];
 
 /// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a

@@ -7,7 +7,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use anyhow::Result;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, advance, sleep_until};
 
@@ -33,6 +33,11 @@ impl Process {
             begun,
             begun_ms: now_ms,
         })
+    }
+
+    /// A handle that starts tasks in the process. It does not keep the process alive.
+    pub fn handle(&self) -> Handle {
+        self.runtime.handle().clone()
     }
 
     /// Starts a task in the process.

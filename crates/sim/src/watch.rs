@@ -2,10 +2,11 @@
 //!
 //! * `observe` runs all the time. Nodes that have applied the same entry must have the same metadata, and a partition must have
 //!   one leader in each leader epoch. A voter must keep its disk, and an in-sync replica all committed records (`commits`).
-//! * `find_problem` runs after the last fault. All nodes must be active, and all replicas in sync.
+//! * `find_problem` runs after the last fault. All nodes must be active and free to lead, and all replicas in sync.
 //! * `compare` runs at the end. Replicas must have the same record at every offset that both have.
 
 mod commits;
+mod report;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,13 +15,14 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use dlog_broker::BrokerState;
 use dlog_controller::{MetadataState, VoterId};
-use dlog_metadata::MetadataImage;
+use dlog_metadata::{MetadataImage, verdicts};
 use dlog_storage::record::Record;
 use uuid::Uuid;
 
 use self::commits::{Commits, PartitionKey};
+pub use self::report::report;
 use crate::machine::Machine;
-use crate::run::{ARCHIVE, CHANGING};
+use crate::run::{ARCHIVE, CHANGING, PULSED};
 
 /// Number of metadata states that are kept, to check nodes that apply their entries later.
 const MAX_STATES: usize = 5_000;
@@ -169,6 +171,14 @@ impl Watch {
     }
 }
 
+/// The nodes that are degraded or recovering.
+pub fn judged_nodes(image: &MetadataImage) -> Vec<i32> {
+    let nodes = image.brokers().map(|broker| broker.node_id);
+    nodes
+        .filter(|node| verdicts::avoids_leading(image, *node))
+        .collect()
+}
+
 fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
     let active = image
         .brokers()
@@ -176,6 +186,10 @@ fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
     let active = active.count();
     if active != nodes || image.brokers().count() != nodes {
         return Some(format!("{active} of {nodes} brokers are active"));
+    }
+    if let Some(node) = judged_nodes(image).first() {
+        let verdict = verdicts::verdict(image, *node);
+        return Some(format!("node {node} has the verdict {verdict:?}"));
     }
     if let Some((topic, _)) = image.restores().next() {
         return Some(format!("{} is being restored", topic.name));
@@ -190,6 +204,8 @@ fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
             }
             let wanted = if *topic.name == *ARCHIVE || CHANGING.contains(&&*topic.name) {
                 partition.replicas.len().max(2)
+            } else if PULSED.contains(&&*topic.name) {
+                partition.replicas.len()
             } else {
                 REPLICAS
             };

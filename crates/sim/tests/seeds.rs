@@ -81,6 +81,12 @@ fn the_same_seed_gives_the_same_run_with_tiered_topics() {
 }
 
 #[test]
+fn the_same_seed_gives_the_same_run_with_sick_nodes() {
+    let without = "--without=groups,share-groups,conditions,compaction,recreation";
+    is_repeated("3", &["--plain", "--with=sick-nodes", without]);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_changes_of_topics() {
     let features = [
         "--with=tiering,compaction,transactions,groups,retention,growth,restore,lookups",

@@ -27,7 +27,7 @@ const VALUE_BYTES: usize = 200;
 const MAX_DELAY_MS: u64 = 300;
 
 /// A few records without offsets.
-fn draw(shared: &Shared) -> Vec<Record> {
+pub(super) fn draw(shared: &Shared) -> Vec<Record> {
     let now_ms = shared.now_ms();
     let hot = || format!("hot-{}", shared.below(HOT_KEYS));
     let cold = |age: u64| format!("cold-{}", now_ms / COLD_KEY_MS - age as i64);
@@ -50,7 +50,7 @@ fn draw(shared: &Shared) -> Vec<Record> {
 }
 
 /// The acknowledgements of a batch. A server may answer a retry without an offset.
-fn written(
+pub(super) fn written(
     topic: &'static str,
     partition: i32,
     base_offset: i64,
@@ -117,7 +117,7 @@ async fn produce_a_while(
     Ok(())
 }
 
-fn outgoing(record: &Record, partition: i32) -> Outgoing<'_> {
+pub(super) fn outgoing(record: &Record, partition: i32) -> Outgoing<'_> {
     Outgoing {
         key: record.key.as_deref(),
         value: record.value.as_deref(),
@@ -128,7 +128,10 @@ fn outgoing(record: &Record, partition: i32) -> Outgoing<'_> {
 }
 
 /// Returns the offset of the first record, or -1 if the records did not form one batch.
-async fn send(producer: &mut Producer, batch: Vec<Outgoing<'_>>) -> Result<i64, ClientError> {
+pub(super) async fn send(
+    producer: &mut Producer,
+    batch: Vec<Outgoing<'_>>,
+) -> Result<i64, ClientError> {
     for record in batch {
         producer.send(record).await?;
     }

@@ -39,20 +39,31 @@ pub struct Transactional {
     producer: (ProducerId, i16),
     /// Whether the server adds partitions by itself, and gives each transaction an epoch of its own.
     is_v2: bool,
+    /// Whether it repeats requests to a node that is not the coordinator.
+    is_patient: bool,
     sequences: BTreeMap<i32, i32>,
 }
 
 /// Repeats a request while the server refuses it with a temporary error that proves that it had no effect.
 async fn retry_refused<T, F: Future<Output = Result<T, ClientError>>>(
+    is_patient: bool,
     ask: impl Fn() -> F,
 ) -> Result<T, ClientError> {
     for _ in 0..ATTEMPTS {
         match ask().await {
+            Err(error) if !is_patient && has_moved(&error) => return Err(error),
             Err(error) if is_too_early(&error) => tokio::time::sleep(RETRY_DELAY).await,
             answer => return answer,
         }
     }
     ask().await
+}
+
+fn has_moved(error: &ClientError) -> bool {
+    matches!(
+        error.response_error(),
+        Some(ResponseError::NotCoordinator | ResponseError::CoordinatorNotAvailable)
+    )
 }
 
 fn is_too_early(error: &ClientError) -> bool {
@@ -71,6 +82,24 @@ fn is_too_early(error: &ClientError) -> bool {
 impl Transactional {
     /// Takes over a transactional id. This fences its previous producer, and aborts the open transaction.
     pub async fn open(client: &Client, id: &str, is_v2: bool) -> Result<Self, ClientError> {
+        Self::open_with(client, id, is_v2, true).await
+    }
+
+    /// As [`Self::open`], but a request fails at once if the coordinator has moved. The next producer looks for the new one.
+    pub async fn open_impatient(
+        client: &Client,
+        id: &str,
+        is_v2: bool,
+    ) -> Result<Self, ClientError> {
+        Self::open_with(client, id, is_v2, false).await
+    }
+
+    async fn open_with(
+        client: &Client,
+        id: &str,
+        is_v2: bool,
+        is_patient: bool,
+    ) -> Result<Self, ClientError> {
         let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
         let id = TransactionalId(text(id));
         let request = InitProducerIdRequest::default()
@@ -78,7 +107,7 @@ impl Transactional {
             .with_transaction_timeout_ms(TIMEOUT_MS)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
-        let producer = retry_refused(|| async {
+        let producer = retry_refused(is_patient, || async {
             let answer = coordinator.call(&request, 4).await?;
             ClientError::check(answer.error_code, || "a producer id".to_owned(), None)?;
             Ok((answer.producer_id, answer.producer_epoch))
@@ -89,6 +118,7 @@ impl Transactional {
             coordinator,
             id,
             is_v2,
+            is_patient,
             sequences: BTreeMap::new(),
         })
     }
@@ -106,7 +136,7 @@ impl Transactional {
             .with_v3_and_below_producer_id(self.producer.0)
             .with_v3_and_below_producer_epoch(self.producer.1)
             .with_v3_and_below_topics(vec![topic]);
-        retry_refused(|| async {
+        retry_refused(self.is_patient, || async {
             let answer = self.coordinator.call(&request, 3).await?;
             let topics = answer.results_by_topic_v3_and_below.iter();
             let mut partitions = topics.flat_map(|topic| &topic.results_by_partition);
@@ -140,7 +170,7 @@ impl Transactional {
             .with_topic_data(vec![data]);
         let leader = self.client.leader(topic, partition).await?;
         let newest = if self.is_v2 { 12 } else { 11 };
-        let offset = retry_refused(|| async {
+        let offset = retry_refused(self.is_patient, || async {
             let answer = leader.call(&request, newest).await?;
             let topics = answer.responses.into_iter();
             let mut partitions = topics.flat_map(|topic| topic.partition_responses);
@@ -168,7 +198,7 @@ impl Transactional {
                 .with_producer_id(self.producer.0)
                 .with_producer_epoch(self.producer.1)
                 .with_group_id(member.group.clone());
-            retry_refused(|| async {
+            retry_refused(self.is_patient, || async {
                 let answer = self.coordinator.call(&request, 3).await?;
                 ClientError::check(answer.error_code, || "adding a group".to_owned(), None)
             })
@@ -194,7 +224,7 @@ impl Transactional {
         let coordinator = self.client.coordinator(CoordinatorKind::Group, group);
         let coordinator = coordinator.await?;
         let newest = if self.is_v2 { 5 } else { 4 };
-        retry_refused(|| async {
+        retry_refused(self.is_patient, || async {
             let answer = coordinator.call(&request, newest).await?;
             let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.try_for_each(|partition| {
@@ -213,7 +243,7 @@ impl Transactional {
             .with_producer_epoch(self.producer.1)
             .with_committed(committed);
         let newest = if self.is_v2 { 5 } else { 4 };
-        let answer = retry_refused(|| async {
+        let answer = retry_refused(self.is_patient, || async {
             let answer = self.coordinator.call(&request, newest).await?;
             ClientError::check(answer.error_code, || "ending".to_owned(), None)?;
             Ok(answer)

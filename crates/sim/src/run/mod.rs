@@ -7,6 +7,7 @@ mod accidents;
 mod lost_disks;
 mod moving;
 mod power_cycle;
+mod sick;
 mod store;
 mod tiered;
 mod work;
@@ -50,6 +51,8 @@ const JOBS: &str = "jobs";
 const STATES: &str = "states";
 /// The topics that administrators change in every way. They have two or three replicas.
 pub const CHANGING: [&str; 2] = ["accounts", "orders"];
+/// The topics on which commits are measured while a node is sick. They have one, two and three replicas.
+pub const PULSED: [&str; 3] = ["single", "double", "triple"];
 
 thread_local! {
     /// The simulated time for log lines.
@@ -166,6 +169,9 @@ impl World {
             }
             self.finish_work(work).context("in the new cluster")?;
         }
+        if self.has(Feature::SickNodes) && self.machines.len() > 1 {
+            self.outlast_sick_node()?;
+        }
         if self.has(Feature::Accidents) {
             self.have_accident()?;
             self.wait_for_cleaning()?;
@@ -179,7 +185,12 @@ impl World {
 
     /// The features that had an effect on each topic of clients.
     fn met(&self) -> BTreeSet<Features> {
-        let of_servers = [Feature::Secure, Feature::Journal, Feature::Copies];
+        let of_servers = [
+            Feature::Secure,
+            Feature::Journal,
+            Feature::Copies,
+            Feature::SickNodes,
+        ];
         let of_servers = of_servers.into_iter().filter(|it| self.has(*it));
         let ledger = self.shared.ledger.lock();
         let topics = ledger.topics.values();

@@ -101,7 +101,10 @@ impl World {
     /// Starts the source, and creates its topics. Returns the state of its clients.
     fn start_source(&mut self) -> Result<Arc<Shared>> {
         let mut machine = Machine::new(SOURCE, &[], &self.net, &self.now, self.random.next());
-        machine.features = self.options.features.without(&[Feature::Secure]);
+        machine.features = self
+            .options
+            .features
+            .without(&[Feature::Secure, Feature::SickNodes]);
         machine.is_in_use = true;
         machine.start()?;
         let config = ClientConfig {

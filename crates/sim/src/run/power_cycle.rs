@@ -61,6 +61,7 @@ impl World {
                 self.now_ms() < until_ms,
                 "the preferred leader of {INPUT}-0 is not elected in a healthy cluster: {state:?}"
             );
+            self.end_verdicts();
             self.step()?;
         }
     }

@@ -21,13 +21,16 @@ use crate::faults::{Fault, FaultInjector};
 use crate::ledger::Observer;
 use crate::machine::{BEGIN_MS, Machine, SimTime};
 use crate::process::Process;
-use crate::watch::Watch;
+use crate::watch::{self, Watch};
 use crate::{Feature, panics};
 
 const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
 
 /// Longest time between two looks at a condition, in ms.
 const MAX_LOOK_INTERVAL_MS: u64 = 250;
+
+/// Time between two attempts to end verdicts, in ms.
+const UNDEMOTE_INTERVAL_MS: u64 = 500;
 
 /// The name of a client, and its task.
 pub(super) type Task = (String, JoinHandle<()>);
@@ -54,6 +57,8 @@ pub(super) struct World {
     pub(super) watch: Watch,
     /// Fills the ledger. `None` from an accident on, because that may lose committed records.
     pub(super) observer: Option<Observer>,
+    /// The earliest time of the next attempt to end verdicts, in ms.
+    next_undemote_ms: u64,
 }
 
 /// The addresses of this number of machines.
@@ -96,6 +101,7 @@ impl World {
             faults: FaultInjector::new(random.next()),
             watch: Watch::default(),
             observer: Some(Observer::default()),
+            next_undemote_ms: 0,
             random,
             now,
             net,
@@ -229,7 +235,8 @@ impl World {
             self.orders.note_serving(machine.ip);
         }
         while let Some((ip, order)) = self.orders.next_order() {
-            let is_whole = self.watch.find_problem(&self.machines).is_none();
+            let is_whole = self.watch.find_problem(&self.machines).is_none()
+                && !self.machines.iter().any(Machine::is_sick);
             let Some(at) = self.machines.iter().position(|machine| machine.ip == ip) else {
                 continue;
             };
@@ -270,7 +277,30 @@ impl World {
         (0..time_ms).try_for_each(|_| self.step())
     }
 
-    /// Advances the time until nothing is missing. The longer that takes, the less often it looks.
+    /// The nodes that are degraded or recovering in the newest metadata.
+    pub(super) fn judged_nodes(&self) -> Vec<i32> {
+        let image = self.watch.newest();
+        image.map_or_else(Vec::new, |image| watch::judged_nodes(image))
+    }
+
+    /// Ends the verdicts on nodes that work well again, as an operator can. After relapses they would last for minutes.
+    pub(super) fn end_verdicts(&mut self) {
+        if self.now_ms() < self.next_undemote_ms {
+            return;
+        }
+        let judged = self.judged_nodes();
+        for machine in self.machines.iter().filter(|it| !it.is_sick()) {
+            if machine
+                .server()
+                .is_some_and(|it| judged.contains(&it.node_id()))
+            {
+                machine.undemote();
+                self.next_undemote_ms = self.now_ms() + UNDEMOTE_INTERVAL_MS;
+            }
+        }
+    }
+
+    /// Advances the time until nothing is missing, and ends verdicts meanwhile. The longer that takes, the less often it looks.
     pub(super) fn wait_at_most(
         &mut self,
         limit_ms: u64,
@@ -286,6 +316,7 @@ impl World {
                 limit_ms / 1000,
                 self.watch.find_problem(&self.machines)
             );
+            self.end_verdicts();
             self.wait((passed_ms / 8).clamp(1, MAX_LOOK_INTERVAL_MS))?;
         }
         Ok(())
