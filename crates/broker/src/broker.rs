@@ -299,6 +299,7 @@ impl Broker {
             stop.clone(),
         )));
         tasks.spawn(boxed(supervisor::watch_majority(cluster, stop.clone())));
+        entered.start_watchdog(&tasks, &stop)?;
         if let Some(renewal) = entered.renewal() {
             tasks.spawn(boxed(renewal.run(stop.clone())));
         }

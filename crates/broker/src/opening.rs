@@ -46,6 +46,7 @@ use crate::api::fetch::{FetchSessions, FollowerSessions};
 use crate::cluster::bootstrap::{self, OwnHosts};
 use crate::cluster::locate::{self, Relocations};
 use crate::cluster::outdated::{KnownEnds, Outdated, Split, Starting};
+use crate::cluster::watchdog;
 use crate::cluster::{Answer, Cluster, Command, Links, PEER_LISTENER, RaftTransport, Registration};
 use crate::compaction::Cleaners;
 use crate::config::{BrokerConfig, ListenerConfig, Protocol};
@@ -533,6 +534,22 @@ impl Entered {
             port: self.port.clone(),
             epoch: self.epoch,
         })
+    }
+
+    /// Starts the watchdog, and the task that stores its verdicts.
+    pub(crate) fn start_watchdog(
+        &self,
+        tasks: &TaskTracker,
+        stop: &CancellationToken,
+    ) -> Result<()> {
+        let (port, disk) = (self.port.clone(), self.folder.disk_watch.clone());
+        let room = Box::new(move || port.state()?.guard.room());
+        tasks.spawn(boxed(watchdog::judge::run(
+            self.cluster.clone(),
+            stop.clone(),
+        )));
+        watchdog::start(self.cluster.clone(), disk, room, tasks, stop.clone())
+            .map_err(io("start the watchdog of", &self.folder.config.data_dir))
     }
 
     /// The lock of the data folder, which is held as long as the server runs.

@@ -13,6 +13,7 @@
 //! * `restore`: the records that begin, place and end restores from object storage.
 //! * `supervisor`: the controller's own tasks: it fences silent brokers, admits those that return, and adds replicas.
 //!   `fencings`: when it lost them. `auto_rebalance`: when it spreads the replicas.
+//! * `watchdog`: finds nodes that run but work badly.
 //! * `health`: the in-sync replicas that clients and operators see.
 //! * `removal`: how a node learns that it was removed.
 //! * `forwarding`: requests to the controller on another node. `waiting`: when a request stops waiting for a sick node.
@@ -51,6 +52,7 @@ mod room;
 pub(crate) mod supervisor;
 pub mod tiering;
 pub(crate) mod waiting;
+pub(crate) mod watchdog;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -70,6 +72,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::plan::{Planner, TopicError};
+use crate::gate::ClientGate;
 use crate::identity::Identity;
 use crate::settings::Settings;
 
@@ -128,6 +131,10 @@ pub struct Cluster {
     pub(crate) majority: Majority,
     /// The sizes for plans of moves, and the moves that wait for room.
     pub(crate) room: room::RoomState,
+    /// The condition of all nodes.
+    pub(crate) watchdog: watchdog::Watchdog,
+    /// Sends the clients away while this node cannot serve them.
+    pub(crate) gate: Arc<ClientGate>,
     /// The nodes that this node has fenced.
     pub(crate) fencings: fencings::Fencings,
     /// The lagging followers that leaders have announced.
@@ -162,6 +169,8 @@ impl Cluster {
             serves: AtomicBool::new(false),
             majority: Majority::default(),
             room: Default::default(),
+            watchdog: watchdog::Watchdog::new(process.threads.clone()),
+            gate: Arc::default(),
             fencings: Default::default(),
             lagging: Default::default(),
             last_read: Default::default(),
@@ -542,11 +551,6 @@ impl Cluster {
             }
         });
         join_all(asked).await
-    }
-
-    /// Records that the controller has given up a term, and has a successor elected. Any thread may call this repeatedly.
-    pub(crate) fn note_resignation(&self, leader: VoterId, term: u64) {
-        self.controller.note_resignation(leader, term);
     }
 }
 

@@ -23,7 +23,7 @@ use crate::cluster::message::{
     self, Envelope, Hello, Member, PeerAnswer, PeerRequest, RAFT, REQUEST,
 };
 use crate::cluster::outdated::{self, FolderAnswer};
-use crate::cluster::{Cluster, members};
+use crate::cluster::{Cluster, members, watchdog};
 use crate::identity::Identity;
 use crate::net::clients;
 use crate::observe::{lag, offline, verify};
@@ -262,6 +262,7 @@ impl PeerPort {
                     PeerAnswer::Unavailable("this node does not lead partitions yet".to_owned())
                 }
             },
+            (PeerRequest::Vitals(vitals), Some(cluster)) => watchdog::answer(cluster, *vitals),
             (PeerRequest::Lagging(lagging), Some(cluster)) => {
                 cluster.note_lagging(lagging);
                 PeerAnswer::Ack

@@ -6,6 +6,7 @@
 mod figures;
 pub mod mirror;
 pub mod remote;
+pub(crate) mod vitals;
 
 use std::borrow::Cow;
 
@@ -107,6 +108,8 @@ pub enum PeerRequest {
     Remote(remote::RemoteRequest),
     /// A request about mirrors.
     Mirror(mirror::MirrorRequest),
+    /// Take the report of a watchdog, and return that of the asked node.
+    Vitals(Box<vitals::Vitals>),
 }
 
 /// The identity of the node that answers.
@@ -206,6 +209,8 @@ pub enum PeerAnswer {
     Remote(remote::RemoteAnswer),
     /// The answer to `Mirror`.
     Mirror(mirror::MirrorAnswer),
+    /// The answer to `Vitals`.
+    Vitals(Box<vitals::Vitals>),
     /// The request succeeded and has no result.
     #[serde(rename = "heard")]
     Ack,

@@ -67,6 +67,9 @@ settings! {
     /// They are in the topic __dlog_probe, and are written only while /metrics is scraped regularly.
     dlog_probe_interval_ms: u64 = ("dlog.probe.interval.ms", Some("5000"), AtLeast(0), ClusterWide);
 
+    /// Whether the controller moves leaders and ISRs away from a node with a slow, stalled or full disk, or with a failed link.
+    dlog_degraded_auto: bool = ("dlog.degraded.auto", Some("true"), Any, ClusterWide);
+
     /// Whether the controller rebalances the replicas after nodes have joined, as `dlog cluster rebalance` does.
     dlog_rebalance_auto: bool = ("dlog.rebalance.auto", Some("false"), Any, ClusterWide);
 

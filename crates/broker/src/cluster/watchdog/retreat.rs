@@ -1,0 +1,104 @@
+//! Decides whether this node gives up the controller's role, and whether it sends its clients away. Pure.
+//!
+//! *A node gives up a duty only if other nodes can take it over.*
+
+use dlog_metadata::verdicts::{Sign, Stage};
+use dlog_storage::planted::{Fault, is_planted};
+
+use super::Condition;
+use super::compare::{STALL_MS, UNWELL_MS};
+use crate::cluster::message::vitals::Standing;
+use crate::gate::GateState;
+
+/// Time for which a node may lack the entry that has moved its partitions away.
+const UNAWARE_MS: u64 = 500;
+
+/// The same for each later entry. A slow disk delays them all.
+const BEHIND_MS: u64 = 5_000;
+
+/// Another voter that answers this node.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OtherVoter {
+    pub(super) finding: Option<Sign>,
+    /// Whether it is degraded, recovering or demoted.
+    pub(super) avoids_leading: bool,
+    /// Whether it gets answers from the other voters in the list.
+    pub(super) is_connected: bool,
+}
+
+/// Whether this voter leaves the controller's role to `others`. `voters` is the number of all voters.
+pub(super) fn stands_aside(
+    sign: Option<Sign>,
+    avoids_leading: bool,
+    others: &[OtherVoter],
+    voters: usize,
+) -> bool {
+    if is_planted(Fault::ControllerNeverResigns) {
+        return false;
+    }
+    let is_majority = |test: fn(Option<Sign>) -> bool| {
+        2 * others
+            .iter()
+            .filter(|it| it.is_connected && test(it.finding))
+            .count()
+            > voters
+    };
+    if !can_work(sign) {
+        // A slow controller is better than none.
+        return is_majority(can_work);
+    }
+    let has_successor = others.iter().any(|it| !it.avoids_leading);
+    (sign.is_some() || avoids_leading) && has_successor && is_majority(|it| it.is_none())
+}
+
+fn can_work(sign: Option<Sign>) -> bool {
+    matches!(sign, None | Some(Sign::Slow { .. } | Sign::Full { .. }))
+}
+
+/// The time for which the metadata of this node have been behind those of its peers.
+#[derive(Default)]
+pub(super) struct MetadataLag {
+    /// An entry that this node lacks, and the time at which a peer reported it, in ms.
+    awaited: Option<(u64, u64)>,
+}
+
+impl MetadataLag {
+    /// The state of the gate for clients. `known` is this node in its own metadata, and `newest` in the newest ones of any node.
+    pub(super) fn gate(
+        &mut self,
+        now_ms: u64,
+        own: &Condition,
+        known: Standing,
+        newest: Standing,
+    ) -> GateState {
+        self.awaited
+            .take_if(|(entry, _)| *entry <= known.entry || newest.entry <= known.entry);
+        if newest.entry > known.entry {
+            self.awaited.get_or_insert((newest.entry, now_ms));
+        }
+        if !own.serves || !newest.is_replaced() || is_planted(Fault::FrozenNodeKeepsClients) {
+            return GateState::Open;
+        }
+        if own.blocked_ms >= UNWELL_MS {
+            return GateState::Blocked;
+        }
+        // Some connections may wait for the disk, although the metadata are current.
+        let is_frozen = own.stalled_ms >= STALL_MS
+            && newest.verdict.is_some_and(|it| {
+                it.stage == Stage::Degraded && matches!(it.sign, Sign::Stall { .. })
+            });
+        let limit_ms = if known.is_replaced() {
+            BEHIND_MS
+        } else {
+            UNAWARE_MS
+        };
+        if is_frozen
+            || self
+                .awaited
+                .is_some_and(|(_, since)| now_ms - since >= limit_ms)
+        {
+            return GateState::Outdated;
+        }
+        GateState::Open
+    }
+}
