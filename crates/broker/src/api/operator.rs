@@ -18,7 +18,6 @@ use crate::net::clients;
 use crate::observe::admin::{FurtherQuestion, FurtherReply, KEY, Question, Reply};
 use crate::observe::offline;
 use crate::observe::registry::RegistryRequest;
-use crate::observe::status::Status;
 use crate::topics::TopicError;
 
 /// Time limit of other nodes for their clients.
@@ -138,10 +137,7 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
         Question::Clients => {
             return Reply::Clients(clients::connected(state, CLIENTS_TIMEOUT).await);
         }
-        Question::Status => {
-            let (status, offline) = tokio::join!(cluster.status(), offline::everywhere(state));
-            return Reply::Status(Box::new(Status { offline, ..status }));
-        }
+        Question::Status => return Reply::Status(Box::new(offline::full_status(state).await)),
         Question::SafeToStop { node } => {
             let reasons = cluster.reasons_to_keep(node).await;
             if cluster.image().broker(node).is_none() {

@@ -14,6 +14,7 @@
 //! * `supervisor`: the controller's own tasks: it fences silent brokers, admits those that return, and adds replicas.
 //!   `fencings`: when it lost them. `auto_rebalance`: when it spreads the replicas.
 //! * `watchdog`: finds nodes that run but work badly.
+//! * `conditions`: the nodes that are sick, degraded or demoted; `notices`: the log lines about them.
 //! * `health`: the in-sync replicas that clients and operators see.
 //! * `removal`: how a node learns that it was removed.
 //! * `forwarding`: requests to the controller on another node. `waiting`: when a request stops waiting for a sick node.
@@ -27,6 +28,7 @@ pub(crate) mod audit;
 mod auto_rebalance;
 pub(crate) mod bootstrap;
 pub(crate) mod command;
+mod conditions;
 mod connecting;
 mod ends;
 mod fencings;
@@ -41,6 +43,7 @@ pub(crate) mod members;
 pub mod message;
 pub mod mirror;
 pub mod moves;
+mod notices;
 pub(crate) mod outdated;
 mod peers;
 pub(crate) mod plan;
@@ -139,6 +142,8 @@ pub struct Cluster {
     pub(crate) fencings: fencings::Fencings,
     /// The lagging followers that leaders have announced.
     pub(crate) lagging: health::Announcements,
+    /// The changes of nodes that `notices` and the metrics report.
+    pub(crate) tally: Arc<notices::Tally>,
     /// The last read of `catch_up`.
     pub(crate) last_read: read_index::LastRead,
     /// Cancelled when this node begins to stop.
@@ -173,6 +178,7 @@ impl Cluster {
             gate: Arc::default(),
             fencings: Default::default(),
             lagging: Default::default(),
+            tally: Arc::default(),
             last_read: Default::default(),
             stopping: CancellationToken::new(),
         })
