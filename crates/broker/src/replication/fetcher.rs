@@ -24,6 +24,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::burst::Burst;
 use super::copy::{self, DiskStep, Step};
 use super::room::NoRoom;
 use super::{Replication, Side, offloaded};
@@ -91,6 +92,7 @@ pub(super) struct Fetcher {
     session: (i32, i32),
     /// Orders that came during a request. They are handled after its answer, which is about the partitions before them.
     later: Vec<FetcherMessage>,
+    failures: Burst,
     pause: Duration,
 }
 
@@ -105,6 +107,7 @@ impl Fetcher {
             paused: BTreeSet::new(),
             session: (0, 0),
             later: Vec::new(),
+            failures: Burst::default(),
             pause: FIRST_RETRY_PAUSE,
         }
     }
@@ -266,8 +269,8 @@ impl Fetcher {
         let until = Instant::now() + copied.pause;
         let next = (copied.pause * 2).min(MAX_RETRY_PAUSE);
         // Warn once: the error may last for long, and many partitions may be on the same disk.
-        if next == MAX_RETRY_PAUSE && copied.pause < next {
-            tracing::warn!(event = "replica_not_copied", %topic, partition, leader, %error, "a partition cannot be copied from its leader: this node keeps trying");
+        if next == MAX_RETRY_PAUSE && copied.pause < next && self.failures.begins(Instant::now()) {
+            tracing::warn!(event = "replica_not_copied", %topic, partition, leader, %error, "a partition cannot be copied from its leader, and others may fail too: this node keeps trying");
         } else {
             tracing::debug!(%topic, partition, leader, %error, "a partition cannot be copied from its leader for now");
         }

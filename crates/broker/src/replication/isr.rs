@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::time::Instant;
 
 use super::Replication;
+use super::burst::Burst;
 use super::lagging::Overdue;
 use crate::cluster::{Answer, Cluster, Command, IsrProposal};
 use crate::partitions::{Partition, Uncommitted};
@@ -83,7 +85,7 @@ pub(super) async fn give_up(
     replication: Arc<Replication>,
     mut broken: UnboundedReceiver<Arc<Partition>>,
 ) {
-    let mut partitions = Vec::new();
+    let (mut partitions, mut failures) = (Vec::new(), Burst::default());
     loop {
         tokio::select! {
             biased;
@@ -93,7 +95,14 @@ pub(super) async fn give_up(
         for partition in &partitions {
             // In case no other replica can lead for now.
             replication.check_later(partition);
-            tracing::warn!(event = "replica_given_up", topic = %partition.topic, partition = partition.index, reason = partition.offline_reason().unwrap_or_else(|| "flushes take too long".to_owned()), "this node cannot write to its replica of a partition: other replicas take over");
+            let reason = partition.offline_reason();
+            let reason = reason.as_deref().unwrap_or("flushes take too long");
+            let (topic, partition) = (&partition.topic, partition.index);
+            if failures.begins(Instant::now()) {
+                tracing::warn!(event = "replica_given_up", %topic, partition, reason, "this node cannot write to its replica of a partition, and others may fail too: other replicas take over");
+            } else {
+                tracing::debug!(%topic, partition, reason, "this node gives up a further replica");
+            }
         }
         let command = Command::GiveUp {
             node: replication.node.node_id(),

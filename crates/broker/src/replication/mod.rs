@@ -22,6 +22,7 @@
 //! *A report says which records are on the disk; a fetch only asks for the next ones. So a follower continues to fetch
 //! while it flushes, and an acknowledgement never waits for a fetch.*
 
+mod burst;
 mod compacted;
 mod copy;
 mod fetcher;
