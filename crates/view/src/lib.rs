@@ -8,11 +8,13 @@
 //! * [`transactions`]: the open transactions, from the reports of coordinators and leaders.
 //! * [`history`]: traffic and lag of the last 24 hours. [`events`]: the changes of the metadata, and failovers.
 //! * [`why`]: the causes of a group's lag. [`mirrors`]: the state of mirrors.
+//! * [`condition`]: nodes that are sick, degraded, recovering or demoted.
 //! * [`internal`]: the records of the coordinators' topics as JSON.
 //!
 //! *An unknown value is `None`, never 0.*
 
 pub mod answers;
+pub mod condition;
 pub mod events;
 pub mod figures;
 mod groups;

@@ -1,12 +1,13 @@
 //! The whole cluster at one time. All browsers of a node share one snapshot.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use dlog_sort::ColdSort;
 
+use crate::condition::Condition;
 use crate::figures::Lag;
 use crate::groups::{self, GroupSummary, TopicLag};
 use crate::reading::{Contact, Reading, Readings, p99};
@@ -32,6 +33,8 @@ pub struct Facts<'a> {
     pub voters: &'a BTreeSet<i32>,
     /// Whether a node serves.
     pub is_there: &'a dyn Fn(i32) -> bool,
+    /// The conditions, by node.
+    pub conditions: &'a BTreeMap<i32, Condition>,
     /// The in-sync replicas and the eligible leaders of a partition.
     pub reported_isr: ReportIsr<'a>,
     /// Whether the servers use a topic themselves.
@@ -51,6 +54,8 @@ pub struct NodeSummary {
     pub broker: BrokerImage,
     /// Whether it serves.
     pub is_there: bool,
+    /// Its condition, if it is sick, degraded, recovering or demoted.
+    pub condition: Option<Condition>,
     /// Whether it votes in the metadata quorum.
     pub votes: bool,
     /// The result of the last question to it.
@@ -142,6 +147,7 @@ fn nodes(facts: &Facts<'_>, readings: &Readings) -> Vec<NodeSummary> {
         NodeSummary {
             broker: broker.clone(),
             is_there: (facts.is_there)(id),
+            condition: facts.conditions.get(&id).copied(),
             votes: facts.voters.contains(&id),
             contact: readings.contact(id),
             reading: readings.reading(id).cloned(),

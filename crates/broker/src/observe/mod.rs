@@ -9,6 +9,7 @@
 //! * `probe`: writes a record through this node and reads it back, for the metrics.
 //! * `node`: what `/metrics` reads from the state of this node; `cluster` reads the metadata, `coordinators` groups and
 //!   transactions, `partitions` each partition, `copies` object storage. `details` has what `/metrics/partitions` shows.
+//! * `vitals`: the metrics of the watchdog.
 //!
 //! *A scrape waits for no disk and for no other node. `lag` and `probe` pause while nothing scrapes.*
 
@@ -28,6 +29,7 @@ mod quorum;
 pub mod registry;
 pub mod status;
 pub mod verify;
+pub mod vitals;
 
 use std::sync::Arc;
 

@@ -14,6 +14,7 @@ use crate::guard::{Figures, Level, used_ratio};
 use crate::metrics::encode;
 use crate::observe::cluster::ClusterView;
 use crate::observe::coordinators::Coordinators;
+use crate::observe::vitals::Vitals;
 use crate::partitions::{HostedTopic, Partition};
 use crate::state::BrokerState;
 
@@ -200,6 +201,7 @@ impl Collector for NodeCollector {
         encode_disk(encoder, &state)?;
         super::journal::encode(encoder, &state.journal.figures())?;
         super::copies::encode(encoder, &state)?;
+        Vitals::of(&state.cluster).encode_all(encoder)?;
         self.cluster.encode(encoder, &state)
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 pub use crate::cluster::message::{FullDisk, Offline, OfflineReplica};
 use crate::cluster::{PeerAnswer, PeerRequest};
+use crate::observe::status::Status;
 use crate::state::BrokerState;
 
 /// Timeout for the answers of other nodes.
@@ -51,8 +52,22 @@ fn full_disk(state: &BrokerState) -> Option<FullDisk> {
     })
 }
 
+/// The state of the cluster, with the offline replicas, full disks and conditions of its nodes.
+pub(crate) async fn full_status(state: &Arc<BrokerState>) -> Status {
+    let cluster = &state.cluster;
+    let (status, mut offline) = tokio::join!(cluster.status(), everywhere(state));
+    // The conditions come last, because a node may have frozen during the wait.
+    let conditions = cluster.conditions(&state.image());
+    let reports = status
+        .nodes
+        .iter()
+        .filter_map(|node| Some(conditions.get(&node.id)?.report(node.leads)));
+    offline.conditions = reports.collect();
+    Status { offline, ..status }
+}
+
 /// The offline replicas and full disks of all nodes that answer.
-pub(crate) async fn everywhere(state: &Arc<BrokerState>) -> Offline {
+async fn everywhere(state: &Arc<BrokerState>) -> Offline {
     let mut all = here(state);
     let (cluster, image) = (&state.cluster, state.image());
     for (node, answer) in cluster

@@ -7,6 +7,7 @@ use dlog_controller::elections::MinInsync;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::{BrokerLife, MetadataImage, TopicImage, verdicts};
 use dlog_view::ReportIsr;
+use dlog_view::condition::ConditionReport;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bracketed;
@@ -40,7 +41,7 @@ pub struct Status {
     pub behind: Named,
     /// Partitions that are moving to other replicas.
     pub moving: Named,
-    /// Replicas whose logs cannot be used.
+    /// Replicas whose logs cannot be used, full disks, and the conditions of nodes.
     #[serde(default)]
     pub offline: Offline,
 }
@@ -157,6 +158,25 @@ pub(crate) fn status(
 }
 
 impl Status {
+    /// The condition of a node that is sick, degraded, recovering or demoted.
+    pub fn condition(&self, node: i32) -> Option<&ConditionReport> {
+        self.offline.conditions.iter().find(|it| it.node == node)
+    }
+
+    /// The state of a node in one word. It is `serving` only for a node that answers and has no condition.
+    pub fn state_of(&self, node: &NodeStatus) -> &str {
+        match (node.life, self.condition(node.id)) {
+            (BrokerLife::Starting, _) => "starting",
+            (BrokerLife::Stopping, _) => "stopping",
+            (BrokerLife::Fenced, _) => "silent",
+            (_, Some(condition)) if condition.sign.is_some() => &condition.state,
+            _ if self.offline.silent.contains(&node.id) => "silent",
+            _ if node.is_leaving => "leaving",
+            (_, Some(condition)) => &condition.state,
+            (_, None) => "serving",
+        }
+    }
+
     fn count(
         &mut self,
         topic: &TopicImage,
@@ -317,6 +337,8 @@ impl fmt::Display for MoreReplicas<'_> {
 #[cfg(test)]
 mod tests {
     use dlog_metadata::record::ReportedIsr;
+    use dlog_metadata::verdicts::Sign;
+    use dlog_view::condition::{Condition, State};
 
     use super::*;
     use crate::tests::{apply, registered, serves, topic_records};
@@ -415,6 +437,22 @@ mod tests {
             });
             assert!(reasons[0].ends_with(&expected), "{reasons:?}");
         }
+    }
+
+    #[test]
+    fn a_frozen_node_is_not_called_serving() {
+        let image = image(vec![PartitionState::new(vec![1, 2, 3])], &[1, 2, 3]);
+        let mut status = with_quorum(true, &[], |quorum| status(&image, quorum, TWO));
+        let stalled = Condition {
+            node: 3,
+            state: State::Degraded(Sign::Stall { for_ms: 1_000 }),
+            is_fenced: false,
+            is_demoted: false,
+        };
+        status.offline.silent = vec![2, 3];
+        status.offline.conditions = vec![stalled.report(0)];
+        let states: Vec<_> = status.nodes.iter().map(|it| status.state_of(it)).collect();
+        assert_eq!(states, ["serving", "silent", "degraded"]);
     }
 
     #[test]

@@ -10,13 +10,16 @@ use dlog_view::questions::{ViewAnswer, ViewRequest};
 use super::questions::ask_all;
 use crate::state::BrokerState;
 
-/// Begins to collect events. The entries up to now are a gap.
+/// Begins to collect events, also for the lines of the log. The entries up to now are a gap.
 pub(super) fn observe(state: &Arc<BrokerState>) {
     let (own, log, started) = (state.node_id(), state.view.events.clone(), state.started);
+    let tally = state.cluster.tally.clone();
     // The lock keeps the first event behind the gap.
     let mut locked = state.view.events.lock();
     state.cluster.controller.observe(Box::new(move |step| {
-        let (events, mut log) = (events_of(own, &step), log.lock());
+        let events = events_of(own, &step);
+        tally.note(step.before, step.after, &events);
+        let mut log = log.lock();
         for event in events {
             log.push(
                 own,

@@ -167,6 +167,7 @@ fn make_snapshot(state: &BrokerState, answers: &Answers) -> Snapshot {
             controller: quorum.controller.filter(|_| has_majority),
             voters: quorum.voters,
             is_there: quorum.is_there,
+            conditions: &state.cluster.conditions(planner.image),
             reported_isr: quorum.reported_isr,
             is_internal: &is_internal,
             is_of_clients: &status::is_of_clients,

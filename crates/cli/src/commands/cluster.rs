@@ -236,7 +236,10 @@ async fn rebalance(client: &Client) -> Result<()> {
 
 /// Prints the result of a rebalance. Nodes that are not serving get no replicas, and are listed.
 fn print_balanced(remote: &RemoteArgs, status: &Status) -> Result<ExitCode> {
-    let away = status.nodes.iter().filter(|node| life(node) != "serving");
+    let away = status
+        .nodes
+        .iter()
+        .filter(|node| is_passed_over(status, node));
     if remote.json {
         let away: Vec<i32> = away.map(|node| node.id).collect();
         let code = ExitCode::from(u8::from(!away.is_empty()));
@@ -244,7 +247,7 @@ fn print_balanced(remote: &RemoteArgs, status: &Status) -> Result<ExitCode> {
         return Ok(code);
     }
     let away: Vec<_> = away
-        .map(|node| format!("node {} ({})", node.id, life(node)))
+        .map(|node| format!("node {} ({})", node.id, status.state_of(node)))
         .collect();
     if away.is_empty() {
         println!("all nodes have about the same number of replicas");
@@ -372,14 +375,9 @@ pub(super) async fn until_gone(client: &Client, node: i32) -> Result<()> {
     }
 }
 
-fn life(node: &NodeStatus) -> &'static str {
-    match node.life {
-        BrokerLife::Active if node.is_leaving => "leaving",
-        BrokerLife::Active => "serving",
-        BrokerLife::Starting => "starting",
-        BrokerLife::Fenced => "silent",
-        BrokerLife::Stopping => "stopping",
-    }
+/// Whether a rebalance gives a node no replicas.
+fn is_passed_over(status: &Status, node: &NodeStatus) -> bool {
+    node.life != BrokerLife::Active || node.is_leaving || status.state_of(node) == "degraded"
 }
 
 /// A node's role in the metadata quorum.
@@ -409,21 +407,24 @@ fn print(status: &Status) -> Result<()> {
     )?;
     writeln!(
         out,
-        "{:>5} {:<9} {:<11} {:>7} {:>9} {:>8}  address",
+        "{:>5} {:<10} {:<11} {:>7} {:>9} {:>8}  address",
         "node", "state", "metadata", "leads", "replicas", "in sync"
     )?;
     for node in &status.nodes {
         let address = node.addresses.first().map_or("", |(_, address)| address);
         write_line!(
             out,
-            "{:>5} {:<9} {:<11} {:>7} {:>9} {:>8}  {address}",
+            "{:>5} {:<10} {:<11} {:>7} {:>9} {:>8}  {address}",
             node.id,
-            life(node),
+            status.state_of(node),
             quorum_role(status, node),
             node.leads,
             node.replicas,
             node.in_sync
         )?;
+    }
+    for condition in &status.offline.conditions {
+        write_line!(out, "{}", condition.message)?;
     }
     let attention = [
         ("without a leader", &status.without_leader),
@@ -477,7 +478,8 @@ fn print(status: &Status) -> Result<()> {
     let is_well = attention.iter().all(|(_, named)| named.count == 0)
         && offline.count == 0
         && offline.silent.is_empty()
-        && offline.full_disks.is_empty();
+        && offline.full_disks.is_empty()
+        && offline.conditions.iter().all(|it| it.sign.is_none());
     if is_well && status.has_majority {
         writeln!(
             out,

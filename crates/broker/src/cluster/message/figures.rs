@@ -1,5 +1,6 @@
 //! Data about nodes, for people and metrics: unusable replicas, and checksums of records.
 
+use dlog_view::condition::ConditionReport;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -36,6 +37,9 @@ pub struct Offline {
     pub examples: Vec<OfflineReplica>,
     /// Nodes that serve, but did not answer.
     pub silent: Vec<i32>,
+    /// The nodes that are sick, degraded, recovering or demoted. Only the status of the cluster has them.
+    #[serde(default)]
+    pub conditions: Vec<ConditionReport>,
     /// Disks that are full. Nodes of earlier releases do not send them.
     #[serde(default)]
     pub full_disks: Vec<FullDisk>,
