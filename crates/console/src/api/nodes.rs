@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
+use dlog_metadata::verdicts::Sign;
 use dlog_metadata::{BrokerImage, BrokerLife};
+use dlog_view::condition::{self, Condition, State};
 use dlog_view::{Contact, NodeSummary, Share, Snapshot, TopicSummary};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +46,7 @@ pub(super) struct NodeRow {
     address: Option<String>,
     rack: Option<String>,
     pub(super) state: NodeState,
+    pub(super) condition: Option<NodeCondition>,
     /// The result of the last question for its figures.
     pub(super) contact: NodeContact,
     /// The time of its figures, if it has not answered since.
@@ -79,6 +82,46 @@ pub(super) enum NodeState {
     Starting,
     Stopping,
     Down,
+    Sick,
+    Degraded,
+}
+
+/// The condition of a node that works badly, recovers or is demoted.
+#[derive(Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct NodeCondition {
+    /// `sick`, `degraded`, `recovering` or `demoted`.
+    state: String,
+    /// Such as `stall` or `slow`; null if the node works well.
+    sign: Option<String>,
+    /// The node and its sign in words. The figures need DESCRIBE on the cluster.
+    cause: String,
+    /// The reaction of the cluster in words.
+    action: String,
+    /// The section of the manual for the sign.
+    runbook: Option<String>,
+}
+
+impl NodeCondition {
+    fn new(of: Condition, leads: usize, sees_cluster: bool) -> Self {
+        let sign = of.state.sign();
+        Self {
+            state: of.state.name().to_owned(),
+            sign: sign.map(|it| it.name().to_owned()),
+            cause: of.summary(sign_text(sees_cluster)),
+            action: of.action(leads),
+            runbook: sign.map(|it| condition::runbook(it).to_owned()),
+        }
+    }
+}
+
+/// The function that describes a sign. The figures of disks need DESCRIBE on the cluster.
+pub(super) fn sign_text(sees_cluster: bool) -> fn(i32, Sign) -> String {
+    if sees_cluster {
+        condition::cause
+    } else {
+        condition::headline
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -136,6 +179,10 @@ pub(super) fn rows(caller: &Caller, snapshot: &Snapshot, topics: &[&TopicSummary
         let hosted = hosted.remove(&node.broker.node_id).unwrap_or_default();
         let mut row = row(node, &hosted, caller.node().info());
         row.is_controller = snapshot.controller == Some(row.id);
+        let leads = row.leads;
+        row.condition = node
+            .condition
+            .map(|it| NodeCondition::new(it, leads, sees_cluster));
         if !sees_cluster {
             (row.disk, row.offline_replicas) = (None, None);
         }
@@ -152,6 +199,19 @@ pub(super) fn rows(caller: &Caller, snapshot: &Snapshot, topics: &[&TopicSummary
     rows.collect()
 }
 
+fn state(node: &NodeSummary) -> NodeState {
+    match node.broker.life {
+        BrokerLife::Active if node.is_there => match node.condition.map(|it| it.state) {
+            Some(State::Sick(..)) => NodeState::Sick,
+            Some(State::Degraded(_)) => NodeState::Degraded,
+            Some(State::Recovering | State::Demoted) | None => NodeState::Serving,
+        },
+        BrokerLife::Starting => NodeState::Starting,
+        BrokerLife::Stopping => NodeState::Stopping,
+        BrokerLife::Active | BrokerLife::Fenced => NodeState::Down,
+    }
+}
+
 fn row(node: &NodeSummary, hosted: &[(&TopicSummary, &Share)], here: &NodeInfo) -> NodeRow {
     let reading = node.reading.as_deref();
     let current = reading.filter(|_| node.contact == Contact::Answers);
@@ -162,12 +222,8 @@ fn row(node: &NodeSummary, hosted: &[(&TopicSummary, &Share)], here: &NodeInfo) 
         id: node.broker.node_id,
         address: address(&node.broker, here),
         rack: node.broker.rack.clone(),
-        state: match node.broker.life {
-            BrokerLife::Active if node.is_there => NodeState::Serving,
-            BrokerLife::Starting => NodeState::Starting,
-            BrokerLife::Stopping => NodeState::Stopping,
-            BrokerLife::Active | BrokerLife::Fenced => NodeState::Down,
-        },
+        state: state(node),
+        condition: None,
         contact: match node.contact {
             Contact::Asking => NodeContact::Asking,
             Contact::Answers => NodeContact::Answers,

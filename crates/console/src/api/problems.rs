@@ -7,7 +7,7 @@ use dlog_view::TopicSummary;
 use serde::Serialize;
 
 use super::groups::{GroupLag, SeenGroup};
-use super::nodes::{Disk, NodeContact, NodeRow, NodeState};
+use super::nodes::{Disk, NodeCondition, NodeContact, NodeRow, NodeState};
 
 /// A finding that needs attention. Where many topics have the same problem, one finding names the first and counts the others.
 #[derive(Serialize)]
@@ -22,6 +22,11 @@ pub(super) enum Problem {
     BelowMinimum(Affected),
     NodeDown {
         node: i32,
+    },
+    /// The node is sick, degraded, recovering or demoted.
+    NodeCondition {
+        node: i32,
+        condition: NodeCondition,
     },
     /// The node runs, but does not report its figures.
     NodeSilent {
@@ -74,12 +79,13 @@ pub(super) fn find(
     groups: &[SeenGroup<'_>],
 ) -> Vec<Problem> {
     let mut problems = Vec::from_iter((!has_controller).then_some(Problem::NoController));
-    // A node that is down is the usual cause of the problems of partitions.
+    // A node that is down or sick is the usual cause of the problems of partitions.
     let (down, others): (Vec<_>, Vec<_>) = nodes
         .iter()
         .flat_map(of_node)
         .partition(|it| matches!(it, Problem::NodeDown { .. }));
     problems.extend(down);
+    problems.extend(nodes.iter().filter_map(of_condition));
     problems.extend(affected(topics, |it| it.health.without_leader).map(Problem::WithoutLeader));
     problems.extend(affected(topics, |it| it.health.below_minimum).map(Problem::BelowMinimum));
     problems.extend(affected(topics, |it| it.health.with_losses).map(Problem::LostSegments));
@@ -105,6 +111,13 @@ fn affected(topics: &[&TopicSummary], count: impl Fn(&TopicSummary) -> usize) ->
         partitions: affected().map(|it| count(it)).sum(),
         topics: affected().count(),
         topic: first.topic.name.clone(),
+    })
+}
+
+fn of_condition(row: &NodeRow) -> Option<Problem> {
+    Some(Problem::NodeCondition {
+        node: row.id,
+        condition: row.condition.clone()?,
     })
 }
 

@@ -38,7 +38,7 @@ export type HistoryGapReason = "started" | "not_recorded" | "silent";
 export type HistorySpan = "hour" | "day";
 export type KeyHash = "murmur2" | "crc32" | "fnv1a";
 export type NodeContact = "asking" | "answers" | "silent" | "older_release";
-export type NodeState = "serving" | "starting" | "stopping" | "down";
+export type NodeState = "serving" | "starting" | "stopping" | "down" | "sick" | "degraded";
 export type Origin = "node" | "cluster" | "start" | "default";
 export type Order = "newest" | "oldest" | "live";
 export type Problem =
@@ -53,6 +53,11 @@ export type Problem =
     })
   | {
       kind: "node_down";
+      node: number;
+    }
+  | {
+      condition: NodeCondition;
+      kind: "node_condition";
       node: number;
     }
   | {
@@ -273,6 +278,7 @@ export interface EventList {
   page: Page;
 }
 export interface EventRow {
+  cause?: string | null;
   controller?: number | null;
   count: number;
   entry: Long;
@@ -502,6 +508,13 @@ export interface NewTopic {
     [k: string]: string;
   };
 }
+export interface NodeCondition {
+  action: string;
+  cause: string;
+  runbook?: string | null;
+  sign?: string | null;
+  state: string;
+}
 export interface NodeList {
   nodes: NodeRow[];
   page: Page;
@@ -509,6 +522,7 @@ export interface NodeList {
 export interface NodeRow {
   address?: string | null;
   bytes?: Long | null;
+  condition?: NodeCondition | null;
   contact: NodeContact;
   disk?: Disk | null;
   id: number;

@@ -37,11 +37,16 @@ function allowsFirstMinute(problem: Problem): boolean {
   return problem.kind === "disk" && !problem.disk.is_full;
 }
 
+function nodesAre(nodes: number[], state: string): string | false {
+  return nodes.length > 0 && (nodes.length === 1 ? `Node ${nodes[0]} is ${state}.` : `Nodes ${nodes.join(", ")} are ${state}.`);
+}
+
 /** The cause comes before its effects. The findings below it have the numbers of partitions. */
 function headline(totals: Overview): string {
   const { controller, health, problems } = totals;
   const down = problems.flatMap((it) => (it.kind === "node_down" ? [it.node] : []));
-  const cause = down.length > 0 && (down.length === 1 ? `Node ${down[0]} is down.` : `Nodes ${down.join(", ")} are down.`);
+  const sick = problems.flatMap((it) => (it.kind === "node_condition" && it.condition.sign ? [it.node] : []));
+  const cause = nodesAre(down, "down") || nodesAre(sick, "working badly");
   const effect =
     (controller == null && "No controller has a majority.") ||
     (health.without_leader > 0 && "Some partitions have no leader.") ||

@@ -59,6 +59,10 @@ function finding(problem: Problem): Finding {
         target: href(["nodes", "failover"], { node: problem.node }),
         isBad: true,
       };
+    case "node_condition": {
+      const { state, cause, action, runbook } = problem.condition;
+      return { title: `${cause}.`, text: runbook ? `${action} See ${runbook}.` : action, isBad: state === "sick" };
+    }
     case "node_silent":
       return { title: `Node ${problem.node} does not report its figures.`, text: "Its values are old or unknown." };
     case "older_release":

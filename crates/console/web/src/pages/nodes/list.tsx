@@ -50,9 +50,11 @@ function safety({ state, reasons_to_keep: reasons }: NodeRow): JSX.Element | str
 }
 
 export function NodeState({ node }: { node: NodeRow }): JSX.Element {
-  const roles = [node.state, node.is_controller && "controller", node.is_leaving && "leaving"];
+  const { condition } = node;
+  const roles = [node.state, condition?.state, node.is_controller && "controller", node.is_leaving && "leaving"];
   const problem =
     (node.state === "down" && "down") ||
+    (condition?.sign && `${condition.state}: ${condition.sign}`) ||
     (node.state === "serving" && node.contact === "silent" && "silent") ||
     (node.contact === "older_release" && "older release");
   return (
@@ -76,12 +78,12 @@ export function DiskUse({ node: { id, disk } }: { node: NodeRow }): JSX.Element 
 }
 
 export function safetyText(nodes: NodeRow[]): string {
-  const serving = nodes.filter((node) => node.state === "serving");
-  const safe = serving.filter((node) => node.reasons_to_keep?.length === 0);
+  const running = nodes.filter((node) => ["serving", "sick", "degraded"].includes(node.state));
+  const safe = running.filter((node) => node.reasons_to_keep?.length === 0);
   if (nodes.length === 1) return "no other node has a copy";
-  if (serving.some((node) => !node.reasons_to_keep)) return "dlog cluster safe-to-stop checks a node";
+  if (running.some((node) => !node.reasons_to_keep)) return "dlog cluster safe-to-stop checks a node";
   if (safe.length === 0) return "no node is safe to stop";
-  return safe.length === serving.length
+  return safe.length === running.length
     ? "any one node is safe to stop"
     : `safe to stop: node ${safe.map((it) => it.id).join(" or ")}`;
 }
