@@ -68,6 +68,11 @@ def rate(metric: str, by: str, select: str = "", over: str = RATE) -> str:
     return f"sum by ({by}) (rate({metric}{{{where}}}{over}))"
 
 
+def flagged(metric: str) -> str:
+    """The nodes that a metric names, or a line at 0 without any."""
+    return f'max by (node, sign) ({metric}) or on () label_replace(vector(0), "node", "none", "", "")'
+
+
 def latency(api: str) -> list[tuple[str, str]]:
     """Median and the slow end of an API's requests."""
     select = f'api="{api}"'
@@ -438,6 +443,17 @@ CLUSTER = Board(
                     [(quantile(0.99, "dlog_request_wait_seconds", "instance", 'cause="replicas"'), "{{instance}} 99%")],
                     "After the record is on the leader's disk.",
                 ),
+            ],
+        ),
+        (
+            "Sick nodes",
+            [
+                Graph("Degraded", "short", [(flagged("dlog_node_degraded"), "{{node}} {{sign}}")], "Other nodes lead where they can."),
+                Graph("Signs", "short", [(flagged("dlog_node_sick"), "{{node}} {{sign}}")], "With or without a verdict."),
+                Graph("Demoted", "short", [(flagged("dlog_node_demoted"), "{{node}}")], "By dlog cluster demote."),
+                Graph("Time of a sync", "s", [(f"dlog_disk_sync_seconds{{{HERE}}}", "{{instance}}")]),
+                Graph("Oldest unfinished write or sync", "s", [(f"dlog_disk_stalled_seconds{{{HERE}}}", "{{instance}}")]),
+                Graph("Workers blocked for", "s", [(f"dlog_workers_blocked_seconds{{{HERE}}}", "{{instance}}")]),
             ],
         ),
     ],

@@ -471,3 +471,51 @@ tests:
             exp_annotations:
               summary: a cannot offload 2B
               runbook: docs/ALERTS.md#dlogtieredoverdue
+
+  # All nodes report a sick node, which gives one alert. A verdict replaces the alert about the finding.
+  - interval: 1m
+    input_series:
+      - series: dlog_node_sick{job="dlog", instance="a", node="3", sign="slow"}
+        values: 1x6 stale
+      - series: dlog_node_delay_seconds{job="dlog", instance="a", node="3", sign="slow"}
+        values: 2x6 stale
+      - series: dlog_node_degraded{job="dlog", instance="a", node="3", sign="slow"}
+        values: _x3 1x3 stale
+      - series: dlog_node_degraded{job="dlog", instance="b", node="3", sign="slow"}
+        values: _x3 1x3 stale
+      - series: dlog_node_degraded{job="dlog", instance="a", node="2", sign="full"}
+        values: _x3 1x3 stale
+      - series: dlog_node_verdicts_total{job="dlog", instance="a"}
+        values: 0x2 2x9 3x70
+    alert_rule_test:
+      - { eval_time: 0m, alertname: DlogNodeSick }
+      - eval_time: 2m
+        alertname: DlogNodeSick
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dlog, node: "3", sign: slow }
+            exp_annotations:
+              summary: "Node 3 is sick (slow, 2s), and the cluster has not degraded it"
+              runbook: docs/ALERTS.md#dlognodesick
+      - { eval_time: 3m, alertname: DlogNodeSick }
+      - { eval_time: 3m, alertname: DlogNodeDegraded }
+      - eval_time: 5m
+        alertname: DlogNodeDegraded
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, node: "2", sign: full }
+            exp_annotations:
+              summary: "Node 2 is degraded (full): other nodes lead where they can"
+              runbook: docs/ALERTS.md#dlognodedegraded
+          - exp_labels: { severity: warning, job: dlog, node: "3", sign: slow }
+            exp_annotations:
+              summary: "Node 3 is degraded (slow, 2s): other nodes lead where they can"
+              runbook: docs/ALERTS.md#dlognodedegraded
+      - { eval_time: 8m, alertname: DlogNodeDegraded }
+      - { eval_time: 10m, alertname: DlogNodeRelapses }
+      - eval_time: 15m
+        alertname: DlogNodeRelapses
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog }
+            exp_annotations:
+              summary: "Nodes were degraded three times or more within an hour"
+              runbook: docs/ALERTS.md#dlognoderelapses
+      - { eval_time: 70m, alertname: DlogNodeRelapses }

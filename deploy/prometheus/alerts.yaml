@@ -28,6 +28,30 @@ groups:
           summary: "No controller: a majority of the voters is missing"
           runbook: docs/ALERTS.md#dlognocontroller
 
+      # The value of the next two alerts is the delay, or 0 if the sign has none.
+      - alert: DlogNodeDegraded
+        expr: max by (job, node, sign) ((dlog_node_delay_seconds and dlog_node_degraded) or 0 * dlog_node_degraded)
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} is degraded ({{ $labels.sign }}{{ if $value }}, {{ $value | humanizeDuration }}{{ end }}): other nodes lead where they can"
+          runbook: docs/ALERTS.md#dlognodedegraded
+
+      - alert: DlogNodeSick
+        expr: max by (job, node, sign) (dlog_node_delay_seconds or 0 * dlog_node_sick) unless on (job, node) dlog_node_degraded
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Node {{ $labels.node }} is sick ({{ $labels.sign }}{{ if $value }}, {{ $value | humanizeDuration }}{{ end }}), and the cluster has not degraded it"
+          runbook: docs/ALERTS.md#dlognodesick
+
+      - alert: DlogNodeRelapses
+        expr: max by (job) (increase(dlog_node_verdicts_total[1h])) > 2.5
+        labels: { severity: warning }
+        annotations:
+          summary: "Nodes were degraded three times or more within an hour"
+          runbook: docs/ALERTS.md#dlognoderelapses
+
       - alert: DlogOpenFiles
         expr: process_open_fds{job="dlog"} / process_max_fds{job="dlog"} > 0.9
         for: 5m
