@@ -356,9 +356,9 @@ impl Machine {
     /// Lets the server ask the controller to end its verdict. A client could not always do so: a recovered cluster may lack users.
     pub fn undemote(&self) {
         if let (Some(running), Some(server)) = (&self.running, self.server()) {
-            let command = Command::Judge {
+            let command = Command::Demote {
                 node: server.node_id(),
-                verdict: None,
+                is_demoted: false,
             };
             running.process.spawn(async move {
                 if let Err(error) = server.cluster.submit(command).await {
