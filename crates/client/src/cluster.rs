@@ -176,6 +176,8 @@ struct Cache {
     brokers: HashMap<i32, String>,
     topics: HashMap<String, Arc<TopicInfo>>,
     slots: HashMap<String, Slot>,
+    /// The addresses of the slots that have had a connection, the one with the newest connection last.
+    opened: Vec<String>,
 }
 
 impl Client {
@@ -232,10 +234,13 @@ impl Client {
             }
             let listed = self.shared.config.bootstrap.split(',').map(str::trim);
             let listed = listed.filter(|address| !address.is_empty());
-            listed
+            let mut addresses: Vec<_> = listed
                 .map(|address| without_listener_name(address).to_owned())
                 .chain(cache.brokers.values().cloned())
-                .collect()
+                .collect();
+            // A degraded node accepts a connection, and ends it at the first request. So the addresses take turns.
+            addresses.cold_sort_by_key(|address| cache.opened.iter().position(|it| it == address));
+            addresses
         };
         self.first_of(&addresses).await
     }
@@ -301,6 +306,9 @@ impl Client {
         }
         let connection = Arc::new(self.connect_to(address).await?);
         *slot = Some(connection.clone());
+        let mut cache = self.shared.cache.lock();
+        cache.opened.retain(|it| it != address);
+        cache.opened.push(address.to_owned());
         Ok(connection)
     }
 
