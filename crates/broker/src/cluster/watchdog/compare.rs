@@ -23,6 +23,9 @@ const STALL_FACTOR: u64 = 4;
 /// Time for which the workers may be too busy for a new task.
 const BLOCKED_MS: u64 = 2_000;
 
+/// Time for which the peers' workers must have run meanwhile. The last report of a shared block expires within it.
+const BLOCKED_ALONE_MS: u64 = 1_400;
+
 /// Syncs are slow above this time, if they also take [`SLOW_FACTOR`] times as long as those of the peers.
 const SLOW_SYNC_US: u64 = 50_000;
 const SLOW_FACTOR: u64 = 10;
@@ -95,6 +98,7 @@ struct History {
     slower_than_peers: Lasting,
     very_slow: Lasting,
     unreachable: Lasting,
+    blocked_alone: Lasting,
 }
 
 /// See the module's documentation.
@@ -127,7 +131,12 @@ impl Comparison {
                 history
                     .unreachable
                     .update(link.is_some(), elapsed_ms, UNREACHABLE_FOR_MS);
-            let sign = beside.sign(is_slow, if is_cut_off { link } else { None });
+            let is_blocked = history.blocked_alone.update(
+                beside.is_blocked_alone(),
+                elapsed_ms,
+                BLOCKED_ALONE_MS,
+            );
+            let sign = beside.sign(is_blocked, is_slow, if is_cut_off { link } else { None });
             let is_noted = is_very_slow || node.condition.stalled_ms >= NOTED_STALL_MS;
             let finding = sign
                 .or(is_noted.then(|| beside.disk_sign()))
@@ -172,12 +181,12 @@ impl<'a> Beside<'a> {
         }
     }
 
-    /// The gravest sign. `is_slow` and `link` have lasted long enough.
-    fn sign(&self, is_slow: bool, link: Option<Sign>) -> Option<Sign> {
+    /// The gravest sign. The conditions in the arguments have lasted long enough.
+    fn sign(&self, is_blocked: bool, is_slow: bool, link: Option<Sign>) -> Option<Sign> {
         if self.is_stalled() {
             return Some(self.disk_sign());
         }
-        if self.blocked().is_some() && self.most_peers(|it| it.blocked_ms < UNWELL_MS) {
+        if is_blocked && self.blocked().is_some() {
             return self.blocked();
         }
         link.or(self.full()).or(is_slow.then(|| self.disk_sign()))
@@ -213,6 +222,10 @@ impl<'a> Beside<'a> {
     fn blocked(&self) -> Option<Sign> {
         let for_ms = self.own.blocked_ms;
         (for_ms >= BLOCKED_MS && self.own.peak_ms < UNWELL_MS).then_some(Sign::Blocked { for_ms })
+    }
+
+    fn is_blocked_alone(&self) -> bool {
+        self.own.blocked_ms >= UNWELL_MS && self.most_peers(|it| it.blocked_ms < UNWELL_MS)
     }
 
     fn full(&self) -> Option<Sign> {

@@ -256,6 +256,37 @@ fn a_restarted_controller_waits_the_whole_time() {
     assert_eq!(model.run(2_000, &[FAST; 3])[2], "recovering");
 }
 
+fn idle_nodes() -> [Node; 3] {
+    [0, 1, 2].map(|id| Node {
+        id,
+        condition: Condition::default(),
+        verdict: None,
+        is_controller: id == 0,
+    })
+}
+
+/// The time of the first sign within 10 s. `nodes_at` returns the reports at a time.
+fn first_sign_ms(nodes_at: impl Fn(u64) -> Vec<Node>) -> Option<u64> {
+    let mut comparison = Comparison::default();
+    (0..10_000)
+        .step_by(100)
+        .find(|ms| !comparison.tick(*ms, &nodes_at(*ms)).signs.is_empty())
+}
+
+#[test]
+fn a_shared_block_of_the_workers_is_no_sign_although_it_ends_unevenly() {
+    for (ends_ms, expected) in [([0, 0, 6_000], Some(2_000)), ([5_000, 5_000, 6_000], None)] {
+        let found = first_sign_ms(|now_ms| {
+            let mut nodes = idle_nodes();
+            for (node, end_ms) in nodes.iter_mut().zip(ends_ms) {
+                node.condition.blocked_ms = if now_ms < end_ms { now_ms } else { 0 };
+            }
+            nodes.to_vec()
+        });
+        assert_eq!(found, expected);
+    }
+}
+
 /// Node 2 is the controller. Each entry has the nodes that do not answer the node at its index.
 fn blamed(silent: &[&[i32]]) -> Vec<(i32, Sign)> {
     let nodes = silent.iter().zip(0..).map(|(silent, id)| Node {
