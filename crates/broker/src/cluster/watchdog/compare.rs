@@ -39,6 +39,9 @@ const SLOW_FOR_MS: u64 = 3_000;
 /// Time for which a link must be blamed on the same node. Peers notice the start or the end of a node at different times.
 const UNREACHABLE_FOR_MS: u64 = 1_500;
 
+/// The links of a node count after it has reported for this time. Calls from before its return must time out first.
+const RETURNED_MS: u64 = 2_000;
+
 /// Stalls and syncs of these lengths are reported also if no peer does better.
 const NOTED_STALL_MS: u64 = 3_000;
 const NOTED_SYNC_US: u64 = 500_000;
@@ -95,6 +98,8 @@ impl Lasting {
 /// The lasting conditions of one node.
 #[derive(Default)]
 struct History {
+    /// The time for which the node has reported without a break.
+    present_ms: u64,
     slower_than_peers: Lasting,
     very_slow: Lasting,
     unreachable: Lasting,
@@ -115,10 +120,11 @@ impl Comparison {
             (now_ms - std::mem::replace(&mut self.last_tick_ms, now_ms)).min(MAX_TICK_MS);
         self.histories
             .retain(|id, _| nodes.iter().any(|node| node.id == *id));
-        let (blamed, mut result) = (reach::blame(nodes), Assessment::default());
+        let (blamed, mut result) = (self.blame(nodes), Assessment::default());
         for node in nodes {
             let (beside, link) = (Beside::of(node, nodes), blamed.get(&node.id).copied());
             let history = self.histories.entry(node.id).or_default();
+            history.present_ms += elapsed_ms;
             let is_slow =
                 history
                     .slower_than_peers
@@ -149,6 +155,15 @@ impl Comparison {
             result.has_suspect |= !node.is_degraded() && beside.is_suspect();
         }
         result
+    }
+
+    /// The nodes to blame for failed links, without those that have just returned.
+    fn blame(&self, nodes: &[Node]) -> BTreeMap<i32, Sign> {
+        let settled = nodes.iter().filter(|node| {
+            let history = self.histories.get(&node.id);
+            history.is_some_and(|it| it.present_ms >= RETURNED_MS)
+        });
+        reach::blame(&settled.cloned().collect::<Vec<_>>())
     }
 }
 

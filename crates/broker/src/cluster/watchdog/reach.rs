@@ -1,6 +1,7 @@
 //! Chooses the nodes to blame for the links that fail. Pure.
 //!
-//! *Each failed link between two working nodes has a blamed end.* A dead node sends no reports, so its links count for nothing.
+//! *Each failed link between two working nodes has a blamed end, unless most nodes are unreachable.* A dead node sends no
+//! reports, so its links count for nothing.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,9 @@ pub(super) fn blame(nodes: &[Node]) -> BTreeMap<i32, Sign> {
         if 2 * askers >= nodes.len() {
             blamed.insert(node.id, Sign::Unreachable);
         }
+    }
+    if 2 * blamed.len() > nodes.len() {
+        return BTreeMap::new();
     }
     loop {
         failed.retain(|(from, to)| !blamed.contains_key(from) && !blamed.contains_key(to));

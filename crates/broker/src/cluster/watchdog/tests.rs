@@ -287,6 +287,21 @@ fn a_shared_block_of_the_workers_is_no_sign_although_it_ends_unevenly() {
     }
 }
 
+#[test]
+fn peers_have_time_to_reach_a_node_that_has_returned() {
+    for (silent_until_ms, has_sign) in [(5_500, false), (7_000, true)] {
+        let found = first_sign_ms(|now_ms| {
+            let mut nodes = idle_nodes().to_vec();
+            if now_ms < silent_until_ms {
+                nodes[1].condition.silent.insert(2);
+            }
+            nodes.retain(|it| it.id != 2 || now_ms >= 3_000);
+            nodes
+        });
+        assert_eq!(found.is_some(), has_sign);
+    }
+}
+
 /// Node 2 is the controller. Each entry has the nodes that do not answer the node at its index.
 fn blamed(silent: &[&[i32]]) -> Vec<(i32, Sign)> {
     let nodes = silent.iter().zip(0..).map(|(silent, id)| Node {
@@ -310,6 +325,7 @@ fn one_end_of_each_failed_link_is_blamed() {
     assert_eq!(blamed(&[&[2], &[], &[0]]), [(0, Sign::Link { peer: 2 })]);
     assert_eq!(blamed(&[&[], &[], &[0, 1]]), [(2, Sign::Link { peer: 0 })]);
     assert_eq!(blamed(&[&[7], &[7], &[]]), [], "node 7 is dead");
+    assert_eq!(blamed(&[&[1, 2], &[0, 2], &[0, 1]]), [], "all are late");
 }
 
 #[test]
