@@ -152,7 +152,10 @@ impl Comparison {
             if sign.is_none() && link.is_none() && beside.is_well(node.verdict) {
                 result.well.insert(node.id);
             }
-            result.has_suspect |= !node.is_degraded() && beside.is_suspect();
+            result.has_suspect |= match node.verdict {
+                Some(it) if it.stage == Stage::Degraded => beside.has_new_stall(it.sign),
+                _ => beside.is_suspect(),
+            };
         }
         result
     }
@@ -167,7 +170,7 @@ impl Comparison {
     }
 }
 
-/// A node beside the other nodes that are not degraded.
+/// A node beside the other nodes that are not degraded. If all are, they count: a verdict can outlast its fault by minutes.
 struct Beside<'a> {
     own: &'a Condition,
     peers: Vec<&'a Condition>,
@@ -177,9 +180,9 @@ struct Beside<'a> {
 
 impl<'a> Beside<'a> {
     fn of(node: &'a Node, all: &'a [Node]) -> Self {
-        let peers = all
-            .iter()
-            .filter(|it| it.id != node.id && !it.is_degraded());
+        let others = all.iter().filter(|it| it.id != node.id);
+        let are_all_degraded = others.clone().all(Node::is_degraded);
+        let peers = others.filter(|it| !it.is_degraded() || are_all_degraded);
         let peers: Vec<_> = peers.map(|it| &it.condition).collect();
         // The median of a stalled peer is from before its stall.
         let sync_us = |it: &&Condition| {
@@ -286,6 +289,12 @@ impl<'a> Beside<'a> {
             && self.recent_sync_us() > SLOW_SYNC_US;
         self.own.is_writing
             && (self.own.stalled_ms >= SUSPECT_STALL_MS || self.is_slow() || lacks_peers_median)
+    }
+
+    /// A node with a milder verdict stays in some ISRs. Its stall then makes the peers idle, so they must probe.
+    fn has_new_stall(&self, stored: Sign) -> bool {
+        let is_stall = |sign: Sign| matches!(sign, Sign::Stall { .. });
+        self.own.stalled_ms >= STALL_MS && is_stall(self.disk_sign()) && !is_stall(stored)
     }
 
     fn is_well(&self, verdict: Option<Verdict>) -> bool {

@@ -302,6 +302,23 @@ fn peers_have_time_to_reach_a_node_that_has_returned() {
     }
 }
 
+#[test]
+fn the_stall_of_a_node_with_a_milder_verdict_is_found_beside_idle_peers() {
+    let mut model = Model::new(3);
+    model.run(5_000, &[FAST, FAST, 100]);
+    assert_eq!(model.run(3_000, &[FAST; 3])[2], "slow");
+    (model.machines[0].is_idle, model.machines[1].is_idle) = (true, true);
+    assert_eq!(model.run(2_000, &[FAST, FAST, HANGS])[2], "stall");
+}
+
+#[test]
+fn the_last_node_without_a_verdict_is_compared_with_the_others() {
+    let mut model = Model::new(2);
+    model.run(2_000, &[FAST, HANGS]);
+    assert_eq!(model.run(6_000, &[FAST; 2]), ["ok", "stall"]);
+    assert_eq!(model.run(2_000, &[HANGS, FAST]), ["stall", "recovering"]);
+}
+
 /// Node 2 is the controller. Each entry has the nodes that do not answer the node at its index.
 fn blamed(silent: &[&[i32]]) -> Vec<(i32, Sign)> {
     let nodes = silent.iter().zip(0..).map(|(silent, id)| Node {
