@@ -12,7 +12,8 @@ use dlog_env::task::boxed;
 use dlog_metadata::{BrokerLife, MetadataImage, verdicts};
 use tokio::task::JoinHandle;
 
-use super::{Vitals, Watchdog};
+use super::compare::UNWELL_MS;
+use super::{MAX_TICK_MS, Vitals, Watchdog};
 use crate::cluster::message::vitals::Standing;
 use crate::cluster::{Cluster, Links, PeerAnswer, PeerRequest, address_in, ask};
 
@@ -30,6 +31,33 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A report is too old after its interval and this time.
 const LATE_REPORT_MS: u64 = 700;
+
+/// Time in which the workers answer the requests that have waited for them.
+const BACKLOG_MS: u64 = 500;
+
+/// Tells whether a request may have waited for blocked workers or a paused process. Its report would pass for a new one.
+#[derive(Default)]
+pub(super) struct Backlog {
+    last_tick_ms: u64,
+    until_ms: u64,
+}
+
+impl Backlog {
+    pub(super) fn tick(&mut self, now_ms: u64, blocked_ms: u64) {
+        if blocked_ms >= UNWELL_MS || self.was_paused(now_ms) {
+            self.until_ms = now_ms + BACKLOG_MS;
+        }
+        self.last_tick_ms = now_ms;
+    }
+
+    pub(super) fn is_possible(&self, now_ms: u64) -> bool {
+        now_ms < self.until_ms || self.was_paused(now_ms)
+    }
+
+    fn was_paused(&self, now_ms: u64) -> bool {
+        now_ms > self.last_tick_ms + MAX_TICK_MS
+    }
+}
 
 fn interval_ms(peers: usize) -> u64 {
     INTERVAL_MS * peers.div_ceil(NODES_PER_INTERVAL) as u64
@@ -103,7 +131,10 @@ async fn call(cluster: Arc<Cluster>, links: Arc<Links>, node: i32, address: Stri
 /// The answer to [`PeerRequest::Vitals`].
 pub(crate) fn answer(cluster: &Cluster, vitals: Vitals) -> PeerAnswer {
     let own = report_to(cluster, vitals.from.node);
-    receive(cluster, vitals);
+    let watchdog = &cluster.watchdog;
+    if !watchdog.backlog.lock().is_possible(watchdog.now_ms()) {
+        receive(cluster, vitals);
+    }
     PeerAnswer::Vitals(Box::new(own))
 }
 

@@ -50,6 +50,7 @@ const MAX_TICK_MS: u64 = 600;
 pub(crate) struct Watchdog {
     threads: Threads,
     peers: Mutex<BTreeMap<i32, Peer>>,
+    backlog: Mutex<exchange::Backlog>,
     results: Mutex<Results>,
     /// Wakes the task in [`judge`].
     has_work: Notify,
@@ -92,6 +93,7 @@ impl Watchdog {
         Self {
             threads,
             peers: Mutex::default(),
+            backlog: Mutex::default(),
             results: Mutex::default(),
             has_work: Notify::new(),
         }

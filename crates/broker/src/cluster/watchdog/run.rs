@@ -81,6 +81,7 @@ impl Watcher {
         let (watchdog, image) = (&cluster.watchdog, cluster.image());
         let now_ms = watchdog.now_ms();
         let own = self.measure(now_ms);
+        watchdog.backlog.lock().tick(now_ms, own.blocked_ms);
         let reports = watchdog.recent_reports(&image, now_ms);
         let known = exchange::standing(&cluster, cluster.identity.node_id);
         let standings = reports.iter().map(|it| it.receiver).chain([known]);

@@ -6,6 +6,7 @@ use dlog_env::SplitMix;
 use dlog_metadata::verdicts::{Sign, Stage, Verdict};
 
 use super::compare::{Assessment, Comparison, Node};
+use super::exchange::Backlog;
 use super::probation::{Member, Probation};
 use super::retreat::{MetadataLag, OtherVoter, stands_aside};
 use super::self_check::{Readings, SelfCheck, is_idle};
@@ -317,6 +318,23 @@ fn the_last_node_without_a_verdict_is_compared_with_the_others() {
     model.run(2_000, &[FAST, HANGS]);
     assert_eq!(model.run(6_000, &[FAST; 2]), ["ok", "stall"]);
     assert_eq!(model.run(2_000, &[HANGS, FAST]), ["stall", "recovering"]);
+}
+
+#[test]
+fn requests_may_be_old_after_a_block_or_a_pause() {
+    let mut backlog = Backlog::default();
+    for (now_ms, blocked_ms, expected) in [
+        (100, 0, false),
+        (600, 500, true),
+        (700, 0, true),
+        (1_100, 0, false),
+        (9_000, 0, true),
+        (9_500, 0, false),
+    ] {
+        backlog.tick(now_ms, blocked_ms);
+        assert_eq!(backlog.is_possible(now_ms), expected, "{now_ms} ms");
+    }
+    assert!(backlog.is_possible(20_000), "a worker wakes first");
 }
 
 /// Node 2 is the controller. Each entry has the nodes that do not answer the node at its index.
