@@ -55,7 +55,9 @@ impl Cluster {
             return false;
         }
         let findings = self.watchdog.findings();
-        prevents_answers(own, node, |of| findings.get(&of).copied())
+        // The ends of a cut link lack each other's reports, so they have no finding.
+        self.watchdog.is_silent(node)
+            || prevents_answers(own, node, |of| findings.get(&of).copied())
     }
 }
 

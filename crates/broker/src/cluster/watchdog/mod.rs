@@ -104,6 +104,11 @@ impl Watchdog {
         self.results.lock().findings.clone()
     }
 
+    /// Whether a node leaves the reports of this one unanswered.
+    pub(crate) fn is_silent(&self, node: i32) -> bool {
+        self.results.lock().own.silent.contains(&node)
+    }
+
     /// The figures of this node.
     pub(crate) fn own(&self) -> OwnFigures {
         let own = &self.results.lock().own;
