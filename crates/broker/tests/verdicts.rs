@@ -18,7 +18,8 @@ const TOPIC: &str = "t";
 /// Stores a verdict with so many relapses that it outlasts the test.
 async fn judge(nodes: &Nodes, at: usize, stage: Stage) {
     let verdict = Some(Verdict {
-        sign: Sign::Stall { for_ms: 1000 },
+        // With `Stall`, a node whose sync is held for a second would close its connections.
+        sign: Sign::Blocked { for_ms: 2000 },
         stage,
         relapses: 6,
     });
