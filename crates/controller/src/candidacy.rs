@@ -44,6 +44,8 @@ struct State {
     waits_since: Duration,
     /// The last term for which this voter stood while it stood aside, and the time.
     last_resort: Option<(u64, Duration)>,
+    /// The last time at which this voter resumed a term that it had given up.
+    resumed_at: Option<Duration>,
 }
 
 /// A vote request counts as unanswered until this is dropped.
@@ -161,8 +163,17 @@ impl Candidacy {
         } else {
             None
         };
+        if next.is_none() && led_term.is_some() && self.resigned_term() == led_term {
+            state.resumed_at = Some(now);
+        }
         self.resigned
             .send_if_modified(|term| std::mem::replace(term, next) != next);
+    }
+
+    /// Whether this voter has resumed a term within this time.
+    pub(crate) fn has_resumed_within(&self, time: Duration) -> bool {
+        let resumed_at = self.state.lock().resumed_at;
+        resumed_at.is_some_and(|at| self.now() < at + time)
     }
 
     pub(crate) fn resigned_term(&self) -> Option<u64> {

@@ -359,7 +359,10 @@ impl Controller {
             return Err(leader.filter(|leader| *leader != self.voter));
         }
         let is_alone = self.node.voter_ids().eq([self.voter]);
-        if !is_alone && confirmed.is_none_or(|since| since > LEADER_LEASE) {
+        // A resignation ends the lease: the others may have elected a successor at once.
+        let is_outdated =
+            |since: Duration| since > LEADER_LEASE || self.candidacy.has_resumed_within(since);
+        if !is_alone && confirmed.is_none_or(is_outdated) {
             return Err(None);
         }
         // A leader begins its term with an entry. When this entry is applied, all earlier ones are applied, too.

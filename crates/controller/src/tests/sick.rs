@@ -260,6 +260,8 @@ async fn a_leader_without_a_successor_resumes_its_term() {
     sleep(SECOND).await;
     assert!(follower.time_since_contact(leader.voter()) > Some(900 * MS));
     leader.stand_aside(false);
+    assert!(!leader.leads(), "a successor may exist");
+    until(SECOND, || leader.leads()).await;
     assert_steady(leader).await;
     assert_eq!(follower.lost_leader(), None);
     follower.note_resignation(leader.voter(), term(leader) - 1);
