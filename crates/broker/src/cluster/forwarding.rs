@@ -8,7 +8,7 @@ use std::time::Duration;
 use dlog_controller::VoterId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{COMMAND_TIMEOUT, Cluster, PeerAnswer, PeerRequest, Purpose, RETRY_PAUSE, ask_over};
 
@@ -40,13 +40,10 @@ impl Cluster {
                 PeerRequest::Submit(_) => Purpose::Commands,
                 _ => self.links.purpose_of_question(&address),
             };
-            let is_replaced = move |now: Option<VoterId>| {
-                now != known && now.is_none_or(|leader| leader.node != node)
-            };
             let asked = tokio::select! {
                 biased;
                 asked = ask_over(&self.links, purpose, &address, request, COMMAND_TIMEOUT) => asked,
-                () = self.controller.until_leader(is_replaced) => {
+                () = self.until_replaced(node, known) => {
                     return PeerAnswer::Unavailable(format!("node {node} is no longer the controller"));
                 }
             };
@@ -59,6 +56,22 @@ impl Cluster {
             }
         }
         PeerAnswer::NotController(None)
+    }
+
+    /// Waits until this node learns that `node` is not the controller. `known` was its leader before the request.
+    async fn until_replaced(&self, node: i32, known: Option<VoterId>) {
+        let controller = &self.controller;
+        // Other nodes still name the predecessor of a node that was just elected.
+        while known == Some(controller.voter()) && controller.leader() == known {
+            if controller.leads() {
+                return;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        let is_replaced = move |now: Option<VoterId>| {
+            now != known && now.is_none_or(|leader| leader.node != node)
+        };
+        controller.until_leader(is_replaced).await;
     }
 
     /// Asks all other nodes for the controller. They may know it when this node was away for long, or cannot be reached. Gives
