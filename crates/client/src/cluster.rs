@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
+use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::Request;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -215,7 +215,13 @@ impl Client {
     /// # Errors
     /// [`ClientError::Unreachable`].
     pub async fn any(&self) -> Result<Arc<Connection>> {
+        self.any_except(&[]).await
+    }
+
+    /// A connection to any address that is not in `failed`.
+    async fn any_except(&self, failed: &[String]) -> Result<Arc<Connection>> {
         if let Some((_, own)) = &self.shared.config.own
+            && !failed.contains(own)
             // The broker of this process cannot hang while its client runs.
             && let Ok(connection) = self.open(own).await
         {
@@ -223,7 +229,8 @@ impl Client {
         }
         let addresses: Vec<String> = {
             let cache = self.shared.cache.lock();
-            let open = cache.slots.values().find_map(|slot| {
+            let mut slots = cache.slots.iter().filter(|(at, _)| !failed.contains(*at));
+            let open = slots.find_map(|(_, slot)| {
                 let slot = slot.try_lock().ok()?;
                 slot.as_ref()
                     .filter(|connection| !connection.is_closed())
@@ -237,6 +244,7 @@ impl Client {
             let mut addresses: Vec<_> = listed
                 .map(|address| without_listener_name(address).to_owned())
                 .chain(cache.brokers.values().cloned())
+                .filter(|address| !failed.contains(address))
                 .collect();
             // A degraded node accepts a connection, and ends it at the first request. So the addresses take turns.
             addresses.cold_sort_by_key(|address| cache.opened.iter().position(|it| it == address));
@@ -348,12 +356,20 @@ impl Client {
         self.any().await?.call_own(key, body).await
     }
 
-    /// Sends a request to any broker.
+    /// Sends a request to any broker. If the connection ends, a request for metadata or settings goes to each other address in turn.
     ///
     /// # Errors
     /// [`ClientError`].
     pub async fn call<R: Request>(&self, request: &R, newest: i16) -> Result<R::Response> {
-        self.any().await?.call(request, newest).await
+        let (mut connection, mut failed) = (self.any().await?, Vec::new());
+        loop {
+            let error = match connection.call(request, newest).await {
+                Err(error @ ClientError::Disconnected { .. }) if is_repeatable(R::KEY) => error,
+                answer => return answer,
+            };
+            failed.push(connection.address().to_owned());
+            connection = self.any_except(&failed).await.or(Err(error))?;
+        }
     }
 
     /// Sends a request to the controller.
@@ -614,6 +630,20 @@ impl Client {
         };
         self.address_of(leader)
     }
+}
+
+/// Whether a request may go to a second broker, although the first one may have executed it.
+fn is_repeatable(key: i16) -> bool {
+    matches!(
+        ApiKey::try_from(key),
+        Ok(ApiKey::Metadata
+            | ApiKey::FindCoordinator
+            | ApiKey::DescribeCluster
+            | ApiKey::DescribeConfigs
+            | ApiKey::DescribeAcls
+            | ApiKey::DescribeClientQuotas
+            | ApiKey::DescribeUserScramCredentials)
+    )
 }
 
 /// `host:port`. An IPv6 address is put in brackets, because it contains colons itself.

@@ -34,7 +34,8 @@ const QUEUE: usize = 64;
 const IS_IT_TLS: &str = "; does it speak TLS? (security.protocol, with --command-config)";
 
 /// Advice if the broker closes a new connection after ApiVersions.
-const IS_IT_LOGIN: &str = "; does it ask for a login? (security.protocol, with --command-config)";
+const IS_IT_LOGIN: &str = "; does it ask for a login? (security.protocol, with --command-config) \
+    If it is degraded, name other brokers too";
 
 /// The first bytes of an alert in TLS, with which a server answers a request without TLS.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];

@@ -248,6 +248,22 @@ async fn a_broker_that_does_not_answer_is_replaced_by_another() {
 }
 
 #[tokio::test]
+async fn degraded_brokers_at_the_start_of_the_list_are_passed_over() {
+    let blocked = mostly_sound(|_, _, _| Some(None)).await;
+    let outdated = mostly_sound(|api, _, _| (api != ApiKey::ApiVersions).then_some(None)).await;
+    let healthy = mostly_sound(|_, _, _| None).await;
+    let all = config(&format!("{blocked},{outdated},{healthy}"));
+    let client = Client::connect(all).await.unwrap();
+    assert_eq!(client.topics().await.unwrap().len(), 1);
+
+    let degraded = config(&format!("{outdated},{blocked}"));
+    let client = Client::connect(degraded).await.unwrap();
+    let error = client.topics().await.unwrap_err();
+    assert!(matches!(error, ClientError::Disconnected { .. }), "{error}");
+    assert!(error.to_string().contains(&outdated), "{error}");
+}
+
+#[tokio::test]
 async fn an_old_broker_that_answers_in_version_0() {
     let address = mostly_sound(|api, version, _| {
         let refused = api == ApiKey::ApiVersions && version > 0;
