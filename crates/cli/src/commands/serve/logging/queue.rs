@@ -5,13 +5,15 @@
 //! Invariants:
 //! - lines are written in the order of their arrival, each with one call;
 //! - the lock is not held during a write;
-//! - an ordinary line never makes its thread wait, and an audit line is never dropped.
+//! - while the output keeps up, a line is written before its thread continues, so a killed server loses none;
+//! - ordinary lines delay their threads by about [`WRITE_WAIT`] in each [`WAIT_PERIOD`] at most;
+//! - an audit line is never dropped.
 
 use std::collections::VecDeque;
 use std::io::Write;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Ordinary lines are dropped once this many bytes wait, until less than half as many do.
 const DROP_BYTES: usize = 4 << 20;
@@ -19,8 +21,11 @@ const DROP_BYTES: usize = 4 << 20;
 /// An audit line waits for room while this many bytes wait.
 const MAX_BYTES: usize = 16 << 20;
 
-/// Longest time that a thread waits for the write of its audit line.
-const AUDIT_WAIT: Duration = Duration::from_millis(100);
+/// Longest time that a thread waits for the write of its line.
+const WRITE_WAIT: Duration = Duration::from_millis(100);
+
+/// The ordinary lines of this time share one [`WRITE_WAIT`].
+const WAIT_PERIOD: Duration = Duration::from_secs(1);
 
 /// An empty queue keeps memory for this many lines.
 const KEPT_LINES: usize = 64;
@@ -44,17 +49,41 @@ struct State {
     written: u64,
     /// Number of dropped lines that are not reported yet.
     dropped: u64,
-    /// Whether [`AUDIT_WAIT`] has expired since the queue was last empty. Further audit lines then skip that wait.
+    /// Whether [`WRITE_WAIT`] has expired since the queue was last empty. Further lines then skip that wait.
     is_behind: bool,
+    budget: WaitBudget,
+}
+
+/// The time for which ordinary lines have waited in the current [`WAIT_PERIOD`].
+#[derive(Default)]
+struct WaitBudget {
+    period_began: Option<Instant>,
+    spent: Duration,
+}
+
+impl WaitBudget {
+    /// The time for which the next line may wait.
+    fn left(&mut self, now: Instant) -> Duration {
+        if self.period_began.is_none_or(|it| now >= it + WAIT_PERIOD) {
+            (self.period_began, self.spent) = (Some(now), Duration::ZERO);
+        }
+        WRITE_WAIT.saturating_sub(self.spent)
+    }
 }
 
 impl LineQueue {
-    /// Queues a line, or drops it if the queue is full.
+    /// Queues a line and briefly waits for its write, or drops it if the queue is full.
     pub(super) fn push(&self, line: Vec<u8>) {
         let mut state = self.state.lock();
         // Dropping goes on until its report. With an output that is always too slow, the report would otherwise never have room.
         if state.bytes < DROP_BYTES && state.dropped == 0 {
             self.add(&mut state, line);
+            let began = Instant::now();
+            let limit = state.budget.left(began);
+            if !limit.is_zero() {
+                self.wait_for_last_line(&mut state, limit);
+                state.budget.spent += began.elapsed();
+            }
         } else {
             state.dropped += 1;
         }
@@ -68,11 +97,15 @@ impl LineQueue {
             self.line_written.wait(&mut state);
         }
         self.add(&mut state, line);
+        self.wait_for_last_line(&mut state, WRITE_WAIT);
+    }
+
+    /// Waits for the write of the newest line, unless the output is behind.
+    fn wait_for_last_line(&self, state: &mut MutexGuard<'_, State>, limit: Duration) {
         let own = state.added;
         let must_wait = |state: &mut State| state.written < own && !state.is_behind;
-        self.line_written
-            .wait_while_for(&mut state, must_wait, AUDIT_WAIT);
-        if state.written < own {
+        self.line_written.wait_while_for(state, must_wait, limit);
+        if state.written < own && limit == WRITE_WAIT {
             state.is_behind = true;
         }
     }
@@ -103,7 +136,8 @@ impl LineQueue {
         let mut state = self.state.lock();
         state.bytes -= line.len();
         state.written += 1;
-        if state.lines.is_empty() {
+        // The writer itself logs the report of dropped lines, and should not wait for that line.
+        if state.lines.is_empty() && state.dropped == 0 {
             state.is_behind = false;
             state.lines.shrink_to(KEPT_LINES);
         }
@@ -147,6 +181,17 @@ mod tests {
         assert_eq!(queue.write_next(&mut out), 0);
         assert_eq!(out, b"audit later");
         assert!(!queue.state.lock().is_behind);
+    }
+
+    #[test]
+    fn ordinary_lines_wait_for_their_write_within_a_budget() {
+        let queue = LineQueue::default();
+        queue.push(b"never written".to_vec());
+        let mut state = queue.state.lock();
+        assert!(state.is_behind);
+        let began = state.budget.period_began.unwrap();
+        assert_eq!(state.budget.left(began), Duration::ZERO);
+        assert_eq!(state.budget.left(began + WAIT_PERIOD), WRITE_WAIT);
     }
 
     #[test]
