@@ -22,6 +22,7 @@ use super::{Condition, Results, TICK, Vitals};
 use crate::cluster::Cluster;
 use crate::cluster::notices::Notices;
 use crate::disk_watch::DiskWatch;
+use crate::gate::GateState;
 use crate::guard::Room;
 
 /// Returns the space of this node's disk, once that is known.
@@ -93,7 +94,11 @@ impl Watcher {
         cluster
             .controller
             .stand_aside(stands_aside(&cluster, &image, &nodes, &seen));
-        cluster.gate.set(self.lag.gate(now_ms, &own, known, newest));
+        let gate = self.lag.gate(now_ms, &own, known, newest);
+        let may_close = cluster.settings.now().upkeep.dlog_degraded_auto;
+        cluster
+            .gate
+            .set(if may_close { gate } else { GateState::Open });
         let needs_syncs = seen.has_suspect || newest.verdict.is_some_and(is_disk_on_probation);
         if needs_syncs && own.serves && self_check::is_idle(&own) {
             self.sensors.probe(now_ms);
