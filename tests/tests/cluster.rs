@@ -7,11 +7,11 @@ use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use dlog_storage::record::BatchBuilder;
-use dlog_system_tests::cluster::Cluster;
+use dlog_system_tests::cluster::{Cluster, Setup};
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::network::Loss;
 use dlog_system_tests::process::{Guarded, must};
@@ -153,11 +153,20 @@ fn commit(coordinator: SocketAddr, offset: i64) -> Option<()> {
     (done.topics[0].partitions[0].error_code == 0).then_some(())
 }
 
+/// Starts nodes that answer each request after a pause. By default, a node that catches up slowly closes its connections instead.
+fn start_without_verdicts(folder: &Path) -> Cluster {
+    let setup = Setup {
+        settings: &[("dlog.degraded.auto", "false")],
+        ..Setup::default()
+    };
+    Cluster::start_apart(&binary().unwrap(), folder, NODES, setup).unwrap()
+}
+
 /// A consumer that got an old offset would process records again.
 #[test]
 fn a_coordinator_that_was_paused_does_not_tell_old_offsets() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&binary().unwrap(), dir.path(), NODES).unwrap();
+    let mut cluster = start_without_verdicts(dir.path());
     wait_for("a topic", || cluster.create_topic(TOPIC, 1).ok()).unwrap();
     let nodes: Vec<SocketAddr> = cluster
         .bootstrap()
@@ -228,7 +237,7 @@ fn begin_transaction(coordinator: SocketAddr) -> Option<EndTxnRequest> {
 #[test]
 fn a_leader_and_coordinator_that_was_paused_gives_a_transaction_only_retriable_errors() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&binary().unwrap(), dir.path(), NODES).unwrap();
+    let mut cluster = start_without_verdicts(dir.path());
     wait_for("a topic", || cluster.create_topic(TOPIC, NODES).ok()).unwrap();
     let node = |at| SocketAddr::from((cluster.network().address(at), 9092));
     let nodes: Vec<_> = (0..NODES).map(node).collect();
@@ -279,7 +288,7 @@ fn a_leader_and_coordinator_that_was_paused_gives_a_transaction_only_retriable_e
 #[test]
 fn a_leader_that_was_paused_does_not_reset_the_consumers_of_its_successor() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&binary().unwrap(), dir.path(), NODES).unwrap();
+    let mut cluster = start_without_verdicts(dir.path());
     wait_for("a topic", || cluster.create_topic(TOPIC, 1).ok()).unwrap();
     let node = |at| SocketAddr::from((cluster.network().address(at), 9092));
     let nodes: Vec<_> = (0..NODES).map(node).collect();

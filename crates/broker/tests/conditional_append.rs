@@ -7,7 +7,7 @@ use kafka_protocol::messages::ProduceRequest;
 use uuid::Uuid;
 
 use crate::common::nodes::Nodes;
-use crate::common::slow_disk::{RECORDS, SlowDisk};
+use crate::common::slow_disk::{NO_VERDICTS, RECORDS, SlowDisk};
 use crate::common::{Client, Produced, batch, now_ms, produce_request, records, start};
 
 const SETTING: &str = "dlog.append.condition";
@@ -107,7 +107,7 @@ async fn a_retry_succeeds_and_a_producer_continues_after_a_refusal() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_is_not_refused_for_a_record_that_is_not_committed() {
     let follower = SlowDisk::default();
-    let mut nodes = Nodes::start_in(SlowDisk::default().env()).await;
+    let mut nodes = Nodes::start_with(SlowDisk::default().env(), &[NO_VERDICTS]).await;
     nodes.grow_in(follower.env()).await;
     nodes
         .create_on("t", &[0, 1], &[(SETTING, "required")])

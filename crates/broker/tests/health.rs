@@ -5,7 +5,7 @@ use crate::common;
 use std::time::Duration;
 
 use common::nodes::Nodes;
-use common::slow_disk::{RECORDS, SlowDisk};
+use common::slow_disk::{NO_VERDICTS, RECORDS, SlowDisk};
 use common::{Produced, TEST_TIMEOUT, batch, produce_request, topic_name};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_topic_partitions_request::TopicRequest;
@@ -124,7 +124,7 @@ async fn a_dead_member_of_the_isr_is_reported_as_an_eligible_leader() {
 async fn a_lagging_member_of_the_isr_is_reported_as_an_eligible_leader() {
     let disk = SlowDisk::default();
     // The leader's disk is simulated too: a leader with slow flushes would give up the partition.
-    let settings = &[("replica.lag.time.max.ms", "1000")];
+    let settings = &[("replica.lag.time.max.ms", "1000"), NO_VERDICTS];
     let mut nodes = Nodes::start_with(SlowDisk::default().env(), settings).await;
     nodes.grow_in(disk.env()).await;
     let [leader, follower] = [0, 1].map(|at| nodes.id(at));

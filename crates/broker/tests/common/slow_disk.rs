@@ -21,6 +21,9 @@ pub const METADATA: &str = "/raft/";
 /// The folder with the log of the coordinator of transactions.
 pub const TRANSACTIONS: &str = "/__transaction_state-0/";
 
+/// The setting for tests that hold one node's syncs. A verdict would move its partitions, and send its clients away.
+pub const NO_VERDICTS: (&str, &str) = ("dlog.degraded.auto", "false");
+
 /// The folders whose logs are not synced for now.
 type Held = Arc<(Mutex<BTreeSet<&'static str>>, Condvar)>;
 
