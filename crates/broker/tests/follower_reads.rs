@@ -3,7 +3,7 @@
 use crate::common;
 
 use common::nodes::Nodes;
-use common::slow_disk::{RECORDS, SlowDisk};
+use common::slow_disk::{NO_VERDICTS, RECORDS, SlowDisk};
 use common::{Client, batch, fetch_request, produce_request, records, topic_name, until};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::ReplicaState;
@@ -21,7 +21,7 @@ const EARLIEST: i64 = -2;
 /// A leader and a follower with two committed records, and the disk of the follower.
 async fn two_replicas() -> (Nodes, SlowDisk) {
     let disk = SlowDisk::default();
-    let mut nodes = Nodes::start_in(SlowDisk::default().env()).await;
+    let mut nodes = Nodes::start_with(SlowDisk::default().env(), &[NO_VERDICTS]).await;
     nodes.grow_in(disk.env()).await;
     nodes.create_on(TOPIC, &[0, 1], &[]).await;
     let mut client = nodes.client(0).await;
@@ -74,7 +74,7 @@ async fn a_tool_reads_the_committed_records_of_each_replica() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tool_reads_a_replica_that_is_not_in_sync() {
     let disk = SlowDisk::default();
-    let settings = &[("replica.lag.time.max.ms", "1000")];
+    let settings = &[("replica.lag.time.max.ms", "1000"), NO_VERDICTS];
     let mut nodes = Nodes::start_with(SlowDisk::default().env(), settings).await;
     nodes.grow_in(disk.env()).await;
     nodes.create_on(TOPIC, &[0, 1], &[]).await;

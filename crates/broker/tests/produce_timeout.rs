@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use common::nodes::Nodes;
-use common::slow_disk::{METADATA, RECORDS, SlowDisk};
+use common::slow_disk::{METADATA, NO_VERDICTS, RECORDS, SlowDisk};
 use common::{Client, Produced, batch, config, produce_request, topic_name, until};
 use dlog_metadata::MetadataImage;
 use kafka_protocol::ResponseError;
@@ -53,7 +53,7 @@ async fn a_slow_flush_of_the_only_replica_is_waited_for() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_timeout_is_for_other_replicas_and_begins_after_the_flush() {
     let [leader, follower] = [SlowDisk::default(), SlowDisk::default()];
-    let mut nodes = Nodes::start_in(leader.env()).await;
+    let mut nodes = Nodes::start_with(leader.env(), &[NO_VERDICTS]).await;
     nodes.grow_in(follower.env()).await;
     let mut client = nodes.client(0).await;
     let ids = [0, 1].map(|at| nodes.node(at).broker.state().node_id());
@@ -73,7 +73,7 @@ async fn the_timeout_is_for_other_replicas_and_begins_after_the_flush() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_timeout_is_for_followers_that_are_about_to_join_too() {
     let [leader, follower] = [SlowDisk::default(), SlowDisk::default()];
-    let mut nodes = Nodes::start_in(leader.env()).await;
+    let mut nodes = Nodes::start_with(leader.env(), &[NO_VERDICTS]).await;
     nodes.grow_in(follower.env()).await;
     let mut client = nodes.client(0).await;
     let ids = [0, 1].map(|at| nodes.node(at).broker.state().node_id());
