@@ -4,6 +4,7 @@
 //! First without a server: the alert rules pass the tests beside them, each alert has its text in `docs/ALERTS.md`, each event of the
 //! logs is in `docs/LOGS.md`, and the dashboards are those that `deploy/grafana/make.py` makes. Then Prometheus scrapes a cluster:
 //! every query of every panel has an answer (`dashboards`), and each alert fires and clears (`alerts`, `disks`).
+//! The alerts about sick nodes have only the tests beside their rules.
 
 mod alerts;
 mod dashboards;
@@ -98,7 +99,9 @@ fn watch(root: &Path, programs: &Programs, options: &WatchOptions) -> Result<()>
     let disk = Mount::new("alerts", DISK)?;
     let disk = disk.context("alerts about disks need root: --no-alerts leaves all out")?;
     let flushes = Flushes::new(&dlog, &folder)?;
-    let mut cluster = start(&flushes.program, &disk.path, &[])?;
+    // The nodes share each fault of the disk, but notice it at different times. Their verdicts would keep DlogNodeRelapses firing.
+    let settings = [("dlog.degraded.auto", "false")];
+    let mut cluster = start(&flushes.program, &disk.path, &settings)?;
     let prometheus = scrape(root, programs, &folder, &cluster)?;
     let watch = Watch(&prometheus);
     alerts::bring_about(&mut cluster, &watch)?;
