@@ -107,7 +107,12 @@ pub trait Node: Send + Sync + 'static {
     fn has_policy(&self, topic: &TopicImage, policy: &str) -> bool;
 
     /// The reason why the removal of a node would be refused now.
-    fn removal_refusal(&self, node: i32) -> Answer<'_, Option<String>>;
+    fn removal_refusal(&self, node: i32) -> Option<String>;
+
+    /// As [`Node::removal_refusal`], and also asks the other nodes whether they have room for the replicas.
+    fn check_removal(&self, node: i32) -> Answer<'_, Option<String>> {
+        Box::pin(std::future::ready(self.removal_refusal(node)))
+    }
 
     /// The causes of a group's lag. The broker checks the rights of `client`.
     fn why(&self, client: Client, group: String) -> Answer<'_, Result<Explanation, ClientError>>;

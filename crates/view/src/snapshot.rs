@@ -33,8 +33,6 @@ pub struct Facts<'a> {
     pub voters: &'a BTreeSet<i32>,
     /// Whether a node serves.
     pub is_there: &'a dyn Fn(i32) -> bool,
-    /// The conditions, by node.
-    pub conditions: &'a BTreeMap<i32, Condition>,
     /// The in-sync replicas and the eligible leaders of a partition.
     pub reported_isr: ReportIsr<'a>,
     /// Whether the servers use a topic themselves.
@@ -54,8 +52,6 @@ pub struct NodeSummary {
     pub broker: BrokerImage,
     /// Whether it serves.
     pub is_there: bool,
-    /// Its condition, if it is sick, degraded, recovering or demoted.
-    pub condition: Option<Condition>,
     /// Whether it votes in the metadata quorum.
     pub votes: bool,
     /// The result of the last question to it.
@@ -73,6 +69,8 @@ pub struct Snapshot {
     pub controller: Option<i32>,
     /// The nodes, by id.
     pub nodes: Vec<NodeSummary>,
+    /// The conditions of the nodes that have one, by id. [`Snapshot::new`] leaves this empty.
+    pub conditions: BTreeMap<i32, Condition>,
     /// The topics, by name.
     pub topics: Vec<TopicSummary>,
     /// The groups, by name.
@@ -147,7 +145,6 @@ fn nodes(facts: &Facts<'_>, readings: &Readings) -> Vec<NodeSummary> {
         NodeSummary {
             broker: broker.clone(),
             is_there: (facts.is_there)(id),
-            condition: facts.conditions.get(&id).copied(),
             votes: facts.voters.contains(&id),
             contact: readings.contact(id),
             reading: readings.reading(id).cloned(),

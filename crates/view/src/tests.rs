@@ -56,7 +56,6 @@ fn snapshot_of(
         controller: Some(1),
         voters: &BTreeSet::new(),
         is_there: &|node| !down.contains(&node),
-        conditions: &Default::default(),
         reported_isr: &|_, _, now| ReportedIsr::of(now, |node| !down.contains(&node), &[]),
         is_internal: &|_| false,
         is_of_clients: &|_| is_of_clients,

@@ -167,7 +167,6 @@ fn make_snapshot(state: &BrokerState, answers: &Answers) -> Snapshot {
             controller: quorum.controller.filter(|_| has_majority),
             voters: quorum.voters,
             is_there: quorum.is_there,
-            conditions: &state.cluster.conditions(planner.image),
             reported_isr: quorum.reported_isr,
             is_internal: &is_internal,
             is_of_clients: &status::is_of_clients,
@@ -176,6 +175,8 @@ fn make_snapshot(state: &BrokerState, answers: &Answers) -> Snapshot {
                 status::reasons_to_keep(planner.image, quorum, node, &min_insync)
             },
         };
-        Snapshot::new(&facts, &answers.readings)
+        let mut snapshot = Snapshot::new(&facts, &answers.readings);
+        snapshot.conditions = state.cluster.conditions(planner.image);
+        snapshot
     })
 }

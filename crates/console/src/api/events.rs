@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
 use super::moves::partitions;
-use super::nodes::{PageQuery, sign_text};
+use super::nodes::PageQuery;
 use super::wire::{Long, Page, Params};
 
 /// Limit of events in an answer.
@@ -44,8 +44,6 @@ struct EventRow {
     controller: Option<i32>,
     /// The name of the changed setting.
     setting: Option<String>,
-    /// The node and its sign in words, for `node_degraded`.
-    cause: Option<String>,
     /// The three topics with the most changes.
     topics: Vec<Arc<str>>,
     topic_count: usize,
@@ -132,26 +130,20 @@ pub(super) async fn list(caller: Caller, Params(query): Params<PageQuery>) -> Js
     let mut events = seen(&caller).await;
     events.reverse();
     let (events, page) = Page::cut(events, query.after, query.limit, MAX_ROWS);
-    let sees_cluster = caller.sees_cluster();
     Json(EventList {
-        events: events.into_iter().map(|it| row(it, sees_cluster)).collect(),
+        events: events.into_iter().map(row).collect(),
         page,
     })
 }
 
-fn row(event: Event, sees_cluster: bool) -> EventRow {
+fn row(event: Event) -> EventRow {
     let mut topics: Vec<_> = event.topics.iter().collect();
     topics.cold_sort_by_key(|(name, count)| (name.starts_with("__"), Reverse(**count)));
-    let describe = sign_text(sees_cluster);
     EventRow {
         kind: event.kind,
         entry: event.entries.0.into(),
         node: event.node,
         controller: event.controller,
-        cause: event
-            .node
-            .zip(event.sign)
-            .map(|(node, sign)| describe(node, sign)),
         topics: topics
             .iter()
             .take(MAX_LISTED_TOPICS)

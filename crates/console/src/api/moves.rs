@@ -258,11 +258,15 @@ pub(super) async fn plan_removal(
     InPath(node): InPath<i32>,
 ) -> Result<Json<RemovalPlan>> {
     caller.require(Operation::Describe, Resource::CLUSTER)?;
-    Ok(Json(removal(&caller, node).await?))
+    let mut plan = removal(&caller, node)?;
+    if plan.refusal.is_none() && !plan.is_leaving {
+        plan.refusal = caller.node().check_removal(node).await;
+    }
+    Ok(Json(plan))
 }
 
-async fn removal(caller: &Caller, node: i32) -> Result<RemovalPlan> {
-    let refusal = caller.node().removal_refusal(node).await;
+/// The plan without the check of room, which asks all nodes. The controller makes that check when the removal begins.
+fn removal(caller: &Caller, node: i32) -> Result<RemovalPlan> {
     let (broker, image, topics) = (caller.broker(node)?, caller.node().image(), caller.topics());
     let is_only = |it: &PartitionImage| it.isr.iter().eq([&node]);
     let only: Vec<_> = partitions(&topics).filter(|it| is_only(it.2)).collect();
@@ -277,7 +281,7 @@ async fn removal(caller: &Caller, node: i32) -> Result<RemovalPlan> {
             "node {node} does not serve, and has the only copy of some records: start it first"
         )),
         false if image.brokers().count() == 1 => Some("it is the only node".to_owned()),
-        false => refusal,
+        false => caller.node().removal_refusal(node),
     };
     Ok(RemovalPlan {
         is_leaving: broker.is_leaving,
@@ -302,7 +306,7 @@ pub(super) async fn remove(
 ) -> Result<StatusCode> {
     caller.require(Operation::Alter, Resource::CLUSTER)?;
     let _turn = caller.turn().await?;
-    let plan = removal(&caller, node).await?;
+    let plan = removal(&caller, node)?;
     if plan.is_leaving {
         return Err(ApiError::changed(format!(
             "the removal of node {node} has already begun"

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use dlog_metadata::verdicts::Sign;
 use dlog_metadata::{BrokerImage, BrokerLife};
-use dlog_view::condition::{self, Condition, State};
+use dlog_view::condition::{self, Condition};
 use dlog_view::{Contact, NodeSummary, Share, Snapshot, TopicSummary};
 use serde::{Deserialize, Serialize};
 
@@ -82,8 +82,6 @@ pub(super) enum NodeState {
     Starting,
     Stopping,
     Down,
-    Sick,
-    Degraded,
 }
 
 /// The condition of a node that works badly, recovers or is demoted.
@@ -116,7 +114,7 @@ impl NodeCondition {
 }
 
 /// The function that describes a sign. The figures of disks need DESCRIBE on the cluster.
-pub(super) fn sign_text(sees_cluster: bool) -> fn(i32, Sign) -> String {
+fn sign_text(sees_cluster: bool) -> fn(i32, Sign) -> String {
     if sees_cluster {
         condition::cause
     } else {
@@ -180,9 +178,10 @@ pub(super) fn rows(caller: &Caller, snapshot: &Snapshot, topics: &[&TopicSummary
         let mut row = row(node, &hosted, caller.node().info());
         row.is_controller = snapshot.controller == Some(row.id);
         let leads = row.leads;
-        row.condition = node
-            .condition
-            .map(|it| NodeCondition::new(it, leads, sees_cluster));
+        row.condition = snapshot
+            .conditions
+            .get(&row.id)
+            .map(|it| NodeCondition::new(*it, leads, sees_cluster));
         if !sees_cluster {
             (row.disk, row.offline_replicas) = (None, None);
         }
@@ -199,19 +198,6 @@ pub(super) fn rows(caller: &Caller, snapshot: &Snapshot, topics: &[&TopicSummary
     rows.collect()
 }
 
-fn state(node: &NodeSummary) -> NodeState {
-    match node.broker.life {
-        BrokerLife::Active if node.is_there => match node.condition.map(|it| it.state) {
-            Some(State::Sick(..)) => NodeState::Sick,
-            Some(State::Degraded(_)) => NodeState::Degraded,
-            Some(State::Recovering | State::Demoted) | None => NodeState::Serving,
-        },
-        BrokerLife::Starting => NodeState::Starting,
-        BrokerLife::Stopping => NodeState::Stopping,
-        BrokerLife::Active | BrokerLife::Fenced => NodeState::Down,
-    }
-}
-
 fn row(node: &NodeSummary, hosted: &[(&TopicSummary, &Share)], here: &NodeInfo) -> NodeRow {
     let reading = node.reading.as_deref();
     let current = reading.filter(|_| node.contact == Contact::Answers);
@@ -222,7 +208,12 @@ fn row(node: &NodeSummary, hosted: &[(&TopicSummary, &Share)], here: &NodeInfo) 
         id: node.broker.node_id,
         address: address(&node.broker, here),
         rack: node.broker.rack.clone(),
-        state: state(node),
+        state: match node.broker.life {
+            BrokerLife::Active if node.is_there => NodeState::Serving,
+            BrokerLife::Starting => NodeState::Starting,
+            BrokerLife::Stopping => NodeState::Stopping,
+            BrokerLife::Active | BrokerLife::Fenced => NodeState::Down,
+        },
         condition: None,
         contact: match node.contact {
             Contact::Asking => NodeContact::Asking,

@@ -167,6 +167,6 @@ impl Condition {
 }
 
 /// Reads a sign. A sign of a newer release becomes `None`, so that the message around it stays readable.
-pub(crate) fn known_sign<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Sign>, D::Error> {
+fn known_sign<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Sign>, D::Error> {
     Ok(serde_json::from_value(serde_json::Value::deserialize(json)?).ok())
 }

@@ -2,7 +2,7 @@ use dlog_metadata::MetadataRecord;
 use dlog_metadata::record::ENCODING_VERSION;
 
 use super::*;
-use crate::events::{Kind, of_records};
+use crate::events::of_records;
 
 const SLOW: Sign = Sign::Slow {
     sync_us: 2_000_000,
@@ -115,34 +115,7 @@ fn a_report_with_a_sign_of_a_newer_release_is_readable() {
 }
 
 #[test]
-fn each_stage_of_a_verdict_is_one_event() {
-    let mut before = image(3, &[]);
-    for (record, expected) in [
-        (
-            verdict(Stage::Degraded),
-            Some((Kind::NodeDegraded, Some(SLOW))),
-        ),
-        (verdict(Stage::Degraded), None),
-        (
-            verdict(Stage::Recovering),
-            Some((Kind::NodeRecovering, None)),
-        ),
-        (verdict(Stage::Recovered), Some((Kind::NodeRecovered, None))),
-        (verdicts::set_verdict(1, None), None),
-        (
-            verdicts::set_demoted(1, true),
-            Some((Kind::NodeDemoted, None)),
-        ),
-        (
-            verdicts::set_demoted(1, false),
-            Some((Kind::NodeUndemoted, None)),
-        ),
-    ] {
-        let mut after = before.clone();
-        after.apply(&record).unwrap();
-        let events = of_records(&before, &after, &[record]);
-        let found: Vec<_> = events.iter().map(|it| (it.kind, it.sign)).collect();
-        assert_eq!(found, Vec::from_iter(expected));
-        before = after;
-    }
+fn verdicts_and_demotions_are_not_events_of_settings() {
+    let records = [verdict(Stage::Degraded), verdicts::set_demoted(1, true)];
+    assert!(of_records(&image(3, &[]), &image(3, &records), &records).is_empty());
 }

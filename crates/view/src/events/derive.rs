@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dlog_metadata::verdicts::{self, Stage};
 use dlog_metadata::{BrokerLife, ConfigResource, MetadataImage, MetadataRecord, PartitionImage};
 
 use super::{Event, Kind};
@@ -27,10 +26,6 @@ pub fn of_records(
     let events = found.events.into_iter();
     let events = events.map(|((kind, node, setting), topics)| Event {
         setting: setting.map(str::to_owned),
-        sign: match (kind, node) {
-            (Kind::NodeDegraded, Some(node)) => verdicts::degraded_for(after, node),
-            _ => None,
-        },
         topics,
         ..Event::new(kind, node)
     });
@@ -100,18 +95,6 @@ impl<'a> Found<'a> {
             _ => return,
         };
         self.add((kind, Some(node), None));
-    }
-
-    fn add_of_verdicts(&mut self) {
-        let (before, after) = (self.before, self.after);
-        for node in after.brokers().map(|broker| broker.node_id) {
-            let kinds = standing(before, node)
-                .into_iter()
-                .zip(standing(after, node));
-            for (_, kind) in kinds.filter(|(old, new)| old != new) {
-                self.add((kind, Some(node), None));
-            }
-        }
     }
 
     fn count_replicas(&mut self, node: i32) {
@@ -187,12 +170,10 @@ impl<'a> Found<'a> {
     fn add_of_cluster(&mut self, record: &'a MetadataRecord) {
         let kind = match record {
             MetadataRecord::ConfigChanged { resource, .. }
-                if dlog_metadata::session_keys::is_owner(resource) =>
+                if dlog_metadata::session_keys::is_owner(resource)
+                    || dlog_metadata::verdicts::is_owner(resource) =>
             {
                 return;
-            }
-            MetadataRecord::ConfigChanged { resource, .. } if verdicts::is_owner(resource) => {
-                return self.add_of_verdicts();
             }
             MetadataRecord::ConfigChanged {
                 resource: ConfigResource::Broker(node),
@@ -212,20 +193,6 @@ impl<'a> Found<'a> {
             _ => return,
         };
         self.add((kind, None, None));
-    }
-}
-
-/// The verdict and the demotion of a node, each as the kind of event that leads to it.
-fn standing(image: &MetadataImage, node: i32) -> [Kind; 2] {
-    let verdict = match verdicts::verdict(image, node).map(|it| it.stage) {
-        Some(Stage::Degraded) => Kind::NodeDegraded,
-        Some(Stage::Recovering) => Kind::NodeRecovering,
-        Some(Stage::Recovered) | None => Kind::NodeRecovered,
-    };
-    if verdicts::is_demoted(image, node) {
-        [verdict, Kind::NodeDemoted]
-    } else {
-        [verdict, Kind::NodeUndemoted]
     }
 }
 

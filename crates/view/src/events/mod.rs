@@ -16,7 +16,6 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dlog_metadata::verdicts::Sign;
 use serde::{Deserialize, Serialize};
 
 pub use derive::of_records;
@@ -45,16 +44,6 @@ pub enum Kind {
     NodeStopping,
     /// The controller has fenced the node.
     NodeFenced,
-    /// The controller has degraded the node.
-    NodeDegraded,
-    /// The degraded node works well again, and does not lead yet.
-    NodeRecovering,
-    /// The verdict on the node has no effect any more.
-    NodeRecovered,
-    /// An operator has demoted the node.
-    NodeDemoted,
-    /// An operator has ended the demotion.
-    NodeUndemoted,
     /// The removal of the node has begun. The topics have its replicas at that time.
     NodeLeaving,
     /// The removal of the node was cancelled.
@@ -142,13 +131,6 @@ pub struct Event {
     pub controller: Option<i32>,
     /// The name of the changed setting. Values are left out, because some are secret.
     pub setting: Option<String>,
-    /// The sign for which the node was degraded.
-    #[serde(
-        default,
-        deserialize_with = "crate::condition::known_sign",
-        skip_serializing_if = "Option::is_none"
-    )]
-    pub sign: Option<Sign>,
     /// The number of changes by topic. Most kinds count partitions.
     pub topics: BTreeMap<Arc<str>, u32>,
     /// The indexes of its first and its last metadata entry.

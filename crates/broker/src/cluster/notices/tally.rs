@@ -28,13 +28,15 @@ impl Tally {
         counts
             .stops
             .extend(stopping.map(|it| (it.node_id, it.epoch)));
+        for node in after.brokers().map(|it| it.node_id) {
+            let [old, new] = [before, after].map(|image| verdicts::degraded_for(image, node));
+            counts.verdicts += u64::from(old.is_none() && new.is_some());
+        }
         for event in events {
-            match (event.kind, event.node) {
-                (Kind::NodeDegraded, _) => counts.verdicts += 1,
-                (Kind::IsrShrank, Some(node)) if !is_explained(before, after, node) => {
-                    *counts.left_isrs.entry(node).or_default() += event.count();
-                }
-                _ => {}
+            if let (Kind::IsrShrank, Some(node)) = (event.kind, event.node)
+                && !is_explained(before, after, node)
+            {
+                *counts.left_isrs.entry(node).or_default() += event.count();
             }
         }
     }

@@ -174,7 +174,11 @@ impl Node for ThisNode {
         values.cleanup_policy.iter().any(|it| it == policy)
     }
 
-    fn removal_refusal(&self, node: i32) -> Answer<'_, Option<String>> {
+    fn removal_refusal(&self, node: i32) -> Option<String> {
+        self.broker.cluster.removal_refusal(node)
+    }
+
+    fn check_removal(&self, node: i32) -> Answer<'_, Option<String>> {
         Box::pin(self.broker.cluster.check_removal(node))
     }
 

@@ -38,7 +38,7 @@ export type HistoryGapReason = "started" | "not_recorded" | "silent";
 export type HistorySpan = "hour" | "day";
 export type KeyHash = "murmur2" | "crc32" | "fnv1a";
 export type NodeContact = "asking" | "answers" | "silent" | "older_release";
-export type NodeState = "serving" | "starting" | "stopping" | "down" | "sick" | "degraded";
+export type NodeState = "serving" | "starting" | "stopping" | "down";
 export type Origin = "node" | "cluster" | "start" | "default";
 export type Order = "newest" | "oldest" | "live";
 export type Problem =
@@ -278,7 +278,6 @@ export interface EventList {
   page: Page;
 }
 export interface EventRow {
-  cause?: string | null;
   controller?: number | null;
   count: number;
   entry: Long;

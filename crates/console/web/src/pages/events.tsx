@@ -15,10 +15,10 @@ import { Flag } from "../parts/values";
 const PAGE_ROWS = 100;
 const LAST_EVENTS = 8;
 const LAST_INTERVAL_MS = 5000;
-const PROBLEMS = ["node_ended", "node_silent", "node_fenced", "node_restarted", "node_degraded", "leaders_lost", "isr_shrank"];
+const PROBLEMS = ["node_ended", "node_silent", "node_fenced", "node_restarted", "leaders_lost", "isr_shrank"];
 const FAILOVERS = ["node_ended", "node_silent", "node_fenced", "node_stopping", "node_restarted"];
 
-function textOf({ kind, node, controller, setting, cause, count, topic_count }: EventRow): string {
+function textOf({ kind, node, controller, setting, count, topic_count }: EventRow): string {
   const [partitions, replicas, topics] = [counted(count, "partition"), counted(count, "replica"), counted(topic_count, "topic")];
   const texts: Record<string, string> = {
     node_ended: `The process of node ${node} ended`,
@@ -28,11 +28,6 @@ function textOf({ kind, node, controller, setting, cause, count, topic_count }: 
     node_serves: `Node ${node} began to serve`,
     node_stopping: `Node ${node} began to stop`,
     node_fenced: `The controller${controller == null ? "" : `, node ${controller},`} marked node ${node} as down`,
-    node_degraded: cause ? `${cause}. The controller degraded it` : `The controller degraded node ${node}`,
-    node_recovering: `Node ${node} began to recover`,
-    node_recovered: `The verdict on node ${node} ended`,
-    node_demoted: `Node ${node} was demoted`,
-    node_undemoted: `The demotion of node ${node} ended`,
     node_leaving: `The removal of node ${node} began, with ${replicas}`,
     node_stays: `The removal of node ${node} was cancelled`,
     node_removed: `Node ${node} left the cluster`,

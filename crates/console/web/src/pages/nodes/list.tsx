@@ -78,12 +78,12 @@ export function DiskUse({ node: { id, disk } }: { node: NodeRow }): JSX.Element 
 }
 
 export function safetyText(nodes: NodeRow[]): string {
-  const running = nodes.filter((node) => ["serving", "sick", "degraded"].includes(node.state));
-  const safe = running.filter((node) => node.reasons_to_keep?.length === 0);
+  const serving = nodes.filter((node) => node.state === "serving");
+  const safe = serving.filter((node) => node.reasons_to_keep?.length === 0);
   if (nodes.length === 1) return "no other node has a copy";
-  if (running.some((node) => !node.reasons_to_keep)) return "dlog cluster safe-to-stop checks a node";
+  if (serving.some((node) => !node.reasons_to_keep)) return "dlog cluster safe-to-stop checks a node";
   if (safe.length === 0) return "no node is safe to stop";
-  return safe.length === running.length
+  return safe.length === serving.length
     ? "any one node is safe to stop"
     : `safe to stop: node ${safe.map((it) => it.id).join(" or ")}`;
 }

@@ -45,7 +45,7 @@ async function drive(): Promise<void> {
 }
 
 function takesPart(node: NodeRow): boolean {
-  return (node.state === "serving" || node.state === "sick") && !node.is_leaving;
+  return node.state === "serving" && node.condition?.state !== "degraded" && !node.is_leaving;
 }
 
 export function RebalanceDialog({ onClose }: { onClose: () => void }): JSX.Element {
