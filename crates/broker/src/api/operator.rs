@@ -74,6 +74,17 @@ async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<
                 None => Ok(encode(&Reply::GoesOn)),
             }
         }
+        FurtherQuestion::RollBackRemoval { node } => {
+            ctx.rights().check(Operation::Alter, Resource::CLUSTER)?;
+            // Controllers have known this command since the release that brought verdicts.
+            if !state.cluster.are_verdicts_in_force() {
+                let message = "the controller runs an earlier release";
+                return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
+            }
+            let command = Command::RollBackRemoval { node };
+            state.cluster.submit(command).await?;
+            Ok(encode(&Reply::Done))
+        }
         FurtherQuestion::Demote { node, is_demoted } => {
             ctx.rights().check(Operation::Alter, Resource::CLUSTER)?;
             if !state.cluster.are_verdicts_in_force() {

@@ -203,7 +203,9 @@ fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
             node,
             is_leaving: true,
         } => format!("began to remove node {node}"),
-        Command::Leave { node, .. } => format!("cancelled the removal of node {node}"),
+        Command::Leave { node, .. } | Command::RollBackRemoval { node } => {
+            format!("cancelled the removal of node {node}")
+        }
         Command::Demote {
             node,
             is_demoted: true,

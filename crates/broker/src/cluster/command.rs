@@ -185,6 +185,11 @@ pub enum Command {
         /// `false` ends its demotion and its verdict.
         is_demoted: bool,
     },
+    /// Cancel the removal of a node, and the moves away from it.
+    RollBackRemoval {
+        /// The node.
+        node: i32,
+    },
 }
 
 /// The registration of a broker that has started.
@@ -361,6 +366,7 @@ impl Command {
             Self::Rebalance => step_plan(planner.rebalance()),
             Self::EmptyLeaving => step_plan(planner.empty_leaving()),
             Self::Leave { node, is_leaving } => leave(planner, *node, *is_leaving),
+            Self::RollBackRemoval { node } => roll_back_removal(planner, *node),
             Self::Unregister { node } => unregister(planner, *node),
             Self::ChangeIsr { node, changes } => Ok(isr::change(planner, *node, changes)),
             Self::GiveUp { node, partitions } => done(isr::give_up(planner, *node, partitions)),
@@ -459,13 +465,18 @@ fn leave(planner: &Planner<'_>, node: i32, is_leaving: bool) -> Plan {
     if broker.is_leaving == is_leaving {
         return done(Vec::new());
     }
-    let mut records = vec![changed];
     if is_leaving {
         planner.check_room_without(node)?;
-    } else {
+    }
+    done(vec![changed])
+}
+
+fn roll_back_removal(planner: &Planner<'_>, node: i32) -> Plan {
+    let (mut records, answer) = leave(planner, node, false)?;
+    if planner.is_leaving(node) {
         records.extend(planner.cancel_moves_from(node));
     }
-    done(records)
+    Ok((records, answer))
 }
 
 fn unregister(planner: &Planner<'_>, node: i32) -> Plan {

@@ -376,7 +376,8 @@ impl Cluster {
         if let Command::Leave {
             node,
             is_leaving: false,
-        } = command
+        }
+        | Command::RollBackRemoval { node } = command
             && self.has_left_quorum(*node)
         {
             return PeerAnswer::Refused {

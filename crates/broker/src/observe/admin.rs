@@ -167,6 +167,11 @@ pub enum FurtherQuestion {
         /// `false` ends its demotion and its verdict.
         is_demoted: bool,
     },
+    /// Cancels the removal of a node, and the moves away from it.
+    RollBackRemoval {
+        /// The node.
+        node: i32,
+    },
 }
 
 /// An answer that [`Reply`] lacks.

@@ -64,7 +64,7 @@ enum ClusterCommand {
     Remove {
         /// Id of the node.
         node: i32,
-        /// Cancel the removal and its running moves, and keep the node.
+        /// Cancel the removal and keep the node.
         #[arg(long)]
         cancel: bool,
         /// Return at once instead of waiting until the node is removed.

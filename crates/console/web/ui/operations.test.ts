@@ -221,9 +221,6 @@ test("a new node gets its share, and is removed under load without an error of a
   await button(page, "Keep…").click();
   await button(page, "Keep the node").click();
   await shows(page, "Node 4 stays.");
-  await shows(page.locator("h1"), "No partition is moving.");
-  const expected = (await partitionsOf("single"))[0]?.replicas;
-  await api(cluster.node(1), "moves", { topic: "single", partition: 0, expected, replicas: [paused] });
   await button(
     rows(page, "Moves")
       .filter({ hasText: new RegExp(`·\\s*\\d+node ${paused}`) })

@@ -190,7 +190,7 @@ fn a_removal_counts_other_leaving_nodes_and_keeps_the_racks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removal_waits_when_the_room_is_gone_and_its_cancellation_ends_its_moves() {
+async fn a_removal_waits_when_the_room_is_gone_and_only_its_rollback_ends_its_moves() {
     let mut world = World::new(&[50; 3], &[3, 1], 2);
     world.leave(3, true).unwrap();
     world.free_gib[1] = 10;
@@ -201,6 +201,9 @@ async fn a_removal_waits_when_the_room_is_gone_and_its_cancellation_ends_its_mov
     assert_eq!(world.decide(&Command::EmptyLeaving), Ok(Answer::Growing));
     assert_eq!(world.replicas_on(2), 2);
     world.leave(3, false).unwrap();
+    assert_eq!(world.replicas_on(2), 2);
+    world.leave(3, true).unwrap();
+    world.decide(&Command::RollBackRemoval { node: 3 }).unwrap();
     assert!(
         world
             .partitions()

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use dlog_broker::observe::admin::Question;
+use dlog_broker::observe::admin::{FurtherQuestion, Question};
 use dlog_broker::observe::status::Status;
 use dlog_client::{Client, ClientError};
 use dlog_metadata::BrokerLife;
@@ -276,14 +276,25 @@ async fn keep_nodes(
         .filter(|node| node.is_leaving)
         .map(|node| node.id);
     for node in leaving.filter(|&id| id < replicas && is_of_a_run(id)) {
-        match ask(client, &Question::Remove { node, cancel: true }).await {
-            Ok(_) => println!("node {node} stays"),
+        match roll_back(client, node).await {
+            Ok(()) => println!("node {node} stays"),
             Err(refusal) => {
                 // The last step of a removal cannot be cancelled.
                 let gone = confirmed_members(client, &status.cluster_id, &[node]).await;
                 gone.map_err(|_| refusal)?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Cancels a removal and its moves. Nodes of 0.2.0 can cancel only the removal.
+async fn roll_back(client: &Client, node: i32) -> Result<()> {
+    if let Err(error) = ask(client, &FurtherQuestion::RollBackRemoval { node }).await {
+        ask(client, &Question::Remove { node, cancel: true }).await?;
+        note(&format!(
+            "running moves from node {node} may continue: {error:#}"
+        ));
     }
     Ok(())
 }
@@ -295,7 +306,7 @@ async fn begin_removals(client: &Client, nodes: &[i32]) -> Result<()> {
         if let Err(refusal) = ask(client, &Question::Remove { node, cancel }).await {
             for &node in &nodes[..at] {
                 // The refusal is the error to report.
-                let _ = ask(client, &Question::Remove { node, cancel: true }).await;
+                let _ = roll_back(client, node).await;
             }
             return Err(refusal.context(format!("node {node} cannot be removed")));
         }

@@ -78,7 +78,7 @@ export function KeepDialog({ node, onClose }: Props): JSX.Element {
       command={() => dlog("cluster remove", [String(node)], { "--cancel": true })}
       onClose={onClose}
     >
-      <p>Running moves are cancelled, and moved replicas stay where they are. A rebalance gives the node its share again.</p>
+      <p>Moves that have begun continue, and moved replicas stay where they are. A rebalance gives the node its share again.</p>
     </ChangeDialog>
   );
 }
