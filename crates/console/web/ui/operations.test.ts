@@ -279,3 +279,12 @@ test("records that a member has never committed are no lag of 0", async () => {
     .poll(async () => (await api<GroupList>(cluster.node(1), "groups?filter=idle")).groups)
     .toMatchObject([{ members: 1, lag: null }]);
 });
+
+test("a demoted node is named with the way back, and still serves", async () => {
+  await cluster.run(["cluster", "demote", "1"]);
+  const page = await open(url("#/"));
+  await shows(page, /Node 1 is demoted\..*dlog cluster undemote 1/s);
+  const { nodes } = await api<NodeList>(cluster.node(1), "nodes");
+  expect(nodes[0]).toMatchObject({ state: "serving", condition: { state: "demoted" } });
+  await cluster.run(["cluster", "undemote", "1"]);
+});
