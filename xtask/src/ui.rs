@@ -13,6 +13,9 @@ use crate::web;
 
 const NO_BROWSER: &str = "Chromium is not installed; CHROMIUM names another path";
 
+/// Chromium without its user interface, as a program and as a package. `--quick` prefers it.
+const HEADLESS_SHELL: &str = "chromium-headless-shell";
+
 /// The pictures of `docs/CONSOLE.md`.
 const PICTURES: [&str; 14] = [
     "overview-light",
@@ -84,6 +87,9 @@ pub fn run(steps: &mut Steps, options: &UiOptions) {
 /// Installs the browser ahead of a run.
 pub fn install() -> Result<()> {
     ensure!(has_browser(), "{NO_BROWSER}");
+    if !is_installed(HEADLESS_SHELL, "--version") && !install_package(HEADLESS_SHELL) {
+        println!("  the console's tests take longer, since {HEADLESS_SHELL} is not installed");
+    }
     Ok(())
 }
 

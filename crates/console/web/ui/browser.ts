@@ -19,7 +19,10 @@ afterAll(async () => (await browser)?.close());
 
 function program(): string {
   const folders = (process.env.PATH ?? "").split(delimiter);
-  const paths = ["chromium", "chromium-browser", "google-chrome"].flatMap((name) => folders.map((folder) => join(folder, name)));
+  const names = ["chromium", "chromium-browser", "google-chrome"];
+  // The shell has the same engine, and needs less than half of the processor time.
+  if (!IS_FULL && !process.env.UI_PICTURES) names.unshift("chromium-headless-shell");
+  const paths = names.flatMap((name) => folders.map((folder) => join(folder, name)));
   return process.env.CHROMIUM ?? paths.find((path) => existsSync(path)) ?? "chromium";
 }
 
