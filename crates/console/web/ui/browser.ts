@@ -5,12 +5,13 @@ import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import type { AddressInfo } from "node:net";
 import { delimiter, join } from "node:path";
-import axe from "axe-core";
+import type axe from "axe-core";
 import { type Browser, type BrowserContextOptions, chromium, type Locator, type Page } from "playwright-core";
 import { afterAll, expect, onTestFinished } from "vitest";
 import { IS_FULL } from "./cluster";
 
 const COLOR_SCHEMES = IS_FULL || process.env.UI_PICTURES ? (["dark", "light"] as const) : (["light"] as const);
+const AXE_SOURCE = readFileSync("node_modules/axe-core/axe.min.js", "utf8");
 const PATIENCE_MS = 60_000;
 export const PHONE = { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true };
 
@@ -90,7 +91,7 @@ export async function saved(page: Page, click: () => Promise<void>): Promise<Buf
 
 /** Checks the page as it is now: light, and in the long version also dark. With `UI_PICTURES`, saves a picture of each in that folder. */
 export async function check(page: Page, name: string): Promise<void> {
-  if (!(await page.evaluate("'axe' in window"))) await page.evaluate(axe.source);
+  if (!(await page.evaluate("'axe' in window"))) await page.evaluate(AXE_SOURCE);
   for (const colorScheme of COLOR_SCHEMES) {
     await page.emulateMedia({ colorScheme });
     const folder = process.env.UI_PICTURES;
@@ -98,7 +99,8 @@ export async function check(page: Page, name: string): Promise<void> {
       mkdirSync(folder, { recursive: true });
       await page.screenshot({ path: join(folder, `${name}-${colorScheme}.png`) });
     }
-    const { violations } = (await page.evaluate("axe.run({ preload: false, resultTypes: ['violations'] })")) as axe.AxeResults;
+    const scan = "axe.run({ preload: false, resultTypes: ['violations'] }).then((results) => results.violations)";
+    const violations = (await page.evaluate(scan)) as axe.Result[];
     expect(
       violations.map(({ id, nodes }) => `${id}: ${nodes[0]?.html} ${nodes[0]?.failureSummary}`),
       `${name}, ${colorScheme}`,
