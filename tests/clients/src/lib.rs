@@ -45,7 +45,7 @@ pub mod faults;
 pub mod grpc;
 pub mod kafka;
 pub mod kubernetes;
-mod lock;
+pub mod lock;
 pub mod mirror;
 pub mod mount;
 pub mod network;

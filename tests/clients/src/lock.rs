@@ -14,7 +14,10 @@ pub(crate) const APT: &str = "target/apt";
 pub(crate) const MAVEN: &str = "target/maven";
 
 /// Waits for the lock `PATH.lock`, and holds it until the file is dropped. A relative path begins in the workspace.
-pub(crate) fn acquire(path: impl AsRef<Path>) -> Result<File> {
+///
+/// # Errors
+/// When the file cannot be created or locked.
+pub fn acquire(path: impl AsRef<Path>) -> Result<File> {
     let path = workspace_root()?.join(path).with_added_extension("lock");
     let failure = || format!("cannot lock {}", path.display());
     fs::create_dir_all(path.parent().with_context(failure)?).with_context(failure)?;
