@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use dlog_test_clients::lock;
 use dlog_test_clients::process::must;
 use dlog_test_clients::steps::{Steps, cargo};
 
@@ -32,6 +33,7 @@ pub fn run(steps: &mut Steps) {
 }
 
 fn install(root: &Path, folder: &Path) -> Result<()> {
+    let _lock = lock::acquire(folder.join("cargo-deny"))?;
     let found = must(Command::new(folder.join("bin/cargo-deny")).arg("--version"));
     if found.is_ok_and(|version| version.ends_with(VERSION)) {
         return Ok(());
