@@ -10,6 +10,7 @@ mod runner;
 mod slow;
 
 use std::path::Path;
+use std::sync::Mutex;
 use std::thread;
 
 use anyhow::Result;
@@ -134,15 +135,32 @@ fn quick(steps: &mut Steps, suites: &Suites) {
     );
 }
 
-/// The other short tests. Those that only compute get half of the cores, and end before the parts that need a quiet machine.
+/// The other short tests. Those that only compute get half of the cores, and all cores when the shared parts have ended. They end
+/// before the parts that need a quiet machine.
 fn rest(steps: &mut Steps, suites: &Suites) {
+    let other_cores = Mutex::new(());
+    let reservation = other_cores.lock();
+    let wait_for_core = |worker: usize| {
+        if worker >= cores().div_ceil(2) {
+            drop(other_cores.lock());
+        }
+    };
     pool::both(
         steps,
         |steps| {
             runner::run(steps, "waiting", &suites.waiting, TESTS_PER_CORE * cores());
             part::run_phase(steps, Phase::Shared, cores().min(MAX_PARTS));
+            drop(reservation);
         },
-        |steps| runner::run(steps, "computing", &suites.computing, cores().div_ceil(2)),
+        |steps| {
+            runner::run_staggered(
+                steps,
+                "computing",
+                &suites.computing,
+                cores(),
+                wait_for_core,
+            )
+        },
     );
     part::run_phase(steps, Phase::Alone, 1);
 }

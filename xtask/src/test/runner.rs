@@ -41,12 +41,24 @@ struct Finished {
 
 /// Runs a suite as one step. `RUST_TEST_THREADS` may lower the number of workers.
 pub fn run(steps: &mut Steps, suite: &str, tests: &[Test], workers: usize) {
+    run_staggered(steps, suite, tests, workers, |_| ());
+}
+
+/// Like [`run`], but each worker first calls `wait_for_turn` with its index.
+pub fn run_staggered(
+    steps: &mut Steps,
+    suite: &str,
+    tests: &[Test],
+    workers: usize,
+    wait_for_turn: impl Fn(usize) + Sync,
+) {
     let limit = std::env::var("RUST_TEST_THREADS").unwrap_or_default();
     let workers = workers.min(limit.parse().unwrap_or(usize::MAX));
     steps.step(&format!("{suite} tests"), |root| {
         println!("running {} tests", tests.len());
         let started = Instant::now();
-        let mut finished = pool::map(tests, workers, |test| run_one(root, test));
+        let mut finished =
+            pool::map_staggered(tests, workers, wait_for_turn, |test| run_one(root, test));
         finished.sort_by_key(|test| Reverse(test.took));
         report_times(root, suite, &finished)?;
         conclude(&finished, started.elapsed())
