@@ -186,6 +186,7 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<(MetadataImage, Option<serde
     let mut lines = Lines {
         file,
         position: 0,
+        chunk: vec![0; CHUNK_BYTES],
         buffer: Vec::new(),
         begin: 0,
     };
@@ -225,6 +226,8 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<(MetadataImage, Option<serde
 struct Lines {
     file: Arc<dyn DiskFile>,
     position: u64,
+    /// The target of each read.
+    chunk: Vec<u8>,
     buffer: Vec<u8>,
     /// End of the last returned line. The next call removes the bytes before it.
     begin: usize,
@@ -241,11 +244,8 @@ impl Lines {
                 return Ok(Some(&self.buffer[..self.begin]));
             }
             searched = self.buffer.len();
-            self.buffer.resize(searched + CHUNK_BYTES, 0);
-            let read = self
-                .file
-                .read_at(&mut self.buffer[searched..], self.position)?;
-            self.buffer.truncate(searched + read);
+            let read = self.file.read_at(&mut self.chunk, self.position)?;
+            self.buffer.extend_from_slice(&self.chunk[..read]);
             self.position += read as u64;
             if read == 0 {
                 self.begin = self.buffer.len();
