@@ -48,6 +48,7 @@ mod segment;
 mod threads;
 mod waits;
 mod walk;
+mod zeros;
 
 pub use compaction::{
     Candidate, Cleanable, CompactionEnd, CompactionMeter, CompactionOptions, CompactionReport,

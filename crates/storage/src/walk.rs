@@ -11,6 +11,7 @@ use crate::config::Format;
 use crate::disk::DiskFile;
 use crate::planted::{Fault, is_planted};
 use crate::record::{BATCH_HEADER_BYTES, BatchHeader, crc32c, v1};
+use crate::zeros;
 
 /// How thoroughly frames are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -340,7 +341,7 @@ impl Walker {
         };
         let left = self.end.saturating_sub(position) as usize;
         let want = usual.max(len).min(left);
-        self.window.resize(want, 0);
+        zeros::resize(&mut self.window, want);
         self.window_start = position;
         let read = self.file.read_at(&mut self.window, position)?;
         self.window.truncate(read);

@@ -21,6 +21,7 @@ use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{IoContext, Result, StorageError};
 use crate::log::LogEnv;
 use crate::segment::log_file_name;
+use crate::zeros;
 
 /// Number of segments that are synced at a time.
 const SYNC_THREADS: usize = 16;
@@ -45,7 +46,7 @@ pub(super) fn read_entries(
         Err(error) if error.kind() == io::ErrorKind::NotFound => Some("is missing".to_owned()),
         opened => {
             let file = opened.context("open", &path)?;
-            buffer.resize(listed.size.min(MAX_FILE_BYTES) as usize, 0);
+            zeros::resize(buffer, listed.size.min(MAX_FILE_BYTES) as usize);
             read_what_is_left(&*file, buffer)
         }
     };

@@ -1,6 +1,7 @@
 //! The bytes of a simulated file: what is in the cache, and what a power loss leaves of it.
 
 use super::SplitMix;
+use crate::zeros;
 use std::collections::BTreeSet;
 
 pub(super) const SECTOR: usize = 512;
@@ -27,7 +28,7 @@ impl Content {
     pub(super) fn write(&mut self, position: usize, bytes: &[u8]) {
         let end = position + bytes.len();
         if end > self.cached.len() {
-            self.cached.resize(end, 0);
+            zeros::resize(&mut self.cached, end);
             self.lengths.push(end);
         }
         self.cached[position..end].copy_from_slice(bytes);
@@ -36,7 +37,7 @@ impl Content {
 
     pub(super) fn set_len(&mut self, len: usize) {
         let old = self.cached.len();
-        self.cached.resize(len, 0);
+        zeros::resize(&mut self.cached, len);
         self.lengths.push(len);
         // Truncated bytes must read as zeros if the file grows again.
         self.dirty
@@ -46,7 +47,7 @@ impl Content {
     /// Makes dirty sectors durable. Sectors that an earlier sync failed to write are not dirty any more,
     /// and are left out.
     pub(super) fn sync(&mut self) {
-        self.durable.resize(self.cached.len(), 0);
+        zeros::resize(&mut self.durable, self.cached.len());
         for sector in std::mem::take(&mut self.dirty) {
             let start = sector * SECTOR;
             let end = (start + SECTOR).min(self.cached.len());
@@ -72,7 +73,7 @@ impl Content {
             len = self.durable.len() + random.index(len - self.durable.len() + 1);
         }
         let mut bytes = self.durable.clone();
-        bytes.resize(len, 0);
+        zeros::resize(&mut bytes, len);
         for sector in &self.dirty {
             let start = sector * SECTOR;
             let end = (start + SECTOR).min(len).min(self.cached.len());

@@ -12,6 +12,7 @@ mod zstd;
 use std::io::{self, Read};
 
 use super::{Compression, RecordError};
+use crate::zeros;
 
 /// The first buffer of a decompression; it grows as output comes.
 const FIRST_BUFFER_BYTES: usize = 64 << 10;
@@ -92,7 +93,7 @@ fn read_bounded(mut decoder: impl Read, max_bytes: usize) -> Result<Vec<u8>, Sto
             };
         }
         out.reserve_exact(room);
-        out.resize(filled + room, 0);
+        zeros::resize(&mut out, filled + room);
         while filled < out.len() {
             let read = decoder.read(&mut out[filled..])?;
             if read == 0 {
