@@ -51,6 +51,7 @@ fn check_fuzz_targets(root: &Path) -> Result<()> {
         "--manifest-path",
         "fuzz/Cargo.toml",
         "--bins",
+        "--features=lint",
         // As in the main workspace. With another level, kafka-protocol would be checked again.
         "--config=profile.dev.package.crc32c.opt-level=3",
         "--locked",
