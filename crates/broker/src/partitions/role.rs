@@ -127,7 +127,7 @@ pub(super) struct Roles {
 enum RoleState {
     /// The node leads without followers, or there is no leader.
     Nothing,
-    Lead(Leadership),
+    Lead(Box<Leadership>),
     Follow(Following),
 }
 
@@ -308,7 +308,8 @@ impl Partition {
             let ((node, registered), known) = (own, log.high_watermark());
             self.change_role_state(match is_replicated {
                 true => {
-                    RoleState::Lead(Leadership::new(node, registered, now.clone(), start, known))
+                    let leads = Leadership::new(node, registered, now.clone(), start, known);
+                    RoleState::Lead(Box::new(leads))
                 }
                 false => RoleState::Nothing,
             });

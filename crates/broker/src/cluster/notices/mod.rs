@@ -95,7 +95,7 @@ fn log(image: &MetadataImage, node: i32, notice: Notice) {
             );
         }
         Notice::Recovering(it) => {
-            tracing::info!(event = "node_recovering", node, "{}", message(it))
+            tracing::info!(event = "node_recovering", node, "{}", message(it));
         }
         Notice::Recovered => {
             tracing::info!(
