@@ -42,6 +42,9 @@ const UNREACHABLE_FOR_MS: u64 = 1_500;
 /// The links of a node count after it has reported for this time. Calls from before its return must time out first.
 const RETURNED_MS: u64 = 2_000;
 
+/// Time for which only one disk must be full. Each guard checks its disk once a second, and equal disks fill together.
+const FULL_FOR_MS: u64 = 1_500;
+
 /// Stalls and syncs of these lengths are reported also if no peer does better.
 const NOTED_STALL_MS: u64 = 3_000;
 const NOTED_SYNC_US: u64 = 500_000;
@@ -104,6 +107,33 @@ struct History {
     very_slow: Lasting,
     unreachable: Lasting,
     blocked_alone: Lasting,
+    full: Lasting,
+}
+
+impl History {
+    /// Adds `ms` to the conditions that hold, and returns the gravest sign that has lasted long enough.
+    fn sign(&mut self, beside: &Beside<'_>, link: Option<Sign>, ms: u64) -> Option<Sign> {
+        let lasts = |lasting: &mut Lasting, holds, needed_ms| lasting.update(holds, ms, needed_ms);
+        let (disk, full) = (Some(beside.disk_sign()), beside.full());
+        let is_blocked = lasts(
+            &mut self.blocked_alone,
+            beside.is_blocked_alone(),
+            BLOCKED_ALONE_MS,
+        );
+        let is_cut_off = lasts(&mut self.unreachable, link.is_some(), UNREACHABLE_FOR_MS);
+        let is_full = lasts(&mut self.full, full.is_some(), FULL_FOR_MS);
+        let is_slow = lasts(&mut self.slower_than_peers, beside.is_slow(), SLOW_FOR_MS);
+        let signs = [
+            (beside.is_stalled(), disk),
+            (is_blocked, beside.blocked()),
+            (is_cut_off, link),
+            (is_full, full),
+            (is_slow, disk),
+        ];
+        signs
+            .into_iter()
+            .find_map(|(holds, sign)| if holds { sign } else { None })
+    }
 }
 
 /// See the module's documentation.
@@ -125,24 +155,11 @@ impl Comparison {
             let (beside, link) = (Beside::of(node, nodes), blamed.get(&node.id).copied());
             let history = self.histories.entry(node.id).or_default();
             history.present_ms += elapsed_ms;
-            let is_slow =
-                history
-                    .slower_than_peers
-                    .update(beside.is_slow(), elapsed_ms, SLOW_FOR_MS);
             let is_very_slow =
                 history
                     .very_slow
                     .update(beside.is_very_slow(), elapsed_ms, SLOW_FOR_MS);
-            let is_cut_off =
-                history
-                    .unreachable
-                    .update(link.is_some(), elapsed_ms, UNREACHABLE_FOR_MS);
-            let is_blocked = history.blocked_alone.update(
-                beside.is_blocked_alone(),
-                elapsed_ms,
-                BLOCKED_ALONE_MS,
-            );
-            let sign = beside.sign(is_blocked, is_slow, if is_cut_off { link } else { None });
+            let sign = history.sign(&beside, link, elapsed_ms);
             let is_noted = is_very_slow || node.condition.stalled_ms >= NOTED_STALL_MS;
             let finding = sign
                 .or(is_noted.then(|| beside.disk_sign()))
@@ -197,17 +214,6 @@ impl<'a> Beside<'a> {
             peers_us: median(peers.iter().filter_map(sync_us)),
             peers,
         }
-    }
-
-    /// The gravest sign. The conditions in the arguments have lasted long enough.
-    fn sign(&self, is_blocked: bool, is_slow: bool, link: Option<Sign>) -> Option<Sign> {
-        if self.is_stalled() {
-            return Some(self.disk_sign());
-        }
-        if is_blocked && self.blocked().is_some() {
-            return self.blocked();
-        }
-        link.or(self.full()).or(is_slow.then(|| self.disk_sign()))
     }
 
     fn most_peers(&self, test: impl Fn(&Condition) -> bool) -> bool {
