@@ -43,7 +43,7 @@ impl Cluster {
             let asked = tokio::select! {
                 biased;
                 asked = ask_over(&self.links, purpose, &address, request, COMMAND_TIMEOUT) => asked,
-                () = self.until_replaced(node, known) => {
+                () = self.until_controller_replaced(node, known) => {
                     return PeerAnswer::Unavailable(format!("node {node} is no longer the controller"));
                 }
             };
@@ -59,7 +59,7 @@ impl Cluster {
     }
 
     /// Waits until this node learns that `node` is not the controller. `known` was its leader before the request.
-    async fn until_replaced(&self, node: i32, known: Option<VoterId>) {
+    async fn until_controller_replaced(&self, node: i32, known: Option<VoterId>) {
         let controller = &self.controller;
         // Other nodes still name the predecessor of a node that was just elected.
         while known == Some(controller.voter()) && controller.leader() == known {

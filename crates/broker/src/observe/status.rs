@@ -396,7 +396,7 @@ mod tests {
         let reasons = |replicas: &[i32], node: i32| {
             let mut image = image(vec![PartitionState::new(replicas.to_vec())], &[1, 2, 3]);
             let verdict = verdicts::Verdict {
-                sign: verdicts::Sign::Unreachable,
+                sign: Sign::Unreachable,
                 stage: verdicts::Stage::Degraded,
                 relapses: 0,
             };
