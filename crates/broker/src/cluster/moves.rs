@@ -379,7 +379,7 @@ impl Planner<'_> {
         self.image.broker(node).is_some_and(|it| it.is_leaving)
     }
 
-    fn rack(&self, node: i32) -> Option<&str> {
+    pub(super) fn rack(&self, node: i32) -> Option<&str> {
         self.image.broker(node)?.rack.as_deref()
     }
 

@@ -68,7 +68,8 @@ impl Planner<'_> {
             .collect()
     }
 
-    /// Extends `existing` to `count` replicas with the first `candidates`. A later candidate replaces one with a higher `rank`.
+    /// Extends `existing` to `count` replicas with the first `candidates` in the least used racks. A later candidate replaces one
+    /// with a higher `rank`.
     pub(crate) fn choose_replicas(
         &self,
         existing: &[i32],
@@ -76,8 +77,24 @@ impl Planner<'_> {
         count: usize,
         rank: &dyn Fn(i32) -> u8,
     ) -> Vec<i32> {
-        let others = candidates.iter().filter(|node| !existing.contains(node));
-        let mut chosen: Vec<_> = existing.iter().chain(others).copied().take(count).collect();
+        let mut chosen: Vec<_> = existing.iter().copied().take(count).collect();
+        while chosen.len() < count {
+            let in_rack_of = |node: &i32| {
+                let rack = self.rack(*node);
+                chosen
+                    .iter()
+                    .filter(|it| rack.is_some() && self.rack(**it) == rack)
+                    .count()
+            };
+            let others = candidates
+                .iter()
+                .copied()
+                .filter(|node| !chosen.contains(node));
+            let Some(next) = others.min_by_key(in_rack_of) else {
+                break;
+            };
+            chosen.push(next);
+        }
         for at in existing.len()..chosen.len() {
             let old = chosen[at];
             let old_rank = rank(old);

@@ -297,3 +297,29 @@ fn new_partitions_avoid_nearly_full_and_degraded_nodes_where_they_can() {
     let [alone_in_rack, _] = added_to_first_two(&["a", "b", "b", "c", "c"], 5);
     assert!(alone_in_rack > 0);
 }
+
+#[test]
+fn each_new_partition_has_all_racks_also_if_their_sizes_differ() {
+    for racks in [
+        &["a", "b", "c", "a", "b"][..],
+        &["a", "b", "c", "a", "b", "c"],
+        &["a", "b", "c", "a", "a", "a"],
+    ] {
+        let mut world = World::in_racks(racks, &vec![50; racks.len()], &[1, 2, 3], 1);
+        let grow = Command::AddPartitions {
+            topic: "t".to_owned(),
+            total: 61,
+            assignments: None,
+        };
+        world.decide_with(&grow, Disks::default()).unwrap();
+        for partition in world.partitions() {
+            let mut used: Vec<_> = partition
+                .replicas
+                .iter()
+                .map(|node| racks[*node as usize - 1])
+                .collect();
+            used.sort_unstable();
+            assert_eq!(used, ["a", "b", "c"], "{partition:?}");
+        }
+    }
+}
