@@ -172,6 +172,7 @@ fn a_single_node_names_its_slow_disk_and_keeps_leading() {
 fn the_voter_of_two_nodes_goes_on_without_the_other() {
     let shape = Shape {
         nodes: 2,
+        settings: &[("default.replication.factor", "2")],
         topic: "--replicas 2",
         witness: |controller| controller,
         ..THREE_NODES

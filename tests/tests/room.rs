@@ -206,7 +206,8 @@ fn an_automatic_rebalance_does_not_fill_a_small_new_node() {
     nodes.start_with_topic(1, &[1], 4, 3);
     nodes.disks[1].remount("size=7m").unwrap();
     nodes.launch(2);
-    nodes.logged(0, "rebalance_stopped", "reason", "node 2 would get 3.0 MiB");
+    // The figure includes the first move if the survey is older than that.
+    nodes.logged(0, "rebalance_stopped", "reason", "node 2 would get");
     nodes.until_status("one moved replica", |it| it["nodes"][1]["replicas"] == 1);
     nodes.must_refuse("cluster rebalance", "the replicas stay uneven");
 }
