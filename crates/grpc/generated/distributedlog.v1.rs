@@ -119,7 +119,7 @@ pub struct OutgoingRecord {
     #[prost(int64, optional, tag = "4")]
     pub timestamp_ms: ::core::option::Option<i64>,
     /// The partition, from 0. Without it, the key decides; records without a key go to one partition for each message
-    /// that they come in, and to the next one with the next message, but to none that nobody led when the stream began.
+    /// that they come in, and to the next one with the next message. They skip partitions that had no leader when the stream began.
     #[prost(int32, optional, tag = "5")]
     pub partition: ::core::option::Option<i32>,
 }
