@@ -42,8 +42,8 @@ pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
         checked.with_context(|| format!("the state claims to be complete until {until_ms}"))?;
     }
     // A mirror and a recovery copy each partition and each group on its own.
-    let is_copy = |it: &Topic| it.met.has(Feature::Mirror) || it.met.has(Feature::Recovery);
-    let has_copies = ledger.topics.values().any(is_copy);
+    let is_mirrored = |it: &Topic| it.met.has(Feature::Mirror);
+    let has_copies = ledger.is_recovered || ledger.topics.values().any(is_mirrored);
     if plan.backup.as_ref().is_some_and(|backup| backup.is_atomic) && !has_copies {
         check_atomic(ledger, plan).context("the backup claims to be atomic")?;
     }

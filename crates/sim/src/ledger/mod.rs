@@ -95,6 +95,8 @@ impl Write {
 pub struct Ledger {
     /// The id of the cluster.
     pub cluster: String,
+    /// Whether the cluster was recovered from a lost one, perhaps without any topic.
+    pub is_recovered: bool,
     /// The correct time of day, in Unix ms.
     pub now_ms: i64,
     /// All topics that a recovery would restore, also deleted ones, and those of the source.

@@ -26,6 +26,7 @@ impl Lost {
     /// Adds the records of the recovery's plan to the ledger of the new cluster, which must be founded.
     pub(super) fn copy_records_to(&self, new: &mut Ledger) -> Result<()> {
         let plan = self.recover.plan()?;
+        new.is_recovered = true;
         for (id, topic) in self.ledger.topics.iter().filter(|(_, it)| !it.is_at_source) {
             let ends = plan.ends.iter().filter(|(it, _)| it.topic == *id);
             let ends = ends.map(|(it, end)| (it.partition, *end));
