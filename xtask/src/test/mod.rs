@@ -159,7 +159,7 @@ fn rest(steps: &mut Steps, suites: &Suites) {
                 &suites.computing,
                 cores(),
                 wait_for_core,
-            )
+            );
         },
     );
     part::run_phase(steps, Phase::Alone, 1);
