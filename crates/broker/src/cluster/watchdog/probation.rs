@@ -43,6 +43,8 @@ struct Record {
     unchanged_ms: u64,
     /// The time for which the node has been well without a break.
     well_ms: u64,
+    /// The same for the sign [`Sign::Link`].
+    link_ms: u64,
 }
 
 /// See the module's documentation.
@@ -67,7 +69,7 @@ impl Probation {
         let mut due = Vec::new();
         for member in members {
             let record = self.records.entry(member.id).or_default();
-            record.observe(member.verdict, seen.well.contains(&member.id), elapsed_ms);
+            record.observe(member, seen, elapsed_ms);
             let next = match seen.signs.get(&member.id) {
                 Some(Sign::Slow { .. }) if !may_be_slow(member, members, seen) => {
                     record.back_in_sync()
@@ -98,13 +100,13 @@ fn may_be_slow(member: &Member<'_>, all: &[Member<'_>], seen: &Assessment) -> bo
 }
 
 impl Record {
-    fn observe(&mut self, verdict: Option<Verdict>, is_well: bool, elapsed_ms: u64) {
+    fn observe(&mut self, member: &Member<'_>, seen: &Assessment, elapsed_ms: u64) {
+        let Member { id, verdict, .. } = *member;
+        let extend = |ms, holds| if holds { ms + elapsed_ms } else { 0 };
+        let lacks_link = matches!(seen.signs.get(&id), Some(Sign::Link { .. }));
         self.unchanged_ms += elapsed_ms;
-        self.well_ms = if is_well {
-            self.well_ms + elapsed_ms
-        } else {
-            0
-        };
+        self.well_ms = extend(self.well_ms, seen.well.contains(&id));
+        self.link_ms = extend(self.link_ms, lacks_link);
         if std::mem::replace(&mut self.verdict, verdict) != verdict {
             self.unchanged_ms = 0;
             // Only the controller may have seen the sign.
@@ -117,8 +119,12 @@ impl Record {
     fn with_sign(&self, sign: Sign) -> Verdict {
         match self.verdict {
             Some(old) if old.stage == Stage::Degraded => {
-                let changes = sign.name() != old.sign.name() && self.unchanged_ms >= SIGN_CHANGE_MS;
-                if changes {
+                let waited_ms = match (old.sign, sign) {
+                    // After a repair, the peers reach the node one after the other.
+                    (Sign::Unreachable, Sign::Link { .. }) => self.link_ms.min(self.unchanged_ms),
+                    _ => self.unchanged_ms,
+                };
+                if sign.name() != old.sign.name() && waited_ms >= SIGN_CHANGE_MS {
                     Verdict { sign, ..old }
                 } else {
                     old

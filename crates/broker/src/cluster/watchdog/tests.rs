@@ -257,6 +257,30 @@ fn a_restarted_controller_waits_the_whole_time() {
     assert_eq!(model.run(2_000, &[FAST; 3])[2], "recovering");
 }
 
+#[test]
+fn a_peer_that_connects_late_does_not_change_the_cause_to_a_link() {
+    let verdict = Verdict {
+        sign: Sign::Unreachable,
+        stage: Stage::Degraded,
+        relapses: 0,
+    };
+    let member = Member {
+        id: 2,
+        rack: None,
+        verdict: Some(verdict),
+    };
+    let (mut probation, mut seen) = (Probation::default(), Assessment::default());
+    let changed_ms = (0..20_000).step_by(100).find(|&now_ms| {
+        let sign = match now_ms {
+            ..=7_000 => Sign::Unreachable,
+            _ => Sign::Link { peer: 0 },
+        };
+        seen.signs.insert(2, sign);
+        !probation.tick(now_ms, &[member], &seen).is_empty()
+    });
+    assert_eq!(changed_ms, Some(10_000));
+}
+
 fn idle_nodes() -> [Node; 3] {
     [0, 1, 2].map(|id| Node {
         id,
