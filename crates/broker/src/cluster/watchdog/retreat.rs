@@ -16,6 +16,10 @@ const UNAWARE_MS: u64 = 500;
 /// The same for each later entry. A slow disk delays them all.
 const BEHIND_MS: u64 = 5_000;
 
+/// The age of an operation that sends the clients away again under one verdict. Clients pause longer after each lost connection.
+/// With a short limit they would hardly reach the partitions that the node still leads.
+const REPEATED_STALL_MS: u64 = 5_000;
+
 /// Another voter that answers this node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OtherVoter {
@@ -60,6 +64,16 @@ fn can_work(sign: Option<Sign>) -> bool {
 pub(super) struct MetadataLag {
     /// An entry that this node lacks, and the time at which a peer reported it, in ms.
     awaited: Option<(u64, u64)>,
+    first_stall: FirstStall,
+}
+
+/// The first stall that has sent the clients away since the node was degraded.
+#[derive(Clone, Copy, Default)]
+enum FirstStall {
+    #[default]
+    Awaited,
+    Lasts,
+    Ended,
 }
 
 impl MetadataLag {
@@ -76,17 +90,13 @@ impl MetadataLag {
         if newest.entry > known.entry {
             self.awaited.get_or_insert((newest.entry, now_ms));
         }
+        let is_frozen = self.note_stall(own, newest);
         if !own.serves || !newest.is_replaced() || is_planted(Fault::FrozenNodeKeepsClients) {
             return GateState::Open;
         }
         if own.blocked_ms >= UNWELL_MS {
             return GateState::Blocked;
         }
-        // Some connections may wait for the disk, although the metadata are current.
-        let is_frozen = own.stalled_ms >= STALL_MS
-            && newest.verdict.is_some_and(|it| {
-                it.stage == Stage::Degraded && matches!(it.sign, Sign::Stall { .. })
-            });
         let limit_ms = if known.is_replaced() {
             BEHIND_MS
         } else {
@@ -100,5 +110,24 @@ impl MetadataLag {
             return GateState::Outdated;
         }
         GateState::Open
+    }
+
+    /// Returns whether a stall sends the clients away. Some connections may wait for the disk, although the metadata are current.
+    fn note_stall(&mut self, own: &Condition, newest: Standing) -> bool {
+        let Some(verdict) = newest.verdict.filter(|it| it.stage == Stage::Degraded) else {
+            self.first_stall = FirstStall::Awaited;
+            return false;
+        };
+        let limit_ms = match self.first_stall {
+            FirstStall::Awaited | FirstStall::Lasts => STALL_MS,
+            FirstStall::Ended => REPEATED_STALL_MS,
+        };
+        let is_frozen = own.stalled_ms >= limit_ms && matches!(verdict.sign, Sign::Stall { .. });
+        self.first_stall = match (self.first_stall, is_frozen) {
+            (FirstStall::Awaited, true) => FirstStall::Lasts,
+            (FirstStall::Lasts, false) => FirstStall::Ended,
+            (unchanged, _) => unchanged,
+        };
+        is_frozen
     }
 }

@@ -466,3 +466,33 @@ fn clients_are_sent_away_only_after_other_nodes_have_taken_over() {
         GateState::Open
     );
 }
+
+#[test]
+fn short_stalls_send_the_clients_away_once_for_each_verdict() {
+    let mut lag = MetadataLag::default();
+    for (stage, stalled_ms, expected) in [
+        (Stage::Degraded, 1_100, GateState::Outdated),
+        (Stage::Degraded, 1_400, GateState::Outdated),
+        (Stage::Degraded, 0, GateState::Open),
+        (Stage::Degraded, 1_500, GateState::Open),
+        (Stage::Degraded, 5_000, GateState::Outdated),
+        (Stage::Recovering, 0, GateState::Open),
+        (Stage::Degraded, 1_200, GateState::Outdated),
+    ] {
+        let own = Condition {
+            serves: true,
+            stalled_ms,
+            ..Condition::default()
+        };
+        let standing = Standing {
+            verdict: Some(Verdict {
+                sign: Sign::Stall { for_ms: 1_000 },
+                stage,
+                relapses: 0,
+            }),
+            ..Standing::default()
+        };
+        let state = lag.gate(0, &own, standing, standing);
+        assert_eq!(state, expected, "{stage:?}, {stalled_ms} ms");
+    }
+}
