@@ -137,6 +137,7 @@ async fn check_brokers(cluster: &Cluster, leads_for: Duration) {
         answered: cluster.controller.answered(),
         leads_for,
         silent_leader: cluster.controller.silent_leader(),
+        own_stall: cluster.watchdog.recent_stall(),
     };
     let time_limit = cluster.settings.now().server.broker_session_timeout_ms;
     let time_limit = Duration::from_millis(time_limit);
@@ -206,9 +207,16 @@ struct LastAnswers {
     leads_for: Duration,
     /// The previous leader and its silence, if it has not answered since.
     silent_leader: Option<(VoterId, Duration)>,
+    /// The recent stall of this node's disk. Raft sends no heartbeats while it waits for a write.
+    own_stall: Duration,
 }
 
 impl LastAnswers {
+    /// Whether a silence exceeds the limit without the time of this node's stall.
+    fn is_too_long(&self, silence: Duration, time_limit: Duration) -> bool {
+        silence.saturating_sub(self.own_stall) > time_limit
+    }
+
     fn silence_of(&self, broker: &BrokerImage) -> Duration {
         let (node, directory) = (broker.node_id, broker.directory_id);
         directory.map_or(self.leads_for, |directory| {
@@ -256,8 +264,9 @@ fn next_life(
     let silent_for = last_answers.silence_of(broker);
     let has_answered = voter.is_some_and(|voter| last_answers.answered.contains_key(&voter));
     let has_ended = address_in(image, node).is_some_and(|at| cluster.links.is_refused(&at));
+    let is_silent = last_answers.is_too_long(silent_for, time_limit);
     match broker.life {
-        BrokerLife::Active | BrokerLife::Stopping if has_ended || silent_for > time_limit => {
+        BrokerLife::Active | BrokerLife::Stopping if has_ended || is_silent => {
             Some(BrokerLife::Fenced)
         }
         BrokerLife::Fenced if !has_ended && has_answered && silent_for < time_limit / 2 => {
@@ -524,6 +533,7 @@ mod tests {
             answered: BTreeMap::new(),
             leads_for: ms(600),
             silent_leader: Some((voter(1), ms(2100))),
+            own_stall: Duration::ZERO,
         };
         assert_eq!(last_answers.silent_for(voter(1)), ms(2100));
         assert_eq!(last_answers.silent_for(voter(2)), ms(600));
@@ -537,6 +547,19 @@ mod tests {
     }
 
     #[test]
+    fn a_stall_of_the_controller_is_no_silence_of_other_nodes() {
+        let seconds = Duration::from_secs;
+        let last_answers = LastAnswers {
+            answered: BTreeMap::new(),
+            leads_for: seconds(60),
+            silent_leader: None,
+            own_stall: seconds(10),
+        };
+        let fenced = [3, 11, 13].map(|it| last_answers.is_too_long(seconds(it), seconds(2)));
+        assert_eq!(fenced, [false, false, true]);
+    }
+
+    #[test]
     fn a_node_that_has_fallen_silent_gets_no_vote() {
         let voter = |node| VoterId {
             node,
@@ -546,6 +569,7 @@ mod tests {
             answered: [(voter(2), ANSWER_TIME / 2), (voter(3), ANSWER_TIME * 2)].into(),
             leads_for: Duration::from_secs(60),
             silent_leader: None,
+            own_stall: Duration::ZERO,
         };
         let answering = [2, 3, 4].map(|node| last_answers.is_answering(voter(node)));
         assert_eq!(answering, [true, false, false]);

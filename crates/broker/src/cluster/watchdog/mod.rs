@@ -119,6 +119,15 @@ impl Watchdog {
         }
     }
 
+    /// The longest stall of this node's disk in the last seconds, ended or not. Zero without one.
+    pub(crate) fn recent_stall(&self) -> Duration {
+        let peak_ms = self.results.lock().own.peak_ms;
+        if peak_ms < compare::STALL_MS {
+            return Duration::ZERO;
+        }
+        Duration::from_millis(peak_ms)
+    }
+
     /// The verdict on this node in the newest metadata of any node.
     pub(crate) fn own_verdict(&self) -> Option<Verdict> {
         self.results.lock().own_verdict
