@@ -11,7 +11,7 @@ use dlog_storage::planted::{Fault, is_planted};
 use super::{Condition, MAX_TICK_MS, median, reach};
 
 /// From this age of an operation on, idle nodes write probes for the comparison.
-const SUSPECT_STALL_MS: u64 = 250;
+pub(super) const SUSPECT_STALL_MS: u64 = 250;
 
 /// A node is not well while an operation or its workers wait this long.
 pub(super) const UNWELL_MS: u64 = 500;

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use dlog_metadata::verdicts::Sign;
 
-use super::compare::{Node, UNWELL_MS};
+use super::Condition;
+use super::compare::{Node, SUSPECT_STALL_MS, UNWELL_MS};
 
 /// A node, and another one that does not answer it.
 type Link = (i32, i32);
@@ -49,13 +50,18 @@ pub(super) fn blame(nodes: &[Node]) -> BTreeMap<i32, Sign> {
 fn failed_links(nodes: &[Node]) -> Vec<Link> {
     let can_answer = |id: &&i32| {
         let node = nodes.iter().find(|node| node.id == **id);
-        node.is_some_and(|node| node.condition.blocked_ms < UNWELL_MS)
+        node.is_some_and(|node| !has_waiting_workers(&node.condition))
     };
     let links = nodes.iter().flat_map(|from| {
         let silent = from.condition.silent.iter().filter(can_answer);
         silent.map(|to| (from.id, *to))
     });
     links.collect()
+}
+
+/// Short waits count beside a slow disk. An answer needs a worker several times, so these waits add up.
+fn has_waiting_workers(node: &Condition) -> bool {
+    node.blocked_ms >= UNWELL_MS || node.blocked_ms > 0 && node.peak_ms >= SUSPECT_STALL_MS
 }
 
 fn other_ends(links: &[Link], node: i32) -> impl Iterator<Item = i32> {

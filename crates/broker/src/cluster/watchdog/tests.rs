@@ -388,6 +388,28 @@ fn one_end_of_each_failed_link_is_blamed() {
 }
 
 #[test]
+fn a_node_whose_workers_wait_for_slow_writes_is_not_unreachable() {
+    for (blocked_ms, peak_ms, is_blamed) in [(200, 300, false), (0, 300, true), (200, 2, true)] {
+        let late = Condition {
+            peak_ms,
+            blocked_ms,
+            ..Condition::default()
+        };
+        let asks = Condition {
+            silent: [0].into(),
+            ..Condition::default()
+        };
+        let nodes = [(0, late), (1, asks.clone()), (2, asks)].map(|(id, condition)| Node {
+            id,
+            condition,
+            verdict: None,
+            is_controller: id == 2,
+        });
+        assert_eq!(reach::blame(&nodes).contains_key(&0), is_blamed);
+    }
+}
+
+#[test]
 fn a_controller_stands_aside_only_for_a_majority_that_does_better() {
     let (stall, slow) = (
         Some(Sign::Stall { for_ms: 1 }),
