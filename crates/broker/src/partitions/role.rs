@@ -10,7 +10,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use dlog_metadata::MetadataImage;
@@ -114,6 +114,8 @@ pub(super) struct Roles {
     alerts: PartitionAlerts,
     /// Whether a check for late followers is planned.
     is_watched: AtomicBool,
+    /// The leader epoch in which that check was planned.
+    watched_epoch: AtomicI32,
     /// Whether a progress report to the leader is queued.
     is_reporting: AtomicBool,
     /// Whether the replacement of the damaged log was requested.
@@ -156,6 +158,7 @@ impl Roles {
             deposal: Deposal::default(),
             alerts,
             is_watched: AtomicBool::new(false),
+            watched_epoch: AtomicI32::new(0),
             is_reporting: AtomicBool::new(false),
             is_replacement_requested: AtomicBool::new(false),
             reports_paused: AtomicBool::new(false),
@@ -564,10 +567,16 @@ impl Partition {
         overdue: i64,
         brokers: &dyn Brokers,
     ) -> NextStep {
+        let planned_in = self.roles.watched_epoch.load(Ordering::SeqCst);
         // First: an append during this check has to schedule the next one.
         self.roles.is_watched.store(false, Ordering::SeqCst);
         if !matches!(&*self.roles.role_state.lock(), RoleState::Lead(_)) {
             // Another node leads it, or it was deleted. Nothing becomes committed here any more.
+            return NextStep::default();
+        }
+        if planned_in != self.leader_epoch() {
+            // The followers may have had no time to report in this epoch.
+            self.watch();
             return NextStep::default();
         }
         if self.log().is_ok_and(|log| safe_end(log) < overdue) {
@@ -632,6 +641,8 @@ impl Partition {
         if !roles.is_watched.swap(true, Ordering::SeqCst)
             && let Ok(log) = self.log()
         {
+            let epoch = self.leader_epoch();
+            roles.watched_epoch.store(epoch, Ordering::SeqCst);
             // The receiver ends with the server.
             let _ = roles.alerts.uncommitted.send(Uncommitted {
                 partition: self.clone(),
@@ -717,5 +728,47 @@ impl Partition {
             end,
             start,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::BrokerConfig;
+    use crate::tests::coordinators;
+
+    struct AllHealthy;
+
+    impl Brokers for AllHealthy {
+        fn can_join(&self, _: NodeId, _: i64) -> bool {
+            true
+        }
+
+        fn rank(&self, _: NodeId) -> Option<Rank> {
+            Some(Rank::Healthy)
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_check_from_an_earlier_leader_epoch_expires_no_follower() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = BrokerConfig {
+            data_dir: dir.path().join("data"),
+            ..BrokerConfig::default()
+        };
+        config.set("offsets.topic.num.partitions", 1);
+        let state = coordinators(config).await;
+        let shard = state.groups.shard(&state, "group").await;
+        let partition = shard.unwrap().partition().clone();
+        for leader_epoch in [5, 6] {
+            let now = PartitionState {
+                leader_epoch,
+                ..PartitionState::new(vec![1, 2])
+            };
+            let _ = partition.lead((1, 1), &now, 1, &AllHealthy).unwrap();
+        }
+        let check = || partition.expire_followers(0, &AllHealthy).proposal;
+        assert_eq!(check(), None);
+        assert!(check().is_some(), "the first check has planned this one");
     }
 }
