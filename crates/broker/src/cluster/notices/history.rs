@@ -33,8 +33,20 @@ pub(super) enum Presence {
 pub(super) struct Observation {
     pub(super) presence: Presence,
     pub(super) condition: Option<Condition>,
+    /// Whether the reports of its watchdog arrive.
+    pub(super) is_reporting: bool,
     /// Number of ISRs that it has left since the last tick.
     pub(super) left_isrs: usize,
+}
+
+impl Observation {
+    /// Whether the node runs, and a verdict explains why it is fenced.
+    fn is_fenced_by_sickness(&self) -> bool {
+        let state = self.condition.map(|it| it.state);
+        self.presence == Presence::Fenced
+            && self.is_reporting
+            && matches!(state, Some(State::Degraded(_)))
+    }
 }
 
 /// A line of the log.
@@ -75,7 +87,11 @@ impl History {
         let health = self
             .health
             .advance(seen.condition.filter(|it| !is_implied(it)), now);
-        let outage = self.outage.advance(seen.presence, now);
+        let outage = if seen.is_fenced_by_sickness() {
+            None
+        } else {
+            self.outage.advance(seen.presence, now)
+        };
         let shrinks = if matches!(health, Some(Notice::Degraded(_))) || outage == Some(Notice::Down)
         {
             self.shrinks.pending = None;

@@ -29,8 +29,8 @@ pub(crate) struct Notices {
 }
 
 impl Notices {
-    /// Logs the lines that are due. `now` is a monotonic time.
-    pub(crate) fn tick(&mut self, cluster: &Cluster, now: Duration) {
+    /// Logs the lines that are due. `reporting` has the nodes with a recent report. `now` is a monotonic time.
+    pub(crate) fn tick(&mut self, cluster: &Cluster, reporting: &[i32], now: Duration) {
         // A starting node applies old metadata.
         if !cluster.serves.load(Ordering::Acquire) || cluster.stopping.is_cancelled() {
             return;
@@ -44,6 +44,7 @@ impl Notices {
             let seen = Observation {
                 presence: presence(cluster, &image, broker),
                 condition: conditions.get(&node).copied(),
+                is_reporting: reporting.contains(&node),
                 left_isrs: left_isrs.get(&node).copied().unwrap_or(0),
             };
             for notice in self.nodes.entry(node).or_default().advance(&seen, now) {

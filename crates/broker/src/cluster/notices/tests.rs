@@ -12,6 +12,7 @@ const STALL: Sign = Sign::Stall { for_ms: 1_000 };
 const HEALTHY: Observation = Observation {
     presence: Presence::Serving,
     condition: None,
+    is_reporting: true,
     left_isrs: 0,
 };
 
@@ -99,6 +100,26 @@ fn a_dead_node_gives_one_warning_and_a_planned_stop_none() {
         [(11, Notice::Down), (100, Notice::Back)]
     );
     assert!(absence(Presence::Planned).is_empty());
+}
+
+#[test]
+fn a_fenced_node_with_a_verdict_is_down_only_when_its_reports_end() {
+    let stalled = State::Degraded(STALL);
+    let found = lines(|second| match second {
+        0..3 => with(stalled),
+        _ => Observation {
+            presence: Presence::Fenced,
+            is_reporting: second < 40,
+            ..with(stalled)
+        },
+    });
+    assert_eq!(
+        found,
+        [
+            (0, Notice::Degraded(condition(stalled))),
+            (40, Notice::Down)
+        ]
+    );
 }
 
 #[test]

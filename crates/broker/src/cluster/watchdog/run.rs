@@ -124,7 +124,9 @@ impl Watcher {
             watchdog.has_work.notify_one();
         }
         self.sender.send(&cluster, &image, now_ms, is_urgent);
-        self.notices.tick(&cluster, Duration::from_millis(now_ms));
+        let reporting: Vec<_> = nodes.iter().map(|it| it.id).collect();
+        self.notices
+            .tick(&cluster, &reporting, Duration::from_millis(now_ms));
     }
 
     fn measure(&mut self, now_ms: u64) -> Condition {
