@@ -80,6 +80,13 @@ impl Waiters {
     pub(super) fn wake(&self, durable_end: i64) {
         let woken = {
             let mut inner = self.inner.lock();
+            if inner
+                .wakers
+                .first_key_value()
+                .is_none_or(|(key, _)| key.0 > durable_end)
+            {
+                return;
+            }
             let rest = inner.wakers.split_off(&(durable_end, u64::MAX));
             std::mem::replace(&mut inner.wakers, rest)
         };
@@ -131,10 +138,12 @@ impl Future for Acknowledged {
         let (last_offset, truncations) = (self.last_offset, self.truncations);
         let needed = self.log.durable_end_needed(last_offset);
         let done = |log: &LogCore| {
+            // Read first: a reset can raise the durable end past a record that it removes.
+            let is_durable = log.durable_end() >= needed;
             if let Err(error) = log.check_not_truncated(last_offset, truncations) {
                 return Some(Err(error));
             }
-            if log.durable_end() >= needed {
+            if is_durable {
                 return Some(Ok(()));
             }
             log.check_open().err().map(Err)
@@ -200,7 +209,7 @@ impl LogCore {
 
     /// Number of truncations so far.
     pub(super) fn truncations(&self) -> u64 {
-        self.ends.lock().truncations
+        self.ends.truncations()
     }
 
     /// Fails for a record that a truncation removed: the record that has its offset now is another one.
@@ -209,6 +218,9 @@ impl LogCore {
         last_offset: i64,
         truncations_before: u64,
     ) -> Result<()> {
+        if last_offset < self.ends.end() && self.truncations() == truncations_before {
+            return Ok(());
+        }
         let ends = self.ends.lock();
         let cut = ends
             .recent_truncations

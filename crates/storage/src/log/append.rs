@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::MutexGuard;
 
 use super::outgoing::{Outgoing, follower_offset, split_batches};
+use super::places::BatchPlace;
 use super::transactions::position_of;
 use super::zeros::{ZEROS, zeros_ahead};
 use super::{LogCore, LogEvent, LogPosition, WriterState};
@@ -241,9 +242,13 @@ impl LogCore {
         let now_ms = self.now_ms();
         for frame in frames {
             if let Some(header) = &frame.header {
-                writer.epochs_changed |= writer
+                if writer
                     .epochs
-                    .note(header.partition_leader_epoch, frame.base_offset);
+                    .note(header.partition_leader_epoch, frame.base_offset)
+                {
+                    writer.epochs_changed = true;
+                    self.publish_leadership(writer);
+                }
                 if let Some(marker) = frame.marker {
                     if let Some(ended) = writer.producers.record_marker(header, marker) {
                         self.note_aborted(frame, ended.aborted());
@@ -304,8 +309,14 @@ impl LogCore {
             position: writer.active.size(),
         };
         ends.end = end;
+        let first = frames
+            .first()
+            .and_then(|frame| BatchPlace::of_appended(frame, end.segment));
+        if let Some((enrolled, first)) = ends.enrolled.as_mut().zip(first) {
+            enrolled.recent.note(end.segment, first);
+        }
         if let Some(commit) = &mut ends.commit {
-            commit.note_append(frames.first(), end);
+            commit.note_append(first, end);
         }
     }
 

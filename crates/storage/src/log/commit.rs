@@ -12,13 +12,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use super::acknowledge::WaiterKey;
-use super::outgoing::Outgoing;
+use super::places::BatchPlace;
 use super::{Acknowledged, Appended, LogCore, LogEnds, LogEvent, LogPosition, Role};
 use crate::error::Result;
 use crate::planted::{Fault, is_planted};
 use crate::record::RecordError;
 use crate::segment::SegmentList;
-use crate::walk::Frame;
 
 /// How many appends are remembered. When followers are further behind, the index is asked.
 const MAX_PENDING: usize = 1024;
@@ -42,36 +41,17 @@ struct PendingAppend {
     first: Option<BatchPlace>,
 }
 
-/// The place of a batch in its segment.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct BatchPlace {
-    pub(super) base_offset: i64,
-    pub(super) position: u64,
-    pub(super) len: u64,
-}
-
-impl From<&Frame> for BatchPlace {
-    fn from(frame: &Frame) -> Self {
-        Self {
-            base_offset: frame.base_offset,
-            position: frame.position,
-            len: frame.len,
-        }
-    }
-}
-
 impl CommitMark {
-    /// Notes an append that begins with the frame `first`, and ends at `end`.
-    pub(super) fn note_append(&mut self, first: Option<&Outgoing>, end: LogPosition) {
+    /// The high watermark.
+    pub(super) fn offset(&self) -> i64 {
+        self.committed.offset
+    }
+
+    /// Notes an append that begins with the batch `first`, and ends at `end`.
+    pub(super) fn note_append(&mut self, first: Option<BatchPlace>, end: LogPosition) {
         if self.pending.len() == MAX_PENDING {
             self.pending.pop_front();
         }
-        let first = first.filter(|it| it.header.is_some() && it.place.get().segment == end.segment);
-        let first = first.map(|frame| BatchPlace {
-            base_offset: frame.base_offset,
-            position: frame.place.get().position,
-            len: frame.len(),
-        });
         self.pending.push_back(PendingAppend { end, first });
     }
 
@@ -83,7 +63,7 @@ impl CommitMark {
     }
 
     /// The batch that begins at `offset` in this segment, if that is remembered.
-    pub(super) fn batch_at(&self, segment: i64, offset: i64) -> Option<BatchPlace> {
+    fn batch_at(&self, segment: i64, offset: i64) -> Option<BatchPlace> {
         let at = self.pending.partition_point(|it| it.end.offset <= offset);
         let append = self
             .pending
@@ -128,6 +108,34 @@ impl LogEnds {
         }
     }
 
+    /// The batch that begins at `offset` in this segment, if it needs no lookup. Followers and consumers at the end ask for these.
+    pub(super) fn remembered_batch(&self, segment: i64, offset: i64) -> Option<BatchPlace> {
+        let uncommitted = self
+            .commit
+            .as_ref()
+            .and_then(|commit| commit.batch_at(segment, offset));
+        uncommitted.or_else(|| self.enrolled.as_ref()?.recent.find(segment, offset))
+    }
+
+    /// The position of a high watermark at `offset`, if it needs no lookup.
+    fn remembered_end(&self, offset: i64) -> Option<LogPosition> {
+        let commit = self.commit.as_ref().filter(|_| offset < self.end.offset);
+        match commit {
+            Some(commit) if offset <= commit.offset() => Some(commit.committed),
+            Some(commit) => commit.end_at(offset),
+            None => Some(self.end),
+        }
+    }
+
+    /// Raises the high watermark of a replicated log.
+    fn commit_to(&mut self, position: LogPosition) {
+        if let Some(commit) = &mut self.commit {
+            commit.advance(position);
+            let high_watermark = commit.offset();
+            self.forget_markers_before(high_watermark);
+        }
+    }
+
     /// The position that limits the last stable offset, apart from open transactions.
     pub(super) fn unsettled(&self) -> Option<LogPosition> {
         let commit = self.commit.as_ref()?;
@@ -157,7 +165,7 @@ impl LogEnds {
 impl LogCore {
     /// Whether records wait for other replicas before they are committed.
     pub fn is_replicated(&self) -> bool {
-        self.ends.lock().commit.is_some()
+        self.ends.committed().is_some()
     }
 
     /// Records that all offsets before `offset` are committed, and returns the high watermark. It never falls, and stays within
@@ -166,30 +174,27 @@ impl LogCore {
     /// # Errors
     /// An I/O error or [`crate::StorageError::Damaged`] when the batch at `offset` has to be looked up and cannot be.
     pub fn advance_high_watermark(&self, offset: i64) -> Result<i64> {
-        let (known, truncations) = {
-            let ends = self.ends.lock();
-            let behind = |commit: &&CommitMark| commit.committed.offset < offset;
-            let Some(commit) = ends.commit.as_ref().filter(behind) else {
-                drop(ends);
-                return Ok(self.high_watermark());
-            };
-            let at_end = (offset >= ends.end.offset).then_some(ends.end);
-            (at_end.or_else(|| commit.end_at(offset)), ends.truncations)
-        };
-        let position = match known {
-            Some(position) => position,
-            None => self.retry_if_replaced(|segments| position_at(segments, offset))?,
-        };
+        if self
+            .ends
+            .committed()
+            .is_none_or(|committed| committed >= offset)
         {
-            let mut ends = self.ends.lock();
+            return Ok(self.high_watermark());
+        }
+        let mut ends = self.ends.lock();
+        if let Some(position) = ends.remembered_end(offset) {
+            ends.commit_to(position);
+        } else {
+            let truncations = ends.truncations;
+            drop(ends);
+            let position = self.retry_if_replaced(|segments| position_at(segments, offset))?;
+            ends = self.ends.lock();
             // After a truncation the position may be another record's; the next report comes soon.
-            let is_valid = ends.truncations == truncations;
-            if let Some(commit) = ends.commit.as_mut().filter(|_| is_valid) {
-                commit.advance(position);
-                let high_watermark = commit.committed.offset;
-                ends.forget_markers_before(high_watermark);
+            if ends.truncations == truncations {
+                ends.commit_to(position);
             }
         }
+        drop(ends);
         let high_watermark = self.high_watermark();
         self.commit_waiters.wake(high_watermark);
         self.tell(LogEvent::HighWatermark(high_watermark));
@@ -246,10 +251,12 @@ impl CommittedAppend {
     /// `None` while there is something to wait for.
     fn look(&self) -> Option<Result<()>> {
         let (log, last_offset) = (&self.local.log, self.local.last_offset);
+        // Read first: a reset can raise the high watermark past a record that it removes.
+        let is_committed = log.high_watermark() > last_offset;
         if let Err(error) = log.check_not_truncated(last_offset, self.local.truncations) {
             return Some(Err(error));
         }
-        if log.high_watermark() > last_offset {
+        if is_committed {
             return Some(Ok(()));
         }
         // The new leader may never have had the record, and decides whether it stays.
@@ -275,7 +282,10 @@ impl Future for CommittedAppend {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
         self.unregister();
         if self.local.log.is_replicated() {
-            // Register before the check, so that a later change of the high watermark or of the role wakes this future.
+            if let Some(result) = self.look() {
+                return Poll::Ready(result);
+            }
+            // Register before the second check, so that a later change of the high watermark or of the role wakes this future.
             let needed = self.local.last_offset + 1;
             let waiters = &self.local.log.commit_waiters;
             self.key = Some(waiters.register(needed, context.waker().clone()));

@@ -174,7 +174,7 @@ impl LogCore {
         times: CompactionTimes,
         options: &'a CompactionOptions,
     ) -> Result<Option<(Run<'a>, Vec<Input>)>> {
-        let truncations = self.ends.lock().truncations;
+        let truncations = self.truncations();
         let config = self.config.load_full();
         let range = self.cleanable(times.now_ms)?;
         if range.dirty_bytes == 0 {
@@ -462,7 +462,7 @@ impl LogCore {
 
     /// Whether the log was not truncated since the run began and still has these segments.
     fn is_undisturbed(&self, run: &Run<'_>, inputs: &[Input]) -> bool {
-        self.ends.lock().truncations == run.truncations
+        self.truncations() == run.truncations
             && run.range.end <= self.compaction_limit.load(Ordering::Acquire)
             && inputs.iter().all(|input| self.has(input))
     }
@@ -489,7 +489,7 @@ impl LogCore {
     fn note_compacted(&self, run: &Run<'_>, before: i64) -> Result<(), Stop> {
         let mut checkpoint = self.checkpoint.lock();
         self.check_open()?;
-        if self.ends.lock().truncations != run.truncations {
+        if self.truncations() != run.truncations {
             return Err(Stop::Interrupted);
         }
         let next = Checkpoint {

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::outgoing::Outgoing;
+use super::places::RecentBatches;
 use super::{LogCore, LogEnds, LogPosition, WriterState};
 use crate::checkpoint::{self, Checkpoint};
 use crate::config::FlushPolicy;
@@ -71,6 +72,8 @@ pub(super) struct Enrolled {
     buffered_bytes: Share,
     /// 1 from the request of an entry to the next direct flush.
     unsynced: Share,
+    /// Only busy logs enroll, so idle ones do not pay for this.
+    pub(super) recent: RecentBatches,
 }
 
 #[derive(Debug)]
@@ -289,6 +292,7 @@ impl LogCore {
             is_queued: false,
             buffered_bytes,
             unsynced,
+            recent: RecentBatches::default(),
         });
         let mut ends = self.ends.lock();
         if ends.synced == Some(ends.end) && ends.durable == ends.end {

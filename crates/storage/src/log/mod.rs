@@ -40,6 +40,7 @@ mod commit;
 mod compact;
 mod conditional;
 mod embedded;
+mod ends;
 mod gaps;
 mod history;
 mod journaled;
@@ -47,6 +48,7 @@ mod listing;
 mod offload;
 mod open;
 mod outgoing;
+mod places;
 mod read;
 mod report;
 mod restore;
@@ -60,7 +62,6 @@ mod trim;
 mod truncate;
 mod zeros;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -85,6 +86,7 @@ pub use timeline::UnpackedTimes;
 pub use transactions::Committed;
 pub use trim::RetentionReport;
 
+pub(crate) use ends::LogPosition;
 pub(crate) use journaled::TakenEntry;
 pub(crate) use snapshots::read_snapshot;
 
@@ -98,13 +100,13 @@ use crate::manifest::Manifest;
 use crate::producer_state::{ProducerStates, ProducerSummary};
 use crate::segment::{IndexPace, Segment, SegmentList};
 use crate::threads::Threads;
-use acknowledge::{FlushGroup, Truncations, Waiters};
-use commit::CommitMark;
+use acknowledge::{FlushGroup, Waiters};
+use ends::{Ends, LogEnds};
 use history::FirstFlush;
-use journaled::{Enrolled, JournalLink};
+use journaled::JournalLink;
+use role::Leadership;
 use snapshots::Snapshots;
 use sync::Synced;
-use transactions::PendingMarker;
 
 /// Returns the time of day, in Unix ms.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
@@ -201,56 +203,6 @@ pub enum LogEvent {
 /// that calls it may hold locks.
 pub type Listener = Arc<dyn Fn(LogEvent) + Send + Sync>;
 
-/// An offset with its segment (by base offset) and byte position. The start of a new segment comes after the end of the one before it,
-/// although both have the same offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct LogPosition {
-    pub(crate) offset: i64,
-    pub(crate) segment: i64,
-    pub(crate) position: u64,
-}
-
-/// Log end offset, durable end, and the transactions that hold the last stable offset back. One lock guards
-/// all of it; no I/O happens under that lock, because every fetch takes it.
-#[derive(Debug)]
-pub(crate) struct LogEnds {
-    pub(crate) end: LogPosition,
-    pub(crate) durable: LogPosition,
-    /// The end of the bytes that are synced in their segments, at most `durable`. `None` from an undone write to the next sync.
-    synced: Option<LogPosition>,
-    /// Number of undone writes so far.
-    undos: u64,
-    /// The buffer for the journal, while the log uses a stream id.
-    enrolled: Option<Box<Enrolled>>,
-    /// Number of truncations so far.
-    pub(crate) truncations: u64,
-    recent_truncations: Truncations,
-    /// First record of the earliest open transaction.
-    first_open: Option<LogPosition>,
-    /// Transactions whose end marker is not acknowledged, by first offset.
-    pending_markers: BTreeMap<i64, PendingMarker>,
-    /// How far the log is committed, if it has replicas.
-    commit: Option<CommitMark>,
-}
-
-impl LogEnds {
-    /// Ends the log at `end`, after a truncation removed all records from `first_cut` on. Everything before
-    /// `end` is durable.
-    fn truncate(&mut self, end: LogPosition, first_cut: i64, first_open: Option<LogPosition>) {
-        (self.end, self.durable, self.synced) = (end, end, Some(end));
-        self.truncations += 1;
-        self.recent_truncations.note(self.truncations, first_cut);
-        self.first_open = first_open;
-        // The others are gone, and those that stay are durable now, which is enough without replicas.
-        let is_replicated = self.commit.is_some();
-        self.pending_markers
-            .retain(|_, pending| is_replicated && pending.is_before(end.offset));
-        if let Some(commit) = &mut self.commit {
-            commit.truncate(end, first_cut);
-        }
-    }
-}
-
 /// State of the writer, guarded by the `writer` lock.
 pub(crate) struct WriterState {
     active: Arc<Segment>,
@@ -313,7 +265,9 @@ pub struct LogCore {
     config: ArcSwap<LogConfig>,
     segments: ArcSwap<SegmentList>,
     writer: Mutex<WriterState>,
-    ends: Mutex<LogEnds>,
+    ends: Ends,
+    /// A copy for readers. It changes only while `writer` is locked.
+    leadership: ArcSwap<Leadership>,
     log_start: AtomicI64,
     /// The first offset on the disk.
     local_start: AtomicI64,
@@ -404,7 +358,7 @@ impl LogCore {
 
     /// Offset that the next record gets.
     pub fn log_end_offset(&self) -> i64 {
-        self.ends.lock().end.offset
+        self.ends.end()
     }
 
     /// Bytes that were appended since the log was opened, also of records deleted since.
@@ -414,13 +368,14 @@ impl LogCore {
 
     /// First offset that is not yet synced: a power loss can take records from here on.
     pub fn durable_end(&self) -> i64 {
-        self.ends.lock().durable.offset
+        self.ends.durable()
     }
 
     /// First offset that is not committed. In a log without replicas the durable end under
     /// [`FlushPolicy::Always`], the log end otherwise; else see [`Self::advance_high_watermark`].
     pub fn high_watermark(&self) -> i64 {
-        self.high_watermark_position().offset
+        self.ends
+            .acknowledged(|| self.config.load().flush == FlushPolicy::Always)
     }
 
     /// Another name of [`Self::high_watermark`].
@@ -431,11 +386,6 @@ impl LogCore {
     /// Sets [`SharedByLogs::saves_space`] for all logs of this log's [`LogEnv`].
     pub fn save_space(&self, on: bool) {
         self.env.shared.saves_space.store(on, Ordering::Relaxed);
-    }
-
-    fn high_watermark_position(&self) -> LogPosition {
-        let always = self.config.load().flush == FlushPolicy::Always;
-        self.ends.lock().acknowledged(always)
     }
 
     /// Bytes of all segments, indexes not counted.
@@ -576,28 +526,6 @@ impl LogCore {
     /// Why the log is offline, if it is.
     pub fn offline_reason(&self) -> Option<&str> {
         self.offline.get().map(String::as_str)
-    }
-
-    /// The newest leader epoch in the log.
-    pub fn latest_epoch(&self) -> Option<i32> {
-        self.writer.lock().epochs.latest().map(|start| start.epoch)
-    }
-
-    /// The largest leader epoch at or below `epoch`, with its end offset, as OffsetForLeaderEpoch answers;
-    /// `None` when `epoch` is newer than the log's latest.
-    pub fn end_offset_for_epoch(&self, epoch: i32) -> Option<(i32, i64)> {
-        let writer = self.writer.lock();
-        writer.epochs.end_offset(epoch, writer.next_offset)
-    }
-
-    /// The leader epochs of the log, each with its first offset, in ascending order.
-    pub fn leader_epochs(&self) -> Vec<(i32, i64)> {
-        self.writer.lock().epochs.all().collect()
-    }
-
-    /// The leader epoch of the record at `offset`.
-    pub fn epoch_at(&self, offset: i64) -> Option<i32> {
-        self.writer.lock().epochs.epoch_at(offset)
     }
 
     /// The producers with idempotence state, by id.

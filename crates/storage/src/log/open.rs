@@ -1,7 +1,6 @@
 //! Opening a log: creates the folder, or recovers what is in it and reports what was done.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -9,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::acknowledge::{FlushGroup, Truncations, Waiters};
+use super::acknowledge::{FlushGroup, Waiters};
 use super::history::FirstFlush;
 use super::journaled::JournalLink;
 use super::report::{RecoveryReport, Truncation, log_report};
@@ -18,8 +17,8 @@ use super::snapshots::{self, Snapshots};
 use super::sync::snapshot_of;
 use super::transactions::position_of;
 use super::{
-    Clock, History, Log, LogCore, LogEnds, LogEnv, LogPosition, Role, WriterState, lock_dir,
-    offload, truncate,
+    Clock, Ends, History, Leadership, Log, LogCore, LogEnv, LogPosition, Role, WriterState,
+    lock_dir, offload, truncate,
 };
 use crate::checkpoint::{self, Checkpoint, Found};
 use crate::compaction::swap;
@@ -124,19 +123,9 @@ impl Log {
             env: env.clone(),
             config: ArcSwap::from_pointee(config),
             segments: ArcSwap::from_pointee(recovered.segments),
+            leadership: ArcSwap::from_pointee(Leadership::of(&recovered.writer)),
             writer: Mutex::new(recovered.writer),
-            ends: Mutex::new(LogEnds {
-                end: recovered.end,
-                durable: recovered.end,
-                synced: Some(recovered.end),
-                undos: 0,
-                enrolled: None,
-                truncations: 0,
-                recent_truncations: Truncations::default(),
-                first_open: recovered.first_open,
-                pending_markers: BTreeMap::new(),
-                commit: None,
-            }),
+            ends: Ends::new(recovered.end, recovered.first_open),
             log_start: AtomicI64::new(recovered.checkpoint.first_offset()),
             local_start: AtomicI64::new(recovered.checkpoint.log_start),
             offloaded_max_ms: AtomicI64::new(offload::max_ms_in(&recovered.checkpoint)),

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::commit::BatchPlace;
-use super::{LogCore, LogPosition};
-use crate::config::Format;
+use super::places::BatchPlace;
+use super::{LogCore, LogEnds, LogPosition};
+use crate::config::{FlushPolicy, Format};
 use crate::disk::{DiskFile, read_exact_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::planted::{Fault, is_planted};
@@ -157,20 +157,23 @@ impl LogCore {
         max_bytes: usize,
         limit: ReadLimit,
     ) -> Result<LogSlice> {
-        let end = self.check_range(from)?;
-        if limit == ReadLimit::End
-            && let Some((batch, visible)) = self.uncommitted_batch(segments.last(), from)
-        {
-            return file_slice(segments.last(), batch, visible, max_bytes);
+        if from == self.check_range(from)? {
+            return Ok(LogSlice::empty(from));
         }
-        let limit = match limit {
-            ReadLimit::Stable => self.last_stable_position(),
-            ReadLimit::Acknowledged if is_planted(Fault::ReadBeyondHighWatermark) => end,
-            ReadLimit::Acknowledged => self.high_watermark_position(),
-            ReadLimit::End => end,
+        let active = segments.last();
+        let (limit, remembered) = {
+            let ends = self.ends.lock();
+            (
+                self.position_of_limit(&ends, limit),
+                ends.remembered_batch(active.base_offset(), from),
+            )
         };
         if from >= limit.offset {
             return Ok(LogSlice::empty(from));
+        }
+        let visible = visible_bytes(active, limit);
+        if let Some(batch) = remembered.filter(|batch| batch.position + batch.len <= visible) {
+            return file_slice(active, batch, visible, max_bytes);
         }
         let Some((segment, frame)) = self.frame_at(segments, from)? else {
             return Ok(LogSlice::empty(from));
@@ -185,16 +188,14 @@ impl LogCore {
         }
     }
 
-    /// The batch of the active segment that begins at `offset`, if it is not committed, and the position of the log end. Followers
-    /// in the ISR ask for such batches.
-    fn uncommitted_batch(&self, active: &Segment, offset: i64) -> Option<(BatchPlace, u64)> {
-        let ends = self.ends.lock();
-        let batch = ends
-            .commit
-            .as_ref()?
-            .batch_at(active.base_offset(), offset)?;
-        let visible = visible_bytes(active, ends.end);
-        (batch.position + batch.len <= visible).then_some((batch, visible))
+    fn position_of_limit(&self, ends: &LogEnds, limit: ReadLimit) -> LogPosition {
+        let is_always = || self.config.load().flush == FlushPolicy::Always;
+        match limit {
+            ReadLimit::Stable => ends.last_stable(is_always()),
+            ReadLimit::Acknowledged if is_planted(Fault::ReadBeyondHighWatermark) => ends.end,
+            ReadLimit::Acknowledged => ends.acknowledged(is_always()),
+            ReadLimit::End => ends.end,
+        }
     }
 
     /// The size of the log from the batch with this offset to its end, in bytes.
@@ -318,13 +319,14 @@ impl LogCore {
         Err(segment.damaged(position, reason))
     }
 
-    pub(super) fn check_range(&self, from: i64) -> Result<LogPosition> {
-        let (start, end) = (self.log_start_offset(), self.ends.lock().end);
-        if from < start || from > end.offset {
+    /// Refuses an offset that is not on the disk. Returns the log end offset.
+    pub(super) fn check_range(&self, from: i64) -> Result<i64> {
+        let (start, end) = (self.log_start_offset(), self.log_end_offset());
+        if from < start || from > end {
             return Err(StorageError::OffsetOutOfRange {
                 requested: from,
                 start,
-                end: end.offset,
+                end,
             });
         }
         let local_start = self.local_start_offset();

@@ -7,9 +7,12 @@
 //!   coordinator's record nor an end marker;
 //! - the epoch never falls, and within an epoch a log does not change its role.
 
-use super::{AppendMode, LogCore, LogEvent, LogPosition};
+use std::sync::Arc;
+
+use super::{AppendMode, LogCore, LogEvent, LogPosition, WriterState};
 use crate::config::FlushPolicy;
 use crate::error::{Result, StorageError};
+use crate::leader_epoch::EpochStart;
 use crate::planted::{Fault, is_planted};
 use crate::record::RecordError;
 
@@ -87,10 +90,80 @@ impl Role {
     }
 }
 
+/// The part of the writer's state that each fetch reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Leadership {
+    role: Role,
+    /// The newest leader epoch. Without it, readers take the writer's lock.
+    latest: Option<EpochStart>,
+}
+
+impl Leadership {
+    pub(super) fn of(writer: &WriterState) -> Self {
+        Self {
+            role: writer.role,
+            latest: writer.epochs.latest(),
+        }
+    }
+}
+
 impl LogCore {
+    /// Shows readers a new role or new epochs. A new epoch must be published before the log end passes its start.
+    pub(super) fn publish_leadership(&self, writer: &WriterState) {
+        let next = Leadership::of(writer);
+        if **self.leadership.load() != next {
+            self.leadership.store(Arc::new(next));
+        }
+    }
+
+    /// Makes readers of epochs wait for the writer, while a truncation changes the log end and the epochs.
+    pub(super) fn hide_epochs(&self, writer: &WriterState) {
+        let role = writer.role;
+        self.leadership
+            .store(Arc::new(Leadership { role, latest: None }));
+    }
+
+    /// The newest leader epoch in the log.
+    pub fn latest_epoch(&self) -> Option<i32> {
+        let latest = self.leadership.load().latest;
+        latest
+            .or_else(|| self.writer.lock().epochs.latest())
+            .map(|start| start.epoch)
+    }
+
+    /// The largest leader epoch at or below `epoch`, with its end offset, as OffsetForLeaderEpoch answers;
+    /// `None` when `epoch` is newer than the log's latest.
+    pub fn end_offset_for_epoch(&self, epoch: i32) -> Option<(i32, i64)> {
+        let leadership = self.leadership.load();
+        if leadership
+            .latest
+            .is_some_and(|latest| latest.epoch == epoch)
+        {
+            let end = self.log_end_offset();
+            if Arc::ptr_eq(&leadership, &self.leadership.load()) {
+                return Some((epoch, end));
+            }
+        }
+        let writer = self.writer.lock();
+        writer.epochs.end_offset(epoch, writer.next_offset)
+    }
+
+    /// The leader epochs of the log, each with its first offset, in ascending order.
+    pub fn leader_epochs(&self) -> Vec<(i32, i64)> {
+        self.writer.lock().epochs.all().collect()
+    }
+
+    /// The leader epoch of the record at `offset`.
+    pub fn epoch_at(&self, offset: i64) -> Option<i32> {
+        match self.leadership.load().latest {
+            Some(latest) if latest.start_offset <= offset => Some(latest.epoch),
+            _ => self.writer.lock().epochs.epoch_at(offset),
+        }
+    }
+
     /// The role of this log among the replicas.
     pub fn role(&self) -> Role {
-        self.writer.lock().role
+        self.leadership.load().role
     }
 
     /// Marks the log as mirrored. A mirrored leader accepts only [`AppendMode::Mirror`], and any other leader refuses that mode.
@@ -121,6 +194,7 @@ impl LogCore {
             } else {
                 self.ends.lock().stop_replicating();
             }
+            self.publish_leadership(&writer);
             writer.epochs.start_of(epoch).unwrap_or(writer.next_offset)
         };
         self.role_changed();
@@ -140,6 +214,7 @@ impl LogCore {
             let next_offset = writer.next_offset;
             writer.epochs_changed |= writer.epochs.truncate_from_end(next_offset);
             self.replicate(before);
+            self.publish_leadership(&writer);
         }
         self.role_changed();
         Ok(())

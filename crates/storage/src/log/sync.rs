@@ -210,12 +210,9 @@ impl LogCore {
 
     /// Wakes the appends that the durable end has passed, and informs the listener.
     pub(super) fn report_durable(&self, _reporting: &MutexGuard<'_, ()>) {
-        let (durable_end, is_replicated) = {
-            let ends = self.ends.lock();
-            (ends.durable.offset, ends.commit.is_some())
-        };
+        let durable_end = self.durable_end();
         self.waiters.wake(durable_end);
-        if is_replicated {
+        if self.is_replicated() {
             self.tell(LogEvent::Durable(durable_end));
         } else if self.config.load().flush == FlushPolicy::Always {
             self.tell(LogEvent::HighWatermark(durable_end));

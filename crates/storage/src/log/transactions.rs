@@ -78,8 +78,10 @@ impl LogEnds {
     /// Forgets the markers that are acknowledged now, so that the last stable offset can pass their
     /// transactions.
     pub(super) fn forget_markers_before(&mut self, acknowledged: i64) {
-        self.pending_markers
-            .retain(|_, pending| !pending.is_before(acknowledged));
+        if !self.pending_markers.is_empty() {
+            self.pending_markers
+                .retain(|_, pending| !pending.is_before(acknowledged));
+        }
     }
 
     /// Notes an end marker that was appended but is not acknowledged.

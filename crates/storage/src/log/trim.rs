@@ -235,6 +235,7 @@ impl LogCore {
             let mut writer = self.writer.lock();
             writer.epochs.truncate_from_start(next.first_offset());
             writer.epochs_changed = true;
+            self.publish_leadership(&writer);
             let segments = self.segments.load();
             let keep = segments
                 .iter()

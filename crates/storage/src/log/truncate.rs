@@ -261,6 +261,7 @@ impl LogCore {
             .fetch_min(end.offset, Ordering::AcqRel);
         self.deleted_before.fetch_min(end.offset, Ordering::AcqRel);
         let first_open = target.producers.first_open().map(position_of);
+        self.hide_epochs(writer);
         self.ends.lock().truncate(end, end.offset, first_open);
         let segments = self.segments.load();
         let last = segments.containing(end.segment);
@@ -276,6 +277,7 @@ impl LogCore {
         segment.set_aborted(&target.aborted);
         writer.epochs.truncate_from_end(end.offset);
         writer.go_on_at(end, segment, pace, target.producers);
+        self.publish_leadership(writer);
     }
 
     fn reset_at(
@@ -334,6 +336,7 @@ impl LogCore {
         // Every pending append fails, since its record is gone, even if the log starts again at a higher
         // offset.
         let first_open = state.producers.first_open().map(position_of);
+        self.hide_epochs(writer);
         self.ends.lock().truncate(end, 0, first_open);
         self.publish_starts(decided);
         self.segments
@@ -341,6 +344,7 @@ impl LogCore {
         writer.epochs = state.epochs;
         let pace = IndexPace::new(interval);
         writer.go_on_at(end, segment, pace, state.producers);
+        self.publish_leadership(writer);
         Ok(())
     }
 
