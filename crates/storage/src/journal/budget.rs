@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// An amount that logs take parts of.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(crate) struct Budget {
     limit: AtomicUsize,
     used: AtomicUsize,
 }
 
 impl Budget {
-    pub(super) fn new(limit: usize) -> Arc<Self> {
+    pub(crate) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
             limit: AtomicUsize::new(limit),
             used: AtomicUsize::new(0),
@@ -23,8 +23,13 @@ impl Budget {
         self.limit.fetch_min(limit, Ordering::Relaxed) > limit
     }
 
+    /// The sum of all shares.
+    pub(crate) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+
     /// An empty share.
-    pub(super) fn share(self: &Arc<Self>) -> Share {
+    pub(crate) fn share(self: &Arc<Self>) -> Share {
         Share {
             budget: self.clone(),
             amount: 0,
@@ -40,6 +45,16 @@ pub(crate) struct Share {
 }
 
 impl Share {
+    pub(crate) fn amount(&self) -> usize {
+        self.amount
+    }
+
+    /// Another share of the same budget, if that has `amount` left.
+    pub(crate) fn another(&self, amount: usize) -> Option<Self> {
+        let mut share = self.budget.share();
+        share.resize(amount).then_some(share)
+    }
+
     /// Changes the part to `amount`. Returns `false`, and changes nothing, if the budget has too little left.
     pub(crate) fn resize(&mut self, amount: usize) -> bool {
         let Budget { limit, used } = &*self.budget;

@@ -30,6 +30,24 @@ pub(crate) enum JournalFault {
     DamageForgottenEarly,
     /// The guard is written after the first file is listed.
     LateGuard,
+    /// A flush syncs a segment without draining its write buffer.
+    SyncWithoutDrain,
+    /// A drain frees its bytes before it has written them.
+    FreedBeforeWrite,
+    /// A large append is written while earlier bytes are still buffered.
+    AppendOvertakesBuffer,
+    /// A roll leaves buffered bytes in the sealed segment.
+    RollOvertakesBuffer,
+    /// A truncation leaves removed records in the write buffer.
+    DrainAfterTruncation,
+    /// The buffer of a log that was reset is still drained.
+    DrainAfterReset,
+    /// A fetch gets a descriptor for bytes that the file does not have.
+    SliceBeyondWritten,
+    /// Appends are buffered under a policy that acknowledges them without a flush.
+    BufferedUnderOs,
+    /// A drain that finds the disk full drops the buffer.
+    DroppedOnFullDisk,
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! A journal that the logs of a data folder share, so that one sync makes small appends to many logs durable.
 //!
-//! Appends write to segments with and without a journal. A *direct* flush syncs the segment, and is always allowed. A *journaled*
+//! Appends go to segments, at once or through write buffers. A *direct* flush syncs the segment, and is always allowed. A *journaled*
 //! flush writes the new bytes of many logs as one frame of the journal, and syncs that. A *pass* later syncs the segments, and
 //! frees the journal's files. After a crash, *replay* writes the journaled bytes back before a log is recovered.
 //!
@@ -8,7 +8,8 @@
 //! log's checkpoint.
 //!
 //! The files beside this one: `frame` and `state` (formats), `commit` (the writer), `files` and `upkeep` (preparing and freeing
-//! files), `open`, `replay`, `orphans` and `salvage` (after a crash). `log/journaled.rs` has the part of a log.
+//! files), `drain` and `reserve` (write buffers),
+//! `open`, `replay`, `orphans` and `salvage` (after a crash). `log/journaled.rs` has the part of a log.
 //!
 //! # Locks
 //!
@@ -25,6 +26,7 @@
 mod budget;
 mod commit;
 mod demand;
+mod drain;
 mod faults;
 mod files;
 mod frame;
@@ -33,6 +35,7 @@ mod open;
 mod options;
 mod orphans;
 mod replay;
+mod reserve;
 mod salvage;
 mod state;
 mod stream;
@@ -53,7 +56,7 @@ pub use commit::DeferredCommit;
 pub use open::{LastUse, ReplayReport};
 pub use options::JournalOptions;
 
-pub(crate) use budget::Share;
+pub(crate) use budget::{Budget, Share};
 pub(crate) use faults::{JournalFault, is_planted};
 pub(crate) use frame::{Entry, FrameBuilder};
 pub(crate) use stream::Stream;
@@ -63,13 +66,14 @@ use crate::disk::{DirLock, Disk};
 use crate::error::{Result, StorageError};
 use crate::log::{History, Log, LogCore, LogEnv, RecoveryReport};
 use crate::waits::Ticket;
-use budget::Budget;
 use commit::Writer;
 use demand::Demand;
+use drain::Buffers;
 use files::Files;
 use job::Job;
 use options::Sizes;
 use orphans::{OrphanReplay, Orphans};
+use reserve::Reserve;
 use upkeep::{FolderState, WriteBack};
 
 /// Name of the journal's folder in the data folder.
@@ -111,6 +115,8 @@ pub struct JournalFigures {
     pub file_bytes: u64,
     /// Bytes of frames that a replay would read.
     pub live_bytes: u64,
+    /// Memory of the write buffers, with the copies that fetches hold.
+    pub buffer_bytes: u64,
     /// Frames that were written. Each took one sync.
     pub frames: u64,
     /// Entries that were written. Each took the place of a direct flush.
@@ -161,6 +167,8 @@ pub(crate) struct JournalCore {
     /// Logs that have asked for an entry since the writer last took them.
     queue: Mutex<VecDeque<Arc<Stream>>>,
     write_backs: Mutex<Vec<WriteBack>>,
+    buffers: Buffers,
+    reserve: Reserve,
     jobs: Jobs,
 }
 
@@ -210,6 +218,8 @@ struct Jobs {
     tick: Arc<Job>,
     pass: Arc<Job>,
     write_back: Arc<Job>,
+    sweep: Arc<Job>,
+    sweep_idle: Arc<Job>,
 }
 
 impl Jobs {
@@ -218,12 +228,15 @@ impl Jobs {
         let pool =
             |name, threads| Arc::new(env.flusher.sibling(name, env.threads.clone(), threads));
         let (writer, upkeep) = (pool("dlog-journal", 1), pool("dlog-keep", 3));
+        let drains = pool("dlog-drain", 1);
         Self {
             commit: Job::new(journal, &writer, JournalCore::commit),
             prepare: Job::new(journal, &upkeep, JournalCore::prepare),
             tick: Job::new(journal, &upkeep, JournalCore::tick),
             pass: Job::new(journal, &upkeep, JournalCore::pass),
             write_back: Job::new(journal, &upkeep, JournalCore::start_write_backs),
+            sweep: Job::new(journal, &drains, JournalCore::sweep),
+            sweep_idle: Job::new(journal, &drains, JournalCore::sweep_idle),
         }
     }
 }
@@ -281,6 +294,7 @@ impl Journal {
         JournalFigures {
             file_bytes,
             live_bytes,
+            buffer_bytes: self.core.buffers.used_bytes() as u64,
             held_files: state.files.held_count(),
             has_failed: state.failure.is_some(),
             was_damaged: state.was_damaged,
@@ -296,6 +310,7 @@ impl Journal {
     pub fn close(&self) -> Result<bool> {
         let core = &self.core;
         core.stop();
+        core.release_reserve();
         core.check_undamaged()?;
         core.sync_logs();
         core.apply_plans(&mut core.folder_state.lock())?;
@@ -338,6 +353,8 @@ impl JournalCore {
             state: Mutex::new(state),
             queue: Mutex::default(),
             write_backs: Mutex::default(),
+            buffers: Buffers::new(sizes.buffer_bytes),
+            reserve: Reserve::default(),
             jobs: Jobs::new(this, env),
         })
     }

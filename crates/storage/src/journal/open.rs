@@ -1,6 +1,6 @@
 //! Opening a journal: replays what an earlier run has left, and finds damage.
 //!
-//! Invariant: opening changes no file of the journal. Damage stays visible to each start until the owner accepts the loss.
+//! Invariant: opening changes no file with frames, nor the state. Damage stays visible to each start until the owner accepts the loss.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -94,6 +94,8 @@ impl Journal {
             .transpose()?;
         let found = state::read(disk, &folder)?;
         if found != Found::Missing {
+            // Replay may need the space.
+            super::reserve::remove(disk, &folder);
             // After a kill, the rename of the state may not be synced yet. The guard has to agree with the durable state.
             disk::sync_dir(disk, &folder)?;
         } else if last_use == LastUse::Guarded {
@@ -107,7 +109,7 @@ impl Journal {
             Found::Missing | Found::Unreadable => replay(env, data_dir, &[], damage)?,
         };
         let disk_bytes = disk.space(data_dir).ok().map(|space| space.total_bytes);
-        let sizes = Sizes::new(options.max_bytes, disk_bytes);
+        let sizes = Sizes::new(&options, disk_bytes);
         let report = replayed.report.clone();
         let state = first_state(
             replayed,

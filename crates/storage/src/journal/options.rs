@@ -30,6 +30,10 @@ pub struct JournalOptions {
     pub min_flushes_per_second: u64,
     /// Time between two passes, which sync the segments and free the files.
     pub pass_interval: Duration,
+    /// Limit of the memory of all write buffers, in bytes; at most a quarter of the journal's size is used. A small append to a log
+    /// that uses the journal goes to such a buffer, and reaches its segment later in a large write. With 0, the default, each append
+    /// writes to its segment at once.
+    pub write_buffer_bytes: u64,
 }
 
 impl Default for JournalOptions {
@@ -38,6 +42,7 @@ impl Default for JournalOptions {
             max_bytes: 1 << 30,
             min_flushes_per_second: 100,
             pass_interval: Duration::from_secs(30),
+            write_buffer_bytes: 0,
         }
     }
 }
@@ -50,11 +55,15 @@ pub(crate) struct Sizes {
     pub(super) max_files: usize,
     /// Limit of the segment bytes in one entry.
     pub(crate) max_entry_bytes: usize,
+    /// Limit of all write buffers.
+    pub(super) buffer_bytes: usize,
 }
 
 impl Sizes {
-    pub(super) fn new(max_bytes: u64, disk_bytes: Option<u64>) -> Self {
-        let max_bytes = max_bytes.min(disk_bytes.map_or(u64::MAX, |bytes| bytes / DISK_PART));
+    pub(super) fn new(options: &JournalOptions, disk_bytes: Option<u64>) -> Self {
+        let max_bytes = options
+            .max_bytes
+            .min(disk_bytes.map_or(u64::MAX, |bytes| bytes / DISK_PART));
         let block = BLOCK_BYTES as u64;
         let file_bytes =
             (max_bytes / MIN_FILES / block * block).clamp(MIN_FILE_BYTES, MAX_FILE_BYTES);
@@ -64,6 +73,7 @@ impl Sizes {
             // One file is written while another one is freed.
             max_files: if files < 2 { 0 } else { files },
             max_entry_bytes: MAX_ENTRY_BYTES.min(file_bytes / 8) as usize,
+            buffer_bytes: options.write_buffer_bytes.min(max_bytes / 4) as usize,
         }
     }
 }
@@ -75,7 +85,13 @@ mod tests {
     #[test]
     fn the_files_stay_within_the_limit_and_a_fiftieth_of_the_disk() {
         let of = |max_bytes, disk_bytes| {
-            let sizes = Sizes::new(max_bytes, disk_bytes);
+            let sizes = Sizes::new(
+                &JournalOptions {
+                    max_bytes,
+                    ..JournalOptions::default()
+                },
+                disk_bytes,
+            );
             (sizes.max_files, sizes.file_bytes)
         };
         assert_eq!(of(1 << 30, None), (32, 32 << 20));

@@ -87,6 +87,11 @@ impl JournalCore {
         {
             tracing::warn!(event = "journal_not_prepared", %error, "a file of the journal cannot be prepared or freed: the next pass tries again");
         }
+        let need = self.need(&self.state.lock());
+        match need {
+            Need::Room if folder.has_state => self.hold_reserve(),
+            _ => self.release_reserve(),
+        }
         self.refresh(&mut self.state.lock());
     }
 

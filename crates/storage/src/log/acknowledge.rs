@@ -9,7 +9,7 @@ use std::thread::{self, Thread};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::sync::SHORTAGE_PAUSE;
+use super::sync::{SHORTAGE_PAUSE, may_repeat};
 use super::{Appended, LogCore};
 use crate::error::{Result, StorageError};
 use crate::planted::{Fault, is_planted};
@@ -259,7 +259,7 @@ impl LogCore {
             match result {
                 // The record is in the log and will be on the disk. A caller that got an error now would find the
                 // record there later.
-                Err(error) if error.is_shortage() => {
+                Err(error) if may_repeat(&error) && self.offline.get().is_none() => {
                     drop(busy);
                     if !self.env.threads.sleep(SHORTAGE_PAUSE) {
                         return Err(error);

@@ -5,6 +5,8 @@
 //! did, or later. Whatever an entry cannot express drops the buffer, so that the next flush is direct: a roll, an undone write,
 //! too many bytes, a journal without room.
 //!
+//! This buffer is not the write buffer of the segment: an entry has its own copy, so that it never waits for a drain.
+//!
 //! Invariants:
 //! - a buffer has the bytes from its position to the log end, all in one segment;
 //! - the bytes before an anchored buffer are durable, or in the frame that is being written;
@@ -27,6 +29,7 @@ use crate::flush::Work;
 use crate::journal::{
     Entry, FrameBuilder, JournalCore, JournalFault, Mode, Share, Stream, is_planted,
 };
+use crate::segment::Drain;
 
 /// Write-back begins for each whole unit of this size in a segment.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
@@ -41,7 +44,7 @@ const ENROLL_PAUSE_MS: u64 = 30_000;
 
 /// The journal of a log, and the stream id on the disk.
 pub(super) struct JournalLink {
-    journal: Arc<JournalCore>,
+    pub(super) journal: Arc<JournalCore>,
     /// The stream whose id is in the checkpoint. It changes only while `checkpoint` is locked.
     stored: Mutex<Option<Arc<Stream>>>,
     /// Monotonic time in ms before which the log does not enroll; the maximum while an enrollment is queued.
@@ -166,6 +169,15 @@ impl LogEnds {
         {
             enrolled.drop_buffer();
         }
+    }
+
+    /// Whether the next flush can be journaled.
+    pub(super) fn is_journaled(&self) -> bool {
+        let buffer = self
+            .enrolled
+            .as_ref()
+            .and_then(|enrolled| enrolled.buffer.as_ref());
+        buffer.is_some_and(|buffer| buffer.is_anchored)
     }
 
     /// Makes the next flush a direct one that syncs, after a change of the files that no entry can express.
@@ -477,6 +489,7 @@ impl LogCore {
     pub(crate) fn start_write_back(&self, segment: i64, range: Range<u64>) {
         let active = self.segments.load().last().clone();
         if active.base_offset() == segment
+            && active.drain(Drain::FullPages).is_ok()
             && let Ok(file) = active.file()
         {
             file.start_write_back(range.start, range.end - range.start);

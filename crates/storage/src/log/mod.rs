@@ -1,7 +1,7 @@
 //! A partition's log: its segments as one sequence of offsets.
 //!
 //! [`Log`] is the type that a program embeds and that the broker drives. Its methods are in the files
-//! beside this one: `open` (recovery), `append`, `acknowledge`, `read`, `sync` (flush, checkpoint, close),
+//! beside this one: `open` (recovery), `append`, `write`, `acknowledge`, `read`, `sync` (flush, checkpoint, close),
 //! `trim` (retention, delete-records), `truncate`, `compact`, `transactions` (last stable offset, end markers),
 //! `role` (which leader epoch may append), `commit` (high watermark), `gaps` (long ranges without records),
 //! `journaled` (flushes through a shared journal), `conditional` (appends at an expected offset), `offload` (old records that
@@ -20,6 +20,7 @@
 //! | `flushing` | one flush at a time: it syncs its segments, or puts them back on the list, before the next begins | yes |
 //! | `writer` | [`WriterState`], and replacing the segment list | only by a roll, an undo and a truncation |
 //! | `syncing` | one sync of segments at a time: Linux reports a write error only to one of two concurrent syncs | yes |
+//! | `may_drain` of a segment | one drain of its write buffer at a time | yes |
 //! | `reporting` | the order of the reports of the durable end, which flushes and the journal's writer make | only by the listener |
 //! | `ends` | log end offset, durable end, the transactions that hold the last stable offset back, and the buffer for the journal | no |
 //! | a segment's indexes and open file, the waiters, the flush queue, the list of [open files](crate::disk::KeptOpen) | themselves | no |
@@ -60,6 +61,7 @@ mod timeline;
 mod transactions;
 mod trim;
 mod truncate;
+mod write;
 mod zeros;
 
 use std::fmt;
@@ -218,6 +220,8 @@ pub(crate) struct WriterState {
     written_ahead: u64,
     /// Size of the last direct flush that had records.
     last_flush_bytes: u64,
+    /// Whether the journal could take the last append. The next one then goes to the write buffer.
+    is_journaled: bool,
     /// Sealed segments that the next flush must sync.
     unsynced: Vec<Arc<Segment>>,
     /// Sealed segments whose indexes the next checkpoint writes.
@@ -425,7 +429,7 @@ impl LogCore {
     /// [`StorageError::InvalidConfig`].
     pub fn set_config(&self, config: LogConfig) -> Result<()> {
         config.validate()?;
-        if config.flush == FlushPolicy::Always {
+        if config.flush == FlushPolicy::Always && self.config.load().flush != FlushPolicy::Always {
             // The high watermark must not fall back to an old durable end.
             self.flush()?;
         }
@@ -434,7 +438,14 @@ impl LogCore {
             // would take the gaps for damage.
             self.note_holes(self.log_end_offset(), 0)?;
         }
-        self.config.store(Arc::new(config));
+        {
+            let writer = self.writer.lock();
+            if config.flush != FlushPolicy::Always {
+                // This policy acknowledges the buffered records without a flush, and they must survive a kill.
+                self.drain(&writer.active)?;
+            }
+            self.config.store(Arc::new(config));
+        }
         self.tell_segments_of_holes();
         // Waiters under the old policy must check the new one, which may require a flush or none.
         self.wake_all_waiters();
@@ -611,7 +622,8 @@ impl LogCore {
         // is closed.
         let _checkpoint = self.checkpoint.lock();
         let _flushing = self.flushing.lock();
-        let _writer = self.writer.lock();
+        let writer = self.writer.lock();
+        writer.active.stop_drains();
         // Another log may have these names soon. A reader that still has this one must not open its files.
         for segment in self.segments.load().iter() {
             segment.mark_replaced();

@@ -779,6 +779,7 @@ impl Recovery<'_> {
             pace,
             written_ahead: size,
             last_flush_bytes: 0,
+            is_journaled: false,
             unsynced: Vec::new(),
             unstored: Vec::new(),
             dir_changed: false,

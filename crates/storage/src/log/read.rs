@@ -42,7 +42,7 @@ pub enum SliceBytes {
         /// Number of bytes.
         len: usize,
     },
-    /// Bytes in memory (v1 messages, converted to batches).
+    /// Bytes in memory: batches from a write buffer, or v1 messages that were converted to batches.
     Memory(Bytes),
 }
 
@@ -497,11 +497,7 @@ fn file_slice(
 ) -> Result<LogSlice> {
     let first_batch_bytes = first.len as usize;
     let len = (visible - first.position).min(max_bytes.max(first_batch_bytes) as u64) as usize;
-    let bytes = SliceBytes::File {
-        file: segment.file()?,
-        position: first.position,
-        len,
-    };
+    let bytes = segment.slice(first.position, len)?;
     Ok(LogSlice {
         bytes,
         base_offset: first.base_offset,

@@ -96,8 +96,8 @@ impl LogCore {
     ///
     /// # Errors
     /// [`crate::StorageError::Io`] when the flush fails, after which the log is offline for good. The
-    /// exception is a [shortage](crate::StorageError::is_shortage), say of file descriptors: nothing was
-    /// synced then, and a later flush does it.
+    /// exception is a [shortage](crate::StorageError::is_shortage), say of file descriptors, or a full disk
+    /// that cannot take a write buffer: nothing was synced then, and a later flush does it.
     pub fn flush(&self) -> Result<()> {
         let guard = self.flushing.lock();
         self.flush_locked(&guard, false)
@@ -145,7 +145,7 @@ impl LogCore {
                 // Before anything else, or the next flush would skip these segments and report them as
                 // durable.
                 self.put_back(target);
-                if !error.is_shortage() {
+                if !may_repeat(&error) {
                     self.go_offline(&error);
                 }
                 return Err(error);
@@ -264,9 +264,18 @@ impl LogCore {
         }
     }
 
-    /// Opens everything that a flush syncs before the first sync, so that a flush never fails half way for
-    /// want of a file descriptor.
+    /// Drains and opens everything that a flush syncs before the first sync, so that a flush never fails half way for
+    /// want of space or of a file descriptor.
     fn open_target(&self, target: &FlushTarget) -> Result<OpenTarget<'_>> {
+        for segment in &target.segments {
+            let bytes = segment.unwritten_bytes();
+            if bytes > 0 && !journal::is_planted(JournalFault::SyncWithoutDrain) {
+                let _wait = target
+                    .awaited_from
+                    .map(|_| self.env.flusher.waits().direct(bytes));
+                self.drain(segment)?;
+            }
+        }
         let files = target.segments.iter().map(|segment| segment.file());
         let folder = || disk::open_dir(&*self.env.disk, &self.dir);
         Ok(OpenTarget {
@@ -485,6 +494,8 @@ impl LogCore {
             Some(_) => Ok(()),
             None => self.close_in_order(),
         };
+        // After an error the journal has the acknowledged records, and another log may open the folder.
+        self.writer.lock().active.stop_drains();
         self.leave_journal();
         self.wake_all_waiters();
         *self.lock.lock() = None;
@@ -501,6 +512,7 @@ impl LogCore {
             let mut writer = self.writer.lock();
             let active = writer.active.clone();
             if writer.written_ahead > active.size() {
+                self.drain(&active)?;
                 let file = active.file()?;
                 file.set_len(active.size()).context("trim", active.path())?;
                 writer.written_ahead = 0;
@@ -510,6 +522,11 @@ impl LogCore {
         }
         self.checkpoint_as(true)
     }
+}
+
+/// Whether a flush has failed before its first sync, for a reason that can pass.
+pub(super) fn may_repeat(error: &StorageError) -> bool {
+    error.is_shortage() || (error.is_disk_full() && !error.is_failed_sync())
 }
 
 /// Bytes of an unsynced segment that lie behind the durable end.
@@ -572,7 +589,9 @@ impl Flushable for LogCore {
         };
         match result {
             // Appends go on waiting for the flush. The disk layer logs the shortage, at a limited rate.
-            Err(error) if error.is_shortage() && work == Work::Flush => {
+            Err(error)
+                if may_repeat(&error) && self.offline.get().is_none() && work == Work::Flush =>
+            {
                 tracing::debug!(dir = %self.dir.display(), %error, "a flush is put off");
                 self.request_flush_after(SHORTAGE_PAUSE);
             }

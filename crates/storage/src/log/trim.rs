@@ -187,7 +187,7 @@ impl LogCore {
         let same = next_offset == checked_end && Arc::ptr_eq(last, &writer.active);
         if same && writer.active.size() > 0 {
             self.roll(&mut writer, config, config.format, next_offset)?;
-            self.move_end(&writer);
+            self.move_end(&mut writer);
         }
         let end = if same { &writer.active } else { last };
         Ok(end.base_offset())

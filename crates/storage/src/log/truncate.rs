@@ -145,6 +145,10 @@ impl LogCore {
         let mut writer = self.writer.lock();
         let before = self.segments.load_full();
         self.publish_target(&mut writer, target);
+        if !is_planted(JournalFault::DrainAfterTruncation) {
+            // Step 1 has drained the bytes that stay.
+            before.last().discard_buffer();
+        }
         self.finish_truncation(checkpoint, &before)?;
         if is_planted(JournalFault::IdKeptAfterTruncation) {
             self.store_checkpoint(checkpoint, *checkpoint, stream)?;
@@ -216,6 +220,7 @@ impl LogCore {
             let epochs = writer.epochs_changed.then(|| writer.epochs.clone());
             (unsynced, unstored, epochs)
         };
+        self.drain(&target.segment)?;
         for segment in unsynced.iter().chain([&target.segment]) {
             self.sync_alone(|| segment.sync())?;
         }
@@ -305,6 +310,10 @@ impl LogCore {
         *self.manifest.lock() = Manifest::empty();
         let mut writer = self.writer.lock();
         let before = self.segments.load_full();
+        if !is_planted(JournalFault::DrainAfterReset) {
+            // The new segment may have the same name, and so the same inode.
+            writer.active.stop_drains();
+        }
         if let Err(error) = self.publish_empty(&mut writer, &decided, state.unwrap_or_default()) {
             // Step 2 is done, so the next open finishes the truncation.
             self.go_offline(&error);

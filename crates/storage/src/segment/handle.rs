@@ -4,18 +4,17 @@
 //! through descriptors that were open at the time; a file that lost its name stays open, because it could
 //! not be opened again; a file is never closed while anyone has a handle to it.
 
-use std::io::{self, IoSlice};
-use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 
-use crate::disk::{DiskFile, ExpectedUse, Mapping, Reopenable};
+use super::kept::KeptFile;
+use crate::disk::{DiskFile, Reopenable};
 
 /// Holds the open file of a segment; empty while the file is closed.
 #[derive(Debug, Default)]
-pub(super) struct FileSlot {
+pub(crate) struct FileSlot {
     file: RwLock<Option<Arc<KeptFile>>>,
     is_pinned: AtomicBool,
 }
@@ -33,18 +32,22 @@ impl FileSlot {
         Some(file.clone())
     }
 
+    /// The file, if it is open. This does not count as a use.
+    pub(crate) fn kept(&self) -> Option<Arc<KeptFile>> {
+        self.with(Arc::clone)
+    }
+
+    /// Runs `work` on the file, if it is open. The work must not wait for the disk.
+    pub(super) fn with<T>(&self, work: impl FnOnce(&Arc<KeptFile>) -> T) -> Option<T> {
+        self.file.read().as_ref().map(work)
+    }
+
     /// Stores a file that was just opened. If another thread was faster, its file is returned instead, with
     /// false.
     pub(super) fn keep(&self, file: Arc<dyn DiskFile>) -> (Arc<dyn DiskFile>, bool) {
         let mut slot = self.file.write();
         let is_new = slot.is_none();
-        let kept = slot.get_or_insert_with(|| {
-            Arc::new(KeptFile {
-                file,
-                was_used: AtomicBool::new(true),
-                has_unsynced: AtomicBool::new(false),
-            })
-        });
+        let kept = slot.get_or_insert_with(|| Arc::new(KeptFile::new(file)));
         (kept.clone(), is_new)
     }
 
@@ -73,8 +76,8 @@ impl Reopenable for FileSlot {
         };
         let was_used = file.was_used.swap(false, Ordering::Relaxed);
         // The write lock keeps others from taking a handle. `get_mut` succeeds only if there is none, and
-        // then also sees what the last holder stored in `has_unsynced`.
-        let is_synced = Arc::get_mut(file).is_some_and(|file| !*file.has_unsynced.get_mut());
+        // then also sees the changes of the last holder.
+        let is_synced = Arc::get_mut(file).is_some_and(KeptFile::is_synced);
         if was_used || !is_synced || self.is_pinned.load(Ordering::Acquire) {
             return false;
         }
@@ -85,78 +88,10 @@ impl Reopenable for FileSlot {
     }
 }
 
-/// An open file that knows whether it may be closed.
-#[derive(Debug)]
-struct KeptFile {
-    file: Arc<dyn DiskFile>,
-    was_used: AtomicBool,
-    /// Set after each change and cleared before each sync, so it stays set when a change happens during a
-    /// sync, which may have missed it.
-    has_unsynced: AtomicBool,
-}
-
-impl KeptFile {
-    fn changed<T>(&self, result: io::Result<T>) -> io::Result<T> {
-        // Also after an error: part of the bytes may have been written.
-        self.has_unsynced.store(true, Ordering::Release);
-        result
-    }
-}
-
-impl DiskFile for KeptFile {
-    fn write_all_at(&self, parts: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.changed(self.file.write_all_at(parts, position))
-    }
-
-    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.file.read_at(buffer, position)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.has_unsynced.store(false, Ordering::Release);
-        let synced = self.file.sync_data();
-        if synced.is_err() {
-            return self.changed(synced);
-        }
-        synced
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.changed(self.file.set_len(len))
-    }
-
-    fn free_tail(&self) -> io::Result<Option<u64>> {
-        self.file.free_tail()
-    }
-
-    fn allocate(&self, len: u64) -> io::Result<()> {
-        self.changed(self.file.allocate(len))
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
-    }
-
-    fn map(&self, len: usize) -> io::Result<Mapping> {
-        self.file.map(len)
-    }
-
-    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        self.file.descriptor()
-    }
-
-    fn advise(&self, expected: ExpectedUse, position: u64, len: u64) {
-        self.file.advise(expected, position, len);
-    }
-
-    fn start_write_back(&self, position: u64, len: u64) {
-        self.file.start_write_back(position, len);
-    }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use std::io::IoSlice;
     use std::path::Path;
 
     use super::*;

@@ -17,18 +17,22 @@ use crate::index::SegmentIndex;
 use crate::manifest::{SealedSegment, SegmentTimes};
 
 mod aborted;
+mod buffer;
 mod files;
 mod handle;
 mod indexes;
+mod kept;
 mod list;
 mod lookup;
 mod pace;
+mod unwritten;
 
+pub(crate) use buffer::{Drain, PAGE_BYTES};
 pub(crate) use files::{
     aborted_file_name, detect_segment_format, log_file_name, parse_base_offset, remove_all_indexes,
     remove_if_there, remove_index_files, remove_segment_files,
 };
-use handle::FileSlot;
+pub(crate) use handle::FileSlot;
 use indexes::Indexes;
 pub(crate) use list::SegmentList;
 pub(crate) use pace::{IndexBuilder, IndexPace, OFFSETS_PER_TIME};
@@ -239,12 +243,9 @@ impl Segment {
     /// Notes an append to a segment whose first one may be unknown, because it was sealed since or the log was closed.
     pub(crate) fn note_append(&self, now_ms: i64) {
         self.last_append_ms.store(now_ms, Ordering::Relaxed);
-        let _ = self.first_append_ms.compare_exchange(
-            i64::MAX,
-            now_ms,
-            Ordering::Relaxed,
-            Ordering::Relaxed,
-        );
+        if self.first_append_ms().is_none() {
+            self.first_append_ms.store(now_ms, Ordering::Relaxed);
+        }
     }
 
     /// Notes the first append to an empty segment.
@@ -340,8 +341,9 @@ impl Segment {
         file.set_len(position).context("truncate", &self.path)
     }
 
-    /// Syncs the file.
+    /// Drains the write buffer, and syncs the file.
     pub(crate) fn sync(&self) -> Result<()> {
+        self.drain(Drain::All)?;
         self.file()?.sync_data().context("sync", &self.path)
     }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::node::{DATA, GUARD, Node, PASS_INTERVAL, append, tiny, values};
+use super::node::{DATA, GUARD, Node, PASS_INTERVAL, append, buffering, tiny, values};
 use crate::disk::{Disk, SimDisk, SimFault, SplitMix, each_seed};
 use crate::error::IoContext;
-use crate::{Log, Result};
+use crate::{Log, ReadLimit, Result};
 
 const LOGS: usize = 3;
 
@@ -53,7 +53,12 @@ struct Life<'a> {
 
 impl<'a> Life<'a> {
     fn begin(disk: &'a SimDisk, models: &'a mut [Model; LOGS], seed: u64) -> Result<Self> {
-        let node = Node::start(disk, tiny())?;
+        let options = if seed % 4 == 3 {
+            tiny()
+        } else {
+            buffering(&tiny())
+        };
+        let node = Node::start(disk, options)?;
         // A read that fails because the power is gone is no damage.
         disk.list(Path::new(DATA))
             .context("list", Path::new(DATA))?;
@@ -115,6 +120,15 @@ impl<'a> Life<'a> {
         value.resize(8 + self.random.index(most), 0xee);
         let offset = log.log_end_offset();
         append(log, &value)?;
+        // A follower reads it at once. That fails only with the disk.
+        if let Ok(slice) = log.read_range(offset, 0, ReadLimit::End)
+            && let Ok(batch) = slice.to_bytes()
+        {
+            assert!(
+                batch[..batch.len() - 1].ends_with(&value),
+                "offset {offset}"
+            );
+        }
         self.models[index].values.insert(offset, value);
         Ok(())
     }

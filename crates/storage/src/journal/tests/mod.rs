@@ -1,5 +1,6 @@
 //! Tests of the journal with its logs. They are in the crate because they plant [faults](super::faults).
 
+mod buffers;
 mod crashes;
 mod damage;
 mod flushes;
@@ -11,7 +12,7 @@ use std::panic::catch_unwind;
 use super::faults::{JournalFault, PLANTED};
 
 /// Each fault with a test that has to find it.
-const FINDERS: [(JournalFault, fn()); 13] = {
+const FINDERS: [(JournalFault, fn()); 22] = {
     use JournalFault::*;
     let walks: fn() = crashes::random_histories_lose_nothing_and_bring_nothing_back;
     [
@@ -23,6 +24,36 @@ const FINDERS: [(JournalFault, fn()); 13] = {
         (FreedForOfflineLog, walks),
         (CheckpointWithoutSync, walks),
         (ReusedSalt, walks),
+        (SyncWithoutDrain, walks),
+        (AppendOvertakesBuffer, walks),
+        (
+            RollOvertakesBuffer,
+            buffers::a_roll_and_a_large_append_drain_first,
+        ),
+        (
+            FreedBeforeWrite,
+            buffers::a_drain_without_space_keeps_buffer_and_entries,
+        ),
+        (
+            DroppedOnFullDisk,
+            buffers::a_drain_without_space_keeps_buffer_and_entries,
+        ),
+        (
+            DrainAfterTruncation,
+            buffers::a_record_that_is_buffered_during_a_truncation_does_not_return,
+        ),
+        (
+            DrainAfterReset,
+            buffers::no_drain_reaches_the_file_after_a_reset_or_the_end_of_the_log,
+        ),
+        (
+            SliceBeyondWritten,
+            buffers::a_descriptor_has_all_bytes_of_its_range,
+        ),
+        (
+            BufferedUnderOs,
+            buffers::records_survive_a_kill_after_the_policy_has_changed_to_os,
+        ),
         (IdKeptAfterTruncation, walks),
         (
             WrittenBehindEnd,

@@ -79,6 +79,7 @@ pub(super) fn tiny() -> JournalOptions {
         max_bytes: 64 << 10,
         min_flushes_per_second: 0,
         pass_interval: PASS_INTERVAL,
+        write_buffer_bytes: 0,
     }
 }
 
@@ -87,6 +88,14 @@ pub(super) fn roomy() -> JournalOptions {
     JournalOptions {
         max_bytes: 1 << 20,
         ..tiny()
+    }
+}
+
+/// The same journal, with the largest write buffers that it allows.
+pub(super) fn buffering(options: &JournalOptions) -> JournalOptions {
+    JournalOptions {
+        write_buffer_bytes: u64::MAX,
+        ..*options
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use super::node::{DATA, config, dir, tiny, values};
+use super::node::{DATA, buffering, config, dir, tiny, values};
 use crate::disk::SimDisk;
 use crate::{History, Journal, JournalOptions, Log, LogEnv};
 
@@ -19,7 +19,7 @@ fn open(disk: &SimDisk) -> (Journal, Vec<Arc<Log>>) {
     };
     let options = JournalOptions {
         pass_interval: Duration::from_millis(5),
-        ..tiny()
+        ..buffering(&tiny())
     };
     let (journal, report) = Journal::open(&env, Path::new(DATA), options).unwrap();
     assert_eq!(report.damage, None);

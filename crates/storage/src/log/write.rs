@@ -1,0 +1,346 @@
+//! Storing the frames of an append: in the write buffer, or in segments, with rolls in between.
+//!
+//! Invariants: an append is stored whole or not at all; only the active segment has buffered bytes, and only under
+//! [`FlushPolicy::Always`]; no write and no roll overtakes them.
+
+use std::io::IoSlice;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::outgoing::Outgoing;
+use super::zeros::{ZEROS, zeros_ahead};
+use super::{LogCore, WriterState};
+use crate::config::{FlushPolicy, Format, LogConfig};
+use crate::disk::DiskFile;
+use crate::error::{Result, StorageError};
+use crate::flush::Work;
+use crate::journal::{self, JournalFault};
+use crate::planted::{Fault, is_planted};
+use crate::producer_state::Place;
+use crate::rolling::{ActiveFacts, NextFrame, is_too_young, should_roll};
+use crate::segment::{Drain, IndexPace, NO_TIMESTAMP, Segment, SegmentList};
+
+/// State before an append that takes more than one write, to undo the first writes when a later one fails.
+struct UndoPoint {
+    /// Kept open, because the undo must not fail for want of a file descriptor.
+    _file: Arc<dyn DiskFile>,
+    segments: Arc<SegmentList>,
+    size: u64,
+    pace: IndexPace,
+}
+
+impl LogCore {
+    /// Buffers frames, or writes them in as few calls as the segments' sizes allow.
+    pub(super) fn write_frames(
+        &self,
+        writer: &mut WriterState,
+        config: &LogConfig,
+        frames: &[Outgoing],
+        now_ms: i64,
+    ) -> Result<()> {
+        let mut rest = frames;
+        let mut undo_point = None;
+        while let Some(first) = rest.first() {
+            let rolled = if must_roll(&writer.active, config, first, now_ms) {
+                self.roll(writer, config, first.format(), first.base_offset)
+            } else {
+                Ok(())
+            };
+            let (group, later) = rest.split_at(fitting(&writer.active, config, rest));
+            if undo_point.is_none() && !later.is_empty() && rolled.is_ok() {
+                self.drain_for_append(&writer.active)?;
+                undo_point = Some(UndoPoint {
+                    // An error here is harmless, since nothing is written yet.
+                    _file: writer.active.file()?,
+                    segments: self.segments.load_full(),
+                    size: writer.active.size(),
+                    pace: writer.pace.clone(),
+                });
+            }
+            let written = rolled.and_then(|()| {
+                // An undo truncates files, so an append of several groups is not buffered.
+                if undo_point.is_some() || !self.buffer_group(writer, config, group) {
+                    self.write_group(writer, config, group)?;
+                }
+                self.index_group(writer, config, group, now_ms);
+                Ok(())
+            });
+            if let Err(error) = written {
+                if let Some(undo_point) = undo_point {
+                    self.undo_groups(writer, undo_point);
+                }
+                return Err(error);
+            }
+            rest = later;
+        }
+        Ok(())
+    }
+
+    /// Removes frames that were written before a later one of the same append failed. No reader has seen
+    /// them. If they cannot be removed, the log goes offline.
+    fn undo_groups(&self, writer: &mut WriterState, undo_point: UndoPoint) {
+        self.ends.lock().require_sync();
+        let active = undo_point.segments.last().clone();
+        let now = self.segments.load_full();
+        let later: Vec<_> = now.iter_from(undo_point.segments.len()).collect();
+        let undone = later
+            .into_iter()
+            .rev()
+            .try_for_each(|later| later.remove())
+            .and_then(|()| active.truncate(writer.next_offset, undo_point.size))
+            .and_then(|()| self.sync_alone(|| active.sync()));
+        if let Err(error) = undone {
+            self.go_offline(&error);
+        }
+        let stays = |segment: &Arc<Segment>| segment.base_offset() < active.base_offset();
+        writer.unsynced.retain(stays);
+        writer.unstored.retain(stays);
+        writer.written_ahead = undo_point.size;
+        writer.pace = undo_point.pace;
+        writer.active = active;
+        self.segments.store(undo_point.segments);
+    }
+
+    /// Seals the active segment and begins a new one at `base_offset`.
+    pub(super) fn roll(
+        &self,
+        writer: &mut WriterState,
+        config: &LogConfig,
+        format: Format,
+        base_offset: i64,
+    ) -> Result<()> {
+        let old = writer.active.clone();
+        if !journal::is_planted(JournalFault::RollOvertakesBuffer) {
+            self.drain_for_append(&old)?;
+        }
+        let interval = config.index_interval_bytes;
+        if old.size() > 0 && base_offset <= self.holes_before() {
+            let _wait = self.env.flusher.waits().direct(old.size());
+            self.sync_before_roll(writer)?;
+        }
+        let _wait = self.env.flusher.waits().direct(0);
+        // Create the new segment before sealing the old one: if that fails (disk full), smaller appends
+        // still fit in the old one.
+        let new = Arc::new(Segment::create(
+            &self.env.disk,
+            &self.dir,
+            base_offset,
+            format,
+            interval,
+        )?);
+        new.allow_holes(self.may_have_holes(base_offset));
+        if old.size() > 0 {
+            old.index_frame(None, writer.pace.youngest());
+            if let Err(error) = old.seal() {
+                // If the file stays, the next roll truncates it.
+                let _ = new.remove();
+                return Err(error);
+            }
+            if !is_planted(Fault::ForgottenSegment) {
+                writer.unsynced.push(old.clone());
+            }
+            writer.unstored.push(old.clone());
+        }
+        let segments = self.segments.load();
+        let end = segments.len();
+        // An empty segment has no records to keep, so the new one takes its place in the list.
+        let from = if old.size() > 0 { end } else { end - 1 };
+        let next = segments.with(from..end, [new.clone()]);
+        self.segments.store(Arc::new(next));
+        writer.active = new;
+        writer.pace = IndexPace::new(interval);
+        writer.written_ahead = 0;
+        writer.dir_changed = true;
+        self.queue_checkpoint(writer);
+        Ok(())
+    }
+
+    /// Copies frames into the write buffer. Returns `false` if they have to be written instead.
+    fn buffer_group(&self, writer: &WriterState, config: &LogConfig, group: &[Outgoing]) -> bool {
+        let Some(link) = &self.journal else {
+            return false;
+        };
+        let len = group.iter().map(Outgoing::len).sum();
+        let parts = group.iter().flat_map(Outgoing::parts);
+        (config.flush == FlushPolicy::Always || journal::is_planted(JournalFault::BufferedUnderOs))
+            && writer.is_journaled
+            && link.journal.buffers_append(len)
+            && writer.active.buffer_at_end(len, parts, &link.journal)
+    }
+
+    /// Writes all buffered bytes of a segment. After an error the buffer keeps them.
+    pub(super) fn drain(&self, segment: &Segment) -> Result<()> {
+        let Some(link) = &self.journal else {
+            return Ok(());
+        };
+        link.journal
+            .drain_with_reserve(|| segment.drain(Drain::All))
+    }
+
+    /// As [`Self::drain`], and registers that a commit waits for it.
+    fn drain_for_append(&self, segment: &Segment) -> Result<()> {
+        let bytes = segment.unwritten_bytes();
+        if bytes == 0 {
+            return Ok(());
+        }
+        let _wait = self.env.flusher.waits().direct(bytes);
+        self.drain(segment)
+    }
+
+    /// Writes frames behind the buffered ones.
+    fn write_group(
+        &self,
+        writer: &mut WriterState,
+        config: &LogConfig,
+        group: &[Outgoing],
+    ) -> Result<()> {
+        let active = writer.active.clone();
+        if !journal::is_planted(JournalFault::AppendOvertakesBuffer) {
+            self.drain_for_append(&active)?;
+        }
+        let len: u64 = group.iter().map(Outgoing::len).sum();
+        let _wait = self.env.flusher.waits().direct(len);
+        // Kept open until the end, because undoing a partial write must not fail for want of a file
+        // descriptor.
+        let _open = active.file()?;
+        let start = active.size();
+        let saves_space = self.env.shared.saves_space.load(Ordering::Relaxed);
+        let mut zeros = if saves_space || self.expects_journal(config.flush, writer) {
+            0
+        } else {
+            let unflushed = self.ends.lock().unflushed_bytes(start) + len;
+            let flush_bytes = unflushed.max(writer.last_flush_bytes);
+            zeros_ahead(config, writer.written_ahead, start, len, flush_bytes)
+        };
+        let mut written = write_with_zeros(&active, group, zeros);
+        if zeros > 0 && written.as_ref().is_err_and(StorageError::is_disk_full) {
+            // Zeros only save time. On a full disk, write the frames without them.
+            self.undo_write(writer);
+            self.check_online()?;
+            zeros = 0;
+            written = write_with_zeros(&active, group, 0);
+        }
+        if let Err(error) = written {
+            self.undo_write(writer);
+            return Err(error);
+        }
+        if zeros > 0 {
+            writer.written_ahead = start + len + zeros as u64;
+        }
+        Ok(())
+    }
+
+    /// Gives stored frames their places and index entries, and adds them to the segment's size.
+    fn index_group(
+        &self,
+        writer: &mut WriterState,
+        config: &LogConfig,
+        group: &[Outgoing],
+        now_ms: i64,
+    ) {
+        let active = &writer.active;
+        let start = active.size();
+        if let (Some(first), 0) = (group.first(), start) {
+            active.note_first_append(now_ms, first.max_timestamp_ms);
+        }
+        active.note_append(now_ms);
+        let mut position = start;
+        for frame in group {
+            frame.place.set(Place {
+                segment: active.base_offset(),
+                position,
+            });
+            let (offset, time) = writer.pace.note(
+                position,
+                frame.len(),
+                frame.last_offset,
+                frame.max_timestamp_ms,
+            );
+            if offset.is_some() {
+                active.index_frame(offset, time);
+            }
+            position += frame.len();
+        }
+        active.publish(position);
+        writer.bytes_since_checkpoint += position - start;
+        if writer.bytes_since_checkpoint >= config.checkpoint_bytes {
+            self.queue_checkpoint(writer);
+        }
+    }
+
+    /// Truncates the file after a failed write. Otherwise recovery could take the remains of the write for
+    /// a batch that follows a later, shorter append. If truncating fails, the log goes offline.
+    fn undo_write(&self, writer: &mut WriterState) {
+        self.ends.lock().require_sync();
+        let active = &writer.active;
+        let cut = active.file().and_then(|file| {
+            file.set_len(active.size())
+                .map_err(|source| StorageError::io("cut", active.path(), source))
+        });
+        writer.written_ahead = 0;
+        if let Err(cut_error) = cut {
+            self.go_offline(&cut_error);
+        }
+    }
+
+    fn queue_checkpoint(&self, writer: &mut WriterState) {
+        if !writer.checkpoint_queued {
+            writer.checkpoint_queued = true;
+            self.env.flusher.submit(self.this.clone(), Work::Checkpoint);
+        }
+    }
+}
+
+/// Writes frames at the end of a segment, with zeros behind them.
+fn write_with_zeros(active: &Segment, frames: &[Outgoing], zeros: usize) -> Result<()> {
+    let mut parts = Vec::with_capacity(frames.len() * 2 + 1);
+    parts.extend(frames.iter().flat_map(Outgoing::parts).map(IoSlice::new));
+    if zeros > 0 {
+        parts.push(IoSlice::new(&ZEROS[..zeros]));
+    }
+    active.write_at_end(&mut parts)
+}
+
+fn must_roll(active: &Segment, config: &LogConfig, next: &Outgoing, now_ms: i64) -> bool {
+    let active = ActiveFacts {
+        format: active.format(),
+        base_offset: active.base_offset(),
+        size_bytes: active.size(),
+        index_entries: active.index_len(),
+        first_append_ms: active.first_append_ms(),
+        first_timestamp_ms: match active.size() {
+            0 => NO_TIMESTAMP,
+            _ => active.first_timestamp_of_active(),
+        },
+    };
+    let next = NextFrame {
+        format: next.format(),
+        size_bytes: next.len(),
+        last_offset: next.last_offset,
+        max_timestamp_ms: next.max_timestamp_ms,
+    };
+    should_roll(&active, &next, config, now_ms)
+}
+
+/// Number of frames that go into the active segment. The first one always does.
+fn fitting(active: &Segment, config: &LogConfig, frames: &[Outgoing]) -> usize {
+    let [first, _, ..] = frames else {
+        return frames.len();
+    };
+    let mut room = config.segment_bytes.saturating_sub(active.size());
+    let first_ms = match active.size() {
+        0 => first.max_timestamp_ms,
+        _ => active.first_timestamp_of_active(),
+    };
+    frames
+        .iter()
+        .take_while(|frame| {
+            let fits = frame.len() <= room
+                && frame.format() == first.format()
+                && !is_too_young(first_ms, frame.max_timestamp_ms, config);
+            room = room.saturating_sub(frame.len());
+            fits
+        })
+        .count()
+        .max(1)
+}

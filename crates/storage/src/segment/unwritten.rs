@@ -1,0 +1,142 @@
+//! A segment's use of its write buffer: appends, drains, and ranges for fetches.
+//!
+//! Invariant: a range has a descriptor only if the file has all of its bytes. Otherwise `sendfile` could send zeros as records.
+
+use std::io::{self, IoSlice};
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Segment;
+use super::buffer::Drain;
+use super::kept::KeptFile;
+use crate::disk::{DiskFile, Mapping, read_exact_at};
+use crate::error::{IoContext, Result};
+use crate::journal::{JournalCore, JournalFault, Share, is_planted};
+use crate::log::SliceBytes;
+
+/// A range is copied at once if it begins at most this far before the buffer. Earlier bytes may have left the page cache.
+const MAX_COPIED_FILE_BYTES: u64 = 64 << 10;
+
+impl Segment {
+    /// Copies `len` bytes behind the last frame into the write buffer. Returns `false` if they have to be written instead. Readers
+    /// do not see them before [`Self::publish`].
+    pub(crate) fn buffer_at_end<'a>(
+        &self,
+        len: u64,
+        parts: impl Iterator<Item = &'a [u8]>,
+        journal: &JournalCore,
+    ) -> bool {
+        let range = self.size()..self.size() + len;
+        let appended = self.file.with(|file| file.append(range, parts, journal));
+        let Some((added, is_new)) = appended.flatten() else {
+            return false;
+        };
+        if is_new {
+            journal.list_buffer(Arc::downgrade(&self.file));
+        }
+        journal.note_buffered(added);
+        true
+    }
+
+    /// Writes buffered bytes to the file. After an error the buffer keeps them.
+    pub(crate) fn drain(&self, part: Drain) -> Result<()> {
+        let drained = self.file.kept().map_or(Ok(()), |file| file.drain(part));
+        drained.context("append to", &self.path)
+    }
+
+    /// Number of bytes that only the buffer has.
+    pub(crate) fn unwritten_bytes(&self) -> u64 {
+        let unwritten = self.file.with(|file| file.unwritten()).flatten();
+        unwritten.map_or(0, |range| range.end - range.start)
+    }
+
+    /// Waits for a running drain, and drops the buffered bytes. Call it before the file is truncated through its name.
+    pub(crate) fn discard_buffer(&self) {
+        if let Some(file) = self.file.kept() {
+            file.discard();
+        }
+    }
+
+    /// Waits for a running drain, and allows no later one. Call it before another segment can get the file.
+    pub(crate) fn stop_drains(&self) {
+        if let Some(file) = self.file.kept() {
+            file.stop_drains();
+        }
+    }
+
+    /// A range of published bytes, for a fetch.
+    pub(crate) fn slice(&self, position: u64, len: usize) -> Result<SliceBytes> {
+        let range_of = |file| SliceBytes::File {
+            file,
+            position,
+            len,
+        };
+        let buffered = self.file.with(|file| {
+            let written = file.unwritten()?.start;
+            let is_beyond =
+                position + len as u64 > written && !is_planted(JournalFault::SliceBeyondWritten);
+            is_beyond.then(|| (file.clone(), written))
+        });
+        let Some((file, written)) = buffered.flatten() else {
+            return Ok(range_of(self.file()?));
+        };
+        let is_near = written.saturating_sub(position) <= MAX_COPIED_FILE_BYTES;
+        let Some(memory) = is_near.then(|| file.reserve_copy(len)).flatten() else {
+            return Ok(range_of(Arc::new(WithoutDescriptor(file))));
+        };
+        let mut bytes = vec![0; len];
+        read_exact_at(&*file, &mut bytes, position).context("read", &self.path)?;
+        Ok(SliceBytes::Memory(Bytes::from_owner(CountedCopy {
+            bytes,
+            _memory: memory,
+        })))
+    }
+}
+
+/// Bytes that count towards the budget of the buffers until a socket has sent them.
+struct CountedCopy {
+    bytes: Vec<u8>,
+    _memory: Share,
+}
+
+impl AsRef<[u8]> for CountedCopy {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// A file that can only be read, and only through its buffer.
+#[derive(Debug)]
+struct WithoutDescriptor(Arc<KeptFile>);
+
+impl DiskFile for WithoutDescriptor {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.0.read_at(buffer, position)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    fn write_all_at(&self, _: &mut [IoSlice<'_>], _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn map(&self, _: usize) -> io::Result<Mapping> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
