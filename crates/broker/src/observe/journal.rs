@@ -20,6 +20,11 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, figures: &JournalFigur
             figures.live_bytes,
         ),
         (
+            "write_buffer_bytes",
+            "Memory of the write buffers, with the copies that fetches hold",
+            figures.buffer_bytes,
+        ),
+        (
             "journal_held_files",
             "Files of the journal that cannot be freed, because they have records of offline partitions",
             figures.held_files as u64,

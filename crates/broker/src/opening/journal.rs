@@ -27,6 +27,7 @@ pub(super) fn start(
     let mut options = JournalOptions::default();
     options.max_bytes = settings.dlog_journal_bytes;
     options.min_flushes_per_second = settings.dlog_journal_min_flushes_per_second;
+    options.write_buffer_bytes = settings.dlog_write_buffer_bytes;
     let before = Mark::read(&*logs.disk, dir)?;
     let long = Mark {
         boot: boot.to_owned(),

@@ -1,6 +1,6 @@
 //! The large buffers of the server, and their sizes under a memory limit.
 //!
-//! *By default they take less than two thirds of the limit, when all are in use at once.* The rest is for connections and
+//! *By default they take less than three quarters of the limit, when all are in use at once.* The rest is for connections and
 //! partitions, and for the page cache, which counts towards the limit too.
 
 use dlog_metadata::configs::ConfigDef;
@@ -9,7 +9,8 @@ use dlog_metadata::configs::broker::{BrokerValues, RemoteValues, UpkeepValues};
 use super::sources::{Given, Origin};
 
 /// The settings of the buffers, each with the divisor of its share of the limit.
-const SHARES: [(&ConfigDef, u64); 4] = [
+const SHARES: [(&ConfigDef, u64); 5] = [
+    (&UpkeepValues::dlog_write_buffer_bytes, 16),
     (&UpkeepValues::log_cleaner_dedupe_buffer_size, 8),
     (&RemoteValues::dlog_remote_copy_buffer_bytes, 16),
     (&RemoteValues::dlog_remote_read_buffer_bytes, 16),
@@ -37,7 +38,8 @@ pub fn total_bytes(values: &BrokerValues) -> u64 {
     let restore = u64::from(values.remote.dlog_remote_restore_buffer_bytes);
     let read = u64::from(values.remote.dlog_remote_read_buffer_bytes);
     let cleaner = values.upkeep.log_cleaner_dedupe_buffer_size;
-    cleaner.saturating_add(copy / 8 * 11 + read + restore / 2 * 3)
+    let write = values.upkeep.dlog_write_buffer_bytes;
+    cleaner.saturating_add(write + copy / 8 * 11 + read + restore / 2 * 3)
 }
 
 #[cfg(test)]
@@ -98,7 +100,7 @@ mod tests {
     fn the_buffers_fit_into_each_limit() {
         for limit in (4..=14).map(|power| 1 << 20 << power) {
             let total = total_with(lowered(limit).collect());
-            assert!(total < limit / 3 * 2, "{total} of {limit}");
+            assert!(total < limit / 4 * 3, "{total} of {limit}");
         }
         assert_eq!(lowered(2 << 30).count(), 0);
         resolve(lowered(0).collect()).unwrap();
