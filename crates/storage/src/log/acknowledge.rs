@@ -133,7 +133,7 @@ impl Future for Acknowledged {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
         if let Some(key) = self.key.take() {
-            self.log.waiters.remove(key);
+            self.log.durability.waiters.remove(key);
         }
         let (last_offset, truncations) = (self.last_offset, self.truncations);
         let needed = self.log.durable_end_needed(last_offset);
@@ -151,10 +151,14 @@ impl Future for Acknowledged {
         if let Some(result) = done(&self.log) {
             return Poll::Ready(result);
         }
-        let key = self.log.waiters.register(needed, context.waker().clone());
+        let key = self
+            .log
+            .durability
+            .waiters
+            .register(needed, context.waker().clone());
         // Check again: a flush that ended before the registration did not wake this waiter.
         if let Some(result) = done(&self.log) {
-            self.log.waiters.remove(key);
+            self.log.durability.waiters.remove(key);
             return Poll::Ready(result);
         }
         self.key = Some(key);
@@ -169,7 +173,7 @@ impl Future for Acknowledged {
 impl Drop for Acknowledged {
     fn drop(&mut self) {
         if let Some(key) = self.key.take() {
-            self.log.waiters.remove(key);
+            self.log.durability.waiters.remove(key);
         }
     }
 }
@@ -243,28 +247,28 @@ impl LogCore {
         if matches!(self.env.threads, Threads::System) && self.request_entry_at_once() {
             return block_on(self.wait_for(last_offset, truncations));
         }
-        let mut busy = self.group.busy.lock();
+        let mut busy = self.durability.group.busy.lock();
         while !self.is_acknowledged(last_offset) {
             self.check_not_truncated(last_offset, truncations)?;
             if *busy {
-                self.group.done.wait(&mut busy);
+                self.durability.group.done.wait(&mut busy);
                 continue;
             }
             *busy = true;
             drop(busy);
             let result = self.flush_for_commits();
-            busy = self.group.busy.lock();
+            busy = self.durability.group.busy.lock();
             *busy = false;
-            self.group.done.notify_all();
+            self.durability.group.done.notify_all();
             match result {
                 // The record is in the log and will be on the disk. A caller that got an error now would find the
                 // record there later.
-                Err(error) if may_repeat(&error) && self.offline.get().is_none() => {
+                Err(error) if may_repeat(&error) && self.offline_reason().is_none() => {
                     drop(busy);
                     if !self.env.threads.sleep(SHORTAGE_PAUSE) {
                         return Err(error);
                     }
-                    busy = self.group.busy.lock();
+                    busy = self.durability.group.busy.lock();
                 }
                 flushed => flushed?,
             }

@@ -77,7 +77,7 @@ impl LogCore {
             compacted_before,
             last_stable: self
                 .last_stable_offset()
-                .min(self.compaction_limit.load(Ordering::Acquire)),
+                .min(self.compacted.limit.load(Ordering::Acquire)),
             now_ms,
             min_lag_ms: config.min_compaction_lag_ms,
         };
@@ -103,22 +103,22 @@ impl LogCore {
     /// Keeps compaction from changing segments with records from this offset on, until the next call. A run that reaches further
     /// ends after the group of segments that it is replacing. A log opens without a limit.
     pub fn limit_compaction(&self, offset: i64) {
-        self.compaction_limit.store(offset, Ordering::Release);
+        self.compacted.limit.store(offset, Ordering::Release);
     }
 
     /// Whether the limit of [`Self::limit_compaction`] lies before the high watermark.
     pub fn is_compaction_limited(&self) -> bool {
-        self.compaction_limit.load(Ordering::Acquire) < self.high_watermark()
+        self.compacted.limit.load(Ordering::Acquire) < self.high_watermark()
     }
 
     /// A number that changes whenever compaction replaces segments. It begins at 0 when the log is opened.
     pub fn compaction_version(&self) -> u64 {
-        self.compaction_version.load(Ordering::SeqCst)
+        self.compacted.version.load(Ordering::SeqCst)
     }
 
     /// End of the section that earlier runs have compacted.
     pub fn compacted_before(&self) -> i64 {
-        self.compacted_before.load(Ordering::Acquire)
+        self.compacted.before.load(Ordering::Acquire)
     }
 
     /// Compacts the log, whatever its dirty ratio is. Call it from a background thread: it reads all
@@ -147,7 +147,7 @@ impl LogCore {
         options: &CompactionOptions,
         meter: &dyn CompactionMeter,
     ) -> Result<CompactionReport> {
-        let Some(_only_one) = self.compacting.try_lock() else {
+        let Some(_only_one) = self.compacted.compacting.try_lock() else {
             return Ok(CompactionReport::default());
         };
         self.check_open()?;
@@ -396,10 +396,7 @@ impl LogCore {
                 ..*checkpoint
             };
             self.write_checkpoint(&mut checkpoint, next)?;
-            self.holes_before
-                .store(next.holes_before, Ordering::Release);
-            self.deleted_before
-                .store(next.deleted_before, Ordering::Release);
+            self.compacted.publish_holes(&next);
         }
         // Open everything before the first step, so that the swap never fails half way for want of a file
         // descriptor.
@@ -455,15 +452,15 @@ impl LogCore {
         let segments = self.segments.load();
         let at = segments.containing(new.base_offset());
         let next = segments.with(at..at + old.len(), [new]);
-        self.compaction_version.fetch_add(1, Ordering::SeqCst);
+        self.compacted.version.fetch_add(1, Ordering::SeqCst);
         self.segments.store(Arc::new(next));
-        self.compaction_version.fetch_add(1, Ordering::SeqCst);
+        self.compacted.version.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Whether the log was not truncated since the run began and still has these segments.
     fn is_undisturbed(&self, run: &Run<'_>, inputs: &[Input]) -> bool {
         self.truncations() == run.truncations
-            && run.range.end <= self.compaction_limit.load(Ordering::Acquire)
+            && run.range.end <= self.compacted.limit.load(Ordering::Acquire)
             && inputs.iter().all(|input| self.has(input))
     }
 
@@ -498,7 +495,7 @@ impl LogCore {
             ..*checkpoint
         };
         self.write_checkpoint(&mut checkpoint, next)?;
-        self.compacted_before.store(before, Ordering::Release);
+        self.compacted.before.store(before, Ordering::Release);
         self.tidy_manifest(&checkpoint, false);
         Ok(())
     }

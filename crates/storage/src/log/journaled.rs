@@ -319,7 +319,7 @@ impl LogCore {
 
     /// Stops using the stream id. No entry is acknowledged or reported from here on.
     pub(super) fn withdraw_stream(&self) {
-        let _reporting = self.reporting.lock();
+        let _reporting = self.durability.reporting.lock();
         self.ends.lock().enrolled = None;
     }
 
@@ -444,7 +444,7 @@ impl LogCore {
         }
         let is_overstated = is_planted(JournalFault::AcknowledgedBeyondEntry);
         let end = if is_overstated { ends.end } else { taken.end };
-        let is_newer = end.offset > ends.durable.offset && self.offline.get().is_none();
+        let is_newer = end.offset > ends.durable.offset && self.offline_reason().is_none();
         if is_newer {
             debug_assert!(
                 !stream.is_released(),
@@ -462,7 +462,7 @@ impl LogCore {
     /// Reports the durable end after an entry has moved it. A truncation may have begun since: it must not be followed by the
     /// report of an earlier end.
     pub(crate) fn report_entry(&self, stream: &Stream) {
-        let reporting = self.reporting.lock();
+        let reporting = self.durability.reporting.lock();
         if self.ends.lock().enrolled_in(stream).is_some() {
             self.report_durable(&reporting);
         } else {

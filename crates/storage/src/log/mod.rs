@@ -7,6 +7,8 @@
 //! `journaled` (flushes through a shared journal), `conditional` (appends at an expected offset), `offload` (old records that
 //! leave the disk).
 //!
+//! Its state is in a few parts: [`WriterState`], [`Ends`], [`Starts`], [`Durability`], [`Compacted`] and [`Lifecycle`].
+//!
 //! # Locks
 //!
 //! Locks are taken in this order: a thread that holds one takes only locks below it, or two threads could
@@ -39,12 +41,14 @@ mod acknowledge;
 mod append;
 mod commit;
 mod compact;
+mod compacted;
 mod conditional;
 mod embedded;
 mod ends;
 mod gaps;
 mod history;
 mod journaled;
+mod lifecycle;
 mod listing;
 mod offload;
 mod open;
@@ -56,6 +60,7 @@ mod restore;
 mod role;
 mod snapshots;
 mod spans;
+mod starts;
 mod sync;
 mod timeline;
 mod transactions;
@@ -67,7 +72,7 @@ mod zeros;
 use std::fmt;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
@@ -96,19 +101,22 @@ use crate::checkpoint::Checkpoint;
 use crate::config::{FlushPolicy, LogConfig};
 use crate::disk::{BoundedDisk, DirLock, Disk, RealDisk};
 use crate::error::{IoContext, Result, StorageError};
-use crate::flush::{FlushQueue, Flusher};
+use crate::flush::Flusher;
 use crate::leader_epoch::LeaderEpochs;
 use crate::manifest::Manifest;
 use crate::producer_state::{ProducerStates, ProducerSummary};
 use crate::segment::{IndexPace, Segment, SegmentList};
 use crate::threads::Threads;
-use acknowledge::{FlushGroup, Waiters};
+use acknowledge::Waiters;
+use compacted::Compacted;
 use ends::{Ends, LogEnds};
 use history::FirstFlush;
 use journaled::JournalLink;
+use lifecycle::Lifecycle;
 use role::Leadership;
 use snapshots::Snapshots;
-use sync::Synced;
+use starts::Starts;
+use sync::Durability;
 
 /// Returns the time of day, in Unix ms.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
@@ -263,68 +271,38 @@ impl Drop for Log {
 }
 
 /// The log itself. [`Log`], the flushing threads and pending acknowledgements share it.
+// The fields that each append uses come first, and stay in this order.
+#[repr(C)]
 pub struct LogCore {
-    dir: PathBuf,
-    env: LogEnv,
+    lifecycle: Lifecycle,
     config: ArcSwap<LogConfig>,
-    segments: ArcSwap<SegmentList>,
-    writer: Mutex<WriterState>,
-    ends: Ends,
     /// A copy for readers. It changes only while `writer` is locked.
     leadership: ArcSwap<Leadership>,
-    log_start: AtomicI64,
-    /// The first offset on the disk.
-    local_start: AtomicI64,
-    /// The largest timestamp before the local start, while records are offloaded.
-    offloaded_max_ms: AtomicI64,
-    /// Offsets before this may be missing: compaction removed them, although `cleanup.policy` may no longer
-    /// be `compact`.
-    holes_before: AtomicI64,
-    /// Offset up to which the log was compacted: the end of the cleaned section.
-    compacted_before: AtomicI64,
-    deleted_before: AtomicI64,
-    /// Compaction leaves records from this offset on as they are.
-    compaction_limit: AtomicI64,
-    /// Rises before and after compaction replaces segments.
-    compaction_version: AtomicU64,
+    segments: ArcSwap<SegmentList>,
+    listener: OnceLock<Listener>,
+    this: Weak<LogCore>,
+    journal: Option<JournalLink>,
+    starts: Starts,
     /// Bytes appended since the log was opened.
     appended_bytes: AtomicU64,
-    /// Value of `appended_bytes` when retention last ran.
-    appended_before: AtomicU64,
-    /// One compaction at a time; closing waits for it.
-    compacting: Mutex<()>,
-    waiters: Waiters,
+    env: LogEnv,
+    ends: Ends,
+    writer: Mutex<WriterState>,
     /// Those that wait for the high watermark of a replicated log.
     commit_waiters: Waiters,
-    /// One flush at a time.
-    flushing: Mutex<()>,
-    /// One sync of segments at a time, by a flush or by a roll.
-    syncing: Mutex<()>,
-    /// One report of the durable end at a time.
-    reporting: Mutex<()>,
-    /// In a simulation: what was synced, but not acknowledged yet.
-    synced: Mutex<Option<Synced>>,
-    /// Threads that wait for a flush; one of them does it for all.
-    group: FlushGroup,
-    flush_queue: FlushQueue,
-    timer_queued: AtomicBool,
+    durability: Durability,
+    compacted: Compacted,
+    dir: PathBuf,
+    /// Value of `appended_bytes` when retention last ran.
+    appended_before: AtomicU64,
     /// The checkpoint as it was last written.
     checkpoint: Mutex<Checkpoint>,
-    snapshots: Snapshots,
-    /// The tail that recovery removed when this log was opened.
-    recovery_cut: Option<Box<Truncation>>,
-    first_flush: FirstFlush,
-    journal: Option<JournalLink>,
     /// The manifest as it was last written; locked only while `checkpoint` is held.
     manifest: Mutex<Manifest>,
-    offline: OnceLock<String>,
-    closed: AtomicBool,
-    /// Set when the log ended without [`LogCore::close`]. Another log may have opened the folder since, so
-    /// nothing may be written there.
-    abandoned: AtomicBool,
-    listener: OnceLock<Listener>,
-    lock: Mutex<Option<Box<dyn DirLock>>>,
-    this: Weak<LogCore>,
+    snapshots: Snapshots,
+    first_flush: FirstFlush,
+    /// The tail that recovery removed when this log was opened.
+    recovery_cut: Option<Box<Truncation>>,
 }
 
 impl fmt::Debug for LogCore {
@@ -357,7 +335,7 @@ impl LogCore {
 
     /// First offset of the log. It can be read, unless it is before [`Self::local_start_offset`].
     pub fn log_start_offset(&self) -> i64 {
-        self.log_start.load(Ordering::Acquire)
+        self.starts.log()
     }
 
     /// Offset that the next record gets.
@@ -453,77 +431,6 @@ impl LogCore {
         Ok(())
     }
 
-    /// Whether compaction may have removed `offset`. If it is missing otherwise, the log is damaged.
-    fn may_have_holes(&self, offset: i64) -> bool {
-        self.config.load().cleanup.compact || offset < self.holes_before.load(Ordering::Acquire)
-    }
-
-    /// Offsets before this may be missing because compaction removed them, even if `cleanup.policy` is no
-    /// longer `compact`. While it is `compact`, any offset may be missing.
-    pub fn holes_before(&self) -> i64 {
-        self.holes_before.load(Ordering::Acquire)
-    }
-
-    /// Lets a follower append batches with gaps before `offset`, where compaction removed records from its
-    /// leader's log. Without this a gap is refused as damage, even if this log is compacted itself. A truncation
-    /// or a restart lowers the value to the log end offset, so compare [`Self::holes_before`] with the leader's
-    /// before each append.
-    ///
-    /// # Errors
-    /// An I/O error; nothing has changed then.
-    pub fn allow_holes_before(&self, offset: i64) -> Result<()> {
-        self.copy_compacted(offset, 0)
-    }
-
-    /// As [`Self::allow_holes_before`], and takes over which tombstones and end markers its leader has removed.
-    ///
-    /// # Errors
-    /// An I/O error; nothing has changed then.
-    pub fn copy_compacted(&self, holes_before: i64, deleted_before: i64) -> Result<()> {
-        if holes_before > self.holes_before() || deleted_before > self.deleted_before() {
-            self.note_holes(holes_before, deleted_before)?;
-            self.tell_segments_of_holes();
-        }
-        Ok(())
-    }
-
-    /// Compaction removed tombstones or end markers before this offset. A replica that has records and ends before this offset
-    /// must be reset: otherwise it would keep deleted keys, and transactions that never end.
-    pub fn deleted_before(&self) -> i64 {
-        self.deleted_before.load(Ordering::Acquire)
-    }
-
-    fn tell_segments_of_holes(&self) {
-        // The lock keeps a roll from adding a segment that this loop misses.
-        let _writer = self.writer.lock();
-        let segments = self.segments.load();
-        for segment in segments.iter() {
-            segment.allow_holes(self.may_have_holes(segment.base_offset()));
-        }
-    }
-
-    /// Notes durably that offsets before `holes_before` may be missing, and tombstones and markers before `deleted_before`.
-    fn note_holes(&self, holes_before: i64, deleted_before: i64) -> Result<()> {
-        let mut checkpoint = self.checkpoint.lock();
-        self.check_open()?;
-        if holes_before > checkpoint.holes_before {
-            // Otherwise recovery would take the lost end of a sealed segment for a gap of compaction.
-            self.flush()?;
-        }
-        let next = Checkpoint {
-            holes_before: holes_before.max(checkpoint.holes_before),
-            deleted_before: deleted_before.max(checkpoint.deleted_before),
-            clean: false,
-            ..*checkpoint
-        };
-        self.write_checkpoint(&mut checkpoint, next)?;
-        self.holes_before
-            .store(next.holes_before, Ordering::Release);
-        self.deleted_before
-            .store(next.deleted_before, Ordering::Release);
-        Ok(())
-    }
-
     /// The tail that recovery removed when the log was opened, if any.
     pub fn recovery_cut(&self) -> Option<&Truncation> {
         self.recovery_cut.as_deref()
@@ -532,11 +439,6 @@ impl LogCore {
     /// Sets the listener. Only the first call has an effect.
     pub fn subscribe(&self, listener: Listener) {
         let _ = self.listener.set(listener);
-    }
-
-    /// Why the log is offline, if it is.
-    pub fn offline_reason(&self) -> Option<&str> {
-        self.offline.get().map(String::as_str)
     }
 
     /// The producers with idempotence state, by id.
@@ -568,74 +470,9 @@ impl LogCore {
         (self.env.clock)()
     }
 
-    /// Refuses work on a log that is closed or offline.
-    fn check_open(&self) -> Result<()> {
-        self.check_online()?;
-        if self.closed.load(Ordering::Acquire) {
-            return Err(StorageError::Closed {
-                dir: self.dir.clone(),
-            });
-        }
-        Ok(())
-    }
-
-    fn check_online(&self) -> Result<()> {
-        match self.offline.get() {
-            Some(cause) => Err(StorageError::Offline {
-                dir: self.dir.clone(),
-                cause: cause.clone(),
-            }),
-            None => Ok(()),
-        }
-    }
-
-    /// Takes the log offline: pending appends fail, and nothing more is written.
-    fn go_offline(&self, error: &StorageError) {
-        if self.offline.set(error.to_string()).is_ok() {
-            tracing::error!(event = "log_offline", dir = %self.dir.display(), %error, "the log is offline");
-            self.wake_all_waiters();
-            self.tell(LogEvent::Offline);
-        }
-    }
-
-    /// Takes the log offline when the error is a failed sync. After one, Linux may drop the dirty pages, so
-    /// a second sync could succeed without the data being on the disk.
-    fn offline_on_failed_sync<T>(&self, result: Result<T>) -> Result<T> {
-        if let Err(error) = &result
-            && error.is_failed_sync()
-        {
-            self.go_offline(error);
-        }
-        result
-    }
-
-    /// Ends the log as a crash would: nothing more is flushed or written, and the folder can be opened
-    /// again when this returns.
-    pub fn abandon(&self) {
-        if self.closed.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        self.abandoned.store(true, Ordering::Release);
-        self.withdraw_stream();
-        let _compacting = self.compacting.lock();
-        // Wait for all work on the folder by taking its locks. Work that takes them later sees that the log
-        // is closed.
-        let _checkpoint = self.checkpoint.lock();
-        let _flushing = self.flushing.lock();
-        let writer = self.writer.lock();
-        writer.active.stop_drains();
-        // Another log may have these names soon. A reader that still has this one must not open its files.
-        for segment in self.segments.load().iter() {
-            segment.mark_replaced();
-        }
-        self.leave_journal();
-        self.wake_all_waiters();
-        *self.lock.lock() = None;
-    }
-
     /// Wakes all futures that wait for a flush or a commit, so that they check again.
     fn wake_all_waiters(&self) {
-        self.waiters.wake_all();
+        self.durability.waiters.wake_all();
         self.commit_waiters.wake_all();
     }
 

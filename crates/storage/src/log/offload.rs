@@ -9,8 +9,8 @@
 //!   then has those tombstones, too.
 
 use std::path::Path;
-use std::sync::atomic::Ordering;
 
+use super::starts::max_ms_in;
 use super::{LogCore, LogPosition, RetentionReport};
 use crate::checkpoint::{Checkpoint, Offloaded};
 use crate::config::{CleanupPolicy, LogConfig};
@@ -20,7 +20,7 @@ use crate::leader_epoch::LeaderEpochs;
 use crate::producer_state::{self, Snapshot};
 use crate::replay::Replay;
 use crate::retention::local_age_from_ms;
-use crate::segment::{NO_TIMESTAMP, Segment, SegmentList};
+use crate::segment::{Segment, SegmentList};
 
 /// An empty file that exists while records are offloaded. A log without its checkpoint would otherwise take them for deleted.
 const MARK: &str = "offloaded";
@@ -74,11 +74,6 @@ pub struct OffloadedPrefix {
     pub producers: Vec<u8>,
 }
 
-pub(super) fn max_ms_in(checkpoint: &Checkpoint) -> i64 {
-    let offloaded = checkpoint.offloaded;
-    offloaded.map_or(NO_TIMESTAMP, |it| it.max_timestamp_ms)
-}
-
 /// The offloaded records of a log that has lost its checkpoint. They begin at offset 0, and never expire together: the owner knows
 /// which of them it still has.
 pub(super) fn without_checkpoint(
@@ -100,7 +95,7 @@ pub(super) fn without_checkpoint(
 impl LogCore {
     /// First offset on the disk. It is the log start, unless records are offloaded.
     pub fn local_start_offset(&self) -> i64 {
-        self.local_start.load(Ordering::Acquire)
+        self.starts.local()
     }
 
     /// Whether records lie between the log start and the local start.
@@ -111,8 +106,7 @@ impl LogCore {
 
     /// A timestamp that no offloaded record exceeds, in Unix ms. `None` if there are no such records.
     pub fn offloaded_max_timestamp(&self) -> Option<i64> {
-        self.has_offloaded()
-            .then(|| self.offloaded_max_ms.load(Ordering::Acquire))
+        self.has_offloaded().then(|| self.starts.offloaded_max_ms())
     }
 
     /// The base offset of the active segment.
@@ -300,18 +294,6 @@ impl LogCore {
             max_timestamp_ms: max_ms,
         }));
         counted
-    }
-
-    /// Gives the starts of a stored checkpoint to readers. The log start comes first, so deleted records never seem offloaded.
-    pub(super) fn publish_starts(&self, stored: &Checkpoint) {
-        // The log starts again at a lower offset.
-        self.local_start
-            .fetch_min(stored.log_start, Ordering::AcqRel);
-        self.offloaded_max_ms
-            .store(max_ms_in(stored), Ordering::Release);
-        self.log_start
-            .store(stored.first_offset(), Ordering::Release);
-        self.local_start.store(stored.log_start, Ordering::Release);
     }
 
     pub(super) fn write_offloaded_mark(&self) -> Result<()> {

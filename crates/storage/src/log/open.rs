@@ -2,13 +2,13 @@
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::acknowledge::{FlushGroup, Waiters};
+use super::acknowledge::Waiters;
 use super::history::FirstFlush;
 use super::journaled::JournalLink;
 use super::report::{RecoveryReport, Truncation, log_report};
@@ -17,15 +17,14 @@ use super::snapshots::{self, Snapshots};
 use super::sync::snapshot_of;
 use super::transactions::position_of;
 use super::{
-    Clock, Ends, History, Leadership, Log, LogCore, LogEnv, LogPosition, Role, WriterState,
-    lock_dir, offload, truncate,
+    Clock, Compacted, Durability, Ends, History, Leadership, Lifecycle, Log, LogCore, LogEnv,
+    LogPosition, Role, Starts, WriterState, lock_dir, offload, truncate,
 };
 use crate::checkpoint::{self, Checkpoint, Found};
 use crate::compaction::swap;
 use crate::config::{Format, LogConfig};
 use crate::disk::{self, DirEntry, Disk, OpenMode, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
-use crate::flush::FlushQueue;
 use crate::journal::JournalCore;
 use crate::manifest::{Listed, Manifest};
 use crate::producer_state::AbortedFacts;
@@ -126,37 +125,20 @@ impl Log {
             leadership: ArcSwap::from_pointee(Leadership::of(&recovered.writer)),
             writer: Mutex::new(recovered.writer),
             ends: Ends::new(recovered.end, recovered.first_open),
-            log_start: AtomicI64::new(recovered.checkpoint.first_offset()),
-            local_start: AtomicI64::new(recovered.checkpoint.log_start),
-            offloaded_max_ms: AtomicI64::new(offload::max_ms_in(&recovered.checkpoint)),
-            holes_before: AtomicI64::new(recovered.checkpoint.holes_before),
-            compacted_before: AtomicI64::new(recovered.checkpoint.compacted_before),
-            compaction_limit: AtomicI64::new(i64::MAX),
-            compaction_version: AtomicU64::new(0),
-            deleted_before: AtomicI64::new(recovered.checkpoint.deleted_before),
+            starts: Starts::new(&recovered.checkpoint),
+            compacted: Compacted::new(&recovered.checkpoint),
             appended_bytes: AtomicU64::new(0),
             appended_before: AtomicU64::new(u64::MAX),
-            compacting: Mutex::new(()),
-            waiters: Waiters::default(),
             commit_waiters: Waiters::default(),
-            flushing: Mutex::new(()),
-            syncing: Mutex::new(()),
-            reporting: Mutex::new(()),
-            synced: Mutex::default(),
-            group: FlushGroup::default(),
-            flush_queue: FlushQueue::default(),
-            timer_queued: AtomicBool::new(false),
+            durability: Durability::default(),
             checkpoint: Mutex::new(recovered.checkpoint),
             snapshots: Snapshots::new(recovered.snapshots),
             recovery_cut: report.truncation.clone().map(Box::new),
             first_flush: FirstFlush::new(history),
             journal: journal.map(JournalLink::new),
             manifest: Mutex::new(recovered.manifest),
-            offline: OnceLock::new(),
-            closed: AtomicBool::new(false),
-            abandoned: AtomicBool::new(false),
             listener: OnceLock::new(),
-            lock: Mutex::new(lock),
+            lifecycle: Lifecycle::new(lock),
             this: this.clone(),
         });
         let log = Arc::new(Self { core });

@@ -1,22 +1,23 @@
-//! Making appends durable: flush, checkpoint, and close.
+//! Making appends durable: flush and checkpoint.
 //!
 //! Invariants: a failed sync is never repeated, because a later one could succeed without writing the lost pages; the
 //! log goes offline instead. A flush that found no free file descriptor has synced nothing, so it is repeated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 
+use super::acknowledge::{FlushGroup, Waiters};
 use super::journaled::BufferId;
 use super::{LogCore, LogEnds, LogEvent, LogPosition, WriterState, snapshots};
 use crate::checkpoint::Checkpoint;
 use crate::config::FlushPolicy;
 use crate::disk::{self, DirHandle, DiskFile, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
-use crate::flush::{Flushable, Work};
+use crate::flush::{FlushQueue, Flushable, Work};
 use crate::journal::{self, JournalFault};
 use crate::leader_epoch::LeaderEpochs;
 use crate::planted::{Fault, is_planted};
@@ -26,6 +27,25 @@ use crate::threads::Threads;
 
 /// How long to wait before trying again when no file descriptor was free.
 pub(super) const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
+
+/// The locks and queues of a log's flushes.
+#[derive(Default)]
+pub(super) struct Durability {
+    /// Those that wait for the durable end.
+    pub(super) waiters: Waiters,
+    /// One flush at a time.
+    pub(super) flushing: Mutex<()>,
+    /// One sync of segments at a time, by a flush or by a roll.
+    syncing: Mutex<()>,
+    /// One report of the durable end at a time.
+    pub(super) reporting: Mutex<()>,
+    /// In a simulation: what was synced, but not acknowledged yet.
+    synced: Mutex<Option<Box<Synced>>>,
+    /// Threads that wait for a flush; one of them does it for all.
+    pub(super) group: FlushGroup,
+    flush_queue: FlushQueue,
+    timer_queued: AtomicBool,
+}
 
 /// The data that one flush covers.
 struct FlushTarget {
@@ -44,7 +64,7 @@ struct FlushTarget {
 
 /// The data that the first half of a flush has synced.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Synced {
+struct Synced {
     end: LogPosition,
     /// Number of truncations before it.
     truncations: u64,
@@ -99,17 +119,17 @@ impl LogCore {
     /// exception is a [shortage](crate::StorageError::is_shortage), say of file descriptors, or a full disk
     /// that cannot take a write buffer: nothing was synced then, and a later flush does it.
     pub fn flush(&self) -> Result<()> {
-        let guard = self.flushing.lock();
+        let guard = self.durability.flushing.lock();
         self.flush_locked(&guard, false)
     }
 
     /// As [`Self::flush`], and registers its [waits](crate::DiskWaits) if the policy lets commits wait for flushes.
     pub(super) fn flush_for_commits(&self) -> Result<()> {
         let is_awaited = self.is_awaited();
-        let guard = self.flushing.try_lock().unwrap_or_else(|| {
+        let guard = self.durability.flushing.try_lock().unwrap_or_else(|| {
             // A checkpoint or a pass of the journal may hang with the lock.
             let _wait = is_awaited.then(|| self.env.flusher.waits().indirect());
-            self.flushing.lock()
+            self.durability.flushing.lock()
         });
         self.flush_locked(&guard, is_awaited)
     }
@@ -128,12 +148,7 @@ impl LogCore {
         _flushing: &MutexGuard<'_, ()>,
         is_awaited: bool,
     ) -> Result<Option<Synced>> {
-        self.check_online()?;
-        if self.abandoned.load(Ordering::Acquire) {
-            return Err(StorageError::Closed {
-                dir: self.dir.clone(),
-            });
-        }
+        self.check_not_abandoned()?;
         let truncations = self.truncations();
         let target = self.flush_target(is_awaited);
         if self.is_synced(target.end.offset) && target.segments.len() == 1 && !target.sync_dir {
@@ -202,7 +217,7 @@ impl LogCore {
             ends.anchor(synced.buffer, synced.end);
             ends.enrolled.is_some()
         };
-        self.report_durable(&self.reporting.lock());
+        self.report_durable(&self.durability.reporting.lock());
         if synced.is_small {
             self.after_small_flush(is_enrolled);
         }
@@ -211,7 +226,7 @@ impl LogCore {
     /// Wakes the appends that the durable end has passed, and informs the listener.
     pub(super) fn report_durable(&self, _reporting: &MutexGuard<'_, ()>) {
         let durable_end = self.durable_end();
-        self.waiters.wake(durable_end);
+        self.durability.waiters.wake(durable_end);
         if self.is_replicated() {
             self.tell(LogEvent::Durable(durable_end));
         } else if self.config.load().flush == FlushPolicy::Always {
@@ -222,25 +237,25 @@ impl LogCore {
     /// The first half of a flush in a simulation. The second half follows as work of its own, so that records are
     /// appended in between. On a flusher thread that happens by itself.
     fn flush_in_halves(&self) -> (Result<()>, Option<Work>) {
-        let synced = self.sync_appended(&self.flushing.lock(), self.is_awaited());
+        let synced = self.sync_appended(&self.durability.flushing.lock(), self.is_awaited());
         let next = match &synced {
             Ok(Some(_)) => Some(Work::Acknowledge),
-            Ok(None) | Err(_) => self.flush_queue.end().then_some(Work::Flush),
+            Ok(None) | Err(_) => self.durability.flush_queue.end().then_some(Work::Flush),
         };
-        let result = synced.map(|synced| *self.synced.lock() = synced);
+        let result = synced.map(|synced| *self.durability.synced.lock() = synced.map(Box::new));
         (result, next)
     }
 
     fn second_half(&self) -> Option<Work> {
-        if let Some(synced) = self.synced.lock().take() {
+        if let Some(synced) = self.durability.synced.lock().take() {
             if synced.truncations != self.truncations() {
                 // Other records may have the offsets that were synced, so sync again.
-                self.flush_queue.request();
+                self.durability.flush_queue.request();
             } else {
-                self.acknowledge_synced(synced);
+                self.acknowledge_synced(*synced);
             }
         }
-        self.flush_queue.end().then_some(Work::Flush)
+        self.durability.flush_queue.end().then_some(Work::Flush)
     }
 
     fn flush_target(&self, is_awaited: bool) -> FlushTarget {
@@ -315,7 +330,7 @@ impl LogCore {
     /// Runs work that syncs segments while no other such work runs. A failed sync takes the log offline before the next one begins.
     /// Each sync of a segment goes through here, unless its caller holds both `flushing` and `writer`.
     pub(super) fn sync_alone(&self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
-        let _syncing = self.syncing.lock();
+        let _syncing = self.durability.syncing.lock();
         self.check_online()?;
         self.offline_on_failed_sync(sync())
     }
@@ -344,13 +359,13 @@ impl LogCore {
     }
 
     pub(super) fn request_direct_flush(&self) {
-        if self.flush_queue.request() {
+        if self.durability.flush_queue.request() {
             self.env.flusher.submit(self.this.clone(), Work::Flush);
         }
     }
 
     pub(super) fn request_flush_after(&self, delay: Duration) {
-        if !self.timer_queued.swap(true, Ordering::AcqRel) {
+        if !self.durability.timer_queued.swap(true, Ordering::AcqRel) {
             self.env.flusher.submit_later(self.this.clone(), delay);
         }
     }
@@ -364,7 +379,7 @@ impl LogCore {
         self.offline_on_failed_sync(self.checkpoint_as(false))
     }
 
-    fn checkpoint_as(&self, clean: bool) -> Result<()> {
+    pub(super) fn checkpoint_as(&self, clean: bool) -> Result<()> {
         let mut current = self.checkpoint.lock();
         if !clean {
             // The log may have been abandoned while this waited for the lock.
@@ -476,52 +491,6 @@ impl LogCore {
     pub(super) fn snapshot_path(&self, offset: i64) -> std::path::PathBuf {
         self.dir.join(snapshots::file_name(offset))
     }
-
-    /// Closes the log: flushes, removes zeros behind the last record, writes the indexes and a clean
-    /// checkpoint, and unlocks the folder. Calling it again does nothing; other operations then answer
-    /// [`crate::StorageError::Closed`].
-    ///
-    /// # Errors
-    /// An I/O error. The folder is unlocked all the same, and the next open recovers the log.
-    pub fn close(&self) -> Result<()> {
-        if self.closed.swap(true, Ordering::AcqRel) {
-            return Ok(());
-        }
-        // Wait for a running compaction, which ends soon because `closed` is set.
-        let _compacting = self.compacting.lock();
-        self.withdraw_stream();
-        let result = match self.offline.get() {
-            Some(_) => Ok(()),
-            None => self.close_in_order(),
-        };
-        // After an error the journal has the acknowledged records, and another log may open the folder.
-        self.writer.lock().active.stop_drains();
-        self.leave_journal();
-        self.wake_all_waiters();
-        *self.lock.lock() = None;
-        result
-    }
-
-    fn close_in_order(&self) -> Result<()> {
-        if self.first_flush.is_pending() && self.log_end_offset() == 0 {
-            // Nothing was ever written or flushed. The next open creates such a log again if it is missing.
-            return Ok(());
-        }
-        {
-            // Taking the lock waits for a running append; later ones see `closed`.
-            let mut writer = self.writer.lock();
-            let active = writer.active.clone();
-            if writer.written_ahead > active.size() {
-                self.drain(&active)?;
-                let file = active.file()?;
-                file.set_len(active.size()).context("trim", active.path())?;
-                writer.written_ahead = 0;
-                // A clean checkpoint promises this length, so it must be synced before.
-                writer.unsynced.push(active);
-            }
-        }
-        self.checkpoint_as(true)
-    }
 }
 
 /// Whether a flush has failed before its first sync, for a reason that can pass.
@@ -569,18 +538,24 @@ impl Flushable for LogCore {
             Work::Flush => {
                 // A swap, not a store: it makes this flush see the append of a thread that found the flag
                 // still set and so queued no timer.
-                self.timer_queued.swap(false, Ordering::AcqRel);
-                if !self.flush_queue.begin() {
+                self.durability.timer_queued.swap(false, Ordering::AcqRel);
+                if !self.durability.flush_queue.begin() {
                     return None;
                 }
                 if self.request_entry() {
                     // The previous direct flush has anchored the buffer.
-                    (Ok(()), self.flush_queue.end().then_some(Work::Flush))
+                    (
+                        Ok(()),
+                        self.durability.flush_queue.end().then_some(Work::Flush),
+                    )
                 } else if matches!(self.env.threads, Threads::Simulated(_)) {
                     self.flush_in_halves()
                 } else {
                     let result = self.flush_for_commits();
-                    (result, self.flush_queue.end().then_some(Work::Flush))
+                    (
+                        result,
+                        self.durability.flush_queue.end().then_some(Work::Flush),
+                    )
                 }
             }
             Work::Acknowledge => (Ok(()), self.second_half()),
@@ -590,7 +565,7 @@ impl Flushable for LogCore {
         match result {
             // Appends go on waiting for the flush. The disk layer logs the shortage, at a limited rate.
             Err(error)
-                if may_repeat(&error) && self.offline.get().is_none() && work == Work::Flush =>
+                if may_repeat(&error) && self.offline_reason().is_none() && work == Work::Flush =>
             {
                 tracing::debug!(dir = %self.dir.display(), %error, "a flush is put off");
                 self.request_flush_after(SHORTAGE_PAUSE);

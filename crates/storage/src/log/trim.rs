@@ -227,7 +227,7 @@ impl LogCore {
             ..*checkpoint
         };
         self.write_checkpoint(checkpoint, next)?;
-        self.publish_starts(&next);
+        self.starts.publish(&next);
         // A transaction that began below the log start holds readers back no longer than here.
         self.tell(LogEvent::HighWatermark(self.high_watermark()));
         let gone: Vec<Arc<Segment>> = {

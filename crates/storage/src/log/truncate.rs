@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::restore::locate_open_transactions;
 use super::snapshots;
@@ -120,7 +119,7 @@ impl LogCore {
         let target = self.find_target(offset, checkpoint)?;
         let end = target.end;
         // A flush from here on could acknowledge records that are about to be removed.
-        let _flushing = self.flushing.lock();
+        let _flushing = self.durability.flushing.lock();
         self.withdraw_stream();
         self.check_online()?;
         self.store_kept_part(&target, checkpoint)?;
@@ -259,12 +258,8 @@ impl LogCore {
     /// Lets readers see the shorter log, and moves the writer to its end.
     fn publish_target(&self, writer: &mut WriterState, target: TruncationTarget) {
         let TruncationTarget { end, segment, .. } = target;
-        self.local_start.fetch_min(end.offset, Ordering::AcqRel);
-        self.log_start.fetch_min(end.offset, Ordering::AcqRel);
-        self.holes_before.fetch_min(end.offset, Ordering::AcqRel);
-        self.compacted_before
-            .fetch_min(end.offset, Ordering::AcqRel);
-        self.deleted_before.fetch_min(end.offset, Ordering::AcqRel);
+        self.starts.truncate(end.offset);
+        self.compacted.truncate(end.offset);
         let first_open = target.producers.first_open().map(position_of);
         self.hide_epochs(writer);
         self.ends.lock().truncate(end, end.offset, first_open);
@@ -292,7 +287,7 @@ impl LogCore {
         checkpoint: &mut Checkpoint,
     ) -> Result<()> {
         let (offloaded, state) = earlier.unzip();
-        let _flushing = self.flushing.lock();
+        let _flushing = self.durability.flushing.lock();
         self.withdraw_stream();
         self.check_online()?;
         let decided = Checkpoint {
@@ -339,15 +334,13 @@ impl LogCore {
             segment: offset,
             position: 0,
         };
-        self.holes_before.store(0, Ordering::Release);
-        self.compacted_before.store(0, Ordering::Release);
-        self.deleted_before.store(0, Ordering::Release);
+        self.compacted.truncate(0);
         // Every pending append fails, since its record is gone, even if the log starts again at a higher
         // offset.
         let first_open = state.producers.first_open().map(position_of);
         self.hide_epochs(writer);
         self.ends.lock().truncate(end, 0, first_open);
-        self.publish_starts(decided);
+        self.starts.publish(decided);
         self.segments
             .store(Arc::new(SegmentList::new(vec![segment.clone()])));
         writer.epochs = state.epochs;
