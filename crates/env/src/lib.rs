@@ -38,8 +38,8 @@ pub use dlog_storage::disk::SplitMix;
 pub use net::allowlist::{Allowlist, InvalidEntry};
 pub use net::sim::{SimHost, SimNet, TraceEvent};
 pub use net::{
-    Halves, Inside, Limited, Listener, Net, ReadHalf, Stream, WriteHalf, pair,
-    without_listener_name,
+    BoxedHalves, Halves, Inside, Limited, Listener, Net, ReadHalf, Stream, WriteHalf, box_halves,
+    pair, without_listener_name,
 };
 pub use random::Random;
 

@@ -13,7 +13,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
@@ -21,7 +21,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream, UnixStream, unix};
 use tokio_rustls::client::TlsStream;
 
-use crate::tls::TlsClient;
+use crate::tls::{TlsClient, TlsConnection};
 use allowlist::Allowlist;
 use sim::{SimHost, SimListener, SimStream};
 
@@ -30,6 +30,22 @@ const BACKLOG: i32 = 4096;
 
 /// The two halves of a connection.
 pub type Halves = (ReadHalf, WriteHalf);
+
+/// The two halves of a connection of any type.
+pub type BoxedHalves = (
+    Box<dyn AsyncRead + Send + Unpin>,
+    Box<dyn AsyncWrite + Send + Unpin>,
+);
+
+/// Erases the type of a connection. One with TLS becomes a [`TlsConnection`], which needs fewer system calls for large messages.
+pub fn box_halves(halves: Halves) -> BoxedHalves {
+    match halves {
+        (ReadHalf::Tls(read), WriteHalf::Tls(write)) if read.is_pair_of(&write) => {
+            TlsConnection::of_client(read.unsplit(write)).into_split()
+        }
+        (read, write) => (Box::new(read), Box::new(write)),
+    }
+}
 
 /// Connects clients inside of a server to that server, without its ports.
 pub struct Inside {
@@ -289,7 +305,7 @@ impl Stream {
     /// The operating system's error, or `WouldBlock`.
     pub fn try_read_buf(&self, buffer: &mut BytesMut) -> io::Result<usize> {
         match self {
-            Self::Tcp(stream) => stream.try_read_buf(buffer),
+            Self::Tcp(stream) => read_tcp(stream, buffer),
             Self::Pair(stream) => stream.try_read_buf(buffer),
             Self::Sim(stream) => stream.try_read(buffer.capacity() - buffer.len(), |bytes| {
                 buffer.extend_from_slice(bytes);
@@ -394,6 +410,21 @@ impl Stream {
             }
         }
     }
+}
+
+/// Reads into the free part of a buffer. A read that leaves room has emptied the socket, so the next one makes no system call
+/// until more bytes arrive.
+pub(crate) fn read_tcp(stream: &TcpStream, buffer: &mut impl BufMut) -> io::Result<usize> {
+    let (room, mut read) = (buffer.chunk_mut().len(), 0);
+    let result = stream.try_io(Interest::READABLE, || {
+        read = stream.try_read_buf(buffer)?;
+        if (1..room).contains(&read) {
+            // tokio now clears the readiness, unless an event has arrived since the read began.
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        Ok(read)
+    });
+    if read > 0 { Ok(read) } else { result }
 }
 
 fn send(socket: impl AsFd, parts: &[IoSlice<'_>], more: bool) -> io::Result<usize> {

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dlog_env::tls::{
-    Certificates, ClientAuth, Identity, PeerVerdict, Pem, PlaintextPeers, TlsClient, TlsServer,
-    TlsVersions, TrustedRoots, failure,
+    Certificates, ClientAuth, Established, Identity, PeerVerdict, Pem, PlaintextPeers, TlsClient,
+    TlsServer, TlsVersions, TrustedRoots, failure,
 };
-use dlog_env::{Listener, Net, Random, ReadHalf, Stream, WriteHalf};
+use dlog_env::{BoxedHalves, Listener, Net, Random, ReadHalf, Stream, WriteHalf, box_halves};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair,
@@ -645,4 +645,100 @@ async fn a_shared_socket_is_shut_although_its_relay_does_not_run() {
     assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
     drop(accepted);
     assert!(socket.upgrade().is_none());
+}
+
+/// Both ends of a connection. The server's socket is full after a few records.
+async fn connected(stall_timeout: Duration) -> (Established, BoxedHalves) {
+    let ca = authority();
+    let server = TlsServer::new(&issued(&ca, &["127.0.0.1"]), ClientAuth::None).unwrap();
+    let (listener, port) = listen();
+    let (net, address) = (Net::Tls(client_of(&ca, None)), format!("127.0.0.1:{port}"));
+    let accepting = async {
+        let (socket, _) = listener.accept().await?;
+        socket.set_server_options(128 << 10, 0)?;
+        server.establish(Arc::new(socket), stall_timeout).await
+    };
+    let (server, client) = tokio::try_join!(accepting, net.connect(&address)).unwrap();
+    (server, box_halves(client))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn halves_work_in_separate_tasks_and_end_separately() {
+    let (server, (mut reading, mut writing)) = connected(STALL).await;
+    let message = (0..=250).collect::<Vec<u8>>().repeat(8_000);
+    let sent = message.clone();
+    let sending = tokio::spawn(async move {
+        writing.write_all(&sent).await?;
+        writing.shutdown().await
+    });
+    let (mut from, mut to) = server.connection.into_split();
+    tokio::spawn(async move {
+        tokio::io::copy(&mut from, &mut to).await?;
+        to.write_all(b"end").await
+    });
+    let closing = tokio::spawn(server.closer.run());
+    let mut received = Vec::new();
+    reading.read_to_end(&mut received).await.unwrap();
+    assert!(received.strip_suffix(b"end") == Some(&message[..]));
+    sending.await.unwrap().unwrap();
+    closing.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn buffered_records_are_readable_although_the_socket_is_empty() {
+    let (Established { connection, .. }, (reading, mut writing)) = connected(STALL).await;
+    for record in 0..3 {
+        writing.write_all(&[record; 5_000]).await.unwrap();
+    }
+    writing.flush().await.unwrap();
+    for half in 0..6 {
+        connection.readable().await.unwrap();
+        assert_eq!(connection.peek().await.unwrap(), Some(half / 2));
+        let mut buffer = BytesMut::with_capacity(2_500);
+        connection.try_read_buf(&mut buffer).unwrap();
+        assert_eq!(buffer, vec![half / 2; 2_500]);
+    }
+    drop((reading, writing));
+    assert_eq!(connection.peek().await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_dropped_connection_sends_its_unflushed_bytes() {
+    let (server, (mut reading, mut writing)) = connected(STALL).await;
+    writing.shutdown().await.unwrap();
+    let (bytes, mut written) = (vec![7; 1 << 20], 0);
+    while let Ok(len) = server.connection.try_send(&[IoSlice::new(&bytes)], false) {
+        written += len;
+    }
+    let full = server.connection.try_flush().unwrap_err();
+    assert_eq!(full.kind(), io::ErrorKind::WouldBlock);
+    drop(server.connection);
+    let mut received = Vec::new();
+    tokio::try_join!(server.closer.run(), reading.read_to_end(&mut received)).unwrap();
+    assert_eq!(received.len(), written);
+}
+
+#[tokio::test]
+async fn a_write_fails_when_the_client_reads_nothing() {
+    let (mut server, _client) = connected(Duration::from_millis(20)).await;
+    let copied = tokio::io::copy(&mut tokio::io::repeat(7), &mut server.connection).await;
+    assert_eq!(copied.unwrap_err().kind(), io::ErrorKind::TimedOut);
+}
+
+#[tokio::test]
+async fn a_client_reports_a_cut_or_damaged_stream_after_the_sound_bytes() {
+    let damaged = [&[0x17, 3, 3, 0, 32][..], &[0; 32]].concat();
+    for (end, expected) in [
+        (Vec::new(), io::ErrorKind::UnexpectedEof),
+        (damaged, io::ErrorKind::InvalidData),
+    ] {
+        let (Established { mut connection, .. }, (mut reading, _)) = connected(STALL).await;
+        connection.write_all(REQUEST).await.unwrap();
+        connection.flush().await.unwrap();
+        write(connection.socket(), &end).await;
+        connection.socket().finish().unwrap();
+        let mut received = Vec::new();
+        let error = reading.read_to_end(&mut received).await.unwrap_err();
+        assert_eq!((&received[..], error.kind()), (REQUEST, expected));
+    }
 }

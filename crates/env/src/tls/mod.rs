@@ -8,7 +8,8 @@
 //! | [`TlsVersions`] | the versions of TLS that a node speaks |
 //! | [`PeerVerdict`] | whether another node would work with other certificates of this node |
 //! | [`failure()`] | the reason of a failed connection, for the users of clients |
-//! | `relay` | copies bytes between a TLS connection and a socket pair, so that the server serves it like any other connection |
+//! | [`TlsConnection`] | a connection after its handshake; `session` has its buffers |
+//! | [`Relay`] | offers such a connection as a socket pair, to programs that need a `Stream` |
 //!
 //! # Invariants
 //! - No session is resumed: a resumed session would outlive a certificate authority that was removed.
@@ -17,12 +18,14 @@
 
 mod checks;
 mod client;
+mod connection;
 mod failure;
 mod files;
 mod keys;
 mod plaintext;
 mod relay;
 mod server;
+mod session;
 mod socket;
 mod system;
 mod trial;
@@ -33,11 +36,12 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 
 pub use client::{TlsClient, TrustedRoots};
+pub use connection::{Closer, TlsConnection};
 pub use failure::{failure, old_version};
 pub use files::{AUTHORITIES, CertificateError, Certificates, Identity, Pem, read_authorities};
 pub use plaintext::{PlaintextConnection, PlaintextPeers};
 pub use relay::Relay;
-pub use server::{Accepted, ClientAuth, TlsServer};
+pub use server::{Accepted, ClientAuth, Established, TlsServer};
 pub(crate) use system::{is_usable_authority, system_authorities};
 pub use trial::PeerVerdict;
 pub use versions::TlsVersions;

@@ -19,6 +19,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::net::UnixStream;
 use tokio_rustls::TlsAcceptor;
 
+use super::connection::{Closer, TlsConnection};
 use super::files::{CertificateError, Certificates, describe};
 use super::relay::Relay;
 use super::socket::SharedSocket;
@@ -56,7 +57,18 @@ impl fmt::Debug for TlsServer {
     }
 }
 
-/// A connection after its handshake.
+/// The result of [`TlsServer::establish`].
+#[non_exhaustive]
+pub struct Established {
+    /// The server's end.
+    pub connection: TlsConnection,
+    /// It must run until it ends, or the client may lose the last answers.
+    pub closer: Closer,
+    /// The certificate of the client, in DER.
+    pub certificate: Option<Vec<u8>>,
+}
+
+/// The result of [`TlsServer::accept`].
 pub struct Accepted {
     /// The server's end.
     pub stream: Stream,
@@ -113,10 +125,10 @@ impl TlsServer {
         Ok(())
     }
 
-    /// Does the handshake of a connection. `stall_timeout` bounds the time in which a client reads nothing.
+    /// As [`TlsServer::establish`], for a caller that needs a [`Stream`]. Each byte passes through a socket pair, which is slower.
     ///
     /// # Errors
-    /// When the client does not speak TLS, or when one side refuses the other's certificate.
+    /// As [`TlsServer::establish`].
     pub async fn accept(&self, stream: Stream, stall_timeout: Duration) -> io::Result<Accepted> {
         self.accept_shared(Arc::new(stream), stall_timeout).await
     }
@@ -130,6 +142,32 @@ impl TlsServer {
         stream: Arc<Stream>,
         stall_timeout: Duration,
     ) -> io::Result<Accepted> {
+        let Established {
+            connection,
+            closer,
+            certificate,
+        } = self.establish(stream, stall_timeout).await?;
+        let (own, inner) = UnixStream::pair()?;
+        Ok(Accepted {
+            stream: Stream::Pair(own),
+            relay: Relay {
+                connection,
+                closer,
+                inner,
+            },
+            certificate,
+        })
+    }
+
+    /// Does the handshake of a connection. `stall_timeout` bounds the time in which a client reads nothing.
+    ///
+    /// # Errors
+    /// When the client does not speak TLS, or when one side refuses the other's certificate.
+    pub async fn establish(
+        &self,
+        stream: Arc<Stream>,
+        stall_timeout: Duration,
+    ) -> io::Result<Established> {
         let mut config = self.config.load_full();
         if let Some(protocol) = self.application_protocol {
             Arc::make_mut(&mut config).alpn_protocols = vec![protocol.to_vec()];
@@ -146,10 +184,10 @@ impl TlsServer {
         let (_, connection) = stream.get_ref();
         let certificates = connection.peer_certificates();
         let certificate = certificates.and_then(|chain| Some(chain.first()?.as_ref().to_vec()));
-        let (own, other) = UnixStream::pair()?;
-        Ok(Accepted {
-            stream: Stream::Pair(own),
-            relay: Relay::new(stream, other, stall_timeout),
+        let (connection, closer) = TlsConnection::of_server(stream, stall_timeout);
+        Ok(Established {
+            connection,
+            closer,
             certificate,
         })
     }

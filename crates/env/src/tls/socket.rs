@@ -1,4 +1,4 @@
-//! The socket below the server's side of a TLS connection.
+//! The socket below a TLS connection.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -13,12 +13,19 @@ use crate::net::Stream;
 /// A TCP connection that another thread can shut. tokio's own traits need the only reference to it.
 pub(super) struct SharedSocket(pub(super) Arc<Stream>);
 
-impl SharedSocket {
-    fn tcp(&self) -> io::Result<&TcpStream> {
-        match &*self.0 {
-            Stream::Tcp(stream) => Ok(stream),
-            Stream::Pair(_) | Stream::Sim(_) => Err(io::ErrorKind::Unsupported.into()),
-        }
+/// TLS runs only over TCP.
+pub(super) fn tcp(socket: &Stream) -> io::Result<&TcpStream> {
+    match socket {
+        Stream::Tcp(stream) => Ok(stream),
+        Stream::Pair(_) | Stream::Sim(_) => Err(io::ErrorKind::Unsupported.into()),
+    }
+}
+
+/// Closes a socket for writing, unless the peer has reset it.
+pub(super) fn finish(socket: &Stream) -> io::Result<()> {
+    match socket.finish() {
+        Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(()),
+        finished => finished,
     }
 }
 
@@ -28,7 +35,7 @@ impl AsyncRead for SharedSocket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let stream = self.tcp()?;
+        let stream = tcp(&self.0)?;
         loop {
             ready!(stream.poll_read_ready(context))?;
             let read = stream.try_read(buffer.initialize_unfilled());
@@ -54,7 +61,7 @@ impl AsyncWrite for SharedSocket {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let stream = self.tcp()?;
+        let stream = tcp(&self.0)?;
         loop {
             ready!(stream.poll_write_ready(context))?;
             match stream.try_write_vectored(parts) {
@@ -73,10 +80,6 @@ impl AsyncWrite for SharedSocket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(match self.0.finish() {
-            // The client has reset the connection.
-            Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(()),
-            finished => finished,
-        })
+        Poll::Ready(finish(&self.0))
     }
 }
