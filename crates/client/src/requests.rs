@@ -12,13 +12,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use dlog_env::task::boxed;
 use dlog_env::transfer::{TimeLimit, Transfer, send_time};
-use dlog_env::{ReadHalf, WriteHalf, tls};
+use dlog_env::{ReadHalf, WriteHalf, box_halves, tls};
 use dlog_protocol::ProtocolError;
 use dlog_protocol::client::{EncodedRequest, HEAD_BYTES, decode_response};
 use dlog_protocol::frame::{PREFIX_BYTES, frame_len, other_protocol};
 use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{RwLock, RwLockWriteGuard, mpsc, oneshot};
 use tokio::task::AbortHandle;
 
@@ -144,6 +144,7 @@ impl Requests {
             ..Pending::default()
         }));
         let (outgoing, queue) = mpsc::channel(QUEUE);
+        let (reading, writing) = box_halves((reading, writing));
         let tasks = [
             tokio::spawn(boxed(write(writing, queue, waiting.clone()))).abort_handle(),
             tokio::spawn(boxed(read(BufReader::new(reading), waiting.clone()))).abort_handle(),
@@ -323,7 +324,11 @@ fn end(waiting: &Waiting, reason: EndReason) {
     waiting.unanswered_bytes = 0;
 }
 
-async fn write(mut stream: WriteHalf, mut queue: mpsc::Receiver<Frame>, waiting: Waiting) {
+async fn write(
+    mut stream: impl AsyncWrite + Unpin,
+    mut queue: mpsc::Receiver<Frame>,
+    waiting: Waiting,
+) {
     let mut frames = Vec::with_capacity(QUEUE);
     while queue.recv_many(&mut frames, QUEUE).await > 0 {
         if let Err(error) = write_frames(&mut stream, &frames).await {
@@ -337,7 +342,10 @@ async fn write(mut stream: WriteHalf, mut queue: mpsc::Receiver<Frame>, waiting:
 }
 
 /// Writes all frames, with as few system calls as the socket allows.
-async fn write_frames(stream: &mut WriteHalf, frames: &[Frame]) -> std::io::Result<()> {
+async fn write_frames(
+    stream: &mut (impl AsyncWrite + Unpin),
+    frames: &[Frame],
+) -> std::io::Result<()> {
     let mut slices: Vec<IoSlice<'_>> = frames
         .iter()
         .flat_map(|frame| [IoSlice::new(&frame.head), IoSlice::new(&frame.body)])
