@@ -11,7 +11,7 @@ use std::time::Duration;
 use dlog_env::places::{NoPlace, Place, Places};
 use dlog_env::task::boxed;
 use dlog_env::tls::TlsServer;
-use dlog_env::{ReadHalf, Stream, WriteHalf};
+use dlog_env::{BoxedHalves, Stream, box_halves};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture as _};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -70,8 +70,8 @@ impl Peer {
 
 /// A connection. It counts towards the limit until it is dropped.
 pub struct Connection {
-    read: ReadHalf,
-    write: WriteHalf,
+    read: Box<dyn AsyncRead + Send + Unpin>,
+    write: Box<dyn AsyncWrite + Send + Unpin>,
     peer: Peer,
     /// The missing part of the preface; `None` once the client has sent all of it.
     preface: Option<Preface>,
@@ -153,21 +153,24 @@ async fn open(
     stream: TcpStream,
     tls: Option<TlsServer>,
     patience: Duration,
-) -> io::Result<(Stream, Option<Arc<[u8]>>)> {
+) -> io::Result<(BoxedHalves, Option<Arc<[u8]>>)> {
     // Ignore an error here: the client has already disconnected, and reading reports that.
     let _ = stream.set_nodelay(true);
     let stream = Stream::Tcp(stream);
     let Some(tls) = tls else {
-        return Ok((stream, None));
+        return Ok((box_halves(stream.into_split()), None));
     };
-    let accepted = timeout(patience, tls.accept(stream, STALL_TIMEOUT)).await??;
-    tokio::spawn(boxed(accepted.relay.run()));
-    Ok((accepted.stream, accepted.certificate.map(Arc::from)))
+    let accepted = timeout(patience, tls.establish(Arc::new(stream), STALL_TIMEOUT)).await??;
+    tokio::spawn(boxed(accepted.closer.run()));
+    Ok((
+        accepted.connection.into_split(),
+        accepted.certificate.map(Arc::from),
+    ))
 }
 
 impl Connection {
-    fn new(stream: Stream, peer: Peer, patience: Duration) -> Self {
-        let ((read, write), place) = (stream.into_split(), peer.place.clone());
+    fn new((read, write): BoxedHalves, peer: Peer, patience: Duration) -> Self {
+        let place = peer.place.clone();
         Self {
             read,
             write,
