@@ -20,7 +20,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use tokio::io::{AsyncRead, AsyncWrite, join};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
@@ -292,7 +292,7 @@ impl Connection {
         // An error means that the client has disconnected, and the handshake reports that.
         let _ = stream.set_nodelay(true);
         let (patience, closing) = (self.limits.head_timeout, self.limits.closing_timeout);
-        let accepting = tls.accept(Stream::Tcp(stream), self.limits.max_age);
+        let accepting = tls.establish(Arc::new(Stream::Tcp(stream)), self.limits.max_age);
         let accepted = tokio::select! {
             accepted = timeout(patience, accepting) => accepted.unwrap_or_else(|late| Err(late.into())),
             () = self.stop.cancelled() => return,
@@ -300,11 +300,10 @@ impl Connection {
         match accepted {
             Ok(accepted) => {
                 self.peer.certificate = accepted.certificate.map(Arc::from);
-                let relay = tokio::spawn(accepted.relay.run());
-                let (read, write) = accepted.stream.into_split();
-                self.answer(join(read, write)).await;
+                let closer = tokio::spawn(accepted.closer.run());
+                self.answer(accepted.connection).await;
                 // It still sends the end of the last answer.
-                let _ = timeout(closing, relay).await;
+                let _ = timeout(closing, closer).await;
             }
             Err(error) => tracing::debug!(%error, "no TLS on an HTTP connection"),
         }
