@@ -49,7 +49,7 @@ use crate::cluster::outdated::{KnownEnds, Outdated, Split, Starting};
 use crate::cluster::watchdog;
 use crate::cluster::{Answer, Cluster, Command, Links, PEER_LISTENER, RaftTransport, Registration};
 use crate::compaction::Cleaners;
-use crate::config::{BrokerConfig, ListenerConfig, Protocol};
+use crate::config::{BrokerConfig, ListenerConfig};
 use crate::coordinator::CoordinatorState;
 use crate::error::{BrokerError, Result};
 use crate::host::HostState;
@@ -620,12 +620,7 @@ fn log_limits(env: &LogEnv, max_connections: u32) {
 /// allows. The logs keep up to half of all descriptors open as long as connections do not need them; see
 /// [`dlog_storage::disk::BoundedDisk`].
 pub(crate) fn reserve_files(config: &BrokerConfig, open_files: u64) -> u32 {
-    // A connection with TLS has a socket, and a socket pair for the decrypted bytes.
-    let of_connection = match config.has_listener(Protocol::has_tls) || config.has_peer_tls() {
-        true => 3,
-        false => 1,
-    };
-    let for_connections = (open_files - open_files / 4) / of_connection;
+    let for_connections = open_files - open_files / 4;
     let for_connections = u32::try_from(for_connections).unwrap_or(u32::MAX);
     if for_connections
         < BrokerValues::given(&config.settings)

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dlog_env::task::boxed;
@@ -22,6 +22,7 @@ use super::counts::{ConnectionPermit, PendingLogin};
 use super::ending::log_end;
 use super::listener::BoundListener;
 use super::login::{Beginning, LOGIN_TIMEOUT, Login};
+use super::transport::Transport;
 use super::usage::{Meter, UsedTopics};
 use crate::config::Protocol;
 use crate::gate::{ClientGate, GateEntry};
@@ -45,7 +46,7 @@ pub async fn accept(
             () = stop.cancelled() => return,
         };
         match accepted {
-            Ok((stream, peer)) => admit(&listener, &state, &tasks, &stop, stream, peer),
+            Ok((stream, peer)) => admit(&listener, &state, &tasks, &stop, stream.into(), peer),
             Err(error) if is_of_one_connection(&error) => {
                 tracing::debug!(%error, listener = listener.endpoint.listener, "a connection ended before it was accepted");
             }
@@ -103,14 +104,13 @@ fn admit(
     state: &Arc<BrokerState>,
     tasks: &TaskTracker,
     stop: &CancellationToken,
-    stream: Stream,
+    stream: Transport,
     peer: SocketAddr,
 ) {
     let entry = Entry {
         endpoint: listener.endpoint.clone(),
         protocol: listener.protocol,
         tls: listener.tls.clone(),
-        encrypted_socket: None,
         is_node: false,
     };
     admit_at(entry, state, tasks, stop, stream, peer);
@@ -119,21 +119,20 @@ fn admit(
 /// Serves a connection of another node after its handshake, if it had one.
 pub(crate) fn admit_peer(
     listener: &BoundListener,
-    encrypted_socket: Option<Weak<Stream>>,
     state: &Arc<BrokerState>,
     tasks: &TaskTracker,
     stop: &CancellationToken,
-    stream: Stream,
+    stream: Transport,
     peer: SocketAddr,
 ) {
     let entry = Entry {
         endpoint: listener.endpoint.clone(),
-        protocol: match encrypted_socket {
-            Some(_) => Protocol::Ssl,
-            None => Protocol::Plaintext,
+        protocol: if stream.is_encrypted() {
+            Protocol::Ssl
+        } else {
+            Protocol::Plaintext
         },
         tls: None,
-        encrypted_socket,
         is_node: true,
     };
     admit_at(entry, state, tasks, stop, stream, peer);
@@ -154,11 +153,10 @@ pub(crate) fn connect_inside(
         endpoint: endpoint.clone(),
         protocol: Protocol::Plaintext,
         tls: None,
-        encrypted_socket: None,
         is_node: true,
     };
     let here = SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, 0));
-    admit_at(entry, state, tasks, stop, server, here);
+    admit_at(entry, state, tasks, stop, server.into(), here);
     Ok(client)
 }
 
@@ -167,8 +165,6 @@ struct Entry {
     endpoint: Arc<Endpoint>,
     protocol: Protocol,
     tls: Option<TlsServer>,
-    /// The socket below a stream that is decrypted already.
-    encrypted_socket: Option<Weak<Stream>>,
     /// Whether the connection comes from a node of this cluster.
     is_node: bool,
 }
@@ -216,49 +212,43 @@ impl Entry {
         }
     }
 
-    /// Lets the gate end the connection. It shuts the socket below TLS, because the relay needs a worker.
-    fn add_to(
-        &self,
-        gate: &Arc<ClientGate>,
-        stream: &Arc<Stream>,
-        info: Arc<ConnectionInfo>,
-    ) -> GateEntry {
-        let socket = self.encrypted_socket.clone();
-        let socket = socket.unwrap_or_else(|| Arc::downgrade(stream));
-        let id = info.id;
-        let shut = move || {
-            // The client sends its open requests to another node. This one must not execute them later.
-            info.revoke();
-            if let Some(socket) = socket.upgrade() {
-                // An error means that the connection has ended already.
-                let _ = socket.finish();
-            }
-        };
-        gate.add_connection(id, Box::new(shut))
-    }
-
     /// Does the TLS handshake, if the listener has TLS. Returns the stream of requests.
     async fn open(
         &self,
         state: &BrokerState,
         info: &ConnectionInfo,
-        stream: Arc<Stream>,
+        stream: Transport,
         tasks: &TaskTracker,
-    ) -> Result<Arc<Stream>, Ended> {
+    ) -> Result<Transport, Ended> {
         let Some(tls) = &self.tls else {
             return Ok(stream);
         };
         let stall_timeout = Duration::from_millis(state.settings().clients.write_timeout_ms);
         let (stream, certificate) = tokio::select! {
             biased;
-            shaken = shake_hands(tls, stream, stall_timeout, tasks) => shaken?,
+            shaken = shake_hands(tls, stream.socket().clone(), stall_timeout, tasks) => shaken?,
             () = info.stop.cancelled() => return Err(Ended::Shutdown),
         };
         if self.protocol == Protocol::Ssl {
             identify(state, info, certificate.as_deref())?;
         }
-        Ok(Arc::new(stream))
+        Ok(stream)
     }
+}
+
+/// Lets the gate end a connection. It shuts the socket below TLS, so that it never waits for a worker.
+fn add_to_gate(gate: &Arc<ClientGate>, stream: &Transport, info: Arc<ConnectionInfo>) -> GateEntry {
+    let socket = Arc::downgrade(stream.socket());
+    let id = info.id;
+    let shut = move || {
+        // The client sends its open requests to another node. This one must not execute them later.
+        info.revoke();
+        if let Some(socket) = socket.upgrade() {
+            // An error means that the connection has ended already.
+            let _ = socket.finish();
+        }
+    };
+    gate.add_connection(id, Box::new(shut))
 }
 
 fn admit_at(
@@ -266,7 +256,7 @@ fn admit_at(
     state: &Arc<BrokerState>,
     tasks: &TaskTracker,
     stop: &CancellationToken,
-    stream: Stream,
+    stream: Transport,
     peer: SocketAddr,
 ) {
     if state.remote.is_superseded() {
@@ -283,15 +273,17 @@ fn admit_at(
             return;
         }
     };
-    set_options(state, &stream, peer);
+    // The operating system sizes the buffers of encrypted connections between nodes.
+    if let Transport::Plain(socket) = &stream {
+        set_options(state, socket, peer);
+    }
     let info = Arc::new(entry.info(state.connections.next_id(), peer, stop.child_token()));
-    let stream = Arc::new(stream);
-    let gate_entry = entry.add_to(&state.cluster.gate, &stream, info.clone());
-    let (state, relays) = (state.clone(), tasks.clone());
+    let gate_entry = add_to_gate(&state.cluster.gate, &stream, info.clone());
+    let (state, closers) = (state.clone(), tasks.clone());
     tasks.spawn(boxed(async move {
         state.metrics.connection_opened();
         state.clients.add(&info);
-        let opened = entry.open(&state, &info, stream, &relays).await;
+        let opened = entry.open(&state, &info, stream, &closers).await;
         let ended = match opened {
             Ok(stream) => {
                 let beginning = match pending.filter(|_| entry.protocol.has_login()) {
@@ -348,24 +340,24 @@ pub(crate) async fn shake_hands(
     stream: Arc<Stream>,
     stall_timeout: Duration,
     tasks: &TaskTracker,
-) -> Result<(Stream, Option<Vec<u8>>), Ended> {
+) -> Result<(Transport, Option<Vec<u8>>), Ended> {
     let accepting = async {
         // Probes of load balancers connect, and send nothing.
         match stream.peek().await? {
-            Some(_) => tls.accept_shared(stream, stall_timeout).await.map(Some),
+            Some(_) => tls.establish(stream, stall_timeout).await.map(Some),
             None => Ok(None),
         }
     };
     match tokio::time::timeout(LOGIN_TIMEOUT, accepting).await {
         Ok(Ok(None)) => Err(Ended::ByPeer),
         Ok(Ok(Some(accepted))) => {
-            let relay = accepted.relay;
+            let closer = accepted.closer;
             tasks.spawn(boxed(async move {
-                if let Err(error) = relay.run().await {
+                if let Err(error) = closer.run().await {
                     tracing::debug!(%error, "an encrypted connection broke");
                 }
             }));
-            Ok((accepted.stream, accepted.certificate))
+            Ok((Transport::Tls(accepted.connection), accepted.certificate))
         }
         Ok(Err(error)) => Err(Ended::Handshake(error)),
         Err(_) => Err(Ended::Handshake(io::ErrorKind::TimedOut.into())),

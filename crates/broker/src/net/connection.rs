@@ -5,22 +5,23 @@
 //! share a flush. Replies are always sent in the order of the requests. The queue between the two halves is
 //! bounded: if a client does not read its replies, no more of its requests are read.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use dlog_env::Stream;
 use dlog_env::transfer::Transfer;
 use kafka_protocol::messages::ApiKey;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::backlog::Backlog;
 use super::frame::{FrameBuffer, FrameError};
 use super::login::{Beginning, LOGIN_TIMEOUT};
 use super::reply::{Outcome, Reply};
+use super::transport::Transport;
 use super::{ConnectionInfo, Next, outdated, writer};
 use crate::api::served::SERVED;
 use crate::api::{self, operator};
@@ -106,7 +107,7 @@ impl Queued {
 /// Serves a connection until it ends.
 pub(super) async fn serve(
     state: Arc<BrokerState>,
-    stream: Arc<Stream>,
+    stream: Transport,
     info: Arc<ConnectionInfo>,
     beginning: Beginning,
 ) -> Ended {
@@ -114,17 +115,20 @@ pub(super) async fn serve(
     let in_flight = state.settings().clients.max_in_flight_requests;
     let (replies, queue) = mpsc::channel(usize::from(in_flight));
     let backlog = Backlog::default();
-    let writing = writer::run(stream.clone(), queue, &backlog, &info, &state);
+    let writing = writer::run(&stream, queue, &backlog, &info, &state);
+    let timer = pin!(tokio::time::sleep(KEEP_BUFFER));
     let mut reading = Reading {
         state: &state,
         stream: &stream,
         info: info.clone(),
         backlog: &backlog,
         buffer: FrameBuffer::default(),
+        timer,
         trusted: false,
         beginning,
     };
     tokio::pin!(writing);
+    // The order matters: the writing half finds new replies because it is polled after the reading half.
     let read = tokio::select! {
         biased;
         ended = reading.run(replies, stop) => Ok(ended),
@@ -154,10 +158,12 @@ pub(super) async fn serve(
 
 pub(super) struct Reading<'a> {
     pub(super) state: &'a Arc<BrokerState>,
-    stream: &'a Arc<Stream>,
+    stream: &'a Transport,
     pub(super) info: Arc<ConnectionInfo>,
     pub(super) backlog: &'a Backlog,
     buffer: FrameBuffer,
+    /// Ends a wait for bytes. All waits share it, because a timer is cheaper to postpone than to create.
+    timer: Pin<&'a mut Sleep>,
     /// Whether a valid request has arrived. Until then less memory is reserved at once, and a smaller size limit holds for
     /// what does not begin as a request, so that strangers cannot make the server allocate much.
     trusted: bool,
@@ -369,10 +375,13 @@ impl Reading<'_> {
             if let Some(frame) = self.buffer.take(limit)? {
                 return Ok(frame);
             }
-            match self.buffer.read_from(self.stream, self.trusted) {
-                Ok(true) => {}
-                Ok(false) if self.buffer.is_empty() => return Err(Ended::ByPeer),
-                Ok(false) => return Err(FrameError::Truncated.into()),
+            match self
+                .stream
+                .try_read_buf(self.buffer.with_room(self.trusted))
+            {
+                Ok(1..) => {}
+                Ok(0) if self.buffer.is_empty() => return Err(Ended::ByPeer),
+                Ok(0) => return Err(FrameError::Truncated.into()),
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
                     // A connection is not idle while a request arrives.
                     let new_bytes = self.buffer.size_bytes() - counted_bytes;
@@ -402,6 +411,7 @@ impl Reading<'_> {
         let kept_until = (Instant::now() + KEEP_BUFFER).min(deadline);
         let mut until = kept_until;
         loop {
+            self.timer.as_mut().reset(until);
             tokio::select! {
                 biased;
                 ready = self.stream.readable() => {
@@ -409,7 +419,7 @@ impl Reading<'_> {
                     return Ok(());
                 }
                 () = stop.cancelled() => return Err(Ended::Shutdown),
-                () = tokio::time::sleep_until(until) => {
+                () = self.timer.as_mut() => {
                     if until >= deadline {
                         return Err(Ended::Idle);
                     }
@@ -436,8 +446,9 @@ pub(super) fn own_reply(correlation_id: i32, answer: &[u8]) -> Result<Reply, End
 /// Closes the connection so that the client still receives the last replies. If the socket were closed while
 /// it holds unread requests, the operating system would reset the connection and discard replies that the
 /// client has not read yet.
-async fn close_gracefully(stream: &Stream) {
-    if stream.finish().is_err() {
+async fn close_gracefully(stream: &Transport) {
+    // The `Closer` of a TLS connection does the same.
+    if stream.is_encrypted() || stream.finish().is_err() {
         return;
     }
     let drain = async {
@@ -485,7 +496,7 @@ fn waits_for_members(api: ApiKey) -> bool {
 
 /// Waits until the client has closed the connection. If the client has sent more requests in the meantime,
 /// this never returns.
-async fn closed_by_client(stream: &Stream) {
+async fn closed_by_client(stream: &Transport) {
     if let Ok(Some(_)) = stream.peek().await {
         std::future::pending::<()>().await;
     }

@@ -86,12 +86,31 @@ impl FrameBuffer {
     /// # Errors
     /// The operating system's error.
     pub fn read_from(&mut self, stream: &Stream, trusted: bool) -> io::Result<bool> {
+        Ok(stream.try_read_buf(self.with_room(trusted))? > 0)
+    }
+
+    /// Returns the buffer, with room for the next read.
+    pub(super) fn with_room(&mut self, trusted: bool) -> &mut BytesMut {
         let room = self.buffer.capacity() - self.buffer.len();
-        let wanted = self.wanted(trusted);
-        if room < wanted.min(SMALL_READ) {
+        let (missing, wanted) = (self.missing(), self.wanted(trusted));
+        // A buffer that grows is copied. So it grows early in a frame, and not at all if the rest of the frame fits.
+        let needed = if (1..=wanted).contains(&missing) {
+            missing
+        } else {
+            wanted.min(SMALL_READ)
+        };
+        if room < needed {
             self.buffer.reserve(wanted);
         }
-        Ok(stream.try_read_buf(&mut self.buffer)? > 0)
+        &mut self.buffer
+    }
+
+    /// Bytes that the first frame lacks; 0 while its size is unknown.
+    fn missing(&self) -> usize {
+        let len = self.claimed(u32::MAX).ok().flatten();
+        len.map_or(0, |len| {
+            (PREFIX_BYTES + len).saturating_sub(self.buffer.len())
+        })
     }
 
     /// Size of the first frame, or `None` while its length prefix is incomplete.
@@ -107,19 +126,33 @@ impl FrameBuffer {
     /// frame therefore costs little memory.
     fn wanted(&self, trusted: bool) -> usize {
         let have = self.buffer.len();
-        let frame = self
-            .claimed(u32::MAX)
-            .ok()
-            .flatten()
-            .map_or(0, |len| len + PREFIX_BYTES);
-        let missing = frame.saturating_sub(have);
         let at_once = if trusted { LARGE_READ } else { SMALL_READ };
-        missing
+        self.missing()
             .min(at_once.max(have))
             .max(if have == 0 && !trusted {
                 512
             } else {
                 SMALL_READ
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_stays_in_place_once_its_size_is_known() {
+        let mut frames = FrameBuffer::default();
+        frames
+            .with_room(true)
+            .extend_from_slice(&100_000_u32.to_be_bytes());
+        let capacity = frames.with_room(true).capacity();
+        for _ in 0..100 {
+            let buffer = frames.with_room(true);
+            buffer.extend_from_slice(&[7; 1000]);
+            assert_eq!(buffer.capacity(), capacity);
+        }
+        assert_eq!(frames.take(100_000).unwrap().unwrap(), vec![7; 100_000]);
     }
 }

@@ -18,9 +18,11 @@ pub mod listener;
 pub(crate) mod log_limit;
 pub(crate) mod login;
 mod outdated;
+mod ranges;
 pub mod refused_batches;
 pub(crate) mod registry;
 pub mod reply;
+pub(crate) mod transport;
 mod usage;
 pub mod writer;
 

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use dlog_protocol::EncodedResponse;
 use dlog_storage::disk::DiskFile;
 
@@ -39,6 +39,17 @@ impl ReplyPart {
     /// Whether there is nothing to send.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Removes the first `count` bytes. The part must have that many.
+    pub(super) fn advance(&mut self, count: usize) {
+        match self {
+            Self::Bytes(bytes) => bytes.advance(count),
+            Self::File { position, len, .. } => {
+                *position += count as u64;
+                *len -= count;
+            }
+        }
     }
 }
 

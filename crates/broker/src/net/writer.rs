@@ -3,33 +3,40 @@
 //! Bytes in memory are sent with `sendmsg`, with `MSG_MORE` if a file range follows. File ranges are sent
 //! with `sendfile`. If a range is not in the page cache, a thread of the blocking pool sends it, so that no
 //! tokio worker waits for a disk. Small ranges are read into memory, so that many of them share one `sendmsg`.
+//!
+//! With TLS all ranges pass through memory. The worker reads those in the page cache, and the blocking pool reads the others.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::io::{self, IoSlice, IoSliceMut};
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use dlog_env::task::run_blocking;
+use dlog_env::tls::TlsConnection;
 use dlog_env::{Stream, spawn_blocking};
 use dlog_storage::Threads;
 use dlog_storage::disk::DiskFile;
-use rustix::io::{Errno, ReadWriteFlags};
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, error::TryRecvError};
 use tokio::time::Instant;
 
 use super::ConnectionInfo;
 use super::backlog::Backlog;
 use super::connection::Queued;
+use super::ranges::{cached_bytes, gather_cached, load, read_cached};
 use super::reply::{Outcome, Reply, ReplyPart};
+use super::transport::Transport;
 use crate::metrics::RequestTimer;
 use crate::state::BrokerState;
 
 /// Up to this many bytes of replies are collected and then written together.
 const GATHER_BYTES: usize = 256 << 10;
 
-/// Most pieces of memory in one system call.
-const GATHER_SLICES: usize = 64;
+/// Most pieces of memory in one system call. It is the limit of Linux.
+const GATHER_SLICES: usize = 1024;
 
 /// Most bytes given to one `sendfile`.
 const SENDFILE_BYTES: usize = 512 << 10;
@@ -38,8 +45,13 @@ const SENDFILE_BYTES: usize = 512 << 10;
 /// cache, the bytes before the range, and the range.
 const COPIED_BYTES: usize = 16 << 10;
 
-/// One byte in each step of this size is tested to find out whether a file range is in the page cache.
-const PROBE_STEP: usize = 128 << 10;
+/// File ranges are copied into memory only within this many bytes from the front.
+const COPY_AHEAD_BYTES: usize = 512 << 10;
+
+thread_local! {
+    /// Holds cached file ranges until they are encrypted. All connections of a worker share it.
+    static PLAINTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; TlsConnection::WRITE_BYTES]);
+}
 
 /// Why replies cannot be written any more.
 #[derive(Debug, thiserror::Error)]
@@ -56,8 +68,10 @@ pub enum WriteError {
 }
 
 /// Writes the replies of a connection until the reading half closes the queue.
+///
+/// The caller must poll this future after each poll of the reading half, because a queued reply wakes no task.
 pub(super) async fn run(
-    stream: Arc<Stream>,
+    stream: &Transport,
     mut queue: mpsc::Receiver<Box<Queued>>,
     backlog: &Backlog,
     info: &ConnectionInfo,
@@ -75,7 +89,7 @@ pub(super) async fn run(
     loop {
         let next = match waiting.take() {
             Some(queued) => Some(queued),
-            None => queue.recv().await,
+            None => poll_fn(|_| poll_queue(&mut queue)).await,
         };
         let Some(next) = next else {
             return Ok(());
@@ -121,6 +135,16 @@ pub(super) async fn run(
     }
 }
 
+/// Takes the next reply without registering a waker. Both halves are one task, and a task that wakes itself is scheduled again
+/// and wakes another worker.
+fn poll_queue(queue: &mut mpsc::Receiver<Box<Queued>>) -> Poll<Option<Box<Queued>>> {
+    match queue.try_recv() {
+        Ok(queued) => Poll::Ready(Some(queued)),
+        Err(TryRecvError::Empty) => Poll::Pending,
+        Err(TryRecvError::Disconnected) => Poll::Ready(None),
+    }
+}
+
 /// The reply, if it is ready.
 async fn ready_now(outcome: &mut Outcome) -> Option<Reply> {
     match outcome {
@@ -134,7 +158,7 @@ async fn ready_now(outcome: &mut Outcome) -> Option<Reply> {
 }
 
 struct ResponseWriter<'a> {
-    stream: Arc<Stream>,
+    stream: &'a Transport,
     threads: &'a Threads,
     timeout: Duration,
     parts: VecDeque<ReplyPart>,
@@ -145,34 +169,89 @@ struct ResponseWriter<'a> {
 impl ResponseWriter<'_> {
     async fn write_all(&mut self) -> Result<(), WriteError> {
         loop {
-            self.copy_small_ranges();
-            let Some(part) = self.parts.front() else {
-                return Ok(());
-            };
-            let result = match part {
-                ReplyPart::Bytes(_) => self.send_bytes(),
-                ReplyPart::File {
-                    file,
-                    position,
-                    len,
-                } => {
-                    let (file, position, len) = (file.clone(), *position, *len);
-                    self.send_file(&file, position, len).await
-                }
+            let result = match self.stream {
+                Transport::Plain(stream) => self.write_plain(stream).await,
+                Transport::Tls(tls) => self.write_encrypted(tls).await,
             };
             match result {
-                Ok(sent) => self.advance(sent),
                 Err(WriteError::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.wait_writable().await?;
                 }
-                Err(error) => return Err(error),
+                result => return result,
             }
         }
     }
 
+    /// Writes until the socket has all parts, or is full.
+    async fn write_plain(&mut self, stream: &Arc<Stream>) -> Result<(), WriteError> {
+        loop {
+            self.copy_small_ranges();
+            let sent = match self.parts.front() {
+                None => return Ok(()),
+                Some(ReplyPart::Bytes(_)) => self.send_bytes(stream)?,
+                Some(ReplyPart::File {
+                    file,
+                    position,
+                    len,
+                }) => {
+                    let (file, position, len) = (file.clone(), *position, *len);
+                    self.send_file(stream, &file, position, len).await?
+                }
+            };
+            self.advance(sent);
+        }
+    }
+
+    /// Encrypts and writes until the socket has all parts, or is full.
+    async fn write_encrypted(&mut self, tls: &TlsConnection) -> Result<(), WriteError> {
+        let mut left: usize = self.parts.iter().map(ReplyPart::len).sum();
+        loop {
+            // After a flush the connection takes a whole buffer, so no range is read twice.
+            tls.try_flush()?;
+            if self.parts.is_empty() {
+                return Ok(());
+            }
+            let sent = PLAINTEXT.with_borrow_mut(|buffer| {
+                let more = left > buffer.len();
+                let slices = gather_cached(&self.parts, buffer);
+                (!slices.is_empty()).then(|| tls.try_send(&slices, more))
+            });
+            match sent.transpose()? {
+                Some(sent) => {
+                    self.advance(sent);
+                    left -= sent;
+                }
+                None => self.load_ranges().await?,
+            }
+            if left > 0 {
+                // A large reply to a fast client would otherwise keep this worker for itself.
+                tokio::task::consume_budget().await;
+            }
+        }
+    }
+
+    /// Reads the file ranges at the front in the blocking pool.
+    async fn load_ranges(&mut self) -> Result<(), WriteError> {
+        let mut parts = std::mem::take(&mut self.parts);
+        let began = Instant::now();
+        let loading = run_blocking(self.threads, move || {
+            let result = load(&mut parts, COPY_AHEAD_BYTES);
+            (parts, result)
+        });
+        let (parts, result) = loading.await.map_err(io::Error::other)?;
+        self.parts = parts;
+        self.disk += began.elapsed();
+        result
+    }
+
     /// Replaces the small, cached file ranges that the next `sendmsg` can take by their bytes.
     fn copy_small_ranges(&mut self) {
+        let mut end = 0;
         for part in self.parts.iter_mut().take(GATHER_SLICES) {
+            end += part.len();
+            if end > COPY_AHEAD_BYTES {
+                return;
+            }
             let ReplyPart::File {
                 file,
                 position,
@@ -191,47 +270,45 @@ impl ResponseWriter<'_> {
 
     async fn wait_writable(&self) -> Result<(), WriteError> {
         match tokio::time::timeout(self.timeout, self.stream.writable()).await {
+            Ok(Err(error)) if error.kind() == io::ErrorKind::TimedOut => {
+                Err(WriteError::Timeout(self.timeout))
+            }
             Ok(ready) => Ok(ready?),
             Err(_) => Err(WriteError::Timeout(self.timeout)),
         }
     }
 
     /// Sends the pieces of memory at the front.
-    fn send_bytes(&self) -> Result<usize, WriteError> {
-        let mut slices = [IoSlice::new(&[]); GATHER_SLICES];
-        let mut count = 0;
-        let mut more = false;
-        for part in &self.parts {
-            match part {
-                ReplyPart::Bytes(bytes) if count < GATHER_SLICES => {
-                    slices[count] = IoSlice::new(bytes);
-                    count += 1;
-                }
-                _ => {
-                    more = true;
-                    break;
-                }
-            }
+    fn send_bytes(&self, stream: &Stream) -> io::Result<usize> {
+        if let (1, Some(ReplyPart::Bytes(bytes))) = (self.parts.len(), self.parts.front()) {
+            return stream.try_send(&[IoSlice::new(bytes)], false);
         }
-        Ok(self.stream.try_send(&slices[..count], more)?)
+        let parts = self.parts.iter().take(GATHER_SLICES);
+        let slices = parts.map_while(|part| match part {
+            ReplyPart::Bytes(bytes) => Some(IoSlice::new(bytes)),
+            ReplyPart::File { .. } => None,
+        });
+        let slices: Vec<_> = slices.collect();
+        stream.try_send(&slices, slices.len() < self.parts.len())
     }
 
     /// Sends from the front of a file range; returns the bytes sent.
     async fn send_file(
         &mut self,
+        stream: &Arc<Stream>,
         file: &Arc<dyn DiskFile>,
         position: u64,
         len: usize,
     ) -> Result<usize, WriteError> {
         let len = len.min(SENDFILE_BYTES);
-        let Some(descriptor) = file.descriptor().filter(|_| self.stream.takes_files()) else {
-            return self.send_copy(file, position, len).await;
+        let Some(descriptor) = file.descriptor().filter(|_| stream.takes_files()) else {
+            return self.send_copy(stream, file, position, len).await;
         };
         let cached = cached_bytes(descriptor, position, len);
         let sent = if cached > 0 {
-            self.stream.try_send_file(descriptor, position, cached)?
+            stream.try_send_file(descriptor, position, cached)?
         } else {
-            let (stream, file) = (self.stream.clone(), file.clone());
+            let (stream, file) = (stream.clone(), file.clone());
             // Wait until the socket takes bytes before using a blocking thread, so that the thread does not
             // have to wait.
             self.wait_writable().await?;
@@ -254,6 +331,7 @@ impl ResponseWriter<'_> {
     /// For simulated files and connections.
     async fn send_copy(
         &self,
+        stream: &Stream,
         file: &Arc<dyn DiskFile>,
         position: u64,
         len: usize,
@@ -270,7 +348,7 @@ impl ResponseWriter<'_> {
         }
         let mut bytes = Bytes::from(buffer);
         while bytes.has_remaining() {
-            match self.stream.try_send(&[IoSlice::new(&bytes)], false) {
+            match stream.try_send(&[IoSlice::new(&bytes)], false) {
                 Ok(sent) => bytes.advance(sent),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.wait_writable().await?;
@@ -285,48 +363,11 @@ impl ResponseWriter<'_> {
     fn advance(&mut self, mut sent: usize) {
         while let Some(part) = self.parts.front_mut() {
             if sent < part.len() {
-                match part {
-                    ReplyPart::Bytes(bytes) => bytes.advance(sent),
-                    ReplyPart::File { position, len, .. } => {
-                        *position += sent as u64;
-                        *len -= sent;
-                    }
-                }
+                part.advance(sent);
                 return;
             }
             sent -= part.len();
             self.parts.pop_front();
         }
     }
-}
-
-/// The bytes of a range, if all of them can be read without waiting for the disk.
-fn read_cached(file: std::os::fd::BorrowedFd<'_>, position: u64, len: usize) -> Option<Bytes> {
-    let mut bytes = vec![0; len];
-    let mut buffers = [IoSliceMut::new(&mut bytes)];
-    let read = rustix::io::preadv2(file, &mut buffers, position, ReadWriteFlags::NOWAIT);
-    (read == Ok(len)).then(|| bytes.into())
-}
-
-/// How many bytes from `position` on can be sent without waiting for the disk.
-fn cached_bytes(file: std::os::fd::BorrowedFd<'_>, position: u64, len: usize) -> usize {
-    let mut cached = 0;
-    while cached < len {
-        // Test only the last byte of each step: the kernel reads ahead in pieces that are larger than a step.
-        let end = (cached + PROBE_STEP).min(len);
-        if cached == 0 && !is_cached(file, position) || !is_cached(file, position + end as u64 - 1)
-        {
-            break;
-        }
-        cached = end;
-    }
-    cached
-}
-
-fn is_cached(file: std::os::fd::BorrowedFd<'_>, position: u64) -> bool {
-    let mut byte = [0];
-    let mut buffers = [IoSliceMut::new(&mut byte)];
-    // Treat every other error as cached, for example that the file system does not support the test:
-    // `sendfile` then reports what is wrong.
-    rustix::io::preadv2(file, &mut buffers, position, ReadWriteFlags::NOWAIT) != Err(Errno::AGAIN)
 }

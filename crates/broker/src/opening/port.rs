@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use dlog_controller::StoredMetadata;
-use dlog_env::Stream;
 use dlog_protocol::frame::PREFIX_BYTES;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, BufReader};
@@ -26,6 +25,7 @@ use crate::cluster::outdated::{self, FolderAnswer};
 use crate::cluster::{Cluster, members, watchdog};
 use crate::identity::Identity;
 use crate::net::clients;
+use crate::net::transport::Transport;
 use crate::observe::{lag, offline, verify};
 use crate::replication;
 use crate::request_id;
@@ -100,8 +100,10 @@ impl PeerPort {
     }
 
     /// Answers the frames of a node, one after the other.
-    async fn answer_all(&self, stream: Stream, peer: SocketAddr) {
-        let (reading, mut writing) = stream.into_split();
+    async fn answer_all(&self, stream: Transport, peer: SocketAddr) {
+        let Some((reading, mut writing)) = stream.into_split() else {
+            return;
+        };
         let mut reading = BufReader::new(reading);
         if reading.read_u8().await.is_err() {
             return;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_env::Stream;
@@ -20,6 +20,7 @@ use crate::net::connection::Ended;
 use crate::net::listener::BoundListener;
 use crate::net::log_limit::LogLimit;
 use crate::net::login::LOGIN_TIMEOUT;
+use crate::net::transport::Transport;
 
 /// Limit of connections to the peer port. Other nodes need a few connections each.
 const MAX_CONNECTIONS: usize = 10_000;
@@ -33,11 +34,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection whose first byte has arrived.
 struct Begun {
-    stream: Stream,
+    stream: Transport,
     /// Whether it carries frames of nodes.
     is_greeting: bool,
-    /// The socket below `stream`, if the connection has TLS.
-    encrypted_socket: Option<Weak<Stream>>,
 }
 
 /// The state that all connections of the port share.
@@ -101,7 +100,6 @@ impl PeerPort {
 
 impl Connections {
     async fn serve(&self, stream: Stream, peer: SocketAddr, displaced: &CancellationToken) {
-        // Before the handshake: afterwards the stream is a socket pair, which has no such options.
         if let Err(error) = stream.set_server_options(0, 0) {
             tracing::debug!(%peer, %error, "socket options were not set");
         }
@@ -112,9 +110,8 @@ impl Connections {
         let Begun {
             stream,
             is_greeting,
-            encrypted_socket,
         } = begun;
-        let is_encrypted = encrypted_socket.is_some();
+        let is_encrypted = stream.is_encrypted();
         let plaintext = self.listener.plaintext.as_ref().filter(|_| !is_encrypted);
         let _counted = plaintext.map(PlaintextPeers::count);
         let forbidden = async {
@@ -129,7 +126,7 @@ impl Connections {
             }
             let state = self.port.state.wait().await;
             let (listener, tasks, stop) = (&self.listener, &self.tasks, &self.stop);
-            accept::admit_peer(listener, encrypted_socket, state, tasks, stop, stream, peer);
+            accept::admit_peer(listener, state, tasks, stop, stream, peer);
         };
         tokio::select! {
             biased;
@@ -141,27 +138,26 @@ impl Connections {
     /// Waits for the first byte of a connection, after its TLS handshake if the port has TLS. `None` if the connection ended, or was
     /// refused.
     async fn begin(&self, stream: Stream, peer: SocketAddr) -> Option<Begun> {
+        let stream = Transport::from(stream);
         let tls = match (&self.listener.tls, &self.listener.plaintext) {
             (Some(tls), Some(plaintext)) if plaintext.is_allowed() => {
                 is_handshake(first_byte(&stream).await?).then_some(tls)
             }
             (tls, _) => tls.as_ref(),
         };
-        let (stream, encrypted_socket) = match tls {
+        let stream = match tls {
             Some(tls) => {
-                let stream = Arc::new(stream);
-                let socket = Arc::downgrade(&stream);
-                let shaken = accept::shake_hands(tls, stream, STALL_TIMEOUT, &self.tasks).await;
+                let socket = stream.socket().clone();
+                let shaken = accept::shake_hands(tls, socket, STALL_TIMEOUT, &self.tasks).await;
                 let shaken = shaken.inspect_err(|error| self.log_refusal(peer, error));
-                (shaken.ok()?.0, Some(socket))
+                shaken.ok()?.0
             }
-            None => (stream, None),
+            None => stream,
         };
         let first = first_byte(&stream).await?;
         // A port without TLS ends a handshake at once, so that a node with `migrate` tries plaintext.
         (!is_handshake(first)).then_some(Begun {
             is_greeting: first == GREETING,
-            encrypted_socket,
             stream,
         })
     }
@@ -182,7 +178,7 @@ impl Connections {
     }
 }
 
-async fn first_byte(stream: &Stream) -> Option<u8> {
+async fn first_byte(stream: &Transport) -> Option<u8> {
     let first = tokio::time::timeout(LOGIN_TIMEOUT, stream.peek()).await;
     first.ok()?.ok()?
 }
