@@ -121,7 +121,9 @@ pub(super) async fn run(
             }
         }
         for (_, reply) in &mut written {
-            writer.parts.extend(reply.parts.drain(..));
+            for part in reply.parts.drain(..) {
+                writer.push(part);
+            }
         }
         writer.write_all().await?;
         backlog.take(held_bytes);
@@ -167,6 +169,31 @@ struct ResponseWriter<'a> {
 }
 
 impl ResponseWriter<'_> {
+    /// Queues a part. The end of a range that is still in a write buffer is sent from memory.
+    fn push(&mut self, part: ReplyPart) {
+        if let ReplyPart::File {
+            ref file,
+            position,
+            len,
+        } = part
+            && let Some((file, unwritten)) = file.split_unwritten(position, len)
+        {
+            let len = len - unwritten.len();
+            let parts = [
+                ReplyPart::File {
+                    file,
+                    position,
+                    len,
+                },
+                ReplyPart::Bytes(unwritten),
+            ];
+            self.parts
+                .extend(parts.into_iter().filter(|part| part.len() > 0));
+        } else {
+            self.parts.push_back(part);
+        }
+    }
+
     async fn write_all(&mut self) -> Result<(), WriteError> {
         loop {
             let result = match self.stream {
@@ -328,7 +355,7 @@ impl ResponseWriter<'_> {
         }
     }
 
-    /// For simulated files and connections.
+    /// For ranges without a descriptor, and for simulated connections.
     async fn send_copy(
         &self,
         stream: &Stream,

@@ -15,6 +15,8 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::error::{IoContext, StorageError};
 
 mod bounded;
@@ -242,6 +244,11 @@ pub trait DiskFile: Send + Sync + Debug {
     fn map(&self, len: usize) -> io::Result<Mapping>;
     /// The descriptor for `sendfile`, where there is one.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
+    /// Splits a range that has no descriptor because it ends in a write buffer. Returns the file for the front of the range, and a
+    /// copy of the rest; either part may be empty. `None` for other files, and without memory for the copy. Never waits for the disk.
+    fn split_unwritten(&self, _position: u64, _len: usize) -> Option<(Arc<dyn DiskFile>, Bytes)> {
+        None
+    }
     /// Tells the operating system how a range will be used. It may ignore this.
     fn advise(&self, _use: ExpectedUse, _position: u64, _len: u64) {}
     /// Starts writing the dirty pages of a range, without waiting for them. This makes nothing durable, and leaves write errors

@@ -67,7 +67,11 @@ impl Buffers {
 impl JournalCore {
     /// Whether an append of this size should go to a write buffer.
     pub(crate) fn buffers_append(&self, len: u64) -> bool {
-        len <= self.sizes.max_entry_bytes as u64 / 2 && self.is_buffering()
+        // Half of the part that sweeps free stays for the copies of fetches.
+        let most = self.sizes.buffer_bytes - self.sizes.buffer_bytes / FREE_PART / 2;
+        len <= self.sizes.max_entry_bytes as u64 / 2
+            && self.buffers.used_bytes() < most
+            && self.is_buffering()
     }
 
     fn is_buffering(&self) -> bool {

@@ -33,7 +33,7 @@ pub enum ReadLimit {
 pub enum SliceBytes {
     /// Nothing to read (yet).
     Empty,
-    /// A range of a segment file, for `sendfile`.
+    /// A range of a segment file, for `sendfile`. If it ends in a write buffer, see [`DiskFile::split_unwritten`].
     File {
         /// The open file. The bytes stay readable when the segment is deleted meanwhile.
         file: Arc<dyn DiskFile>,
@@ -42,7 +42,7 @@ pub enum SliceBytes {
         /// Number of bytes.
         len: usize,
     },
-    /// Bytes in memory: batches from a write buffer, or v1 messages that were converted to batches.
+    /// Bytes in memory (v1 messages, converted to batches).
     Memory(Bytes),
 }
 
@@ -497,7 +497,11 @@ fn file_slice(
 ) -> Result<LogSlice> {
     let first_batch_bytes = first.len as usize;
     let len = (visible - first.position).min(max_bytes.max(first_batch_bytes) as u64) as usize;
-    let bytes = segment.slice(first.position, len)?;
+    let bytes = SliceBytes::File {
+        file: segment.file_up_to(first.position + len as u64)?,
+        position: first.position,
+        len,
+    };
     Ok(LogSlice {
         bytes,
         base_offset: first.base_offset,

@@ -144,7 +144,10 @@ impl LogCore {
         let mut writer = self.writer.lock();
         let before = self.segments.load_full();
         self.publish_target(&mut writer, target);
-        if !is_planted(JournalFault::DrainAfterTruncation) {
+        if !Arc::ptr_eq(before.last(), &writer.active) {
+            // Its readers keep their bytes, as those of any deleted segment.
+            before.last().stop_drains();
+        } else if !is_planted(JournalFault::DrainAfterTruncation) {
             // Step 1 has drained the bytes that stay.
             before.last().discard_buffer();
         }

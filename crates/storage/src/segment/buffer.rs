@@ -8,6 +8,8 @@ use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::journal::Share;
 
 pub(crate) const PAGE_BYTES: usize = 4096;
@@ -125,8 +127,8 @@ impl WriteBuffer {
         self.range().is_empty()
     }
 
-    pub(super) fn memory(&self) -> &Share {
-        &self.memory
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.memory.amount()
     }
 
     pub(super) fn take_was_used(&mut self) -> bool {
@@ -163,6 +165,25 @@ impl WriteBuffer {
         }
     }
 
+    /// A copy of the part of a range that the file lacks. `None` if the budget has too little, or the range was truncated.
+    pub(super) fn copy_end_of(&self, wanted: Range<u64>) -> Option<Bytes> {
+        let held = self.range();
+        let start = wanted.start.max(held.start);
+        if held.is_empty() || start >= wanted.end {
+            return Some(Bytes::new());
+        }
+        if wanted.end > held.end {
+            return None;
+        }
+        let memory = self.memory.another((wanted.end - start) as usize)?;
+        let mut bytes = vec![0; memory.amount()];
+        self.copy_to(&mut bytes, start);
+        Some(Bytes::from_owner(CountedCopy {
+            bytes,
+            _memory: memory,
+        }))
+    }
+
     /// Whether a drain has begun, and has not succeeded.
     pub(super) fn is_draining(&self) -> bool {
         self.draining.is_some()
@@ -186,6 +207,18 @@ impl WriteBuffer {
     pub(super) fn clear(&mut self) {
         self.open.split_front(Drain::All);
         self.end_drain();
+    }
+}
+
+/// Bytes that count towards the budget until a socket has sent them.
+struct CountedCopy {
+    bytes: Vec<u8>,
+    _memory: Share,
+}
+
+impl AsRef<[u8]> for CountedCopy {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 

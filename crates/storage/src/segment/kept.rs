@@ -11,11 +11,12 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::buffer::{Drain, WriteBuffer};
 use crate::disk::{DiskFile, ExpectedUse, Mapping};
-use crate::journal::{JournalCore, JournalFault, Share, is_planted};
+use crate::journal::{JournalCore, JournalFault, is_planted};
 
 /// An open file that knows whether it may be closed.
 #[derive(Debug)]
@@ -58,9 +59,10 @@ impl KeptFile {
         (!range.is_empty()).then_some(range)
     }
 
-    /// Takes memory from the budget of the buffers, for a copy of buffered bytes.
-    pub(super) fn reserve_copy(&self, len: usize) -> Option<Share> {
-        self.buffer.lock().as_ref()?.memory().another(len)
+    /// As [`WriteBuffer::copy_end_of`].
+    pub(super) fn copy_unwritten(&self, range: Range<u64>) -> Option<Bytes> {
+        self.with_buffer(|buffer| buffer.copy_end_of(range))
+            .unwrap_or(Some(Bytes::new()))
     }
 
     /// Copies the bytes of `range` into the buffer. Returns `None` without room; otherwise the memory that this took, and whether
@@ -130,11 +132,18 @@ impl KeptFile {
         *self.may_drain.lock() = false;
     }
 
-    /// The memory of the buffer. An empty buffer is removed: the result is `None`, and the journal must stop listing the file.
+    /// The memory of the buffer. `None` if there is nothing to drain: the journal must stop listing the file.
     pub(crate) fn retain_buffer(&self) -> Option<usize> {
+        if self
+            .may_drain
+            .try_lock()
+            .is_some_and(|may_drain| !*may_drain)
+        {
+            return None;
+        }
         let mut slot = self.buffer.lock();
         slot.take_if(|buffer| buffer.is_empty());
-        slot.as_ref().map(|buffer| buffer.memory().amount())
+        slot.as_ref().map(|buffer| buffer.memory_bytes())
     }
 
     /// Whether no append came since the last call.

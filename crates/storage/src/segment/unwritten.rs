@@ -11,13 +11,9 @@ use bytes::Bytes;
 use super::Segment;
 use super::buffer::Drain;
 use super::kept::KeptFile;
-use crate::disk::{DiskFile, Mapping, read_exact_at};
+use crate::disk::{DiskFile, Mapping};
 use crate::error::{IoContext, Result};
-use crate::journal::{JournalCore, JournalFault, Share, is_planted};
-use crate::log::SliceBytes;
-
-/// A range is copied at once if it begins at most this far before the buffer. Earlier bytes may have left the page cache.
-const MAX_COPIED_FILE_BYTES: u64 = 64 << 10;
+use crate::journal::{JournalCore, JournalFault, is_planted};
 
 impl Segment {
     /// Copies `len` bytes behind the last frame into the write buffer. Returns `false` if they have to be written instead. Readers
@@ -66,44 +62,17 @@ impl Segment {
         }
     }
 
-    /// A range of published bytes, for a fetch.
-    pub(crate) fn slice(&self, position: u64, len: usize) -> Result<SliceBytes> {
-        let range_of = |file| SliceBytes::File {
-            file,
-            position,
-            len,
-        };
+    /// The file, for a fetch of published bytes before `end`.
+    pub(crate) fn file_up_to(&self, end: u64) -> Result<Arc<dyn DiskFile>> {
         let buffered = self.file.with(|file| {
-            let written = file.unwritten()?.start;
             let is_beyond =
-                position + len as u64 > written && !is_planted(JournalFault::SliceBeyondWritten);
-            is_beyond.then(|| (file.clone(), written))
+                end > file.unwritten()?.start && !is_planted(JournalFault::SliceBeyondWritten);
+            is_beyond.then(|| file.clone())
         });
-        let Some((file, written)) = buffered.flatten() else {
-            return Ok(range_of(self.file()?));
-        };
-        let is_near = written.saturating_sub(position) <= MAX_COPIED_FILE_BYTES;
-        let Some(memory) = is_near.then(|| file.reserve_copy(len)).flatten() else {
-            return Ok(range_of(Arc::new(WithoutDescriptor(file))));
-        };
-        let mut bytes = vec![0; len];
-        read_exact_at(&*file, &mut bytes, position).context("read", &self.path)?;
-        Ok(SliceBytes::Memory(Bytes::from_owner(CountedCopy {
-            bytes,
-            _memory: memory,
-        })))
-    }
-}
-
-/// Bytes that count towards the budget of the buffers until a socket has sent them.
-struct CountedCopy {
-    bytes: Vec<u8>,
-    _memory: Share,
-}
-
-impl AsRef<[u8]> for CountedCopy {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
+        match buffered.flatten() {
+            Some(file) => Ok(Arc::new(WithoutDescriptor(file))),
+            None => self.file(),
+        }
     }
 }
 
@@ -122,6 +91,13 @@ impl DiskFile for WithoutDescriptor {
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
+    }
+
+    fn split_unwritten(&self, position: u64, len: usize) -> Option<(Arc<dyn DiskFile>, Bytes)> {
+        let copy = self
+            .0
+            .copy_unwritten(position..position.checked_add(len as u64)?)?;
+        Some((self.0.clone(), copy))
     }
 
     fn write_all_at(&self, _: &mut [IoSlice<'_>], _: u64) -> io::Result<()> {

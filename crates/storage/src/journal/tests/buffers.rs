@@ -5,10 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::node::{DATA, Node, append, buffering, config, dir, roomy, values};
-use crate::disk::{Disk, SimDisk, SimFault};
+use crate::disk::{Disk, DiskFile, SimDisk, SimFault};
 use crate::segment::log_file_name;
-use crate::{FlushPolicy, History, Journal, Log, LogConfig, LogEnv, ReadLimit, SliceBytes};
+use crate::{
+    FlushPolicy, History, Journal, Log, LogConfig, LogEnv, LogSlice, ReadLimit, SliceBytes,
+};
 
 /// A node whose logs have four acknowledged records. The last one is in the write buffer.
 fn with_buffers(count: usize) -> (SimDisk, Node, Vec<Arc<Log>>) {
@@ -50,6 +54,22 @@ fn used_bytes(disk: &SimDisk, folder: &Path) -> u64 {
         .sum()
 }
 
+/// The file and the position of a slice, and the end of it that is sent from memory.
+fn split(slice: &LogSlice) -> (Arc<dyn DiskFile>, u64, Bytes) {
+    let SliceBytes::File {
+        file,
+        position,
+        len,
+    } = &slice.bytes
+    else {
+        panic!("{slice:?}")
+    };
+    let (file, unwritten) = file
+        .split_unwritten(*position, *len)
+        .unwrap_or((file.clone(), Bytes::new()));
+    (file, *position, unwritten)
+}
+
 fn limit(disk: &SimDisk, capacity_bytes: Option<u64>) {
     disk.set_fault(SimFault {
         capacity_bytes,
@@ -77,14 +97,16 @@ fn buffers_and_the_copies_of_fetches_stay_within_the_budget() {
     let (_disk, node, logs) = with_buffers(80);
     logs.iter()
         .for_each(|log| append(log, &[5; 1_000]).unwrap());
-    let read = |log: &Arc<Log>| log.read_range(0, 1 << 20, ReadLimit::End).unwrap();
     node.scheduler.settle();
     let before = node.journal.figures().buffer_bytes;
-    let held: Vec<_> = logs.iter().map(read).collect();
-    assert!((before + 1..=256 << 10).contains(&node.journal.figures().buffer_bytes));
+    let read = |log: &Arc<Log>| log.read_range(0, 1 << 20, ReadLimit::End).unwrap();
+    let slices: Vec<_> = logs.iter().cycle().take(800).map(read).collect();
+    let held: Vec<_> = slices.iter().map(split).collect();
+    assert!((250 << 10..=256 << 10).contains(&node.journal.figures().buffer_bytes));
     assert!(
-        held.iter()
-            .all(|slice| slice.to_bytes().unwrap() == held[0].to_bytes().unwrap())
+        slices
+            .iter()
+            .all(|slice| slice.to_bytes().unwrap() == slices[0].to_bytes().unwrap())
     );
     drop(held);
     assert_eq!(node.journal.figures().buffer_bytes, before);
@@ -211,7 +233,7 @@ pub(super) fn a_descriptor_has_all_bytes_of_its_range() {
     );
     let logs = [opened.unwrap().0];
     (0..50).for_each(|value| node.append_to_all(&logs, &[value; 3_000]));
-    // Ranges with a descriptor, without one, and in memory.
+    // Ranges in the file, in both, and in the buffer.
     let mut kinds = [0; 3];
     for (offset, max_bytes) in (0..50).flat_map(|offset| [(offset, 0), (offset, 1 << 20)]) {
         let slice = logs[0]
@@ -222,26 +244,12 @@ pub(super) fn a_descriptor_has_all_bytes_of_its_range() {
             i64::from(bytes[bytes.len() - 2]),
             if max_bytes == 0 { offset } else { 49 }
         );
-        let SliceBytes::File {
-            file,
-            position,
-            len,
-        } = &slice.bytes
-        else {
-            kinds[2] += 1;
-            continue;
-        };
-        let Some(descriptor) = file.descriptor() else {
-            kinds[1] += 1;
-            continue;
-        };
-        let (raw, mut sent) = (
-            std::fs::File::from(descriptor.try_clone_to_owned().unwrap()),
-            vec![0; *len],
-        );
-        raw.read_exact_at(&mut sent, *position).unwrap();
-        assert!(sent == bytes, "offset {offset}");
-        kinds[0] += 1;
+        let (file, position, unwritten) = split(&slice);
+        let raw = std::fs::File::from(file.descriptor().unwrap().try_clone_to_owned().unwrap());
+        let mut sent = vec![0; bytes.len() - unwritten.len()];
+        raw.read_exact_at(&mut sent, position).unwrap();
+        kinds[usize::from(!unwritten.is_empty()) + usize::from(sent.is_empty())] += 1;
+        assert!([&sent[..], &unwritten].concat() == bytes, "offset {offset}");
     }
     assert!(!kinds.contains(&0), "{kinds:?}");
 }
