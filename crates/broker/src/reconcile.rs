@@ -332,6 +332,10 @@ fn remove(state: &Arc<HostState>, image: &MetadataImage, id: Uuid) {
         state.metrics.forget_topic(&hosted.name);
         state.flushed.forget(id, hosted.partitions().len());
         for partition in hosted.partitions() {
+            if let (None, Ok(log)) = (image.deleted_topic(id), partition.log()) {
+                // The folder stays, so it gets the records of the write buffer. The log reports an error.
+                drop(log.flush());
+            }
             partition.leave(&state.journal);
         }
     }

@@ -144,6 +144,10 @@ impl JournalCore {
         }
         if retain_by_size(&mut listed).is_empty() {
             listed.shrink_to_fit();
+            if !self.is_buffering() {
+                // It frees the rest of the reserve.
+                self.jobs.prepare.request();
+            }
         } else {
             self.start_idle_timer();
         }

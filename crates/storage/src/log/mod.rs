@@ -404,7 +404,7 @@ impl LogCore {
     /// Changes the settings; they take effect with the next append, flush or retention run.
     ///
     /// # Errors
-    /// [`StorageError::InvalidConfig`].
+    /// [`StorageError::InvalidConfig`], or an I/O error; the old settings stay.
     pub fn set_config(&self, config: LogConfig) -> Result<()> {
         config.validate()?;
         if config.flush == FlushPolicy::Always && self.config.load().flush != FlushPolicy::Always {
@@ -420,7 +420,7 @@ impl LogCore {
             let writer = self.writer.lock();
             if config.flush != FlushPolicy::Always {
                 // This policy acknowledges the buffered records without a flush, and they must survive a kill.
-                self.drain(&writer.active)?;
+                self.drain_for_append(&writer.active)?;
             }
             self.config.store(Arc::new(config));
         }

@@ -72,7 +72,15 @@ impl LogCore {
         offloaded: &[OffloadedSegment],
         now_ms: i64,
     ) -> Result<RetentionReport> {
-        let is_settled = self.checkpoint_if_idle()?;
+        let is_settled = match self.checkpoint_if_idle() {
+            // The deletion may free the space that the write buffer waits for.
+            Err(error)
+                if error.is_disk_full() && self.segments.load().last().unwritten_bytes() > 0 =>
+            {
+                false
+            }
+            checkpointed => checkpointed?,
+        };
         let mut report = match self.role() {
             Role::Follower { .. } => RetentionReport::default(),
             Role::Alone | Role::Leader { .. } => self.delete_expired(offloaded, now_ms)?,

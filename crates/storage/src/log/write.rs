@@ -178,7 +178,7 @@ impl LogCore {
     }
 
     /// As [`Self::drain`], and registers that a commit waits for it.
-    fn drain_for_append(&self, segment: &Segment) -> Result<()> {
+    pub(super) fn drain_for_append(&self, segment: &Segment) -> Result<()> {
         let bytes = segment.unwritten_bytes();
         if bytes == 0 {
             return Ok(());

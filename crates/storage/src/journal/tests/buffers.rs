@@ -155,7 +155,11 @@ fn drains_and_replays_on_a_full_disk_take_the_space_of_the_reserve() {
     for disk in [&disk, &killed] {
         limit(disk, Some(used_bytes(disk, Path::new(DATA))));
     }
-    stay_idle(&node);
+    for log in &logs {
+        log.flush().unwrap();
+        // Another program takes all space that becomes free.
+        limit(&disk, Some(used_bytes(&disk, Path::new(DATA))));
+    }
     assert_eq!(node.journal.figures().buffer_bytes, 0);
     let next = Node::start(&killed, roomy()).unwrap();
     for (index, log) in logs.iter().enumerate() {
