@@ -8,8 +8,8 @@
 //! log's checkpoint.
 //!
 //! The files beside this one: `frame` and `state` (formats), `commit` (the writer), `files` and `upkeep` (preparing and freeing
-//! files), `drain` and `reserve` (write buffers),
-//! `open`, `replay`, `orphans` and `salvage` (after a crash). `log/journaled.rs` has the part of a log.
+//! files), `drain` and `reserve` (write buffers), `open`, `replay`, `orphans` and `salvage` (after a crash), `preview` (for tools
+//! that only read). `log/journaled.rs` has the part of a log.
 //!
 //! # Locks
 //!
@@ -34,6 +34,7 @@ mod job;
 mod open;
 mod options;
 mod orphans;
+mod preview;
 mod replay;
 mod reserve;
 mod salvage;
@@ -55,10 +56,12 @@ use parking_lot::Mutex;
 pub use commit::DeferredCommit;
 pub use open::{LastUse, ReplayReport};
 pub use options::JournalOptions;
+pub use preview::JournalProblem;
 
 pub(crate) use budget::{Budget, Share};
 pub(crate) use faults::{JournalFault, is_planted};
 pub(crate) use frame::{Entry, FrameBuilder};
+pub(crate) use preview::{Preview, Previewer};
 pub(crate) use stream::Stream;
 
 use crate::config::LogConfig;

@@ -159,7 +159,7 @@ impl Journal {
 }
 
 /// The numbers of the journal files in the folder, and a number that no file has, also none that was set aside.
-fn file_numbers(disk: &dyn Disk, folder: &Path) -> Result<(BTreeSet<u64>, u64)> {
+pub(super) fn file_numbers(disk: &dyn Disk, folder: &Path) -> Result<(BTreeSet<u64>, u64)> {
     let entries = match disk.list(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => listed.context("list", folder)?,
@@ -176,7 +176,12 @@ fn file_numbers(disk: &dyn Disk, folder: &Path) -> Result<(BTreeSet<u64>, u64)> 
 }
 
 /// Decides whether the state and the last use prove a loss. Then no entry is replayed.
-fn judge(found: &Found, last_use: LastUse, has_files: bool, folder: &Path) -> Option<String> {
+pub(super) fn judge(
+    found: &Found,
+    last_use: LastUse,
+    has_files: bool,
+    folder: &Path,
+) -> Option<String> {
     let path = state::path(folder);
     let must_be_there = last_use == LastUse::Guarded || has_files;
     match found {

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, btree_map};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -40,6 +41,29 @@ pub(super) fn read_entries(
     buffer: &mut Vec<u8>,
     take: impl FnOnce(Vec<Entry<'_>>),
 ) -> Result<Option<String>> {
+    let scanned = scan_file(disk, folder, listed, buffer)?;
+    take(scanned.entries);
+    Ok(scanned.damage)
+}
+
+/// A listed file in memory.
+pub(super) struct ScannedFile<'a> {
+    pub(super) content: &'a [u8],
+    /// The entries of the sound frames in `content`.
+    pub(super) entries: Vec<Entry<'a>>,
+    pub(super) damage: Option<String>,
+}
+
+/// Reads a listed file into `buffer`.
+///
+/// # Errors
+/// As [`read_entries`].
+pub(super) fn scan_file<'a>(
+    disk: &dyn Disk,
+    folder: &Path,
+    listed: Listed,
+    buffer: &'a mut Vec<u8>,
+) -> Result<ScannedFile<'a>> {
     let path = state::file_path(folder, listed.number);
     buffer.clear();
     let damage = match disk.open(&path, OpenMode::Read) {
@@ -54,10 +78,13 @@ pub(super) fn read_entries(
     let bad_frame = scanned
         .damaged_at
         .map(|at| format!("has a damaged frame at byte {at}"));
-    take(scanned.entries);
-    Ok(damage
-        .or(bad_frame)
-        .map(|what| format!("{} {what}", path.display())))
+    Ok(ScannedFile {
+        content: buffer,
+        entries: scanned.entries,
+        damage: damage
+            .or(bad_frame)
+            .map(|what| format!("{} {what}", path.display())),
+    })
 }
 
 /// Fills a buffer of zeros with the readable blocks of a file. Returns what is wrong with the file.
@@ -80,7 +107,7 @@ fn read_what_is_left(file: &dyn DiskFile, buffer: &mut [u8]) -> Option<String> {
 }
 
 /// A log that has entries.
-enum Target {
+pub(super) enum Target {
     /// The checkpoint has this stream id.
     Stream(u64, Checkpoint),
     /// The checkpoint has no stream id: no entry counts.
@@ -88,11 +115,61 @@ enum Target {
     Failed(StorageError),
 }
 
-/// A segment with replayed bytes that are not synced yet.
-struct OpenSegment {
+impl Target {
+    /// Reads the checkpoint of the log in `dir`.
+    pub(super) fn find(disk: &dyn Disk, dir: &Path) -> Self {
+        match checkpoint::read_with_stream(disk, dir) {
+            Ok((Found::Whole(checkpoint), Some(id))) => Self::Stream(id, checkpoint),
+            Ok((Found::Whole(_), None)) => Self::Outdated,
+            Ok((Found::Missing | Found::Unreadable, _)) => {
+                let fault = match disk.list(dir) {
+                    Ok(_) => "the file is missing or unreadable",
+                    Err(_) => "its folder is gone (restore that, or delete the topic)",
+                };
+                Self::Failed(StorageError::Damaged {
+                    path: checkpoint::path(dir),
+                    position: 0,
+                    reason: format!("the journal has records of this log, but {fault}"),
+                })
+            }
+            Err(error) => Self::Failed(error),
+        }
+    }
+
+    /// Whether entries that end at the position `end` have the id of their log, and reach behind its recovery point.
+    pub(super) fn counts(&self, stream: u64, segment: i64, end: u64) -> bool {
+        matches!(self, Self::Stream(id, checkpoint)
+            if *id == stream && (segment, end) > (checkpoint.segment, checkpoint.position))
+    }
+}
+
+/// A segment that gets entries.
+pub(super) struct OpenSegment {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
+    /// Includes the entries so far.
     len: u64,
+}
+
+impl OpenSegment {
+    /// Notes entries at these positions.
+    ///
+    /// # Errors
+    /// [`StorageError::Damaged`] if they would leave a gap.
+    pub(super) fn extend(&mut self, positions: &Range<u64>) -> Result<()> {
+        if positions.start > self.len && !is_planted(JournalFault::WrittenBehindEnd) {
+            return Err(StorageError::Damaged {
+                path: self.path.clone(),
+                position: self.len,
+                reason: format!(
+                    "the file ends here, and the journal continues it at byte {}",
+                    positions.start
+                ),
+            });
+        }
+        self.len = self.len.max(positions.end);
+        Ok(())
+    }
 }
 
 /// The replay of some files, in their order.
@@ -100,7 +177,7 @@ pub(super) struct Replay<'a> {
     env: &'a LogEnv,
     data_dir: &'a Path,
     targets: BTreeMap<String, Target>,
-    /// By folder and base offset.
+    /// The segments with replayed bytes that are not synced yet, by folder and base offset.
     segments: BTreeMap<(String, i64), OpenSegment>,
     max_segments: usize,
     /// Bytes that were written.
@@ -122,9 +199,7 @@ impl<'a> Replay<'a> {
 
     /// Writes the entries of one file. Entries that continue each other take one system call.
     pub(super) fn apply(&mut self, mut entries: Vec<Entry<'_>>) {
-        // The sort is stable: the entries of each log stay in order.
-        entries.cold_sort_by_key(|entry| entry.folder);
-        for run in entries.chunk_by(continues) {
+        for run in runs(&mut entries) {
             let first = &run[0];
             if !self.counts(first, run[run.len() - 1].end()) {
                 continue;
@@ -139,35 +214,13 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Whether the entries from `first` to the position `end` have the id of their log, and reach behind its recovery point.
+    /// As [`Target::counts`], for the entries from `first` to the position `end`.
     fn counts(&mut self, first: &Entry<'_>, end: u64) -> bool {
         if !self.targets.contains_key(first.folder) {
-            let target = self
-                .find_target(first.folder)
-                .unwrap_or_else(Target::Failed);
+            let target = Target::find(&*self.env.disk, &self.data_dir.join(first.folder));
             self.targets.insert(first.folder.to_owned(), target);
         }
-        matches!(self.targets.get(first.folder), Some(Target::Stream(id, checkpoint))
-            if *id == first.stream && (first.segment, end) > (checkpoint.segment, checkpoint.position))
-    }
-
-    fn find_target(&self, folder: &str) -> Result<Target> {
-        let dir = self.data_dir.join(folder);
-        match checkpoint::read_with_stream(&*self.env.disk, &dir)? {
-            (Found::Whole(checkpoint), Some(id)) => Ok(Target::Stream(id, checkpoint)),
-            (Found::Whole(_), None) => Ok(Target::Outdated),
-            (Found::Missing | Found::Unreadable, _) => {
-                let fault = match self.env.disk.list(&dir) {
-                    Ok(_) => "the file is missing or unreadable",
-                    Err(_) => "its folder is gone (restore that, or delete the topic)",
-                };
-                Err(StorageError::Damaged {
-                    path: checkpoint::path(&dir),
-                    position: 0,
-                    reason: format!("the journal has records of this log, but {fault}"),
-                })
-            }
-        }
+        self.targets[first.folder].counts(first.stream, first.segment, end)
     }
 
     fn write(&mut self, run: &[Entry<'_>]) -> Result<()> {
@@ -182,24 +235,14 @@ impl<'a> Replay<'a> {
                     .data_dir
                     .join(first.folder)
                     .join(log_file_name(first.segment));
-                place.insert(open_segment(&*self.env.disk, path)?)
+                place.insert(open_segment(&*self.env.disk, path, OpenMode::ReadWrite)?)
             }
         };
-        if first.position > segment.len && !is_planted(JournalFault::WrittenBehindEnd) {
-            return Err(StorageError::Damaged {
-                path: segment.path.clone(),
-                position: segment.len,
-                reason: format!(
-                    "the file ends here, and the journal continues it at byte {}",
-                    first.position
-                ),
-            });
-        }
+        let end = run[run.len() - 1].end();
+        segment.extend(&(first.position..end))?;
         let mut parts: Vec<_> = run.iter().map(|entry| IoSlice::new(entry.bytes)).collect();
         let written = segment.file.write_all_at(&mut parts, first.position);
         written.context("write", &segment.path)?;
-        let end = run[run.len() - 1].end();
-        segment.len = segment.len.max(end);
         self.bytes += end - first.position;
         Ok(())
     }
@@ -232,14 +275,23 @@ impl<'a> Replay<'a> {
     }
 }
 
+/// Groups the entries of one file into runs: entries of one log that continue each other.
+pub(super) fn runs<'a, 'b>(
+    entries: &'a mut [Entry<'b>],
+) -> impl DoubleEndedIterator<Item = &'a [Entry<'b>]> {
+    // The sort is stable: the entries of each log stay in order.
+    entries.cold_sort_by_key(|entry| entry.folder);
+    entries.chunk_by(continues)
+}
+
 /// Whether `next` has the bytes that follow those of `entry`.
 fn continues(entry: &Entry<'_>, next: &Entry<'_>) -> bool {
     (entry.folder, entry.stream, entry.segment, entry.end())
         == (next.folder, next.stream, next.segment, next.position)
 }
 
-fn open_segment(disk: &dyn Disk, path: PathBuf) -> Result<OpenSegment> {
-    let file = match disk.open(&path, OpenMode::ReadWrite) {
+pub(super) fn open_segment(disk: &dyn Disk, path: PathBuf, mode: OpenMode) -> Result<OpenSegment> {
+    let file = match disk.open(&path, mode) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(StorageError::Damaged {
                 path,

@@ -73,7 +73,16 @@ pub struct Mended {
 /// An I/O error, or [`crate::StorageError::Damaged`] for damage that cannot be mended.
 pub fn losses(dir: &Path, behind: Behind, progress: impl FnMut(u64)) -> Result<Vec<Loss>> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let surveys = survey::log(&disk, dir, behind, progress)?;
+    losses_on(&disk, dir, behind, progress)
+}
+
+pub(super) fn losses_on(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    behind: Behind,
+    progress: impl FnMut(u64),
+) -> Result<Vec<Loss>> {
+    let surveys = survey::log(disk, dir, behind, progress)?;
     Ok(surveys.into_iter().flat_map(|one| one.losses).collect())
 }
 

@@ -3,6 +3,8 @@
 //!
 //! Tools that only read need no lock. The others lock the folder, and the data folder around it as a broker does, so
 //! that they refuse a log that is in use.
+//!
+//! [`verify`], [`dump`] and [`losses`] read only the folder of the log. A [`JournalReader`] adds the records in its journal.
 
 mod convert;
 mod listed;
@@ -10,6 +12,7 @@ mod mend;
 mod output;
 mod salvage;
 mod transactions;
+mod view;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -19,6 +22,9 @@ pub use convert::{ConvertReport, convert, convert_on};
 pub use mend::{Behind, Loss, Mended, losses, mend, mend_on};
 pub use salvage::{salvage, salvage_files, salvage_on};
 pub use transactions::aborted_transactions;
+pub use view::{JournalReader, LogView};
+
+pub use crate::journal::JournalProblem;
 
 use crate::checkpoint::{self, Found};
 use crate::compaction::swap;
@@ -202,14 +208,18 @@ pub fn total_bytes(path: &Path) -> Result<u64> {
 ///
 /// # Errors
 /// An I/O error; damage is part of the reports.
-pub fn verify(path: &Path, mut progress: impl FnMut(u64)) -> Result<Vec<SegmentReport>> {
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+pub fn verify(path: &Path, progress: impl FnMut(u64)) -> Result<Vec<SegmentReport>> {
+    LogView::without_journal(path).verify(progress)
+}
+
+fn verify_view(view: &LogView, mut progress: impl FnMut(u64)) -> Result<Vec<SegmentReport>> {
+    let (disk, path) = (view.preview.disk.clone(), view.path.as_path());
     let mut reports: Vec<SegmentReport> = Vec::new();
     let holes_before = holes_before(&*disk, path)?;
     let mut replay = Replay::default();
     let segments = segments_of(&disk, path)?;
     for segment in &segments {
-        let mut report = verify_segment(segment, holes_before, &mut replay, &mut progress)?;
+        let mut report = verify_segment(view, segment, holes_before, &mut replay, &mut progress)?;
         report.aborted = u64::from(segment.aborted_facts().entries);
         // With a single segment, transactions that began before it are unknown.
         if segments.len() > 1 || !path.is_file() {
@@ -293,6 +303,7 @@ fn jump(expected: i64, found: i64) -> String {
 }
 
 fn verify_segment(
+    view: &LogView,
     segment: &Segment,
     holes_before: i64,
     replay: &mut Replay,
@@ -332,6 +343,8 @@ fn verify_segment(
                 report.zero_bytes = len - walker.position();
                 break;
             }
+            // If a segment follows, `check_sequence` reports the missing offsets.
+            Step::Bad { .. } if view.is_unfinished_append(segment, &walker)? => break,
             Step::Bad { reason } => {
                 report.damage = Some((walker.position(), reason));
                 break;
@@ -361,9 +374,16 @@ fn note_aborted(
 ///
 /// # Errors
 /// An I/O error, or [`StorageError::Damaged`] where a frame cannot even be delimited.
-pub fn dump(path: &Path, from: i64, mut show: impl FnMut(DumpedFrame) -> bool) -> Result<()> {
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    for segment in segments_of(&disk, path)? {
+pub fn dump(path: &Path, from: i64, show: impl FnMut(DumpedFrame) -> bool) -> Result<()> {
+    LogView::without_journal(path).dump(from, show)
+}
+
+fn dump_view(view: &LogView, from: i64, mut show: impl FnMut(DumpedFrame) -> bool) -> Result<()> {
+    let mut segments = segments_of(&view.preview.disk, &view.path)?
+        .into_iter()
+        .peekable();
+    while let Some(segment) = segments.next() {
+        let is_last = segments.peek().is_none();
         let base = segment.base_offset();
         let mut walker = Walker::new(
             segment.file()?,
@@ -382,6 +402,9 @@ pub fn dump(path: &Path, from: i64, mut show: impl FnMut(DumpedFrame) -> bool) -
                     }
                 }
                 Step::End => break,
+                Step::Bad { .. } if is_last && view.is_unfinished_append(&segment, &walker)? => {
+                    break;
+                }
                 Step::Bad { reason } => return Err(segment.damaged(walker.position(), reason)),
             }
         }

@@ -114,6 +114,11 @@ fn sound(cuts: &[Cut]) -> io::Result<Option<SoundBatches>> {
     Ok(all)
 }
 
+/// Whether the bytes are only the beginning of one frame, which recovery removes without saving it.
+pub(crate) fn is_unfinished_frame(cut: &Cut) -> io::Result<bool> {
+    Ok(is_torn_off(cut)? && sound(std::slice::from_ref(cut))?.is_none())
+}
+
 /// Whether the file ends in the middle of its last frame. A flush makes the file size durable together with
 /// the bytes, so this frame was never flushed, and its beginning is useless.
 fn is_torn_off(cut: &Cut) -> io::Result<bool> {

@@ -24,7 +24,7 @@ mod search;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-pub(crate) use keep::{Cut, CutFrom, examine, set_aside};
+pub(crate) use keep::{Cut, CutFrom, examine, is_unfinished_frame, set_aside};
 pub(crate) use search::{Place, sound_frames};
 
 use dlog_sort::ColdSort;

@@ -12,22 +12,22 @@ use crate::record::Compression;
 use crate::segment::log_file_name;
 use crate::{History, Journal, Log, StorageError};
 
-const RECORDS: usize = 6;
+pub(super) const RECORDS: usize = 6;
 
-fn journal_folder() -> PathBuf {
+pub(super) fn journal_folder() -> PathBuf {
     Path::new(DATA).join("journal")
 }
 
-fn first_file() -> PathBuf {
+pub(super) fn first_file() -> PathBuf {
     state::file_path(&journal_folder(), 0)
 }
 
-fn segment(index: usize) -> PathBuf {
+pub(super) fn segment(index: usize) -> PathBuf {
     dir(index).join(log_file_name(0))
 }
 
 /// The disk after a power loss. Two logs have six records each, of which four are only in the journal, in four frames.
-fn crashed() -> SimDisk {
+pub(super) fn crashed() -> SimDisk {
     let disk = SimDisk::new();
     let node = Node::start(&disk, roomy()).unwrap();
     let logs = node.enrolled(2);
@@ -43,11 +43,11 @@ fn crashed() -> SimDisk {
     left
 }
 
-fn shorten(disk: &SimDisk, path: &Path, len: usize) {
+pub(super) fn shorten(disk: &SimDisk, path: &Path, len: usize) {
     disk.set_content(path, disk.content(path).unwrap()[..len].to_vec());
 }
 
-fn remove(disk: &SimDisk, path: &Path) {
+pub(super) fn remove(disk: &SimDisk, path: &Path) {
     disk.remove_file(path).unwrap();
     disk.sync_dir(path.parent().unwrap()).unwrap();
 }

@@ -5,6 +5,7 @@ mod crashes;
 mod damage;
 mod flushes;
 mod node;
+mod previews;
 mod threads;
 
 use std::panic::catch_unwind;
