@@ -35,9 +35,11 @@ fn segment(data: &Path, partition: i32) -> PathBuf {
     data.join(format!("{TOPIC}-{partition}/00000000000000000000.log"))
 }
 
+/// Never extends the file: a killed server may not have written all its records to it.
 fn shorten(path: &Path, len: u64) {
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
-    file.set_len(len).unwrap();
+    file.set_len(len.min(file.metadata().unwrap().len()))
+        .unwrap();
 }
 
 fn value(round: usize) -> Vec<u8> {
@@ -117,6 +119,19 @@ fn log_command(args: &[&str], path: &Path) -> (bool, String) {
     )
 }
 
+/// Asserts that the commands which only read find this many records in a log, and no damage.
+fn assert_tools_read(log: &Path, records: usize) {
+    let (is_sound, text) = log_command(&["dump", "--json"], log);
+    assert!(is_sound && text.lines().count() == records, "{text}");
+    let (is_sound, text) = log_command(&["verify"], log);
+    assert!(
+        is_sound && text.contains(&format!(", {records} records,")),
+        "{text}"
+    );
+    let (is_sound, text) = log_command(&["salvage"], log);
+    assert!(is_sound && text.contains("nothing is damaged"), "{text}");
+}
+
 #[test]
 fn a_start_replays_the_journal_and_an_orderly_stop_empties_it() {
     let folder = tempfile::tempdir().unwrap();
@@ -135,11 +150,14 @@ fn a_start_replays_the_journal_and_an_orderly_stop_empties_it() {
 
     let server = start(&data);
     let mut connection = Connection::open(server.kafka).unwrap();
+    let mut records = rounds;
     wait_for("a live entry", || {
         produce(&mut connection, PARTITIONS, 0);
+        records += 1;
         (server.metric("dlog_journal_live_bytes").unwrap() > 0.0).then_some(())
     })
     .unwrap();
+    assert_tools_read(&data.join("wide-0"), records);
     let (has_replayed, text) = log_command(&["replay"], &data);
     assert!(
         !has_replayed && text.contains("in use by another process"),
@@ -168,10 +186,10 @@ fn the_replay_command_prepares_a_folder_for_an_old_release() {
     let rounds = lose_power(&data);
     let link = folder.path().join("link");
     std::os::unix::fs::symlink(data.join("wide-0"), &link).unwrap();
-    for reader in ["verify", "dump"] {
-        let (_, text) = log_command(&[reader], &link);
-        assert!(text.contains("dlog log replay"), "{text}");
-    }
+    let before = fs::read(segment(&data, 0)).unwrap();
+    assert_tools_read(&link, rounds);
+    assert_tools_read(&segment(&data, 0), rounds);
+    assert_eq!(fs::read(segment(&data, 0)).unwrap(), before);
     for wrong in [folder.path(), &data.join("journal"), &link] {
         let (has_replayed, text) = log_command(&["replay", "--accept-data-loss"], wrong);
         assert!(
@@ -209,7 +227,11 @@ fn a_missing_journal_is_reported_once_and_the_server_goes_on() {
     let server = start(&data);
     assert_eq!(server.metric("dlog_journal_damaged").unwrap(), 1.0);
     assert!(server.log().unwrap().contains("records_may_be_missing"));
-    assert_has(server.kafka, 0, rounds - 1);
+    let left = read_all(&mut Connection::open(server.kafka).unwrap(), TOPIC, 0)
+        .unwrap()
+        .len();
+    assert!((1..rounds).contains(&left), "{left} of {rounds}");
+    assert_has(server.kafka, 0, left);
     server.kill().unwrap();
     assert_eq!(start(&data).metric("dlog_journal_damaged").unwrap(), 0.0);
 }
@@ -260,6 +282,8 @@ fn a_shortened_segment_is_offline_and_holds_its_entries_until_they_are_salvaged(
     let data = folder.path().join("data");
     let rounds = lose_power(&data);
     shorten(&segment(&data, 0), 0);
+    let (is_sound, text) = log_command(&["verify"], &data);
+    assert!(!is_sound && text.contains("do not fit"), "{text}");
     let server = start(&data);
     assert_eq!(server.metric("dlog_offline_partitions").unwrap(), 1.0);
     assert_eq!(server.metric("dlog_journal_held_files").unwrap(), 1.0);

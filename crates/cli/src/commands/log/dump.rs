@@ -10,6 +10,7 @@ use dlog_storage::record::control::EndTxnMarker;
 use dlog_storage::record::{Batch, Record, RecordError, v1};
 use serde_json::{Map, Value, json};
 
+use super::journal::Journals;
 use super::{DumpArgs, render};
 use crate::times;
 
@@ -23,23 +24,24 @@ pub(super) fn run(args: &DumpArgs, out: &mut impl Write) -> Result<bool> {
         "{} has no segment files (….log): give a log's folder, such as orders-0, or one segment file",
         args.path.display()
     );
-    let logs = std::slice::from_ref(&args.path);
-    super::journal::warn_of_unreplayed(logs);
-    super::note_offloaded(logs);
+    let mut journals = Journals::default();
+    let view = journals.view(&args.path)?;
+    let sound = journals.report().is_empty();
+    super::note_offloaded(std::slice::from_ref(&args.path));
     let mut dump = Dump {
         args,
         out,
         left: args.count.unwrap_or(u64::MAX),
-        sound: true,
+        sound,
     };
     if dump.left == 0 {
-        return Ok(true);
+        return Ok(sound);
     }
     if !args.json {
         dump.heading()?;
     }
     let mut failed = None;
-    let walked = offline::dump(&args.path, args.from, |frame| match dump.frame(&frame) {
+    let walked = view.dump(args.from, |frame| match dump.frame(&frame) {
         Ok(()) => dump.left > 0,
         Err(error) => {
             failed = Some(error);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use dlog_broker::{OfflineJournal, folder_of_deleted};
 use dlog_storage::disk::RealDisk;
-use dlog_storage::offline::needs_journal;
+use dlog_storage::offline::{JournalProblem, JournalReader, LogView, needs_journal};
 use dlog_storage::{Journal, StorageError};
 use serde_json::json;
 
@@ -147,28 +147,52 @@ pub(super) fn replay_before_change(logs: &[PathBuf], unfit: Unfit) -> Result<boo
     Ok(has_salvaged)
 }
 
-/// Warns that a command which only reads does not see the records in a journal.
-pub(super) fn warn_of_unreplayed(paths: &[PathBuf]) {
-    // The command itself reports a path that it cannot read.
-    for dir in by_data_folder(paths).unwrap_or_default().into_keys() {
-        if Journal::is_in_use(&RealDisk, &dir).unwrap_or(true) {
-            note(&format!(
-                "the journal is not read here, and after a power loss only it may have the newest records. Without a server, `dlog log replay {}` writes them into the logs, and names the logs that they do not fit",
-                dir.display()
-            ));
-        }
+/// The journals of data folders, for the commands that only read.
+#[derive(Debug, Default)]
+pub(super) struct Journals {
+    /// The data folder of the last log, with its reader.
+    current: Option<(PathBuf, JournalReader)>,
+    problems: BTreeSet<JournalProblem>,
+}
+
+impl Journals {
+    /// The log or segment at `path`, with its records in the journal.
+    pub(super) fn view(&mut self, path: &Path) -> Result<LogView> {
+        let log = log_folder(path)?;
+        let dir = log.parent().unwrap_or(&log);
+        self.current.take_if(|(current, _)| current != dir);
+        let (_, reader) = self
+            .current
+            .get_or_insert_with(|| (dir.to_path_buf(), JournalReader::new(dir)));
+        let view = reader.view(&log.file_name().unwrap_or_default().to_string_lossy(), path);
+        self.problems.extend(view.problem().cloned());
+        Ok(view)
     }
+
+    /// Prints the problems of all views, each once. Returns those that are damage.
+    pub(super) fn report(self) -> Vec<String> {
+        for problem in &self.problems {
+            note(&problem.to_string());
+        }
+        let damage = self.problems.iter().filter(|problem| problem.is_damage());
+        damage.map(ToString::to_string).collect()
+    }
+}
+
+/// The folder of a log or of one of its files, as a path in its data folder.
+fn log_folder(path: &Path) -> Result<PathBuf> {
+    let mut log = full_path(path)?;
+    if log.is_file() {
+        log.pop();
+    }
+    Ok(in_its_data_folder(log))
 }
 
 /// The folders of logs or of their files, by their data folders.
 fn by_data_folder(paths: &[PathBuf]) -> Result<BTreeMap<PathBuf, Vec<PathBuf>>> {
     let mut folders: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for path in paths {
-        let mut log = full_path(path)?;
-        if log.is_file() {
-            log.pop();
-        }
-        let log = in_its_data_folder(log);
+        let log = log_folder(path)?;
         if let Some(dir) = log.parent() {
             folders.entry(dir.to_path_buf()).or_default().push(log);
         }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use dlog_storage::offline::{self, Behind, DumpedFrame, Loss, Mended};
 use serde_json::{Value, json};
 
-use super::journal::{self, Unfit};
+use super::journal::{self, Journals, Unfit};
 use super::{SalvageArgs, dump, logs_at, progress_bar, render};
 use crate::commands::connection::{self, now_ms};
 use crate::commands::consume::print::{Format, Printer, Template};
@@ -58,19 +58,15 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
             lost_metadata = Some(log);
         }
     }
-    let mut damaged = false;
-    if mends {
-        damaged = journal::replay_before_change(&logs, Unfit::Salvage)?;
-    } else {
-        journal::warn_of_unreplayed(&logs);
-    }
+    let mut damaged = mends && journal::replay_before_change(&logs, Unfit::Salvage)?;
+    let mut journals = Journals::default();
     let bar = progress_bar(&logs)?;
     for log in &logs {
         let mended = if mends {
             offline::mend(log, behind, now_ms())?
         } else {
             Mended {
-                losses: offline::losses(log, behind, |bytes| bar.inc(bytes))?,
+                losses: journals.view(log)?.losses(behind, |bytes| bar.inc(bytes))?,
                 kept: None,
             }
         };
@@ -78,6 +74,7 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
         bar.suspend(|| show(args, log, &mended, mends, out))?;
     }
     bar.finish_and_clear();
+    damaged |= !journals.report().is_empty();
     if !args.json {
         match (damaged, mends) {
             (false, _) | (true, true) if lost_metadata.is_some() => {}

@@ -8,31 +8,37 @@ use dlog_storage::SalvageFile;
 use dlog_storage::offline::{self, SegmentReport};
 use serde_json::json;
 
+use super::journal::Journals;
 use super::{VerifyArgs, logs_at, progress_bar, render};
 
 /// Reads everything. Returns whether it was sound.
 pub(super) fn run(args: &VerifyArgs, out: &mut impl Write) -> Result<bool> {
     let logs = logs_at(&args.path)?;
-    super::journal::warn_of_unreplayed(&logs);
     super::note_offloaded(&logs);
     let bar = progress_bar(&logs)?;
     let begin = Instant::now();
+    let mut journals = Journals::default();
     let mut reports = Vec::new();
     for log in &logs {
-        reports.extend(offline::verify(log, |bytes| bar.inc(bytes))?);
+        reports.extend(journals.view(log)?.verify(|bytes| bar.inc(bytes))?);
     }
     bar.finish_and_clear();
+    let journal_damage = journals.report();
     let mut salvaged = Vec::new();
     for log in logs.iter().filter(|log| log.is_dir()) {
         for file in offline::salvage_files(log)? {
             salvaged.push(look_into(file)?);
         }
     }
-    let sound = reports.iter().all(|report| report.damage.is_none());
+    let sound = journal_damage.is_empty() && reports.iter().all(|report| report.damage.is_none());
     if args.json {
-        writeln!(out, "{}", to_json(&reports, &salvaged, sound))?;
+        writeln!(
+            out,
+            "{}",
+            to_json(&reports, &salvaged, &journal_damage, sound)
+        )?;
     } else {
-        table(&reports, begin.elapsed().as_secs_f64(), out)?;
+        table(&reports, sound, begin.elapsed().as_secs_f64(), out)?;
         for salvaged in &salvaged {
             writeln!(out, "{}", salvaged.sentence())?;
         }
@@ -94,7 +100,12 @@ impl Salvaged {
     }
 }
 
-fn to_json(reports: &[SegmentReport], salvaged: &[Salvaged], sound: bool) -> serde_json::Value {
+fn to_json(
+    reports: &[SegmentReport],
+    salvaged: &[Salvaged],
+    journal_damage: &[String],
+    sound: bool,
+) -> serde_json::Value {
     let segments = reports.iter().map(|report| {
         json!({
             "segment": report.path.display().to_string(),
@@ -118,11 +129,12 @@ fn to_json(reports: &[SegmentReport], salvaged: &[Salvaged], sound: bool) -> ser
         "records": reports.iter().map(|report| report.records).sum::<u64>(),
         "bytes": reports.iter().map(|report| report.bytes).sum::<u64>(),
         "segments": segments.collect::<Vec<_>>(),
+        "journal_damage": journal_damage,
         "salvage_files": salvaged.iter().map(Salvaged::to_json).collect::<Vec<_>>(),
     })
 }
 
-fn table(reports: &[SegmentReport], seconds: f64, out: &mut impl Write) -> Result<()> {
+fn table(reports: &[SegmentReport], sound: bool, seconds: f64, out: &mut impl Write) -> Result<()> {
     let name = |report: &SegmentReport| report.path.display().to_string();
     let width = reports
         .iter()
@@ -161,7 +173,8 @@ fn table(reports: &[SegmentReport], seconds: f64, out: &mut impl Write) -> Resul
         .filter(|report| report.damage.is_some())
         .count();
     let verdict = match damaged {
-        0 => "all sound".to_owned(),
+        0 if sound => "all sound".to_owned(),
+        0 => "records of the journal cannot be replayed".to_owned(),
         1 => "1 segment is damaged".to_owned(),
         n => format!("{n} segments are damaged"),
     };
