@@ -253,6 +253,11 @@ impl Leadership {
         if self.proposed.is_some() {
             return None;
         }
+        let overdue = overdue.max(self.unresolved_overdue);
+        if overdue == i64::MIN && self.state.isr.len() == self.state.replicas.len() {
+            // The case of almost all reports: no follower can lag, and none is outside the ISR.
+            return None;
+        }
         let (isr, min_isr_size) = (&self.state.isr, self.state.min_isr_size(min_insync));
         let joins = |node: &NodeId| {
             let follower = self.followers.get(node);
@@ -263,7 +268,6 @@ impl Leadership {
                 })
         };
         let caught_up = self.state.replicas.iter().copied().filter(joins).collect();
-        let overdue = overdue.max(self.unresolved_overdue);
         let mut leaving = self.lagging(overdue);
         let joining = self.admitted(caught_up, &leaving, min_isr_size, &rank);
         let has_lagging = !leaving.is_empty();
