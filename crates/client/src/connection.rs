@@ -301,7 +301,20 @@ impl Connection {
         request: &EncodedRequest<R>,
         read: impl FnOnce(Bytes) -> Result<T, ProtocolError>,
     ) -> Result<T> {
-        let frame = self.exchange(request, self.timeout).await?;
+        self.read_prepared_within(request, self.timeout, read).await
+    }
+
+    /// As [`Connection::read_prepared`], with `patience` as the time limit.
+    ///
+    /// # Errors
+    /// As [`Connection::call`].
+    pub async fn read_prepared_within<R: Request, T>(
+        &self,
+        request: &EncodedRequest<R>,
+        patience: Duration,
+        read: impl FnOnce(Bytes) -> Result<T, ProtocolError>,
+    ) -> Result<T> {
+        let frame = self.exchange(request, patience).await?;
         read(frame).map_err(|source| self.requests.malformed(source))
     }
 
