@@ -173,6 +173,13 @@ impl Links {
         self.note(address, is_refused.then_some(End::Sure));
     }
 
+    /// Notes that the process at an address has answered. A noted end was that of an earlier process.
+    pub(super) fn note_answer(&self, address: &str) {
+        if self.may_have_ended(address) {
+            self.note(address, None);
+        }
+    }
+
     fn note(&self, address: &str, end: Option<End>) {
         let mut ended = self.ended.lock();
         match end {
@@ -237,14 +244,20 @@ impl Links {
         };
         match transfer::timeout(time_limit, exchange).await {
             Ok(answer) => {
-                // The note may be older than the process that has just answered.
-                if answer.is_ok() && self.may_have_ended(address) {
-                    self.note(address, None);
+                if answer.is_ok() {
+                    self.note_answer(address);
                 }
                 answer
             }
             Err(_) => Err(too_late(address, time_limit)),
         }
+    }
+
+    /// Takes the connection of the last call, if it is open and idle. The next call opens another one.
+    pub(super) fn take(&self, address: &str, purpose: Purpose) -> Option<Halves> {
+        let open = self.open.lock();
+        let link = open.get(&(address.to_owned(), purpose))?;
+        link.try_lock().ok()?.open.take()
     }
 
     /// Waits until the process at an address has surely ended: its machine refuses connections. Returns an error when

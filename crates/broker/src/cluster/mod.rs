@@ -20,7 +20,7 @@
 //! * `forwarding`: requests to the controller on another node. `waiting`: when a request stops waiting for a sick node.
 //! * `read_index`: reads that include all earlier decisions.
 //! * `links`, `frames`, `message`: the messages between nodes; `peers`: connections that speak Kafka's protocol;
-//!   `ends`: notices processes that end.
+//!   `ends`: notices processes that end; `reports`: carries the progress of followers.
 //!
 //! *When a client gets an answer, the node that it asked has the change in its metadata.*
 
@@ -50,6 +50,7 @@ pub(crate) mod plan;
 mod quorum;
 mod read_index;
 pub(crate) mod removal;
+pub(crate) mod reports;
 pub(crate) mod restore;
 mod room;
 pub(crate) mod supervisor;
@@ -192,6 +193,11 @@ impl Cluster {
     /// The number of replicas that a new topic gets by default.
     pub fn default_replicas(&self) -> usize {
         self.planner(&self.image()).default_replication_factor()
+    }
+
+    /// The epoch of a broker's registration, which changes with each of its starts.
+    pub(crate) fn registration_of(&self, node: i32) -> Option<i64> {
+        self.image().broker(node).map(|broker| broker.epoch)
     }
 
     /// Whether a broker serves in the epoch of this registration. Only then it can join an ISR.
@@ -604,30 +610,6 @@ async fn ask_over(
     let time_limit = time_limit + dlog_env::transfer::send_time(frame.len());
     let answer = links.call(address, purpose, &frame, time_limit).await?;
     Ok(serde_json::from_slice(&answer)?)
-}
-
-/// Reports to a leader how much this node has of its partitions.
-///
-/// # Errors
-/// When the leader did not confirm the report.
-pub(crate) async fn report(cluster: &Cluster, leader: i32, report: Report) -> io::Result<()> {
-    /// Time limit for the answer, which needs no slow work.
-    const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-    let address = address_in(&cluster.image(), leader);
-    let address = address.ok_or_else(|| io::Error::other("the leader has no peer port"))?;
-    let request = PeerRequest::Report(report);
-    let links = &cluster.links;
-    let answer = pin!(ask_over(
-        links,
-        Purpose::Reports,
-        &address,
-        &request,
-        REPORT_TIMEOUT
-    ));
-    match cluster.unless_stuck(leader, answer).await? {
-        PeerAnswer::Ack => Ok(()),
-        answer => Err(io::Error::other(format!("the leader answers {answer:?}"))),
-    }
 }
 
 /// Carries Raft's requests to other nodes.

@@ -6,11 +6,13 @@
 
 mod connections;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use dlog_controller::StoredMetadata;
+use dlog_protocol::FieldError;
 use dlog_protocol::frame::PREFIX_BYTES;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, BufReader};
@@ -19,7 +21,8 @@ use uuid::Uuid;
 
 use crate::cluster::frames::{self, GREETING};
 use crate::cluster::message::{
-    self, Envelope, Hello, Member, PeerAnswer, PeerRequest, RAFT, REQUEST,
+    self, CONFIRM_REPORTS, Envelope, Hello, Member, PeerAnswer, PeerRequest, RAFT, REPORT, REQUEST,
+    Report,
 };
 use crate::cluster::outdated::{self, FolderAnswer};
 use crate::cluster::{Cluster, members, watchdog};
@@ -31,6 +34,19 @@ use crate::replication;
 use crate::request_id;
 use crate::runs::Runs;
 use crate::state::BrokerState;
+
+/// The reason why a binary report is not applied.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum ReportError {
+    #[error("it cannot be read: {0}")]
+    Malformed(#[from] FieldError),
+    #[error("it comes from another cluster")]
+    OtherCluster,
+    #[error("the follower reports on another connection")]
+    Superseded,
+    #[error("this node does not lead partitions yet")]
+    Starting,
+}
 
 /// The state of the peer port. The start of the node fills it step by step.
 pub(crate) struct PeerPort {
@@ -46,6 +62,9 @@ pub(crate) struct PeerPort {
     runs: Mutex<Runs>,
     cluster: OnceLock<Arc<Cluster>>,
     state: SetOnce<Arc<BrokerState>>,
+    /// For each follower, the connection of its last report in JSON. Only that one may carry its binary reports: those that are
+    /// still queued on an abandoned connection would overwrite newer offsets.
+    report_connections: Mutex<BTreeMap<i32, SocketAddr>>,
     /// Held while a node joins, so that no two nodes get the same id.
     joining: tokio::sync::Mutex<()>,
 }
@@ -64,6 +83,7 @@ impl PeerPort {
             runs: Mutex::default(),
             cluster: OnceLock::new(),
             state: SetOnce::new(),
+            report_connections: Mutex::default(),
             joining: tokio::sync::Mutex::default(),
         })
     }
@@ -117,11 +137,35 @@ impl PeerPort {
                     return;
                 }
             };
+            if let Some((&REPORT, content)) = frame.split_first() {
+                if let Err(error) = self.apply_report(content, peer) {
+                    // The connection must end, or the next confirmation would cover this report.
+                    tracing::debug!(%peer, %error, "the report of a follower was refused");
+                    return;
+                }
+                continue;
+            }
             let answer = self.answer(&frame, peer).await;
             if frames::write(&mut writing, &answer).await.is_err() {
                 return;
             }
         }
+    }
+
+    fn apply_report(&self, content: &[u8], peer: SocketAddr) -> Result<(), ReportError> {
+        let (cluster_id, report) = Report::decode(content)?;
+        if self
+            .identity()
+            .is_none_or(|own| own.cluster_id != cluster_id)
+        {
+            return Err(ReportError::OtherCluster);
+        }
+        if self.report_connections.lock().get(&report.node) != Some(&peer) {
+            return Err(ReportError::Superseded);
+        }
+        let state = self.state.get().ok_or(ReportError::Starting)?;
+        replication::handle_report(&state.replication, &report);
+        Ok(())
     }
 
     async fn answer(&self, frame: &[u8], peer: SocketAddr) -> Vec<u8> {
@@ -151,6 +195,7 @@ impl PeerPort {
                     "the request cannot be read, perhaps because a newer release sent it: {error}"
                 )),
             },
+            Some((&CONFIRM_REPORTS, [])) => PeerAnswer::Ack,
             _ => PeerAnswer::Unavailable(
                 "the kind of this request is unknown to this release".to_owned(),
             ),
@@ -257,6 +302,7 @@ impl PeerPort {
             (PeerRequest::AwaitEntry(index), Some(cluster)) => cluster.await_entry(index).await,
             (PeerRequest::Report(report), Some(_)) => match self.state.get() {
                 Some(state) => {
+                    self.report_connections.lock().insert(report.node, peer);
                     replication::handle_report(&state.replication, &report);
                     PeerAnswer::Ack
                 }
@@ -334,6 +380,32 @@ mod tests {
         let answer = port.answer(request, ([127, 0, 0, 1], 9).into()).await;
         let answer: PeerAnswer = serde_json::from_slice(&answer).unwrap();
         assert!(matches!(answer, PeerAnswer::Unavailable(_)), "{answer:?}");
+    }
+
+    #[test]
+    fn a_binary_report_needs_the_right_cluster_and_connection() {
+        let identity = Identity {
+            cluster_id: "own".to_owned(),
+            node_id: 1,
+            directory_id: Uuid::from_u128(7),
+        };
+        let port = PeerPort::new(identity.directory_id, Some(identity), None);
+        let report = Report {
+            node: 2,
+            registered: 2,
+            held: Vec::new(),
+            answer_now: true,
+        };
+        let [old, new] = [8, 9].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        port.report_connections.lock().insert(2, new);
+        let apply = |cluster_id, peer| {
+            let mut frame = Vec::new();
+            report.encode(cluster_id, &mut frame);
+            port.apply_report(&frame[1..], peer)
+        };
+        assert_eq!(apply("other", new), Err(ReportError::OtherCluster));
+        assert_eq!(apply("own", old), Err(ReportError::Superseded));
+        assert_eq!(apply("own", new), Err(ReportError::Starting));
     }
 
     #[tokio::test]

@@ -242,16 +242,15 @@ pub(crate) fn handle_report(replication: &Replication, report: &Report) {
         // The node is back.
         replication.cluster.links.note_refused(&address, false);
     }
-    for held in &report.held {
-        let topic = replication.partitions.topic_by_id(held.topic);
-        let partition = topic
-            .as_ref()
-            .and_then(|topic| topic.partition(held.partition));
-        // Otherwise it was moved or deleted. The follower learns that from the metadata, too.
-        if let Some(partition) = partition {
-            let next =
-                partition.reported(report.node, report.registered, held, &*replication.cluster);
-            replication.carry_out(partition, next);
+    for partitions in report.by_topic() {
+        let topic = replication.partitions.topic_by_id(partitions[0].topic);
+        for held in partitions {
+            // Otherwise it was moved or deleted. The follower learns that from the metadata, too.
+            if let Some(partition) = topic.as_ref().and_then(|it| it.partition(held.partition)) {
+                let next =
+                    partition.reported(report.node, report.registered, held, &*replication.cluster);
+                replication.carry_out(partition, next);
+            }
         }
     }
     if report.answer_now {

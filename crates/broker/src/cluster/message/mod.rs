@@ -1,4 +1,5 @@
-//! The messages between nodes, besides those of Raft and Kafka: JSON after a byte that tells the kind.
+//! The messages between nodes, besides those of Raft and Kafka: JSON after a byte that tells the kind. Progress reports
+//! also have a binary form.
 //!
 //! *Nodes of older releases read and write these types during a rolling upgrade.* The documentation of `tests/messages`
 //! says which changes they bear; its samples show what they read.
@@ -6,6 +7,7 @@
 mod figures;
 pub mod mirror;
 pub mod remote;
+mod report;
 pub(crate) mod vitals;
 
 use std::borrow::Cow;
@@ -24,6 +26,7 @@ pub use dlog_view::answers::{
     Ahead, Connected, ConnectedClient, Denial, DeniedRequests, Position, Times,
 };
 pub use figures::{FullDisk, Offline, OfflineReplica, Read, RecordRange, Sum};
+pub(crate) use report::{CONFIRM_REPORTS, REPORT};
 
 /// The key of the API for operators. A mirror also uses it to ask the nodes of its source.
 pub(crate) const OPERATOR_KEY: i16 = 10_000;
