@@ -522,6 +522,45 @@ async fn a_follower_is_served_once_the_leader_knows_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_follower_gets_records_until_it_asks_for_the_offset_after_them() {
+    let nodes = Nodes::start(1).await;
+    let mut client = nodes.client(0).await;
+    create(&mut client, &[]).await;
+    let id = client.topic(TOPIC).await;
+    commit(&nodes, "first").await;
+    commit(&nodes, "second").await;
+    let node = BrokerId(nodes.node(0).broker.state().node_id());
+    let mut client = Client::connect((nodes.node(0).address().ip(), 9093).into()).await;
+    // The offset that a request names, and the number of records in its answer.
+    let steps = [
+        (Some(0), 2),
+        (None, 2),
+        (Some(1), 1),
+        (Some(2), 0),
+        (None, 0),
+        (Some(1), 1),
+    ];
+    let mut session_id = 0;
+    for (epoch, (offset, expected)) in (0..).zip(steps) {
+        let mut request = fetch_request(TOPIC, id, 0, offset.unwrap_or(0))
+            .with_replica_state(ReplicaState::default().with_replica_id(node))
+            .with_session_id(session_id)
+            .with_session_epoch(epoch);
+        if offset.is_none() {
+            request.topics.clear();
+        }
+        let response = client.call(17, &request).await;
+        session_id = response.session_id;
+        let partitions = response.responses.into_iter().flat_map(|it| it.partitions);
+        let count = partitions
+            .filter_map(|it| it.records)
+            .flat_map(records)
+            .count();
+        assert_eq!((response.error_code, count), (0, expected), "{epoch}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_replica_copies_a_compacted_log_with_its_holes() {
     let mut nodes = Nodes::start(1).await;
     let configs = [("cleanup.policy", "compact"), ("segment.bytes", "1048576")];

@@ -3,6 +3,7 @@
 //! * `registry`: finds a partition without a lock; `lookup`: the names that requests give topics.
 //! * `partition`: one partition with its log; `role`: its role among the replicas; `upstream`: its link to the leader;
 //!   `followers`: the followers that copy it; `deposed`: the answers of a degraded node that no longer leads it.
+//! * `slots`: numbers the partitions of a replication session.
 //! * `waiting`: the fetches that wait; `markers`: end markers of transactions.
 //! * `settings`: the resolved settings of a topic.
 //! * `open`: opens partitions, several at a time; `folders`: which topic a folder belongs to; `flushed`: which folders
@@ -22,6 +23,7 @@ mod partition;
 mod registry;
 mod role;
 mod settings;
+mod slots;
 mod upstream;
 mod waiting;
 
@@ -29,6 +31,7 @@ pub use crate::tiering::Tiering;
 pub use agenda::{Agendas, PartitionKey, PeriodicTask};
 pub use flushed::FlushedPartitions;
 pub use folders::folder_name;
+pub(crate) use followers::Commits;
 pub use followers::{FetchNotice, Followers, Notified};
 pub use lookup::TopicRef;
 pub use markers::append_marker;
@@ -38,5 +41,6 @@ pub use registry::{HostedTopic, Partitions, TopicLock, TopicLocks};
 pub(crate) use role::{Brokers, NextStep};
 pub use role::{PartitionAlerts, ServedBy, Standing, Uncommitted};
 pub use settings::{AppendCondition, TopicSettings};
+pub(crate) use slots::{Slot, SlotQueue, Slots};
 pub use upstream::{CopyError, FetcherMessage, Held, ReporterMessage, Upstream};
 pub use waiting::{WaitList, Waiting};

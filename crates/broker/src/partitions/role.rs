@@ -437,10 +437,11 @@ impl Partition {
             let now = leads.high_watermark();
             (result, (now > before).then_some(now))
         };
-        if let (Some(high_watermark), Ok(log)) = (high_watermark, self.log())
-            && let Err(error) = log.advance_high_watermark(high_watermark)
-        {
-            tracing::warn!(event = "high_watermark_stuck", topic = %self.topic, partition = self.index, %error, "the high watermark cannot advance");
+        if let (Some(high_watermark), Ok(log)) = (high_watermark, self.log()) {
+            if let Err(error) = log.advance_high_watermark(high_watermark) {
+                tracing::warn!(event = "high_watermark_stuck", topic = %self.topic, partition = self.index, %error, "the high watermark cannot advance");
+            }
+            self.roles.followers.committed();
         }
         Some(result)
     }
@@ -502,6 +503,7 @@ impl Partition {
             && let Ok(log) = self.log()
         {
             let _ = log.advance_high_watermark(held.end.min(safe_end(log)));
+            self.roles.followers.committed();
         }
         if has_deleted {
             // Requests may wait for the deletion.
@@ -665,8 +667,9 @@ impl Partition {
 
     /// Handles progress: records before `end` are as safe in this log as the flush policy asks for.
     pub(super) fn safe_end_advanced(self: &Arc<Self>, end: i64) {
-        self.with_leadership(|leads| leads.flushed(end));
-        self.report();
+        if self.with_leadership(|leads| leads.flushed(end)).is_none() {
+            self.report();
+        }
     }
 
     /// Queues a progress report to the leader, if that is known to have all records of this log.

@@ -1,8 +1,6 @@
 //! The effects of compaction that a leader reports to its followers, in a tagged field of Fetch that Kafka does not
 //! have.
 
-use kafka_protocol::messages::fetch_response::PartitionData;
-
 /// The effects of compaction on a log, as far as a follower has to know them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Compacted {
@@ -17,9 +15,8 @@ impl Compacted {
     pub(crate) const TAG: i32 = 1000;
 
     /// Reads the field of a leader's answer.
-    pub(super) fn read(data: &PartitionData) -> Self {
-        let field = data.unknown_tagged_fields.get(&Self::TAG);
-        let (numbers, _) = field.map_or((&[][..], &[][..]), |bytes| bytes.as_chunks());
+    pub(super) fn read(field: &[u8]) -> Self {
+        let (numbers, _) = field.as_chunks();
         let number = |at: usize| {
             numbers
                 .get(at)

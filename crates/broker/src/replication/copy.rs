@@ -7,11 +7,10 @@ use dlog_replication::truncation_offset;
 use dlog_storage::record::{Batch, BatchHeader, RecordError};
 use dlog_storage::{AppendMode, Log, OffloadedPrefix, StorageError};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::fetch_response::PartitionData;
 
 use super::Replication;
+use super::answer::PartitionAnswer;
 use super::compacted::Compacted;
-use super::offloaded::local_start_in;
 use crate::partitions::{CopyError, Partition};
 use crate::tiering;
 
@@ -71,28 +70,32 @@ impl Step {
 ///
 /// # Errors
 /// When the leader answers with an error, or its answer is invalid.
-pub(super) fn read(log: &Log, is_first: bool, data: &mut PartitionData) -> Result<Step, CopyError> {
+pub(super) fn read(
+    log: &Log,
+    is_first: bool,
+    data: &mut PartitionAnswer,
+) -> Result<Step, CopyError> {
     match ResponseError::try_from_code(data.error_code) {
-        Some(ResponseError::OffsetOutOfRange) if has_nothing_left(log, data.log_start_offset) => {
-            return Ok(Step::Disk(DiskStep::BeginAt(data.log_start_offset)));
+        Some(ResponseError::OffsetOutOfRange) if has_nothing_left(log, data.log_start) => {
+            return Ok(Step::Disk(DiskStep::BeginAt(data.log_start)));
         }
         Some(ResponseError::OffsetMovedToTieredStorage) => return Ok(Step::AskForOffloaded),
         Some(error) => return Err(CopyError::Leader(error)),
         None => {}
     }
-    let diverging = &data.diverging_epoch;
-    if diverging.epoch >= 0 {
-        let ends = (diverging.epoch, diverging.end_offset);
+    if let Some(ends) = data.diverging {
         return Ok(Step::Disk(DiskStep::Truncate(ends)));
     }
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
-    let compacted = Compacted::read(data);
-    let has_own_records = tiering::has_own_records(log, start..end, local_start_in(data));
-    if is_first && has_own_records && end < compacted.deleted_before {
+    let compacted = data.compacted;
+    if is_first
+        && end < compacted.deleted_before
+        && tiering::has_own_records(log, start..end, data.local_start)
+    {
         // Otherwise keys that were deleted while this replica was away would reappear.
-        return Ok(Step::Disk(DiskStep::BeginAt(data.log_start_offset)));
+        return Ok(Step::Disk(DiskStep::BeginAt(data.log_start)));
     }
-    let records = whole_batches(&data.records.take().unwrap_or_default())?;
+    let records = whole_batches(std::mem::take(&mut data.records))?;
     let begins_at = match start == end {
         true => begins_inside(&records, end)?,
         false => None,
@@ -126,26 +129,29 @@ fn has_nothing_left(log: &Log, leader_start: i64) -> bool {
 }
 
 /// The whole batches at the beginning, whose checksums are right. A range of a log may end inside a batch.
-fn whole_batches(records: &Bytes) -> Result<Bytes, RecordError> {
-    let mut rest = records.clone();
-    while let Some(batch) = Batch::split_first(&mut rest)? {
-        batch.verify_crc()?;
+fn whole_batches(mut records: Bytes) -> Result<Bytes, RecordError> {
+    let mut rest = &records[..];
+    while !rest.is_empty() {
+        let header = match BatchHeader::parse(rest) {
+            Err(RecordError::Truncated { .. }) => break,
+            header => header?,
+        };
+        let Some(batch) = rest.split_off(..header.total_bytes()) else {
+            break;
+        };
+        header.verify_crc(batch)?;
     }
-    Ok(records.slice(..records.len() - rest.len()))
+    let whole_bytes = records.len() - rest.len();
+    records.truncate(whole_bytes);
+    Ok(records)
 }
 
 /// Appends records as they came. The disk guard must have admitted them.
-pub(super) fn append(
-    replication: &Replication,
-    log: &Log,
-    epoch: i32,
-    records: Bytes,
-) -> Result<(), CopyError> {
+pub(super) fn append(log: &Log, epoch: i32, records: Bytes) -> Result<(), CopyError> {
     let mode = AppendMode::Follower {
         leader_epoch: epoch,
     };
     log.append_batches(records, mode)?;
-    replication.compaction.client_served();
     Ok(())
 }
 
@@ -184,12 +190,8 @@ impl DiskStep {
                     }
                     log.copy_compacted(compacted.holes_before, compacted.deleted_before)
                 })?;
-                append(
-                    replication,
-                    partition.online_log()?,
-                    epoch,
-                    unlinked.records,
-                )?;
+                append(partition.online_log()?, epoch, unlinked.records)?;
+                replication.compaction.client_served();
             }
         }
         Ok(())
@@ -222,11 +224,13 @@ mod tests {
             ..OffloadedPrefix::default()
         };
         log.reset_after(&prefix).unwrap();
-        let mut answer = PartitionData::default().with_log_start_offset(0);
-        let compacted = [900_i64.to_be_bytes(); 2].concat();
-        answer
-            .unknown_tagged_fields
-            .insert(Compacted::TAG, compacted.into());
+        let mut answer = PartitionAnswer {
+            compacted: Compacted {
+                holes_before: 900,
+                deleted_before: 900,
+            },
+            ..PartitionAnswer::default()
+        };
         let step = read(&log, true, &mut answer).unwrap();
         assert!(matches!(step, Step::Disk(DiskStep::BeginAt(0))), "{step:?}");
     }
@@ -237,13 +241,13 @@ mod tests {
         builder.push(1, None, Some(b"value"), &[]).unwrap();
         let one = builder.build().unwrap();
         let two = [&one[..], &one[..]].concat();
-        assert_eq!(whole_batches(&two.clone().into()).unwrap(), two);
+        assert_eq!(whole_batches(two.clone().into()).unwrap(), two);
         for len in [0, 5, one.len() - 1, one.len(), two.len() - 1] {
-            let whole = whole_batches(&Bytes::copy_from_slice(&two[..len])).unwrap();
+            let whole = whole_batches(Bytes::copy_from_slice(&two[..len])).unwrap();
             assert_eq!(whole.len(), len / one.len() * one.len());
         }
         let mut damaged = two;
         *damaged.last_mut().unwrap() ^= 1;
-        assert!(whole_batches(&damaged.into()).is_err());
+        assert!(whole_batches(damaged.into()).is_err());
     }
 }

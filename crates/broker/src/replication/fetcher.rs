@@ -18,18 +18,20 @@ use dlog_storage::planted::{Fault, is_planted};
 use kafka_protocol::messages::fetch_request::{
     FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
 };
-use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
+use kafka_protocol::messages::{BrokerId, FetchRequest};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::answer::{FetchAnswer, PartitionAnswer};
 use super::burst::Burst;
 use super::copy::{self, DiskStep, Step};
 use super::room::NoRoom;
-use super::{Replication, Side, offloaded};
+use super::{Replication, Side};
 use crate::cluster::Traffic;
-use crate::partitions::{CopyError, FetcherMessage, Partition, PartitionKey, Upstream};
+use crate::partitions::{
+    CopyError, FetcherMessage, Partition, PartitionKey, Slot, SlotQueue, Slots, Upstream,
+};
 
 /// The newest version of Fetch, as Kafka has it.
 const NEWEST_VERSION: i16 = 18;
@@ -77,17 +79,51 @@ struct CopiedPartition {
     refused_bytes: usize,
 }
 
+impl CopiedPartition {
+    fn is_fetched(&self) -> bool {
+        self.activity == Activity::Fetch
+    }
+
+    /// The request for the records after the end of the log. `None` without a log.
+    fn wanted(&self) -> Option<FetchPartition> {
+        let log = self.partition.log().ok()?;
+        let end = log.log_end_offset();
+        // This is the epoch of the last record: logs cannot diverge in an epoch without records.
+        let mut last_epoch = log.epoch_at(end - 1).unwrap_or(-1);
+        if is_planted(Fault::TruncationByOffset) {
+            // The leader's own epoch ends at the end of its log.
+            last_epoch = self.epoch;
+        }
+        let max_bytes = match self.refused_bytes {
+            0 => MAX_PARTITION_BYTES,
+            _ => 1,
+        };
+        let wanted = FetchPartition::default()
+            .with_partition(self.partition.index)
+            .with_current_leader_epoch(self.epoch)
+            .with_fetch_offset(end)
+            .with_last_fetched_epoch(last_epoch)
+            .with_log_start_offset(log.log_start_offset())
+            .with_partition_max_bytes(max_bytes);
+        Some(wanted)
+    }
+}
+
 /// Fetches from one leader.
 pub(super) struct Fetcher {
     replication: Arc<Replication>,
     upstream: Arc<Upstream>,
-    copied: BTreeMap<PartitionKey, CopiedPartition>,
-    /// Partitions that the next request names, since something about them is new.
-    to_fetch: BTreeSet<PartitionKey>,
+    copied: Slots<CopiedPartition>,
+    /// Partitions that the next request names, since something about them is new. It skips those that are not fetched by then.
+    to_fetch: SlotQueue,
     /// Partitions that the next request removes from the session.
     forgotten: BTreeSet<PartitionKey>,
     /// Paused partitions, by the time when they are fetched again.
     paused: BTreeSet<(Instant, PartitionKey)>,
+    /// The connection of the last fetch, with the epoch of the leader's registration at that time.
+    connection: Option<(Option<i64>, Arc<Connection>)>,
+    /// Whether records were appended since compaction was last notified.
+    has_appended: bool,
     /// Id of the session, and epoch of the next request in it.
     session: (i32, i32),
     /// Orders that came during a request. They are handled after its answer, which is about the partitions before them.
@@ -101,10 +137,12 @@ impl Fetcher {
         Self {
             replication,
             upstream,
-            copied: BTreeMap::new(),
-            to_fetch: BTreeSet::new(),
+            copied: Slots::default(),
+            to_fetch: SlotQueue::default(),
             forgotten: BTreeSet::new(),
             paused: BTreeSet::new(),
+            connection: None,
+            has_appended: false,
             session: (0, 0),
             later: Vec::new(),
             failures: Burst::default(),
@@ -118,13 +156,7 @@ impl Fetcher {
 
     /// The broker epoch of the leader, which changes with each of its starts.
     fn leader_registration(&self) -> Option<i64> {
-        Some(
-            self.replication
-                .cluster
-                .image()
-                .broker(self.leader())?
-                .epoch,
-        )
+        self.replication.cluster.registration_of(self.leader())
     }
 
     /// Fetches until the server stops.
@@ -141,12 +173,7 @@ impl Fetcher {
                 self.resume_due();
                 // The leader keeps partitions in the session until a request removes them.
                 let is_session_current = self.forgotten.is_empty();
-                if is_session_current
-                    && !self
-                        .copied
-                        .values()
-                        .any(|one| one.activity == Activity::Fetch)
-                {
+                if is_session_current && !self.copied.iter().any(|(_, one)| one.is_fetched()) {
                     self.wait(&mut orders).await;
                     continue;
                 }
@@ -160,6 +187,7 @@ impl Fetcher {
                     Ok(response) => self.handle_response(response).await,
                     Err(error) => {
                         tracing::debug!(leader = self.leader(), %error, "a fetch from a leader failed");
+                        self.connection = None;
                         self.begin_session();
                         tokio::time::sleep(self.pause).await;
                         self.pause = (self.pause * 2).min(MAX_RETRY_PAUSE);
@@ -206,65 +234,60 @@ impl Fetcher {
                     starts_at: (0, 0),
                     refused_bytes: 0,
                 };
-                self.copied.insert(key, copied);
-                self.fetch_again(key);
+                let slot = self.copied.insert(key, copied);
+                self.fetch_again(slot);
             }
             FetcherMessage::Forget(key) => self.drop_copy(key),
             FetcherMessage::Done(key, epoch, result) => {
-                let copied = self.copied.get_mut(&key);
-                let Some(copied) = copied.filter(|one| one.epoch == epoch) else {
+                let copied = self.copied.find(key);
+                let Some((slot, copied)) = copied.filter(|(_, one)| one.epoch == epoch) else {
                     return;
                 };
                 copied.activity = Activity::Fetch;
                 match result {
-                    Ok(()) => self.fetch_again(key),
-                    Err(error) => self.pause_after_error(key, &error),
+                    Ok(()) => self.fetch_again(slot),
+                    Err(error) => self.pause_after_error(slot, &error),
                 }
             }
             FetcherMessage::NotDeleted(key) => {
-                let Some(copied) = self.copied.get_mut(&key) else {
+                let Some((slot, copied)) = self.copied.find(key) else {
                     return;
                 };
                 copied.starts_at = (0, 0);
-                if copied.activity == Activity::Fetch {
+                if copied.is_fetched() {
                     // The leader repeats an unchanged log start and local start only for a partition that rejoins the fetch session.
-                    self.leave_out(key);
-                    self.fetch_again(key);
+                    self.forgotten.insert(key);
+                    self.fetch_again(slot);
                 }
             }
         }
     }
 
     fn drop_copy(&mut self, key: PartitionKey) {
-        if let Some(dropped) = self.copied.remove(&key) {
+        if let Some(dropped) = self.copied.remove(key) {
             if let Activity::Paused(until) = dropped.activity {
                 self.paused.remove(&(until, key));
             }
-            self.leave_out(key);
+            self.forgotten.insert(key);
         }
     }
 
     /// Fetches a partition from the end of its log. If the next request also removes the partition from the session,
     /// that stays so: the leader then sends all its values again, including those that were ignored here.
-    fn fetch_again(&mut self, key: PartitionKey) {
-        self.to_fetch.insert(key);
-    }
-
-    /// Leaves a partition out of the fetches for now.
-    fn leave_out(&mut self, key: PartitionKey) {
-        self.to_fetch.remove(&key);
-        self.forgotten.insert(key);
+    fn fetch_again(&mut self, slot: Slot) {
+        self.to_fetch.push(slot);
     }
 
     /// Pauses a partition after an error.
-    fn pause_after_error(&mut self, key: PartitionKey, error: &CopyError) {
-        if error.is_over() {
-            return self.drop_copy(key);
-        }
+    fn pause_after_error(&mut self, slot: Slot, error: &CopyError) {
         let leader = self.leader();
-        let Some(copied) = self.copied.get_mut(&key) else {
+        let Some(copied) = self.copied.get_mut(slot) else {
             return;
         };
+        if error.is_over() {
+            let key = copied.partition.key();
+            return self.drop_copy(key);
+        }
         let (topic, partition) = (&copied.partition.topic, copied.partition.index);
         let until = Instant::now() + copied.pause;
         let next = (copied.pause * 2).min(MAX_RETRY_PAUSE);
@@ -275,23 +298,24 @@ impl Fetcher {
             tracing::debug!(%topic, partition, leader, %error, "a partition cannot be copied from its leader for now");
         }
         copied.pause = next;
-        self.pause_until(key, until);
+        self.pause_until(slot, until);
     }
 
     /// Leaves a partition out of the fetches until this time.
-    fn pause_until(&mut self, key: PartitionKey, until: Instant) {
-        if let Some(copied) = self.copied.get_mut(&key) {
+    fn pause_until(&mut self, slot: Slot, until: Instant) {
+        if let Some(copied) = self.copied.get_mut(slot) {
+            let key = copied.partition.key();
             copied.activity = Activity::Paused(until);
             self.paused.insert((until, key));
-            self.leave_out(key);
+            self.forgotten.insert(key);
         }
     }
 
     /// Pauses a partition in which this node is not in sync, if it copied more than the throttle allows. Returns
     /// whether it did.
-    fn pace(&mut self, key: PartitionKey, bytes: usize) -> bool {
+    fn pace(&mut self, slot: Slot, bytes: usize) -> bool {
         let own = self.replication.node.node_id();
-        let Some(copied) = self.copied.get(&key) else {
+        let Some(copied) = self.copied.get(slot) else {
             return false;
         };
         let pause = {
@@ -299,27 +323,34 @@ impl Fetcher {
             if standing.state.isr.contains(&own) {
                 return false;
             }
+            let key = copied.partition.key();
             let pause = self.replication.transferred(Side::Follower, key, bytes);
             pause.max(self.replication.copied_in_rebalance(&standing.state, bytes))
         };
         if !pause.is_zero() {
-            self.pause_until(key, Instant::now() + pause);
+            self.pause_until(slot, Instant::now() + pause);
         }
         !pause.is_zero()
     }
 
     fn resume_due(&mut self) {
+        if self.paused.is_empty() {
+            return;
+        }
         let now = Instant::now();
         while let Some((until, key)) = self.paused.first().copied()
             && until <= now
         {
             self.paused.pop_first();
-            if self.pace(key, 0) {
+            let Some((slot, _)) = self.copied.find(key) else {
+                continue;
+            };
+            if self.pace(slot, 0) {
                 continue;
             }
-            if let Some(copied) = self.copied.get_mut(&key) {
+            if let Some(copied) = self.copied.get_mut(slot) {
                 copied.activity = Activity::Fetch;
-                self.fetch_again(key);
+                self.fetch_again(slot);
             }
         }
     }
@@ -328,48 +359,34 @@ impl Fetcher {
     fn begin_session(&mut self) {
         self.session = (0, 0);
         self.forgotten.clear();
-        let fetched = self
-            .copied
-            .iter()
-            .filter(|(_, one)| one.activity == Activity::Fetch);
-        self.to_fetch = fetched.map(|(key, _)| *key).collect();
+        for (slot, _) in self.copied.iter() {
+            self.to_fetch.push(slot);
+        }
+    }
+
+    /// Takes the partitions that the next request names. Those of one topic that follow each other share an entry.
+    fn take_topics(&mut self) -> Vec<FetchTopic> {
+        let mut topics: Vec<FetchTopic> = Vec::new();
+        while let Some(slot) = self.to_fetch.pop() {
+            let Some(copied) = self.copied.get(slot).filter(|one| one.is_fetched()) else {
+                continue;
+            };
+            let Some(wanted) = copied.wanted() else {
+                continue;
+            };
+            let id = copied.partition.topic_id;
+            match topics.last_mut() {
+                Some(topic) if topic.topic_id == id => topic.partitions.push(wanted),
+                _ => {
+                    let topic = FetchTopic::default().with_topic_id(id);
+                    topics.push(topic.with_partitions(vec![wanted]));
+                }
+            }
+        }
+        topics
     }
 
     fn request(&mut self) -> FetchRequest {
-        let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
-        for key in std::mem::take(&mut self.to_fetch) {
-            let Some(copied) = self.copied.get(&key) else {
-                continue;
-            };
-            // Only partitions with a log are copied.
-            let Ok(log) = copied.partition.log() else {
-                continue;
-            };
-            let end = log.log_end_offset();
-            // This is the epoch of the last record: logs cannot diverge in an epoch without records.
-            let mut last_epoch = log.epoch_at(end - 1).unwrap_or(-1);
-            if is_planted(Fault::TruncationByOffset) {
-                // The leader's own epoch ends at the end of its log.
-                last_epoch = copied.epoch;
-            }
-            let max_bytes = match copied.refused_bytes {
-                0 => MAX_PARTITION_BYTES,
-                _ => 1,
-            };
-            let wanted = FetchPartition::default()
-                .with_partition(key.1)
-                .with_current_leader_epoch(copied.epoch)
-                .with_fetch_offset(end)
-                .with_last_fetched_epoch(last_epoch)
-                .with_log_start_offset(log.log_start_offset())
-                .with_partition_max_bytes(max_bytes);
-            topics.entry(key.0).or_default().push(wanted);
-        }
-        let topics = topics.into_iter().map(|(id, partitions)| {
-            FetchTopic::default()
-                .with_topic_id(id)
-                .with_partitions(partitions)
-        });
         let mut forgotten: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
         for (topic, index) in std::mem::take(&mut self.forgotten) {
             forgotten.entry(topic).or_default().push(index);
@@ -380,12 +397,7 @@ impl Fetcher {
                 .with_partitions(partitions)
         });
         let own = self.replication.node.node_id();
-        let registered = self
-            .replication
-            .cluster
-            .image()
-            .broker(own)
-            .map_or(-1, |own| own.epoch);
+        let registered = self.replication.cluster.registration_of(own).unwrap_or(-1);
         let replica = ReplicaState::default()
             .with_replica_id(BrokerId(own))
             .with_replica_epoch(registered);
@@ -396,7 +408,7 @@ impl Fetcher {
             .with_max_bytes(MAX_BYTES)
             .with_session_id(self.session.0)
             .with_session_epoch(self.session.1)
-            .with_topics(topics.collect())
+            .with_topics(self.take_topics())
             .with_forgotten_topics_data(forgotten.collect())
     }
 
@@ -411,6 +423,12 @@ impl Fetcher {
     /// Returns the connection for fetches, and opens it if needed. A machine that has lost power does not finish the handshake,
     /// so the wait also ends when the leader has a newer registration than `registered`.
     async fn connect(&self, registered: Option<i64>) -> Result<Arc<Connection>, ClientError> {
+        if let Some((opened_in, connection)) = &self.connection
+            && *opened_in == registered
+            && !connection.is_closed()
+        {
+            return Ok(connection.clone());
+        }
         let (cluster, leader) = (&self.replication.cluster, self.leader());
         let has_restarted = async {
             let mut metadata = cluster.controller.watch();
@@ -430,11 +448,13 @@ impl Fetcher {
     async fn fetch(
         &mut self,
         orders: &mut UnboundedReceiver<FetcherMessage>,
-    ) -> Result<FetchResponse, ClientError> {
+    ) -> Result<FetchAnswer, ClientError> {
         let registered = self.leader_registration();
         let connection = self.connect(registered).await?;
-        let request = self.request();
-        let answer = connection.call_within(&request, NEWEST_VERSION, MAX_WAIT + ANSWER_TIMEOUT);
+        self.connection = Some((registered, connection.clone()));
+        let request = connection.prepare(&self.request(), NEWEST_VERSION)?;
+        let decode = |frame| FetchAnswer::decode(&frame, request.version());
+        let answer = connection.read_prepared_within(&request, MAX_WAIT + ANSWER_TIMEOUT, decode);
         tokio::pin!(answer);
         let (rested, mut has_asked) = (self.next_resume(), false);
         loop {
@@ -465,44 +485,35 @@ impl Fetcher {
         }
     }
 
-    async fn handle_response(&mut self, response: FetchResponse) {
+    async fn handle_response(&mut self, response: FetchAnswer) {
         self.pause = FIRST_RETRY_PAUSE;
         let next = self.session.1.checked_add(1).unwrap_or(1);
         self.session = (response.session_id, next);
-        let mut partitions = Vec::new();
-        for topic in response.responses {
-            partitions.extend(
-                topic
-                    .partitions
-                    .into_iter()
-                    .map(|data| (topic.topic_id, data)),
-            );
-        }
-        let mut partitions = partitions.into_iter();
+        let mut partitions = response.partitions.into_iter();
         while self.handle_some(&mut partitions) {
             tokio::task::yield_now().await;
+        }
+        if std::mem::take(&mut self.has_appended) {
+            self.replication.compaction.client_served();
         }
     }
 
     /// Handles partitions of an answer; their appends share a frame of the journal. Returns whether it has stopped to let other
     /// tasks run.
-    fn handle_some(
-        &mut self,
-        partitions: &mut impl Iterator<Item = (Uuid, PartitionData)>,
-    ) -> bool {
+    fn handle_some(&mut self, partitions: &mut impl Iterator<Item = PartitionAnswer>) -> bool {
         let journal = self.replication.journal.clone();
         let _deferred = journal.defer_commit();
         let mut bytes = 0;
-        partitions.any(|(topic_id, data)| {
-            bytes += data.records.as_ref().map_or(0, |records| records.len());
-            self.handle_partition((topic_id, data.partition_index), data);
+        partitions.any(|data| {
+            bytes += data.records.len();
+            self.handle_partition(data);
             bytes >= BYTES_BEFORE_YIELD
         })
     }
 
-    fn handle_partition(&mut self, key: PartitionKey, mut data: PartitionData) {
-        let copied = self.copied.get_mut(&key);
-        let Some(copied) = copied.filter(|one| one.activity == Activity::Fetch) else {
+    fn handle_partition(&mut self, mut data: PartitionAnswer) {
+        let copied = self.copied.find(data.key);
+        let Some((slot, copied)) = copied.filter(|(_, one)| one.is_fetched()) else {
             return;
         };
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
@@ -511,70 +522,67 @@ impl Fetcher {
         let is_first = !copied.agrees && !partition.standing().state.isr.contains(&own);
         let step = match copy::read(log, is_first, &mut data) {
             Ok(step) => step,
-            Err(error) => return self.pause_after_error(key, &error),
+            Err(error) => return self.pause_after_error(slot, &error),
         };
         if step.agrees() && !std::mem::replace(&mut copied.agrees, true) {
             partition.agrees(epoch);
         }
         let refused_bytes = std::mem::take(&mut copied.refused_bytes);
-        if step.agrees() && !self.admit(&partition, step.bytes().max(refused_bytes)) {
+        if step.agrees() && !self.admit(slot, &partition, step.bytes().max(refused_bytes)) {
             // A follower has no retention of its own, so only the leader's deletions free its space.
-            return self.follow_offsets(key, log, &data);
+            return self.follow_offsets(slot, log, &data);
         }
         let records = match step {
             Step::Append(records) => records,
-            Step::Disk(step) => return self.begin(key, Some(step)),
-            Step::AskForOffloaded => return self.begin(key, None),
+            Step::Disk(step) => return self.begin(slot, Some(step)),
+            Step::AskForOffloaded => return self.begin(slot, None),
         };
         let bytes = records.len();
         if bytes > 0 {
-            if let Err(error) = copy::append(&self.replication, log, epoch, records) {
-                return self.pause_after_error(key, &error);
+            if let Err(error) = copy::append(log, epoch, records) {
+                return self.pause_after_error(slot, &error);
             }
-            self.pace(key, bytes);
+            self.has_appended = true;
+            self.pace(slot, bytes);
         }
-        let Some(copied) = self.copied.get_mut(&key) else {
+        let Some(copied) = self.copied.get_mut(slot) else {
             return;
         };
         copied.pause = FIRST_RETRY_PAUSE;
-        self.follow_offsets(key, log, &data);
+        self.follow_offsets(slot, log, &data);
     }
 
     /// Returns whether the disk has room for so many bytes of a partition. If so, the next request asks for more. Otherwise the
     /// partition pauses.
-    fn admit(&mut self, partition: &Partition, bytes: usize) -> bool {
+    fn admit(&mut self, slot: Slot, partition: &Partition, bytes: usize) -> bool {
         if bytes == 0 {
             return true;
         }
-        let key = partition.key();
         let Err(no_room) = self.replication.admit(partition, bytes) else {
-            self.fetch_again(key);
+            self.fetch_again(slot);
             return true;
         };
-        if let Some(copied) = self.copied.get_mut(&key) {
+        if let Some(copied) = self.copied.get_mut(slot) {
             copied.refused_bytes = bytes;
         }
         match no_room {
-            NoRoom::Full(refused) => self.pause_after_error(key, &CopyError::DiskFull(refused)),
-            NoRoom::MovePaused => self.pause_until(key, Instant::now() + MAX_RETRY_PAUSE),
+            NoRoom::Full(refused) => self.pause_after_error(slot, &CopyError::DiskFull(refused)),
+            NoRoom::MovePaused => self.pause_until(slot, Instant::now() + MAX_RETRY_PAUSE),
         }
         false
     }
 
     /// Takes over the high watermark and the starts of the leader's log.
-    fn follow_offsets(&mut self, key: PartitionKey, log: &Log, data: &PartitionData) {
+    fn follow_offsets(&mut self, slot: Slot, log: &Log, data: &PartitionAnswer) {
         if let Ok(committed) = log.advance_high_watermark(data.high_watermark) {
-            let starts = (
-                data.log_start_offset,
-                offloaded::local_start_in(data).unwrap_or(0),
-            );
-            self.follow_starts(key, log, starts, committed);
+            let starts = (data.log_start, data.local_start.unwrap_or(0));
+            self.follow_starts(slot, log, starts, committed);
         }
     }
 
     /// Deletes and offloads the records that the leader has, as far as they are committed here.
-    fn follow_starts(&mut self, key: PartitionKey, log: &Log, leader: (i64, i64), committed: i64) {
-        let Some(copied) = self.copied.get_mut(&key) else {
+    fn follow_starts(&mut self, slot: Slot, log: &Log, leader: (i64, i64), committed: i64) {
+        let Some(copied) = self.copied.get_mut(slot) else {
             return;
         };
         let due = |offset: i64, own: i64| (own < offset && offset <= committed).then_some(offset);
@@ -586,6 +594,7 @@ impl Fetcher {
         }
         copied.starts_at = (start.unwrap_or(deleted), local_start.unwrap_or(offloaded));
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
+        let key = partition.key();
         let (upstream, runtime) = (self.upstream.clone(), self.replication.node.runtime.clone());
         self.replication.node.run_blocking(move || {
             let deleted = partition.while_following(epoch, |log| {
@@ -608,13 +617,14 @@ impl Fetcher {
 
     /// Begins something that waits for the disk. Without a step, the log begins after the leader's offloaded records. The partition
     /// is not fetched until it is done.
-    fn begin(&mut self, key: PartitionKey, step: Option<DiskStep>) {
-        let Some(copied) = self.copied.get_mut(&key) else {
+    fn begin(&mut self, slot: Slot, step: Option<DiskStep>) {
+        let Some(copied) = self.copied.get_mut(slot) else {
             return;
         };
         copied.activity = Activity::Disk;
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
-        self.leave_out(key);
+        let key = partition.key();
+        self.forgotten.insert(key);
         let (replication, upstream) = (self.replication.clone(), self.upstream.clone());
         let (asking, asked) = (replication.clone(), partition.clone());
         let node = replication.node.clone();

@@ -8,8 +8,8 @@
 //!  high watermark ◄──────────── report: "I have all before 812" ─┘
 //! ```
 //!
-//! * `fetcher`: one task for each leader fetches everything that this node copies from it; `copy` applies the answers
-//!   to the logs.
+//! * `fetcher`: one task for each leader fetches everything that this node copies from it; `answer` decodes the answers,
+//!   and `copy` applies them to the logs.
 //! * `upstream`: the tasks for one leader.
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
 //! * `lagging`: announces the followers that lag and must stay in the ISR.
@@ -22,6 +22,7 @@
 //! *A report says which records are on the disk; a fetch only asks for the next ones. So a follower continues to fetch
 //! while it flushes, and an acknowledgement never waits for a fetch.*
 
+mod answer;
 mod burst;
 mod compacted;
 mod copy;

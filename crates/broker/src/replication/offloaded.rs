@@ -9,7 +9,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use dlog_replication::NodeId;
 use dlog_storage::OffloadedPrefix;
-use kafka_protocol::messages::fetch_response::PartitionData;
 
 use super::Replication;
 use crate::cluster::message::remote::{OffloadedState, RemoteAnswer, RemoteRequest};
@@ -21,12 +20,6 @@ pub(crate) const LOCAL_START_TAG: i32 = 1001;
 
 /// Time limit for the leader's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The local start in a leader's answer.
-pub(super) fn local_start_in(data: &PartitionData) -> Option<i64> {
-    let field = data.unknown_tagged_fields.get(&LOCAL_START_TAG)?;
-    Some(i64::from_be_bytes(*field.first_chunk()?))
-}
 
 impl Replication {
     /// The state of the offloaded records of a partition that this node leads in an epoch.

@@ -1,7 +1,8 @@
 //! Fetches of followers. Each follower has one session for all partitions that it copies from this node.
 //!
 //! A session may have very many partitions, of which few are busy. So partitions notify the session of changes, and an answer
-//! looks only at those. *An append after a look notifies the session again.*
+//! looks only at those. *An append after a look notifies the session again.* So a follower that asks for the end which the
+//! last look saw causes no further look.
 //!
 //! A new high watermark is no reason to answer at once: it is sent with the next records or, if there are none, by itself a
 //! little later.
@@ -23,7 +24,7 @@ use super::{MAX_WAIT, TopicKey, Wanted, encode, replica_of, take_forgotten, take
 use crate::context::Context;
 use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
-use crate::partitions::{FetchNotice, Notified, PartitionKey};
+use crate::partitions::{FetchNotice, Notified, Slot};
 use crate::replication::Side;
 use crate::state::BrokerState;
 
@@ -59,6 +60,7 @@ pub(super) async fn handle(
     for wanted in wanted {
         session.want(&ctx.state, wanted);
     }
+    session.queue_unfinished();
     let mut waits = Waits::default();
     let results = answer(ctx, session, &request, &mut waits).await;
     let reply = encode::response(raw, 0, id, &results, &[])?;
@@ -75,7 +77,9 @@ async fn answer(
     let most = usize::try_from(request.max_bytes).unwrap_or(0);
     let most = most.min(MAX_BYTES);
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    let deadline = Instant::now() + wait.min(MAX_WAIT);
+    let mut now = Instant::now();
+    let deadline = now + wait.min(MAX_WAIT);
+    let commits_due = deadline.min(now + HIGH_WATERMARK_DELAY);
     loop {
         while let Ok(news) = session.news.try_recv() {
             session.apply_news(news);
@@ -92,36 +96,32 @@ async fn answer(
         } else {
             results = session.look(&ctx.state, most);
         }
-        if !results.is_empty() || std::mem::take(&mut session.answer_now) {
+        let must_answer =
+            !results.is_empty() || std::mem::take(&mut session.answer_now) || now >= deadline;
+        let are_commits_due = now >= commits_due;
+        if must_answer || are_commits_due {
             session.add_committed(&mut results);
+        }
+        if must_answer || !results.is_empty() {
             return results;
         }
-        let until = match session.uncommitted.is_empty() {
-            true => deadline,
-            false => deadline.min(Instant::now() + HIGH_WATERMARK_DELAY),
+        let until = if are_commits_due {
+            deadline
+        } else {
+            commits_due
         };
         let began = Instant::now();
-        let news = timeout_at(until, session.news.recv()).await;
-        waits.clients += began.elapsed();
-        match news {
-            Ok(Some(news)) => session.apply_news(news),
-            // This cannot happen: the session holds a sender itself.
-            Ok(None) => return results,
-            Err(_) => {
-                session.add_committed(&mut results);
-                if !results.is_empty() || Instant::now() >= deadline {
-                    return results;
-                }
-            }
-        }
+        // The next round treats a change and the end of the time alike.
+        let _ = timeout_at(until, session.changed(are_commits_due)).await;
+        now = Instant::now();
+        waits.clients += now - began;
     }
 }
 
 impl Session {
     fn forget(&mut self, (topic, index): &(TopicKey, i32)) {
         if let TopicKey::Id(id) = topic {
-            self.copied.remove(&(*id, *index));
-            self.uncommitted.remove(&(*id, *index));
+            self.copied.remove((*id, *index));
         }
     }
 
@@ -132,130 +132,155 @@ impl Session {
             return;
         };
         let key = (id, wanted.index);
-        let epoch = wanted.current_leader_epoch;
-        let known = self.copied.get_mut(&key);
         // After an error the partition is looked up again: it may be on this node by now, or have been replaced.
-        let known = known.filter(|copied| !copied.must_send);
-        match known {
-            Some(copied) if copied.target.wanted.current_leader_epoch == epoch => {
-                copied.target.wanted = wanted;
+        if let Some((slot, copied)) = self.copied.find(key)
+            && !copied.must_send
+            && copied.target.wanted.current_leader_epoch == wanted.current_leader_epoch
+        {
+            let has_caught_up = copied.has_more() && wanted.offset == copied.seen_end;
+            copied.target.wanted = wanted;
+            if !has_caught_up {
+                self.ready.push(slot);
             }
-            _ => {
-                let copied = CopiedPartition {
-                    target: Target::of_replica(state, &wanted, self.node),
-                    told: Notified::default(),
-                    is_ready: false,
-                    throttled_until: None,
-                    must_send: true,
-                    high_watermark: -1,
-                    starts: (-1, None),
-                };
-                if let Some(partition) = copied.target.partition() {
-                    let (told, tell) = (copied.told.clone(), self.tell.clone());
-                    partition.followers().join(self.node, told, tell);
-                }
-                self.copied.insert(key, copied);
+            return;
+        }
+        let copied = CopiedPartition {
+            key,
+            target: Target::of_replica(state, &wanted, self.node),
+            told: Notified::default(),
+            seen_end: -1,
+            throttled_until: None,
+            must_send: true,
+            high_watermark: -1,
+            starts: (-1, None),
+        };
+        let slot = self.copied.insert(key, copied);
+        self.subscribe(slot);
+        self.ready.push(slot);
+    }
+
+    /// Has a partition notify this session of its changes.
+    fn subscribe(&self, slot: Slot) {
+        if let Some(copied) = self.copied.get(slot)
+            && let Some(partition) = copied.target.partition()
+        {
+            let (told, tell) = (copied.told.clone(), self.tell.clone());
+            let commits = Some((self.commits.clone(), slot));
+            partition
+                .followers()
+                .join_with(self.node, told, tell, commits);
+        }
+    }
+
+    /// Queues the partitions of the last answer in which the follower still lacks records. Records are sent again unless it has
+    /// asked for the offset after them.
+    fn queue_unfinished(&mut self) {
+        for slot in self.sent.drain(..) {
+            if self.copied.get(slot).is_some_and(CopiedPartition::has_more) {
+                self.ready.push(slot);
             }
         }
-        self.make_ready(key);
+    }
+
+    /// Waits for a notice, or also for a new high watermark. Dropping the future loses nothing.
+    async fn changed(&mut self, with_commits: bool) {
+        let news = tokio::select! {
+            biased;
+            // The channel stays open, because the session has a sender.
+            news = self.news.recv() => news,
+            () = self.commits.wait(), if with_commits => None,
+        };
+        if let Some(news) = news {
+            self.apply_news(news);
+        }
     }
 
     fn apply_news(&mut self, news: FetchNotice) {
         match news {
-            FetchNotice::Changed(partition) => self.make_ready(partition),
+            FetchNotice::Changed(key) => {
+                if let Some((slot, _)) = self.copied.find(key) {
+                    self.ready.push(slot);
+                }
+            }
             FetchNotice::AnswerNow => self.answer_now = true,
         }
     }
 
-    fn make_ready(&mut self, key: PartitionKey) {
-        if let Some(copied) = self.copied.get_mut(&key)
-            && copied
-                .throttled_until
-                .is_none_or(|until| until <= Instant::now())
-            && !std::mem::replace(&mut copied.is_ready, true)
-        {
-            self.ready.push_back(key);
-        }
-    }
-
     fn is_far_behind(&self) -> bool {
-        let ready = self.ready.iter().filter_map(|key| self.copied.get(key));
-        ready
-            .into_iter()
-            .any(|copied| copied.target.is_far_behind())
+        let mut ready = self.ready.iter().filter_map(|slot| self.copied.get(slot));
+        ready.any(|copied| copied.target.is_far_behind())
     }
 
     /// Looks at the partitions that have changed. Returns the results that the follower needs.
     fn look(&mut self, state: &BrokerState, max_bytes: usize) -> Vec<FetchedPartition> {
-        let (mut results, mut bytes) = (Vec::new(), 0);
-        for key in std::mem::take(&mut self.ready) {
-            let Some(copied) = self.copied.get_mut(&key) else {
+        let (mut results, mut bytes) = (Vec::with_capacity(self.ready.len()), 0);
+        let mut postponed = Vec::new();
+        while (bytes < max_bytes || bytes == 0)
+            && let Some(slot) = self.ready.pop()
+        {
+            let Some(copied) = self.copied.get_mut(slot) else {
                 continue;
             };
-            if bytes >= max_bytes && bytes > 0 {
-                self.ready.push_back(key);
+            let is_in_sync = copied.is_in_sync(self.node);
+            if !is_in_sync && !copied.must_send && copied.throttle(state, &self.tell) {
                 continue;
             }
-            copied.is_ready = false;
-            let is_in_sync = copied.is_in_sync(self.node);
-            if !is_in_sync && !copied.must_send {
-                let pause = state.replication.transferred(Side::Leader, key, 0);
-                if !pause.is_zero() {
-                    copied.throttle(pause, key, &self.tell);
-                    continue;
-                }
-            }
-            // This comes first, so that changes from here on notify the session again.
-            copied.told.store(false, Ordering::SeqCst);
             let looked = copied.look(max_bytes - bytes, bytes == 0);
-            bytes += looked.len();
-            if let Some(error) = looked.error {
-                copied.target.release(error);
-            }
-            let ends_at = copied.log_end();
-            let is_copied = looked.error.is_none() && looked.diverging.is_none();
-            if is_copied && ends_at > looked.high_watermark {
-                self.uncommitted.insert(key);
-            }
-            let has_more = is_copied && ends_at > copied.target.wanted.offset;
+            let len = looked.len();
+            bytes += len;
             if !is_in_sync {
-                state
-                    .replication
-                    .transferred(Side::Leader, key, looked.len());
+                state.replication.transferred(Side::Leader, copied.key, len);
             }
             if copied.is_news(&looked) {
                 results.push(looked);
             }
-            if has_more {
-                // Records that were sent may not have arrived: they are sent again unless the follower asks for the offset after
-                // them.
-                self.make_ready(key);
+            if len > 0 {
+                self.sent.push(slot);
+            } else if copied.has_more() {
+                // Its next batch does not fit into this answer.
+                postponed.push(slot);
             }
+        }
+        for slot in postponed {
+            self.ready.push(slot);
         }
         results
     }
 
     /// Adds the partitions whose high watermark has advanced since the follower got it.
     fn add_committed(&mut self, results: &mut Vec<FetchedPartition>) {
-        let copied = &mut self.copied;
-        self.uncommitted.retain(|key| {
-            let Some(copied) = copied.get_mut(key) else {
-                return false;
-            };
-            let committed = copied.committed();
-            if committed > copied.high_watermark {
-                let looked = copied.look(0, false);
-                copied.high_watermark = looked.high_watermark;
-                results.push(looked);
+        let slots = self.commits.take();
+        results.reserve(slots.len());
+        for slot in slots {
+            // A result without an error tells the follower that its log agrees. With `must_send`, only a look can tell that.
+            if let Some(copied) = self.copied.get_mut(slot)
+                && !copied.must_send
+                && copied.committed() > copied.high_watermark
+                && let Some(offsets) = copied.target.offsets_for_replica()
+            {
+                copied.high_watermark = offsets.high_watermark;
+                results.push(offsets);
             }
-            committed < copied.log_end()
-        });
+        }
     }
 }
 
 impl CopiedPartition {
-    fn look(&self, max_bytes: usize, is_first: bool) -> FetchedPartition {
-        self.target.look(None, max_bytes, is_first, ReadLimit::End)
+    fn look(&mut self, max_bytes: usize, is_first: bool) -> FetchedPartition {
+        // This comes first, so that changes from here on notify the session again. Unlike a store, a swap also makes the changes
+        // visible that found the flag set.
+        self.told.swap(false, Ordering::SeqCst);
+        let looked = self.target.look(None, max_bytes, is_first, ReadLimit::End);
+        if let Some(error) = looked.error {
+            self.target.release(error);
+        }
+        self.seen_end = self.log_end();
+        looked
+    }
+
+    /// Whether the last look succeeded, and saw records at the offset that the follower asks for.
+    fn has_more(&self) -> bool {
+        !self.must_send && self.seen_end > self.target.wanted.offset
     }
 
     fn is_in_sync(&self, node: i32) -> bool {
@@ -263,20 +288,24 @@ impl CopiedPartition {
         partition.is_some_and(|one| one.standing().state.isr.contains(&node))
     }
 
-    /// Sends no more records of the partition for this time.
-    fn throttle(
-        &mut self,
-        pause: Duration,
-        key: PartitionKey,
-        tell: &UnboundedSender<FetchNotice>,
-    ) {
-        let (until, tell) = (Instant::now() + pause, tell.clone());
+    /// Returns whether the throttle holds back the records of the partition. The end of the pause notifies the session.
+    fn throttle(&mut self, state: &BrokerState, tell: &UnboundedSender<FetchNotice>) -> bool {
+        let (now, key) = (Instant::now(), self.key);
+        if self.throttled_until.is_some_and(|until| now < until) {
+            return true;
+        }
+        let pause = state.replication.transferred(Side::Leader, key, 0);
+        if pause.is_zero() {
+            return false;
+        }
+        let (until, tell) = (now + pause, tell.clone());
         self.throttled_until = Some(until);
         tokio::spawn(async move {
             tokio::time::sleep_until(until).await;
             // The channel is closed when the session has ended.
             let _ = tell.send(FetchNotice::Changed(key));
         });
+        true
     }
 
     fn log_end(&self) -> i64 {

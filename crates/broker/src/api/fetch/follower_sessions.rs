@@ -1,6 +1,6 @@
 //! The fetch sessions of followers. `follower` answers their requests.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::read::Target;
 use crate::host::HostState;
-use crate::partitions::{FetchNotice, Notified, PartitionKey};
+use crate::partitions::{Commits, FetchNotice, Notified, PartitionKey, Slot, SlotQueue, Slots};
 
 /// The sessions of followers, by their nodes.
 #[derive(Debug, Default)]
@@ -28,11 +28,12 @@ pub(super) struct Session {
     pub(super) node: i32,
     /// Epoch of the next request.
     pub(super) epoch: i32,
-    pub(super) copied: BTreeMap<PartitionKey, CopiedPartition>,
+    pub(super) copied: Slots<CopiedPartition>,
     /// The partitions to look at, the one that waits longest first.
-    pub(super) ready: VecDeque<PartitionKey>,
-    /// The partitions whose records may not all be committed, as far as the follower knows.
-    pub(super) uncommitted: BTreeSet<PartitionKey>,
+    pub(super) ready: SlotQueue,
+    /// The partitions with records in the last answer.
+    pub(super) sent: Vec<Slot>,
+    pub(super) commits: Arc<Commits>,
     pub(super) news: UnboundedReceiver<FetchNotice>,
     pub(super) tell: UnboundedSender<FetchNotice>,
     pub(super) answer_now: bool,
@@ -41,9 +42,11 @@ pub(super) struct Session {
 /// A partition that a follower copies.
 #[derive(Debug)]
 pub(super) struct CopiedPartition {
+    pub(super) key: PartitionKey,
     pub(super) target: Target,
     pub(super) told: Notified,
-    pub(super) is_ready: bool,
+    /// The end of the log at the last look.
+    pub(super) seen_end: i64,
     /// The throttle of replication allows no more records of the partition until then.
     pub(super) throttled_until: Option<Instant>,
     /// The next answer must contain the partition, even if nothing has changed.
@@ -76,9 +79,10 @@ impl FollowerSessions {
         let session = Session {
             node,
             epoch: 0,
-            copied: BTreeMap::new(),
-            ready: VecDeque::new(),
-            uncommitted: BTreeSet::new(),
+            copied: Slots::default(),
+            ready: SlotQueue::default(),
+            sent: Vec::new(),
+            commits: Arc::default(),
             news,
             tell: tell.clone(),
             answer_now: false,

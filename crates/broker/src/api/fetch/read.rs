@@ -130,7 +130,33 @@ impl Target {
         is_first: bool,
         up_to: ReadLimit,
     ) -> FetchedPartition {
-        let mut looked = FetchedPartition {
+        let mut looked = self.empty_result(up_to);
+        if let Err(error) = self.read(&mut looked, remote, max_bytes, is_first, up_to) {
+            looked.error = Some(error);
+            looked.aborted = None;
+        }
+        if looked.diverging.is_some() || looked.error == Some(ResponseError::OffsetOutOfRange) {
+            looked.doubted_epoch = self.doubted_epoch();
+        }
+        looked
+    }
+
+    /// The offsets of the partition without records, for a follower whose log is known to agree. `None` when its leader epoch is over.
+    pub(super) fn offsets_for_replica(&self) -> Option<FetchedPartition> {
+        let partition = self.partition()?;
+        let log = partition.log().ok()?;
+        let mut looked = self.empty_result(ReadLimit::End);
+        looked.local_start = tiering::announced_local_start(log);
+        looked.set_offsets(log, ReadLimit::End);
+        // This comes last, so that the offsets are not those of a later epoch.
+        partition
+            .check_leader(self.wanted.current_leader_epoch)
+            .ok()?;
+        Some(looked)
+    }
+
+    fn empty_result(&self, up_to: ReadLimit) -> FetchedPartition {
+        FetchedPartition {
             topic: self.wanted.topic.clone(),
             index: self.wanted.index,
             error: None,
@@ -148,16 +174,11 @@ impl Target {
             is_offloaded: false,
             compacted: Compacted::default(),
             local_start: None,
-            hosted: self.found.as_ref().ok().map(|(topic, _)| topic.clone()),
-        };
-        if let Err(error) = self.read(&mut looked, remote, max_bytes, is_first, up_to) {
-            looked.error = Some(error);
-            looked.aborted = None;
+            hosted: match &self.found {
+                Ok((topic, _)) if up_to != ReadLimit::End => Some(topic.clone()),
+                _ => None,
+            },
         }
-        if looked.diverging.is_some() || looked.error == Some(ResponseError::OffsetOutOfRange) {
-            looked.doubted_epoch = self.doubted_epoch();
-        }
-        looked
     }
 
     /// The epoch in which this node leads, if the reader may have its position from a later leader.
@@ -204,13 +225,13 @@ impl Target {
                 .ok_or(newer)?;
             if epoch < wanted.last_fetched_epoch || end < wanted.offset {
                 looked.diverging = Some((epoch, end));
-                looked.set_offsets(log);
+                looked.set_offsets(log, up_to);
                 return Ok(());
             }
         }
         if self.preferred.is_some() {
             looked.preferred = self.preferred;
-            looked.set_offsets(log);
+            looked.set_offsets(log, up_to);
             return Ok(());
         }
         let limit = wanted.max_bytes.min(max_bytes);
@@ -235,7 +256,7 @@ impl Target {
             }
             RecordRead::Loading => {
                 looked.is_loading = true;
-                looked.set_offsets(log);
+                looked.set_offsets(log, up_to);
                 return Ok(());
             }
         };
@@ -245,7 +266,7 @@ impl Target {
         } = read.map_err(|error| refusal(topic, partition, wanted.offset, &error))?;
         // Read these offsets after the records. If they were read before, they could be smaller than the
         // records' offsets.
-        looked.set_offsets(log);
+        looked.set_offsets(log, up_to);
         if fits(&slice, limit, is_first) {
             looked.records = slice.bytes;
             if let Some(transactions) = &mut looked.aborted {
@@ -371,12 +392,16 @@ pub(super) struct FetchedPartition {
     pub(super) compacted: Compacted,
     /// For replicas: the local start, if records are offloaded.
     pub(super) local_start: Option<i64>,
+    /// For clients: the topic whose metrics count the records.
     hosted: Option<Arc<HostedTopic>>,
 }
 
 impl FetchedPartition {
-    fn set_offsets(&mut self, log: &Log) {
-        self.last_stable = log.last_stable_offset();
+    fn set_offsets(&mut self, log: &Log, up_to: ReadLimit) {
+        // A follower computes the last stable offset from its own log.
+        if up_to != ReadLimit::End {
+            self.last_stable = log.last_stable_offset();
+        }
         self.high_watermark = log.high_watermark();
         self.log_start = log.log_start_offset();
     }
