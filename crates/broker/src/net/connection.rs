@@ -287,6 +287,8 @@ impl Reading<'_> {
         tracing::debug!(connection = self.info.id, api = ?raw.api, "request refused: the metadata of this node are outdated");
         // Earlier replies may wait for the disk, and the client must not wait for them.
         let _ = self.stream.finish();
+        // A full socket has not taken the end of TLS.
+        let _ = self.stream.socket().finish();
         Err(Ended::Shutdown)
     }
 
@@ -379,7 +381,7 @@ impl Reading<'_> {
                 .stream
                 .try_read_buf(self.buffer.with_room(self.trusted))
             {
-                Ok(1..) => {}
+                Ok(1..) => tokio::task::consume_budget().await,
                 Ok(0) if self.buffer.is_empty() => return Err(Ended::ByPeer),
                 Ok(0) => return Err(FrameError::Truncated.into()),
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
@@ -408,7 +410,15 @@ impl Reading<'_> {
         deadline: Instant,
         stop: &CancellationToken,
     ) -> Result<(), Ended> {
-        let kept_until = (Instant::now() + KEEP_BUFFER).min(deadline);
+        // A TLS connection that gets records without data is always readable.
+        let now = Instant::now();
+        if stop.is_cancelled() {
+            return Err(Ended::Shutdown);
+        }
+        if now >= deadline {
+            return Err(Ended::Idle);
+        }
+        let kept_until = (now + KEEP_BUFFER).min(deadline);
         let mut until = kept_until;
         loop {
             self.timer.as_mut().reset(until);

@@ -121,7 +121,7 @@ impl TlsConnection {
         let room = buffer.capacity() - buffer.len();
         let mut session = self.shared.session.lock();
         session.read(self.socket(), room, &mut |bytes| {
-            buffer.extend_from_slice(bytes)
+            buffer.extend_from_slice(bytes);
         })
     }
 
@@ -187,7 +187,9 @@ impl TlsConnection {
         mut read: impl FnMut(&mut Session) -> io::Result<T>,
     ) -> Poll<io::Result<T>> {
         loop {
+            let budget = ready!(tokio::task::coop::poll_proceed(context));
             ready!(self.poll_readable(context))?;
+            budget.made_progress();
             match read(&mut self.shared.session.lock()) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return Poll::Ready(result),

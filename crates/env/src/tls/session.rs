@@ -65,9 +65,18 @@ impl Session {
 
     /// Returns the next decrypted bytes without removing them. They are empty at the end of the stream.
     pub(super) fn peek(&mut self, socket: &Stream) -> io::Result<&[u8]> {
+        self.decrypt(socket, &mut true)
+    }
+
+    /// Reads the socket at most once, and clears `may_read` then. A peer that keeps sending records without data would otherwise
+    /// keep the thread. The socket stays ready, so the caller comes back after the runtime's other tasks have had their turn.
+    fn decrypt(&mut self, socket: &Stream, may_read: &mut bool) -> io::Result<&[u8]> {
         while self.tls.wants_read() {
             if let Some(error) = &self.failure {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, error.clone()));
+            }
+            if self.received.bytes.is_empty() && !std::mem::take(may_read) {
+                return Err(io::ErrorKind::WouldBlock.into());
             }
             let mut source = Source {
                 socket: tcp(socket)?,
@@ -97,9 +106,9 @@ impl Session {
         room: usize,
         append: &mut dyn FnMut(&[u8]),
     ) -> io::Result<usize> {
-        let mut read = 0;
+        let (mut read, mut may_read) = (0, true);
         while read < room {
-            let bytes = match self.peek(socket) {
+            let bytes = match self.decrypt(socket, &mut may_read) {
                 Err(error) if read == 0 => return Err(error),
                 // The next read finds the error again, or the end of the stream after a reset.
                 Ok([]) | Err(_) => break,
