@@ -108,7 +108,10 @@ impl ReportWriter<'_> {
 
     async fn write_frame(&mut self) -> io::Result<()> {
         let time_limit = REPORT_TIMEOUT + send_time(self.frame.len());
-        timeout(time_limit, frames::write(&mut self.writing, &self.frame)).await??;
+        {
+            let writing = pin!(frames::write(&mut self.writing, &self.frame));
+            timeout(time_limit, self.cluster.unless_stuck(self.leader, writing)).await??;
+        }
         self.frame.clear();
         Ok(())
     }

@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use dlog_controller::StoredMetadata;
 use dlog_protocol::FieldError;
 use dlog_protocol::frame::PREFIX_BYTES;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::io::{AsyncReadExt, BufReader};
 use tokio::sync::SetOnce;
 use uuid::Uuid;
@@ -64,7 +64,7 @@ pub(crate) struct PeerPort {
     state: SetOnce<Arc<BrokerState>>,
     /// For each follower, the connection of its last report in JSON. Only that one may carry its binary reports: those that are
     /// still queued on an abandoned connection would overwrite newer offsets.
-    report_connections: Mutex<BTreeMap<i32, SocketAddr>>,
+    report_connections: RwLock<BTreeMap<i32, SocketAddr>>,
     /// Held while a node joins, so that no two nodes get the same id.
     joining: tokio::sync::Mutex<()>,
 }
@@ -83,7 +83,7 @@ impl PeerPort {
             runs: Mutex::default(),
             cluster: OnceLock::new(),
             state: SetOnce::new(),
-            report_connections: Mutex::default(),
+            report_connections: RwLock::default(),
             joining: tokio::sync::Mutex::default(),
         })
     }
@@ -160,7 +160,9 @@ impl PeerPort {
         {
             return Err(ReportError::OtherCluster);
         }
-        if self.report_connections.lock().get(&report.node) != Some(&peer) {
+        // Held until the report is applied, so that the first report of a new connection comes after it.
+        let connections = self.report_connections.read();
+        if connections.get(&report.node) != Some(&peer) {
             return Err(ReportError::Superseded);
         }
         let state = self.state.get().ok_or(ReportError::Starting)?;
@@ -302,7 +304,7 @@ impl PeerPort {
             (PeerRequest::AwaitEntry(index), Some(cluster)) => cluster.await_entry(index).await,
             (PeerRequest::Report(report), Some(_)) => match self.state.get() {
                 Some(state) => {
-                    self.report_connections.lock().insert(report.node, peer);
+                    self.report_connections.write().insert(report.node, peer);
                     replication::handle_report(&state.replication, &report);
                     PeerAnswer::Ack
                 }
@@ -397,7 +399,7 @@ mod tests {
             answer_now: true,
         };
         let [old, new] = [8, 9].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        port.report_connections.lock().insert(2, new);
+        port.report_connections.write().insert(2, new);
         let apply = |cluster_id, peer| {
             let mut frame = Vec::new();
             report.encode(cluster_id, &mut frame);
