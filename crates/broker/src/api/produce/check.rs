@@ -119,18 +119,16 @@ pub(super) fn may_take_long(
     settings: &TopicSettings,
     now_ms: i64,
 ) -> bool {
-    let is_plain = |bytes: &Bytes| {
-        bytes
-            .get(CODEC_AT)
-            .is_none_or(|byte| byte & CODEC_MASK == 0)
-    };
-    let is_quick = |bytes: &Bytes| bytes.len() <= MAX_QUICK_BYTES && is_plain(bytes);
-    if settings.compression.is_none() && records.is_none_or(is_quick) {
+    let bytes = records.map_or(&[][..], |bytes| bytes);
+    let codec = bytes.get(CODEC_AT).map_or(0, |byte| byte & CODEC_MASK);
+    if settings.compression.is_some_and(|to| to.id() != codec) {
+        return true;
+    }
+    if codec == Compression::None.id() && bytes.len() <= MAX_QUICK_BYTES {
         return false;
     }
-    let youngest = records.and_then(|bytes| bytes.get(MAX_TIMESTAMP_AT..)?.first_chunk());
-    settings.compression.is_some()
-        || settings.log.cleanup.compact
+    let youngest = bytes.get(MAX_TIMESTAMP_AT..).and_then(<[u8]>::first_chunk);
+    settings.log.cleanup.compact
         || settings.condition != AppendCondition::Off
         || settings.timestamp_before_max_ms != i64::MAX
         || youngest.is_some_and(|&bytes| i64::from_be_bytes(bytes) > latest_ms(settings, now_ms))
@@ -311,4 +309,42 @@ fn recompressed(
         return Err(BatchRefusal::new(ResponseError::MessageTooLarge, message));
     }
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use dlog_metadata::MetadataImage;
+    use dlog_storage::record::BatchBuilder;
+
+    use super::*;
+    use crate::settings::Settings;
+
+    fn topic(name: &str, value: &str) -> TopicSettings {
+        let image = MetadataImage::default();
+        let server = Settings::new(&image, 1, Default::default(), []);
+        let own = BTreeMap::from([(name.to_owned(), value.to_owned())]);
+        TopicSettings::resolve(&own, &image, 1, &server.now())
+    }
+
+    #[test]
+    fn a_batch_that_keeps_its_codec_is_checked_in_place() {
+        let mut builder = BatchBuilder::new().compression(Compression::Lz4, None);
+        builder.push(0, Some(b"k"), Some(&[7; 200]), &[]).unwrap();
+        let batch = builder.build().unwrap();
+        for codec in ["producer", "lz4"] {
+            let settings = topic("compression.type", codec);
+            assert!(!may_take_long(Some(&batch), &settings, 0));
+            let checked = check(Some(batch.clone()), 9, &settings, 0).unwrap();
+            assert_eq!(checked.bytes.as_ptr(), batch.as_ptr());
+        }
+        for (name, value) in [
+            ("compression.type", "zstd"),
+            ("compression.type", "uncompressed"),
+            ("cleanup.policy", "compact"),
+        ] {
+            assert!(may_take_long(Some(&batch), &topic(name, value), 0));
+        }
+    }
 }
