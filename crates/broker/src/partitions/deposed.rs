@@ -3,13 +3,17 @@
 //! The change of a role needs locks that other threads hold during a sync. *This module takes none of them, and calls no method of
 //! the log.*
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
+use arc_swap::Guard;
+use dlog_replication::ReplicaRole;
 use dlog_storage::StorageError;
 use dlog_storage::record::RecordError;
+use kafka_protocol::ResponseError;
 use tokio::sync::Notify;
 
-use super::Partition;
+use super::{Partition, Standing};
 
 /// The leader epochs in which this node is known to be deposed.
 #[derive(Debug, Default)]
@@ -36,6 +40,23 @@ impl Partition {
             deposal.raised.notify_waiters();
             self.wake();
         }
+    }
+
+    /// Whether [`Self::depose`] has ended this leader epoch.
+    pub(crate) fn is_deposed(&self, epoch: i32) -> bool {
+        self.roles.deposal.successor_of(epoch).is_some()
+    }
+
+    /// The state of the partition, if this node leads it and is not deposed.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER`.
+    pub(crate) fn standing_as_leader(&self) -> Result<Guard<Arc<Standing>>, ResponseError> {
+        let standing = self.standing();
+        if standing.part != ReplicaRole::Lead || self.is_deposed(standing.state.leader_epoch) {
+            return Err(ResponseError::NotLeaderOrFollower);
+        }
+        Ok(standing)
     }
 
     /// Waits until [`Self::depose`] ends this leader epoch, and returns the error for a waiting append. Poll it before the append,

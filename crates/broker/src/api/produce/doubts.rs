@@ -7,7 +7,8 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceResponse;
 
-use super::fail;
+use super::Place;
+use super::response::fail;
 use crate::cluster::Cluster;
 use crate::partitions::{Partition, PartitionKey};
 
@@ -29,22 +30,17 @@ pub(super) fn is_about_producers(code: ResponseError) -> bool {
 
 /// A refusal that follows from the content of a replicated log.
 pub(super) struct Doubt {
-    /// The positions of its topic and partition in the response.
-    slot: (usize, usize),
+    place: Place,
     partition: PartitionKey,
     leader_epoch: i32,
 }
 
 impl Doubt {
     /// `None` if no other node can lead. `leader_epoch` is that of the partition before the append.
-    pub(super) fn of(
-        partition: &Partition,
-        leader_epoch: i32,
-        slot: (usize, usize),
-    ) -> Option<Self> {
+    pub(super) fn of(partition: &Partition, leader_epoch: i32, place: Place) -> Option<Self> {
         let is_replicated = partition.standing().state.replicas.len() > 1;
         is_replicated.then(|| Self {
-            slot,
+            place,
             partition: partition.key(),
             leader_epoch,
         })
@@ -59,7 +55,7 @@ pub(super) async fn resolve(cluster: &Cluster, doubts: Vec<Doubt>, response: &mu
     let is_current = cluster.catch_up().await;
     let image = cluster.image();
     for doubt in doubts {
-        let ((id, index), (topic, partition)) = (doubt.partition, doubt.slot);
+        let ((id, index), (topic, partition)) = (doubt.partition, doubt.place);
         let now = image
             .topic_by_id(id)
             .and_then(|topic| topic.partition(index));

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::check::{BatchRefusal, Checked};
 use super::refusals::Refusals;
-use super::{check_batch, named, without_holding_up_others};
+use super::{Place, check_batch, named, without_holding_up_others};
 use crate::context::Context;
 use crate::partitions::HostedTopic;
 
@@ -24,11 +24,11 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The results of all checks, by the places of topic and partition in the request.
 #[derive(Default)]
-pub(super) struct Verdicts(HashMap<(usize, usize), Result<Checked, BatchRefusal>>);
+pub(super) struct Verdicts(HashMap<Place, Result<Checked, BatchRefusal>>);
 
 impl Verdicts {
     /// Returns the result of a batch whose topic has checks now. The topic may have got them after the request has arrived.
-    pub(super) fn of(&self, place: (usize, usize)) -> Result<Checked, BatchRefusal> {
+    pub(super) fn of(&self, place: Place) -> Result<Checked, BatchRefusal> {
         let missing = || Err(undecided("the settings of the topic have just changed"));
         self.0.get(&place).cloned().unwrap_or_else(missing)
     }

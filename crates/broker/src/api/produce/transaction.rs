@@ -13,7 +13,7 @@ use dlog_transactions::{Producer, TopicPartition};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 
-use super::{BatchRefusal, Refusals, named};
+use super::{BatchRefusal, Place, Refusals, named};
 use crate::access::Rights;
 use crate::context::Context;
 use crate::transactions::{self, Membership};
@@ -29,9 +29,6 @@ const ATTRIBUTES_AT: usize = 21;
 const PRODUCER_AT: usize = 43;
 /// A bit of the attributes.
 const TRANSACTIONAL: u16 = 1 << 4;
-
-/// A partition in a request: the places of its topic and of itself.
-type Place = (usize, usize);
 
 /// The result of the check before a batch is appended: the guard that the log requires, if it needs one, or the reason to refuse
 /// the batch.
