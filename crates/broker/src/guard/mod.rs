@@ -94,13 +94,17 @@ impl DiskGuard {
     /// # Errors
     /// [`Refused`] when the disk is too full.
     pub fn admit(&self, state: &NodeState, bytes: usize) -> Result<Duration, Refused> {
-        let wanted = i64::try_from(bytes).unwrap_or(i64::MAX);
-        if self.allowance.load(Ordering::Relaxed) >= wanted
-            && self.allowance.fetch_sub(wanted, Ordering::Relaxed) >= wanted
-        {
+        if self.try_admit(bytes) {
             return Ok(Duration::ZERO);
         }
         self.admit_slowly(state, bytes as u64)
+    }
+
+    /// Admits bytes if that needs no look at the file system. `false` is no refusal.
+    pub(crate) fn try_admit(&self, bytes: usize) -> bool {
+        let wanted = i64::try_from(bytes).unwrap_or(i64::MAX);
+        self.allowance.load(Ordering::Relaxed) >= wanted
+            && self.allowance.fetch_sub(wanted, Ordering::Relaxed) >= wanted
     }
 
     fn admit_slowly(&self, state: &NodeState, bytes: u64) -> Result<Duration, Refused> {

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::context::Context;
 use crate::error::storage_error_code;
-use crate::guard::{Level, Refused};
+use crate::guard::Refused;
 use crate::net::refused_batches::{RefusedBatches, SentBatch};
 use crate::partitions::{HostedTopic, Partition, TopicSettings};
 
@@ -255,14 +255,10 @@ impl Appender<'_> {
 
     /// Passes the disk guard once for several batches. On a disk that fills up, each batch passes it alone.
     fn admit_ahead(&mut self, batches: &[PartitionProduceData]) {
-        self.admitted_bytes = 0;
-        if batches.len() > 1 && self.ctx.state.guard.level() == Level::Normal {
-            let records = batches.iter().filter_map(|batch| batch.records.as_ref());
-            let bytes = records.map(Bytes::len).sum();
-            if self.admit(bytes).is_ok() {
-                self.admitted_bytes = bytes;
-            }
-        }
+        let records = batches.iter().filter_map(|batch| batch.records.as_ref());
+        let bytes = records.map(Bytes::len).sum();
+        let is_admitted = self.ctx.state.guard.try_admit(bytes);
+        self.admitted_bytes = if is_admitted { bytes } else { 0 };
     }
 
     /// Passes the disk guard, unless it has admitted these bytes ahead.
