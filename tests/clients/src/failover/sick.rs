@@ -201,6 +201,8 @@ impl Trial {
         let mut producers = Producers::start(programs, brokers.bootstrap(), folder)?;
         thread::sleep(WARM_UP);
         let healthy = let_pass(HEALTHY);
+        // Otherwise the fault would delay the last records of that span.
+        producers.until_all_partitions_acknowledge()?;
         brokers.check_topic(&layout.leaders)?;
         ensure!(
             brokers.controller()? == controller,
