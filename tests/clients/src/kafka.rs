@@ -226,6 +226,8 @@ pub struct BrokerOptions {
     users: Vec<String>,
     /// The controller's port; 0 takes a free one.
     controller_port: u16,
+    /// The protocol between brokers and controllers, if clients log in.
+    peer_protocol: &'static str,
     /// The ZooKeeper of a broker that is no controller.
     pub zookeeper: Option<SocketAddr>,
 }
@@ -242,6 +244,7 @@ impl BrokerOptions {
             jvm_arguments: Vec::new(),
             users: Vec::new(),
             controller_port: 0,
+            peer_protocol: "PLAINTEXT",
             zookeeper: None,
         }
     }
@@ -251,6 +254,16 @@ impl BrokerOptions {
     pub fn with(mut self, name: &str, value: &str) -> Self {
         self.properties.push((name.to_owned(), value.to_owned()));
         self
+    }
+
+    /// Makes a later [`Self::secured`] encrypt the connections between brokers and controllers too.
+    #[must_use]
+    pub fn with_tls_between_nodes(mut self, secured: &Secured) -> Self {
+        self.peer_protocol = "SSL";
+        self.with("ssl.truststore.type", "PEM").with(
+            "ssl.truststore.location",
+            &secured.authority().to_string_lossy(),
+        )
     }
 
     /// Replaces each port 0 by a free one.
@@ -289,6 +302,7 @@ impl BrokerOptions {
             let name = format!("listener.name.sasl_ssl.{mechanism}.sasl.jaas.config");
             self = self.with(&name, module);
         }
+        let peers = self.peer_protocol;
         Ok(self
             .with(
                 "listeners",
@@ -297,7 +311,7 @@ impl BrokerOptions {
             .with("advertised.listeners", &clients)
             .with(
                 "listener.security.protocol.map",
-                "SASL_SSL:SASL_SSL,OWN:PLAINTEXT,CONTROLLER:PLAINTEXT",
+                &format!("SASL_SSL:SASL_SSL,OWN:{peers},CONTROLLER:{peers}"),
             )
             .with("inter.broker.listener.name", "OWN")
             .with("ssl.keystore.type", "PEM")
