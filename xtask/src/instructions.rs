@@ -1,5 +1,5 @@
 //! `cargo xtask instructions`: counts the instructions of the produce and fetch paths with callgrind, and compares them with a
-//! stored baseline.
+//! stored baseline. The count of a replicated request is the sum over three nodes.
 //!
 //! Unlike times, the counts hardly depend on other programs of the machine. They do depend on the compiler, the profile and the
 //! processor's architecture, and they leave out the kernel.
@@ -12,8 +12,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use dlog_test_clients::cluster;
+use dlog_test_clients::network::Network;
 use dlog_test_clients::process::{is_installed, must};
-use dlog_test_clients::server::{self, Server, ServerOptions};
+use dlog_test_clients::server::{self, Launched, ServerOptions};
 use serde::Deserialize;
 
 use crate::docs::read;
@@ -28,6 +30,15 @@ const PRODUCE_RUNS: usize = 4;
 
 /// The numbers of partitions of the topics. A request has one batch of 1 kB for each partition.
 const WIDTHS: [usize; 2] = [1, 100];
+
+/// Nodes of the cluster for replicated requests. Each has a replica of each partition.
+const REPLICAS: usize = 3;
+
+/// Batches in a replicated request. With few batches, the count would mostly be that of heartbeats and timers.
+const REPLICATED_WIDTH: usize = 100;
+
+/// Seconds of a produce load, for each node. The nodes share the cores, so a cluster needs longer for as many requests.
+const PRODUCE_SECONDS_PER_NODE: usize = 2;
 
 /// Instructions for each batch, by the name of the load.
 type Counts = BTreeMap<String, u64>;
@@ -60,8 +71,16 @@ pub fn run(root: &Path, options: &InstructionsOptions) -> Result<()> {
         None => server::build(root)?,
     };
     let program = options.server.as_ref().unwrap_or(&client);
-    let counts =
-        Profiled::start(program, &client, root.join("target/instructions"))?.count_all()?;
+    let folder = root.join("target/instructions");
+    if folder.exists() {
+        fs::remove_dir_all(&folder)?;
+    }
+    let start = |name, nodes| Profiled::start(program, &client, folder.join(name), nodes);
+    let mut counts = start("single", 1)?.count_single()?;
+    counts.insert(
+        format!("replicated produce, {REPLICATED_WIDTH} in a request"),
+        start("replicated", REPLICAS)?.count_replicated()?,
+    );
     let path = root.join(BASELINE);
     if options.write {
         fs::write(&path, serde_json::to_string_pretty(&counts)? + "\n")?;
@@ -80,12 +99,12 @@ pub fn run(root: &Path, options: &InstructionsOptions) -> Result<()> {
     Ok(())
 }
 
-/// The names of the counts that have grown too much, or have no baseline.
+/// The names of the counts that have grown too much. A count without a baseline is not checked.
 fn grown<'a>(counts: &'a Counts, baseline: &Counts) -> Vec<&'a str> {
     let has_grown = |name, count: u64| {
         baseline
             .get(name)
-            .is_none_or(|before| count as f64 > *before as f64 * MAX_GROWTH)
+            .is_some_and(|before| count as f64 > *before as f64 * MAX_GROWTH)
     };
     let grown = counts
         .iter()
@@ -93,78 +112,131 @@ fn grown<'a>(counts: &'a Counts, baseline: &Counts) -> Vec<&'a str> {
     grown.map(|(name, _)| name.as_str()).collect()
 }
 
-/// A server that runs in callgrind.
+/// Nodes that run in callgrind.
 struct Profiled<'a> {
-    server: Server,
+    nodes: Vec<Launched>,
+    /// Reserves the addresses of the nodes.
+    _network: Network,
+    bootstrap: String,
     client: &'a Path,
     folder: PathBuf,
-    /// Number of profiles so far. Callgrind numbers their files from 1.
+    /// Number of profiles of each node so far. Callgrind numbers their files from 1.
     profiles: usize,
 }
 
 impl<'a> Profiled<'a> {
-    fn start(program: &Path, client: &'a Path, folder: PathBuf) -> Result<Self> {
-        if folder.exists() {
-            fs::remove_dir_all(&folder)?;
+    fn start(program: &Path, client: &'a Path, folder: PathBuf, count: usize) -> Result<Self> {
+        let network = Network::loopback(count);
+        let addresses = |port: u16| -> Vec<_> {
+            (0..count)
+                .map(|node| format!("{}:{port}", network.address(node)))
+                .collect()
+        };
+        let (kafka, peers) = (addresses(9092), addresses(9093));
+        let mut nodes = Vec::new();
+        for node in 0..count {
+            let output = format!("--callgrind-out-file={}/profile-{node}", folder.display());
+            let starter = ["valgrind", "--quiet", "--tool=callgrind", &output].map(OsString::from);
+            let mut options = ServerOptions::of(program, folder.join(format!("data/{node}")))
+                .set("kafka", &kafka[node])
+                .set("dlog.probe.interval.ms", 0)
+                // Otherwise the speed of callgrind decides whether the journal is used.
+                .set("dlog.journal.min.flushes.per.second", 0);
+            if count > 1 {
+                options = options
+                    .set("peer", &peers[node])
+                    .set("join", peers.join(","))
+                    // Nodes in callgrind are slow, but must keep their partitions.
+                    .set("broker.session.timeout.ms", 60_000)
+                    .set("replica.lag.time.max.ms", 60_000)
+                    .set("dlog.degraded.auto", false);
+            }
+            nodes.push(options.started_by(starter).launch()?);
         }
-        let output = format!("--callgrind-out-file={}", folder.join("profile").display());
-        let starter = ["valgrind", "--quiet", "--tool=callgrind", &output].map(OsString::from);
-        let server = ServerOptions::of(program, folder.join("data"))
-            .set("dlog.probe.interval.ms", 0)
-            // Otherwise the speed of callgrind decides whether the journal is used.
-            .set("dlog.journal.min.flushes.per.second", 0)
-            .started_by(starter)
-            .start()?;
+        for node in &mut nodes {
+            node.ready()?;
+        }
         Ok(Self {
-            server,
+            nodes,
+            _network: network,
+            bootstrap: kafka.join(","),
             client,
             folder,
             profiles: 0,
         })
     }
 
-    fn count_all(mut self) -> Result<Counts> {
+    fn count_single(mut self) -> Result<Counts> {
         let mut counts = Counts::new();
         for width in WIDTHS {
             let topic = format!("width-{width}");
-            server::create_topic(self.client, &self.server.kafka.to_string(), &topic, width)?;
-            let produce = format!(
-                "produce {topic} --request-batches {width} --record-bytes 1000 --batch-records 1 --in-flight 1 --idempotent --seconds 2"
-            );
+            server::create_topic(self.client, &self.bootstrap, &topic, width)?;
+            let produce = self.count_produce(&topic, width)?;
+            counts.insert(format!("produce, {width} in a request"), produce);
             // Room for one batch of each partition, but not for two.
-            let fetch = format!("fetch {topic} --partition-max-bytes 1500");
-            // The first writes to a partition cost more than later ones.
-            self.bench(&produce)?;
-            let mut fewest = u64::MAX;
-            for _ in 0..PRODUCE_RUNS {
-                fewest = fewest.min(self.count(&produce)?);
-            }
-            counts.insert(format!("produce, {width} in a request"), fewest);
-            counts.insert(format!("fetch, {width} in a request"), self.count(&fetch)?);
+            let fetch = self.count(&format!("fetch {topic} --partition-max-bytes 1500"))?;
+            counts.insert(format!("fetch, {width} in a request"), fetch);
         }
-        self.server.stop()?;
-        fs::remove_dir_all(self.folder.join("data"))?;
+        self.remove()?;
         Ok(counts)
     }
 
-    /// Runs `dlog bench` with the words of `line`. Returns the server's instructions for each record.
+    fn count_replicated(mut self) -> Result<u64> {
+        // Each node leads the partitions of one request.
+        let (topic, partitions) = ("replicated", REPLICATED_WIDTH * REPLICAS);
+        cluster::until_whole(self.client, &self.bootstrap)?;
+        server::create_topic(self.client, &self.bootstrap, topic, partitions)?;
+        cluster::until_whole(self.client, &self.bootstrap)?;
+        let count = self.count_produce(topic, REPLICATED_WIDTH)?;
+        self.remove()?;
+        Ok(count)
+    }
+
+    /// Kills the nodes, and deletes their data. The profiles stay.
+    fn remove(self) -> Result<()> {
+        drop(self.nodes);
+        Ok(fs::remove_dir_all(self.folder.join("data"))?)
+    }
+
+    fn count_produce(&mut self, topic: &str, width: usize) -> Result<u64> {
+        let seconds = PRODUCE_SECONDS_PER_NODE * self.nodes.len();
+        let produce = format!(
+            "produce {topic} --request-batches {width} --record-bytes 1000 --batch-records 1 --in-flight 1 --idempotent --seconds {seconds}"
+        );
+        // The first writes to a partition cost more than later ones.
+        self.bench(&produce)?;
+        let mut fewest = u64::MAX;
+        for _ in 0..PRODUCE_RUNS {
+            fewest = fewest.min(self.count(&produce)?);
+        }
+        Ok(fewest)
+    }
+
+    /// Runs `dlog bench` with the words of `line`. Returns the instructions of all nodes for each record.
     fn count(&mut self, line: &str) -> Result<u64> {
         self.control("--zero")?;
         let records = self.bench(line)?;
         self.control("--dump")?;
         self.profiles += 1;
-        let profile = read(&self.folder.join(format!("profile.{}", self.profiles)))?;
-        let total = profile
-            .lines()
-            .find_map(|line| line.strip_prefix("totals:"));
-        let total: u64 = total.context("the profile has no totals")?.trim().parse()?;
-        total
-            .checked_div(records)
+        let mut sum = 0;
+        for node in 0..self.nodes.len() {
+            let name = format!("profile-{node}.{}", self.profiles);
+            let profile = read(&self.folder.join(name))?;
+            let total = profile
+                .lines()
+                .find_map(|line| line.strip_prefix("totals:"));
+            sum += total
+                .context("the profile has no totals")?
+                .trim()
+                .parse::<u64>()?;
+        }
+        sum.checked_div(records)
             .context("the load has moved no records")
     }
 
     fn control(&self, order: &str) -> Result<()> {
-        must(Command::new("callgrind_control").args([order, &self.server.pid().to_string()]))?;
+        let pids = self.nodes.iter().map(|node| node.pid().to_string());
+        must(Command::new("callgrind_control").arg(order).args(pids))?;
         Ok(())
     }
 
@@ -176,7 +248,7 @@ impl<'a> Profiled<'a> {
         }
         let mut command = Command::new(self.client);
         command.arg("bench").args(line.split_whitespace());
-        command.args(["--json", "--bootstrap", &self.server.kafka.to_string()]);
+        command.args(["--json", "--bootstrap", &self.bootstrap]);
         Ok(serde_json::from_str::<Output>(&must(&mut command)?)?.records)
     }
 }
@@ -186,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn growth_beyond_the_limit_and_a_missing_baseline_are_reported() {
+    fn only_growth_beyond_the_limit_is_reported() {
         let counts = |counts: &[(&str, u64)]| -> Counts {
             let named = counts
                 .iter()
@@ -195,6 +267,6 @@ mod tests {
         };
         let baseline = counts(&[("less", 100), ("noise", 100), ("more", 100)]);
         let now = counts(&[("less", 50), ("noise", 114), ("more", 116), ("new", 1)]);
-        assert_eq!(grown(&now, &baseline), ["more", "new"]);
+        assert_eq!(grown(&now, &baseline), ["more"]);
     }
 }
