@@ -65,6 +65,8 @@ pub struct Broker {
     pub address: String,
     /// From the start of the process until a request was answered.
     pub start_up: Duration,
+    /// The file with the settings of clients, if they log in over TLS.
+    pub login: Option<PathBuf>,
     process: Process,
 }
 
@@ -125,8 +127,35 @@ pub struct Programs {
     pub client: PathBuf,
     /// The program that runs Kafka's broker.
     pub java: PathBuf,
+    /// Kafka's jars, if the run needs its broker or its clients.
+    pub distribution: Option<Distribution>,
+}
+
+impl Programs {
+    /// A broker's name and version, and the settings that only it has.
+    ///
+    /// # Errors
+    /// When our program does not run.
+    pub fn describe(&self, kind: Kind) -> Result<String> {
+        if kind == Kind::Kafka {
+            let version = &self.kafka()?.version;
+            return Ok(format!("Apache Kafka {version} (1 GiB heap)"));
+        }
+        let version = must(Command::new(&self.server).arg("--version"))?;
+        let settings = self.server_settings.iter();
+        let settings: String = settings
+            .map(|(name, value)| format!(", `{name}={value}`"))
+            .collect();
+        Ok(version + &settings)
+    }
+
     /// Kafka's jars.
-    pub distribution: Distribution,
+    ///
+    /// # Errors
+    /// When the run has not fetched them.
+    pub fn kafka(&self) -> Result<&Distribution> {
+        self.distribution.as_ref().context("Kafka was not fetched")
+    }
 }
 
 /// How to start either broker, always on the same data.
@@ -138,7 +167,7 @@ pub struct Brokers {
     nodes: usize,
     /// Settings of both brokers, by Kafka's names. All others have their defaults.
     settings: Vec<(&'static str, &'static str)>,
-    /// The certificate and the user of both, if clients log in over TLS.
+    /// The certificate and the user of both, if clients log in over TLS. A cluster of ours creates its own.
     secured: Option<Secured>,
 }
 
@@ -167,7 +196,7 @@ impl Brokers {
         self
     }
 
-    /// The same with TLS and a login, for single nodes.
+    /// The same with TLS and a login for clients, and with TLS between nodes.
     ///
     /// # Errors
     /// When the certificates cannot be created.
@@ -226,23 +255,6 @@ impl Brokers {
         remove_folder(&self.folder.join(name))
     }
 
-    /// A broker's name and version, and the settings that only it has.
-    ///
-    /// # Errors
-    /// When our program does not run.
-    pub fn describe(&self, kind: Kind) -> Result<String> {
-        if kind == Kind::Kafka {
-            let version = &self.programs.distribution.version;
-            return Ok(format!("Apache Kafka {version} (1 GiB heap)"));
-        }
-        let version = must(Command::new(&self.programs.server).arg("--version"))?;
-        let settings = self.programs.server_settings.iter();
-        let settings: String = settings
-            .map(|(name, value)| format!(", `{name}={value}`"))
-            .collect();
-        Ok(version + &settings)
-    }
-
     /// The settings of both brokers, and those of ours.
     fn dlog_settings(&self) -> Vec<(&str, &str)> {
         let own = self.programs.server_settings.iter();
@@ -255,68 +267,78 @@ impl Brokers {
     /// # Errors
     /// When it does not.
     pub fn start(&self, kind: Kind) -> Result<Broker> {
-        let Programs {
-            server,
-            distribution,
-            ..
-        } = &self.programs;
         let started = Instant::now();
         let (address, process) = match kind {
-            Kind::Dlog if self.nodes > 1 => {
-                let folder = self.folder.join("dlog");
-                let cluster =
-                    Cluster::start_here(server, &folder, self.nodes, &self.dlog_settings())?;
-                (cluster.bootstrap(), Process::DlogNodes(cluster))
-            }
-            Kind::Dlog => {
-                let mut options = ServerOptions::of(server, self.folder.join("dlog"));
-                for (name, value) in self.dlog_settings() {
-                    options = options.set(name, value);
-                }
-                if let Some(secured) = &self.secured {
-                    options = secured.server(0, "127.0.0.1:0", options);
-                }
-                let server = options.start()?;
-                (server.kafka.to_string(), Process::Dlog(server))
-            }
-            Kind::Kafka => {
-                // Deleted topics give their space back soon; nothing else differs from the defaults.
-                let mut options = BrokerOptions::new(self.folder.join("kafka"))
-                    .with("file.delete.delay.ms", "1000")
-                    .with("log.segment.delete.delay.ms", "1000");
-                options.java.clone_from(&self.programs.java);
-                for (name, value) in &self.settings {
-                    options = options.with(name, value);
-                }
-                if let Some(secured) = &self.secured {
-                    options = options.secured(secured)?;
-                }
-                if self.nodes > 1 {
-                    // The same as dlog's default for three replicas: one node may be missing.
-                    options = options.with("min.insync.replicas", "2");
-                    let started = KafkaCluster::start(distribution, &options, self.nodes, None)?;
-                    (started.bootstrap(), Process::KafkaNodes(started))
-                } else {
-                    let broker = KafkaBroker::start(distribution, &options)?;
-                    (broker.address.to_string(), Process::Kafka(broker))
-                }
-            }
+            Kind::Dlog => self.start_dlog()?,
+            Kind::Kafka => self.start_kafka()?,
         };
         // The time before the process of Kafka starts, for formatting its folder, does not count.
         let before = match &process {
             Process::Dlog(_) | Process::DlogNodes(_) | Process::KafkaNodes(_) => Duration::ZERO,
             Process::Kafka(broker) => started.elapsed().saturating_sub(broker.start_up),
         };
-        match &self.secured {
-            None => address.split(',').try_for_each(wait_for_answer)?,
-            Some(secured) => drop(secured.connect(address.parse()?)?.api_versions()?),
+        let secured = match &process {
+            Process::DlogNodes(cluster) => cluster.secured(),
+            _ => self.secured.as_ref(),
+        };
+        for node in address.split(',') {
+            wait_for_answer(node, secured)?;
         }
         Ok(Broker {
             kind,
             address,
             start_up: started.elapsed().saturating_sub(before),
+            login: secured.map(Secured::for_java),
             process,
         })
+    }
+
+    fn start_dlog(&self) -> Result<(String, Process)> {
+        let (program, folder) = (&self.programs.server, self.folder.join("dlog"));
+        if self.nodes > 1 {
+            let start = if self.secured.is_some() {
+                Cluster::start_secured
+            } else {
+                Cluster::start_here
+            };
+            let cluster = start(program, &folder, self.nodes, &self.dlog_settings())?;
+            return Ok((cluster.bootstrap(), Process::DlogNodes(cluster)));
+        }
+        let mut options = ServerOptions::of(program, folder);
+        for (name, value) in self.dlog_settings() {
+            options = options.set(name, value);
+        }
+        if let Some(secured) = &self.secured {
+            options = secured.server(0, "127.0.0.1:0", options);
+        }
+        let server = options.start()?;
+        Ok((server.kafka.to_string(), Process::Dlog(server)))
+    }
+
+    fn start_kafka(&self) -> Result<(String, Process)> {
+        let (distribution, secured) = (self.programs.kafka()?, self.secured.as_ref());
+        // Deleted topics give their space back soon; nothing else differs from the defaults.
+        let mut options = BrokerOptions::new(self.folder.join("kafka"))
+            .with("file.delete.delay.ms", "1000")
+            .with("log.segment.delete.delay.ms", "1000");
+        options.java.clone_from(&self.programs.java);
+        for (name, value) in &self.settings {
+            options = options.with(name, value);
+        }
+        if self.nodes > 1 {
+            // The same as dlog's default for three replicas: one node may be missing.
+            options = options.with("min.insync.replicas", "2");
+            if let Some(secured) = secured {
+                options = options.with_tls_between_nodes(secured);
+            }
+            let cluster = KafkaCluster::start(distribution, &options, self.nodes, secured)?;
+            return Ok((cluster.bootstrap(), Process::KafkaNodes(cluster)));
+        }
+        if let Some(secured) = secured {
+            options = options.secured(secured)?;
+        }
+        let broker = KafkaBroker::start(distribution, &options)?;
+        Ok((broker.address.to_string(), Process::Kafka(broker)))
     }
 
     /// Runs one of our commands and gives its output.
@@ -324,7 +346,7 @@ impl Brokers {
     /// # Errors
     /// When it fails.
     pub fn dlog(&self, broker: &Broker, arguments: &[&str]) -> Result<String> {
-        let login = self.secured.as_ref().map(Secured::for_java);
+        let login = broker.login.as_ref();
         let output = Command::new(&self.programs.client)
             .envs(login.map(|file| ("DLOG_COMMAND_CONFIG", file)))
             .args(arguments)
@@ -458,11 +480,15 @@ fn remove_folder(folder: &Path) -> Result<()> {
 }
 
 /// Waits until a broker answers ApiVersions.
-fn wait_for_answer(address: &str) -> Result<()> {
+fn wait_for_answer(address: &str, secured: Option<&Secured>) -> Result<()> {
+    let ask = || match secured {
+        Some(secured) => secured.connect(address.parse()?)?.api_versions().map(drop),
+        None => ask_versions(address),
+    };
     let started = Instant::now();
-    while ask_versions(address).is_err() {
+    while let Err(error) = ask() {
         if started.elapsed() > ANSWER_TIMEOUT {
-            bail!("{address} does not answer");
+            bail!("{address} does not answer: {error:#}");
         }
         thread::sleep(Duration::from_millis(2));
     }

@@ -76,8 +76,8 @@ pub fn run(root: &Path, folder: &Path, programs: Programs, options: &BenchOption
         "- {}\n- from {} to {}; MirrorMaker {} with `{}`; medians of {} rounds\n\n\
          | | mirror | against | its figure | ratio |\n|---|---|---|---|---|\n",
         machine::describe(folder),
-        bench.brokers.describe(Kind::Kafka)?,
-        bench.brokers.describe(Kind::Dlog)?,
+        bench.brokers.programs.describe(Kind::Kafka)?,
+        bench.brokers.programs.describe(Kind::Dlog)?,
         bench.mirror_maker.version,
         mirror_maker::TUNING.join("` and `"),
         options.rounds
@@ -105,7 +105,7 @@ impl<'a> Bench<'a> {
         programs: Programs,
         options: &BenchOptions,
     ) -> Result<Self> {
-        let jars = &programs.distribution;
+        let jars = programs.kafka()?;
         let classes = root.join(format!("target/compat/java/bench-{}", jars.version));
         let sources = [root.join("tests/compat/java/bench")];
         let lag = jars.compile(&sources, &classes, &["-Xms256m", "-Xmx512m"], "MirrorLag")?;

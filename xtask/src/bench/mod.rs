@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use clap::builder::ArgPredicate;
 
 use brokers::{Brokers, Kind, Programs};
 use dlog_test_clients::kafka::{Distribution, ReleaseLine};
@@ -36,24 +37,39 @@ use records::RecordOptions;
 /// Options of `cargo xtask bench`.
 #[derive(Clone, Debug, Args)]
 pub struct BenchOptions {
-    /// Rounds; each figure is a median over them.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Rounds; each figure is a median over them. 2 by default in a comparison of builds.
+    #[arg(
+        long,
+        default_value_t = 3,
+        default_value_ifs([
+            ("complete", "true".into(), "3"),
+            ("against", ArgPredicate::IsPresent, "2"),
+            ("against_dist", ArgPredicate::IsPresent, "2"),
+        ]),
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     pub rounds: u32,
-    /// Seconds of a round; 4 by default with --duties and --tls.
+    /// Seconds of a round; 4 by default with --duties and --tls, and 3 in a comparison of builds.
     #[arg(
         long,
         default_value_t = 20,
-        default_value_ifs([("duties", "true", "4"), ("tls", "true", "4")]),
+        default_value_ifs([
+            ("duties", "true".into(), "4"),
+            ("tls", "true".into(), "4"),
+            ("complete", "true".into(), "20"),
+            ("against", ArgPredicate::IsPresent, "3"),
+            ("against_dist", ArgPredicate::IsPresent, "3"),
+        ]),
         value_parser = clap::value_parser!(u64).range(1..=60)
     )]
     pub seconds: u64,
     /// The dlog program that serves, such as an old release; by default the client.
     #[arg(long, value_name = "PATH")]
     pub server: Option<PathBuf>,
-    /// The dlog program that sends the loads; by default one is built with the profile dist.
+    /// The dlog program that sends the loads; by default one is built with the profile dist. Beside another build it is --server.
     #[arg(long, value_name = "PATH")]
     pub client: Option<PathBuf>,
-    /// A setting of the dlog server; may be repeated.
+    /// A setting of the dlog server; may be repeated. The build of --against does not get it.
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = setting)]
     pub settings: Vec<(String, String)>,
     #[command(flatten)]
@@ -89,23 +105,33 @@ fn setting(text: &str) -> Result<(String, String)> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
+fn find(program: &Path) -> Result<PathBuf> {
+    let found = program.canonicalize();
+    found.with_context(|| format!("cannot find {}", program.display()))
+}
+
 impl BenchOptions {
     /// Finds, builds or fetches the programs of a run.
     fn programs(&self, root: &Path) -> Result<Programs> {
-        let find = |path: &Path| {
-            let found = path.canonicalize();
-            found.with_context(|| format!("cannot find {}", path.display()))
-        };
-        let client = match &self.client {
-            Some(path) => find(path)?,
-            None => server::build_for_distribution(root)?,
+        Ok(Programs {
+            distribution: Some(Distribution::fetch(root, ReleaseLine::Newest)?),
+            ..self.own_programs(root)?
+        })
+    }
+
+    /// As [`Self::programs`], without Kafka.
+    fn own_programs(&self, root: &Path) -> Result<Programs> {
+        let client = match (&self.client, &self.server) {
+            (Some(client), _) => find(client)?,
+            (None, Some(server)) if self.records.has_other_build() => find(server)?,
+            (None, _) => server::build_for_distribution(root)?,
         };
         Ok(Programs {
             server: find(self.server.as_ref().unwrap_or(&client))?,
             server_settings: self.settings.clone(),
             client,
             java: "java".into(),
-            distribution: Distribution::fetch(root, ReleaseLine::Newest)?,
+            distribution: None,
         })
     }
 }
@@ -161,7 +187,7 @@ fn duties(root: &Path, folder: &Path, brokers: Brokers, options: &BenchOptions) 
         format!(
             "dlog {} and Apache Kafka {} (1 GiB heap), default settings but `log.cleaner.backoff.ms=100`, side by side on the loopback address, {rounds} rounds of {seconds} s, medians",
             env!("CARGO_PKG_VERSION"),
-            brokers.programs.distribution.version,
+            brokers.programs.kafka()?.version,
         ),
     ];
     let markdown = report::duties_markdown(&about, &figures)?;

@@ -34,7 +34,7 @@ pub fn run(root: &Path, folder: &Path, programs: &Programs, options: &BenchOptio
         format!(
             "dlog {} and Apache Kafka {} (1 GiB heap), both without fsync; records of 1 KiB in batches of 64 KiB; {} rounds of {} s, medians",
             env!("CARGO_PKG_VERSION"),
-            programs.distribution.version,
+            programs.kafka()?.version,
             options.rounds,
             options.seconds
         ),

@@ -199,7 +199,7 @@ fn long(steps: &mut Steps) {
 }
 
 /// The options of a command with these arguments.
-fn parsed<T: Args + FromArgMatches>(arguments: &str) -> T {
+pub(crate) fn parsed<T: Args + FromArgMatches>(arguments: &str) -> T {
     let command = T::augment_args(clap::Command::new("xtask").no_binary_name(true));
     let matches = command.get_matches_from(arguments.split_whitespace());
     T::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())

@@ -18,22 +18,39 @@ pub enum Contender {
     DlogOs,
     /// Kafka with `flush.messages=1`.
     KafkaFsync,
+    /// The build of `--against`, with its defaults.
+    #[value(skip)]
+    Old,
+    /// The build of `--against-dist`.
+    #[value(skip)]
+    Dist,
 }
 
 impl Contender {
-    pub const ALL: [Self; 4] = [Self::Dlog, Self::Kafka, Self::DlogOs, Self::KafkaFsync];
+    /// The contenders that `docs/PERFORMANCE.md` shows.
+    pub const PUBLISHED: [Self; 4] = [Self::Dlog, Self::Kafka, Self::DlogOs, Self::KafkaFsync];
     pub const DEFAULTS: [Self; 2] = [Self::Dlog, Self::Kafka];
+    pub const OTHER_BUILDS: [Self; 2] = [Self::Old, Self::Dist];
+
+    /// The contender whose processes this one uses. They differ only in a setting of the topic.
+    pub fn base(self) -> Self {
+        match self {
+            Self::DlogOs => Self::Dlog,
+            Self::KafkaFsync => Self::Kafka,
+            other => other,
+        }
+    }
 
     pub fn kind(self) -> Kind {
         match self {
-            Self::Dlog | Self::DlogOs => Kind::Dlog,
+            Self::Dlog | Self::DlogOs | Self::Old | Self::Dist => Kind::Dlog,
             Self::Kafka | Self::KafkaFsync => Kind::Kafka,
         }
     }
 
     pub fn durability(self) -> Durability {
         match self {
-            Self::Dlog | Self::KafkaFsync => Durability::Fsync,
+            Self::Dlog | Self::KafkaFsync | Self::Old | Self::Dist => Durability::Fsync,
             Self::DlogOs | Self::Kafka => Durability::Os,
         }
     }
@@ -44,6 +61,8 @@ impl Contender {
             Self::Kafka => "Kafka",
             Self::DlogOs => "dlog os",
             Self::KafkaFsync => "Kafka fsync",
+            Self::Old => "old",
+            Self::Dist => "dist",
         }
     }
 }
@@ -103,6 +122,8 @@ pub enum Library {
 /// The clients of a load.
 #[derive(Clone, Copy, Debug)]
 pub enum Work {
+    /// Java's producers and two consumer groups, at the rate of `--production-rate` or at the highest one.
+    Production { is_paced: bool },
     /// `dlog bench produce`.
     Produce(Requests),
     /// [`PACED`], and after it the same bytes at the same rate as plain writes with `fdatasync`.
@@ -127,13 +148,38 @@ impl Work {
         use Measure::{
             CpuPerGib, CpuPercent, DiskMbPerMb, DiskRequestsPerMb, DiskRequestsPerS, IdleMemoryMib,
             MbPerS, MemoryMib, P50Ms, P99Ms, P999Ms, PlainP99Ms, ReachedPercent, ReaderMbPerS,
-            RecoveryMs, StartUpMs,
+            RecordsPerS, RecoveryMs, StartUpMs, SyncedMbPerS,
         };
         match self {
+            Self::Production { is_paced: true } => &[
+                RecordsPerS,
+                ReachedPercent,
+                CpuPercent,
+                MemoryMib,
+                P50Ms,
+                P99Ms,
+                P999Ms,
+            ],
+            Self::Production { is_paced: false } => {
+                &[RecordsPerS, MbPerS, SyncedMbPerS, CpuPerGib, MemoryMib]
+            }
             Self::Produce(Requests {
                 per_second: None, ..
-            }) => &[MbPerS, CpuPerGib, DiskRequestsPerMb, DiskMbPerMb, MemoryMib],
-            Self::Keyed(_) => &[MbPerS, CpuPerGib, DiskRequestsPerMb, DiskMbPerMb],
+            }) => &[
+                MbPerS,
+                SyncedMbPerS,
+                CpuPerGib,
+                DiskRequestsPerMb,
+                DiskMbPerMb,
+                MemoryMib,
+            ],
+            Self::Keyed(_) => &[
+                MbPerS,
+                SyncedMbPerS,
+                CpuPerGib,
+                DiskRequestsPerMb,
+                DiskMbPerMb,
+            ],
             Self::Produce(_) | Self::EndToEnd => &[ReachedPercent, P50Ms, P99Ms, P999Ms],
             Self::Paced => &[
                 ReachedPercent,
@@ -152,7 +198,10 @@ impl Work {
     }
 
     pub fn has_java_client(self) -> bool {
-        matches!(self, Self::Keyed(Library::Java) | Self::Follow { .. })
+        matches!(
+            self,
+            Self::Production { .. } | Self::Keyed(Library::Java) | Self::Follow { .. }
+        )
     }
 }
 
@@ -164,6 +213,17 @@ pub struct Load {
     pub title: &'static str,
     pub partitions: u32,
     pub work: Work,
+    /// Whether clients log in, and all connections use TLS.
+    pub is_secured: bool,
+}
+
+impl Load {
+    const fn secured(self) -> Self {
+        Self {
+            is_secured: true,
+            ..self
+        }
+    }
 }
 
 /// Loads that share a table.
@@ -183,8 +243,16 @@ const fn load(name: &'static str, partitions: u32, work: Work, title: &'static s
         title,
         partitions,
         work,
+        is_secured: false,
     }
 }
+
+/// The loads that resemble a cluster in production.
+#[rustfmt::skip]
+pub const PRODUCTION: Group = Group { name: "production", title: "Production", loads: &[
+    load("production-fixed", 100, Work::Production { is_paced: true }, "at a fixed rate").secured(),
+    load("production-max", 100, Work::Production { is_paced: false }, "at the highest rate").secured(),
+] };
 
 /// The loads of the summary. A name is the number of partitions and the number of batches in a request.
 #[rustfmt::skip]
@@ -208,7 +276,8 @@ const IDEMPOTENT: Requests = Requests {
 
 /// All loads, in the order in which they run. Those that are hardest on Kafka's heap come late, and the one that kills it last.
 #[rustfmt::skip]
-pub const GROUPS: [Group; 7] = [
+pub const GROUPS: [Group; 9] = [
+    PRODUCTION,
     Group { name: "shapes", title: "Shapes of requests", loads: &SHAPES },
     Group { name: "latency", title: "Latency at a fixed rate", loads: &[
         load("paced", 100, Work::Paced, "100 partitions, 20 × 1 kB, 200 requests/s"),
@@ -240,6 +309,10 @@ pub const GROUPS: [Group; 7] = [
         load("connections-100", 100, Work::Produce(Requests::of(4, 4).over(100)), "100 connections, 4 × 4 kB"),
         load("connections-1000", 100, Work::Produce(Requests::of(4, 4).over(1000)), "1,000 connections, 4 × 4 kB"),
         load("10000x100", 10_000, Work::Produce(Requests::of(100, 1)), "10,000 partitions, 100 × 1 kB"),
+    ] },
+    Group { name: "tls", title: "TLS and a login", loads: &[
+        load("tls-produce", 6, Work::Produce(Requests::of(1, 64)), "6 partitions, 1 × 64 kB").secured(),
+        load("tls-fetch", 6, Work::Fetch { is_cold: false }, "a backlog from the page cache").secured(),
     ] },
     Group { name: "process", title: "Start and recovery", loads: &[
         load("restart", 6, Work::Restart, "start, idle, SIGKILL with a large log"),

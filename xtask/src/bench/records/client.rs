@@ -11,7 +11,7 @@ use crate::bench::brokers::{Broker, Brokers};
 /// Kafka with `flush.messages=1` needs minutes for the requests that are in flight on a thousand connections.
 const TIMEOUT_SECONDS: u32 = 300;
 
-/// The output of `dlog bench --json`.
+/// The output of `dlog bench --json`, and of the clients of `production`.
 #[derive(Deserialize)]
 pub struct Output {
     pub records: u64,
@@ -33,11 +33,12 @@ impl From<Output> for Traffic {
     fn from(output: Output) -> Self {
         let mut figures =
             Figures::from([(Measure::MbPerS, output.bytes as f64 / 1e6 / output.seconds)]);
-        // Without a fixed rate, latency depends only on the number of requests in flight.
-        if let Some((missed, latency)) = output.missed_records.zip(output.latency_us) {
+        if let Some(missed) = output.missed_records {
             let reached = output.records as f64 / (output.records + missed) as f64;
+            figures.insert(Measure::ReachedPercent, reached * 100.0);
+        }
+        if let Some(latency) = output.latency_us {
             figures.extend([
-                (Measure::ReachedPercent, reached * 100.0),
                 (Measure::P50Ms, latency.p50 / 1e3),
                 (Measure::P99Ms, latency.p99 / 1e3),
                 (Measure::P999Ms, latency.p99_9 / 1e3),

@@ -212,12 +212,11 @@ impl Disk {
         Ok(rustix::fs::syncfs(File::open(&self.folder)?)?)
     }
 
-    /// Returns a program that runs `program` within the limits of the disk.
-    pub fn limited(&self, program: &Path) -> Result<PathBuf> {
+    /// Returns a program that runs `program` within the limits of the disk. Different programs need different names.
+    pub fn limited(&self, program: &Path, name: &str) -> Result<PathBuf> {
         let Some(throttle) = &self.throttle else {
             return Ok(program.to_owned());
         };
-        let name = program.file_name().unwrap_or_default().to_string_lossy();
         let script = throttle.library.with_file_name(format!("slow-{name}"));
         let text = format!(
             "#!/bin/sh -e\necho $$ > '{}/cgroup.procs'\nLD_PRELOAD='{}' exec '{}' \"$@\"\n",

@@ -15,6 +15,9 @@ pub type Figures = BTreeMap<Measure, f64>;
 #[serde(rename_all = "snake_case")]
 pub enum Measure {
     MbPerS,
+    /// Throughput if the time includes a sync of the file system after the load.
+    SyncedMbPerS,
+    RecordsPerS,
     /// Part of a fixed rate that the broker has accepted.
     ReachedPercent,
     P50Ms,
@@ -42,6 +45,8 @@ impl Measure {
     pub fn title(self) -> &'static str {
         match self {
             Self::MbPerS => "MB/s",
+            Self::SyncedMbPerS => "MB/s with the final sync",
+            Self::RecordsPerS => "records/s",
             Self::ReachedPercent => "% of the rate reached",
             Self::P50Ms => "p50 ms",
             Self::P99Ms => "p99 ms",
@@ -66,6 +71,8 @@ impl Measure {
         matches!(
             self,
             Self::MbPerS
+                | Self::SyncedMbPerS
+                | Self::RecordsPerS
                 | Self::ReachedPercent
                 | Self::ReaderMbPerS
                 | Self::SequentialMbPerS

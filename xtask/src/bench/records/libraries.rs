@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{ChildStdout, Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -13,6 +14,7 @@ use serde::Deserialize;
 
 use super::figures::{Figures, Measure};
 use super::meter::Traffic;
+use super::production::ProductionClients;
 
 /// Bytes of a value.
 const RECORD_BYTES: usize = 1000;
@@ -21,18 +23,42 @@ const KEYS: usize = 50_000;
 /// Longest time that the Java producer runs before its rate counts.
 const JAVA_WARM_UP_SECONDS: u64 = 5;
 
-/// The program `tests/compat/java/bench/BenchClient.java`.
+/// The programs in `tests/compat/java/bench`.
 pub struct Java {
+    /// Starts `BenchClient`.
     command: Vec<OsString>,
+    production_command: Vec<OsString>,
+    /// Runs from its first use on.
+    production: Mutex<Option<ProductionClients>>,
 }
 
 impl Java {
     pub fn compile(root: &Path, kafka: &Distribution) -> Result<Self> {
         let sources = [root.join("tests/compat/java/bench")];
         let classes = root.join(format!("target/compat/java/bench-{}", kafka.version));
-        let command =
-            kafka.compile(&sources, &classes, &["-Xms256m", "-Xmx512m"], "BenchClient")?;
-        Ok(Self { command })
+        let compile = |class| kafka.compile(&sources, &classes, &["-Xms256m", "-Xmx512m"], class);
+        Ok(Self {
+            command: compile("BenchClient")?,
+            production_command: compile("ProductionClients")?,
+            production: Mutex::new(None),
+        })
+    }
+
+    /// Runs a round with the clients of `production`.
+    pub fn with_production(
+        &self,
+        round: impl FnOnce(&mut ProductionClients) -> Result<Figures>,
+    ) -> Result<Figures> {
+        let mut running = self
+            .production
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some(clients) = running.as_mut() {
+            return round(clients);
+        }
+        let words = &self.production_command;
+        let dialogue = Dialogue::start(Command::new(&words[0]).args(&words[1..]))?;
+        round(running.insert(ProductionClients::new(dialogue)))
     }
 
     fn command(&self, mode: &str, bootstrap: &str, topic: &str) -> Command {
@@ -67,43 +93,55 @@ impl Java {
     pub fn follow(&self, bootstrap: &str, topic: &str, partitions: u32) -> Result<Follower> {
         let mut consumer = self.command("consume", bootstrap, topic);
         consumer.arg(partitions.to_string());
-        let consumer = consumer
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn();
-        let mut process = Guarded(consumer.context("cannot start java")?);
-        let output = BufReader::new(
-            process
-                .stdout
-                .take()
-                .context("the consumer has no output")?,
-        );
-        let mut follower = Follower { process, output };
+        let mut dialogue = Dialogue::start(&mut consumer)?;
         ensure!(
-            follower.line()? == "ready",
+            dialogue.line()? == "ready",
             "the Java consumer did not start"
         );
-        Ok(follower)
+        Ok(Follower(dialogue))
     }
 }
 
-/// A running Java consumer. It uses fetch sessions, so a request names only the partitions that have changed.
-pub struct Follower {
+/// A Java program that reads and prints lines. Dropping it kills the process.
+pub struct Dialogue {
     process: Guarded,
     output: BufReader<ChildStdout>,
 }
 
-impl Follower {
+impl Dialogue {
+    fn start(command: &mut Command) -> Result<Self> {
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut process = Guarded(child.context("cannot start java")?);
+        let output = BufReader::new(process.stdout.take().context("java has no output")?);
+        Ok(Self { process, output })
+    }
+
     fn line(&mut self) -> Result<String> {
         let mut line = String::new();
-        self.output.read_line(&mut line)?;
+        let read = self.output.read_line(&mut line)?;
+        ensure!(read > 0, "the Java clients have ended");
         Ok(line.trim().to_owned())
     }
 
+    /// Sends a line, and returns the answer.
+    pub fn ask(&mut self, line: &str) -> Result<String> {
+        let input = self.process.stdin.as_mut().context("java has no input")?;
+        writeln!(input, "{line}").context("the Java clients have ended")?;
+        self.line()
+    }
+}
+
+/// A running Java consumer. It uses fetch sessions, so a request names only the partitions that have changed.
+pub struct Follower(Dialogue);
+
+impl Follower {
     /// Lets the consumer read to the end of its partitions. Returns the number of all records that it has read.
     pub fn finish(mut self) -> Result<u64> {
-        drop(self.process.stdin.take());
-        self.line()?.parse().context("the Java consumer has failed")
+        drop(self.0.process.stdin.take());
+        self.0
+            .line()?
+            .parse()
+            .context("the Java consumer has failed")
     }
 }
 

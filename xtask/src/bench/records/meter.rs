@@ -1,6 +1,7 @@
 //! Measures the costs of a load: the broker's CPU time and memory, and the requests and bytes of the disk.
 
 use std::fs;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -61,9 +62,15 @@ pub fn measure(
     let (disk_before, cpu_before) = (DiskCounters::read(disk), broker.sum(cpu_seconds)?);
     let (Traffic { bytes, mut figures }, seconds, memory_mib) = watch_memory(broker, clients)?;
     let cpu = broker.sum(cpu_seconds)? - cpu_before;
+    let syncing = Instant::now();
     disk.sync()?;
+    let sync_time = syncing.elapsed();
     ensure!(bytes > 0, "the clients have moved no records");
     let bytes = bytes as f64;
+    if let Some(&mb_per_s) = figures.get(&Measure::MbPerS) {
+        let synced = synced_mb_per_s(bytes / 1e6, mb_per_s, sync_time);
+        figures.insert(Measure::SyncedMbPerS, synced);
+    }
     figures.extend([
         (Measure::CpuPerGib, cpu / bytes * f64::from(1 << 30)),
         (Measure::CpuPercent, cpu / seconds * 100.0),
@@ -83,6 +90,11 @@ pub fn measure(
     Ok(figures)
 }
 
+/// The throughput of a load of `mb` if the final sync counts as part of it.
+fn synced_mb_per_s(mb: f64, mb_per_s: f64, sync_time: Duration) -> f64 {
+    mb / (mb / mb_per_s + sync_time.as_secs_f64())
+}
+
 /// Runs the clients. Returns their report, their time in seconds, and the most memory of the broker meanwhile.
 fn watch_memory(
     broker: &Broker,
@@ -90,10 +102,14 @@ fn watch_memory(
 ) -> Result<(Traffic, f64, f64)> {
     thread::scope(|scope| {
         let began = Instant::now();
-        let running = scope.spawn(move || anyhow::Ok((clients()?, began.elapsed().as_secs_f64())));
+        // The channel closes when the clients end, so that the final sync begins at once.
+        let (sender, ended) = mpsc::channel::<()>();
+        let running = scope.spawn(move || {
+            let _sender = sender;
+            anyhow::Ok((clients()?, began.elapsed().as_secs_f64()))
+        });
         let mut most_mib = broker.sum(anonymous_mib)?;
-        while !running.is_finished() {
-            thread::sleep(MEMORY_INTERVAL);
+        while ended.recv_timeout(MEMORY_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             most_mib = most_mib.max(broker.sum(anonymous_mib)?);
         }
         let (traffic, seconds) = running.join().map_err(|_| anyhow!("the load panicked"))??;
@@ -104,6 +120,14 @@ fn watch_memory(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_final_sync_adds_to_the_time_of_a_load() {
+        assert_eq!(
+            synced_mb_per_s(3000.0, 500.0, Duration::from_secs(4)),
+            300.0
+        );
+    }
 
     #[test]
     fn requests_are_reads_and_writes_without_merges() {

@@ -1,8 +1,9 @@
-//! Writes and reads of records: the main comparison with Kafka.
+//! Writes and reads of records: the main comparison with Kafka, or with other builds of this server.
 //!
 //! * [`catalog`] lists the loads, and [`plan`] chooses among them.
-//! * [`session`] runs the loads of one setup on a [`disk`], after a [`warm_up`].
-//! * [`trial`] runs one load with [`client`] or [`libraries`], while [`meter`] measures its costs. [`restart`] is a load of its own.
+//! * [`session`] runs the loads of one setup on a [`disk`], after a [`warm_up`]. The [`launcher`] starts its brokers.
+//! * [`trial`] runs one load with [`client`], [`libraries`] or [`production`], while [`meter`] measures its costs. [`restart`] is a
+//!   load of its own.
 //! * [`limits`] measures the machine without a broker.
 //! * [`results`] saves the [`figures`], and [`report`] shows them.
 
@@ -10,10 +11,12 @@ mod catalog;
 mod client;
 mod disk;
 mod figures;
+mod launcher;
 mod libraries;
 mod limits;
 mod meter;
 mod plan;
+mod production;
 mod report;
 mod restart;
 mod results;
@@ -26,9 +29,10 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 
 use super::BenchOptions;
-use super::brokers::{Brokers, Programs};
+use super::brokers::Kind;
 use super::machine::Filler;
 use disk::Disk;
+use launcher::Launcher;
 use libraries::Java;
 pub use plan::RecordOptions;
 use plan::Step;
@@ -40,8 +44,16 @@ use session::Session;
 /// # Errors
 /// When a disk cannot be made, or a broker or a client fails. The rounds before that are saved.
 pub fn run(root: &Path, folder: &Path, options: &BenchOptions) -> Result<()> {
-    let path = &root.join(&options.records.results);
-    let mut results = Results::read(path)?;
+    ensure!(
+        !(options.write && options.records.is_comparison()),
+        "a short comparison of builds is not for the documents: add --complete, or leave out --write"
+    );
+    let path = &root.join(options.records.results_file());
+    let mut results = if options.records.reads_results() {
+        Results::read(path)?
+    } else {
+        Results::default()
+    };
     if !options.records.report {
         measure(root, folder, options, &mut results)?;
     }
@@ -50,7 +62,10 @@ pub fn run(root: &Path, folder: &Path, options: &BenchOptions) -> Result<()> {
         "{} has no results",
         path.display()
     );
-    report::print(&results);
+    if !options.records.is_comparison() {
+        report::print(&results);
+    }
+    report::print_builds_and_targets(&results);
     if options.write {
         report::write(root, &results)?;
     }
@@ -71,31 +86,32 @@ fn measure(
     }
     plan.retain(|(_, steps)| !steps.is_empty());
     plan.iter().try_for_each(|(setup, _)| setup.disk.check())?;
-    let programs = options.programs(root)?;
-    let mut steps = plan.iter().flat_map(|(_, steps)| steps);
-    let needs_java = steps.any(|step| step.load.work.has_java_client());
+    let steps = || plan.iter().flat_map(|(_, steps)| steps);
+    let needs_java = steps().any(|step| step.load.work.has_java_client());
+    let mut contenders = steps().flat_map(|step| &step.contenders);
+    let programs = if needs_java || contenders.any(|one| one.kind() == Kind::Kafka) {
+        options.programs(root)?
+    } else {
+        options.own_programs(root)?
+    };
     let java = needs_java
-        .then(|| Java::compile(root, &programs.distribution))
+        .then(|| Java::compile(root, programs.kafka()?))
         .transpose()?;
     let fills = !options.records.no_cache_fill;
     let filler = fills.then(|| Filler::create(folder)).transpose()?;
     for (setup, steps) in plan {
         println!("\n{setup}");
         let disk = Disk::create(setup.disk, folder, options.records.disk_gib)?;
-        let programs = Programs {
-            server: disk.limited(&programs.server)?,
-            java: disk.limited(&programs.java)?,
-            ..programs.clone()
-        };
-        // Each round waits until the files of the one before are gone.
-        let brokers = Brokers::new(&disk.folder, programs)?
-            .of_nodes(setup.nodes as usize)
-            .with(&[("log.segment.delete.delay.ms", "1000")]);
         let session = Session {
             options,
-            results_file: root.join(&options.records.results),
+            results_file: root.join(options.records.results_file()),
             setup,
-            brokers: &brokers,
+            launcher: Launcher {
+                options: &options.records,
+                programs: &programs,
+                disk: &disk,
+                nodes: setup.nodes,
+            },
             disk: &disk,
             java: java.as_ref(),
             filler: filler.as_ref(),

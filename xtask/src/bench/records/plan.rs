@@ -1,11 +1,11 @@
 //! The options that choose setups, loads and contenders, and the plan that follows from them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
-use super::catalog::{self, Contender, Load, SHAPES};
+use super::catalog::{self, Contender, Load, SHAPES, Work};
 use super::disk::DiskKind;
 use super::results::Setup;
 
@@ -13,14 +13,20 @@ use super::results::Setup;
 #[derive(Clone, Debug, Args)]
 #[group(conflicts_with_all = ["duties", "tls"])]
 pub struct RecordOptions {
-    /// Loads, or groups of loads. By default those of docs/PERFORMANCE.md.
+    /// Compare the server with this older dlog program instead of Kafka, in short rounds. With --complete, add it to that run.
+    #[arg(long, value_name = "PATH", conflicts_with = "mirror")]
+    against: Option<PathBuf>,
+    /// As --against, for the server's own code built with the profile dist.
+    #[arg(long, value_name = "PATH", conflicts_with = "mirror")]
+    against_dist: Option<PathBuf>,
+    /// Loads, or groups of loads. By default those of docs/PERFORMANCE.md, and in a comparison of builds those with a target.
     #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(catalog::names()))]
     loads: Vec<String>,
     /// By default those of docs/PERFORMANCE.md: dlog and kafka, and more for the shapes on the own disk.
     #[arg(long, value_enum, value_delimiter = ',')]
     contenders: Vec<Contender>,
-    /// Numbers of nodes. Each node has a replica of each partition.
-    #[arg(long, value_delimiter = ',', default_value = "1", value_parser = clap::value_parser!(u32).range(1..=3))]
+    /// Numbers of nodes. Each node has a replica of each partition. By default 1; 3 for production, and both in a comparison of builds.
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=3))]
     nodes: Vec<u32>,
     /// The same as --nodes 3.
     #[arg(long, conflicts_with_all = ["nodes", "complete"])]
@@ -34,6 +40,9 @@ pub struct RecordOptions {
     /// Leave out the loads of the Java clients.
     #[arg(long)]
     no_java: bool,
+    /// Records a second of the load production-fixed. Both brokers must sustain them.
+    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(10..=200_000))]
+    pub production_rate: u32,
     /// Most seconds of warm-up for each load.
     #[arg(long, default_value_t = 120)]
     pub warm_up_cap: u64,
@@ -46,9 +55,10 @@ pub struct RecordOptions {
     /// Do not fill the page cache before a round. This is quicker, and less exact on a virtual machine.
     #[arg(long)]
     pub no_cache_fill: bool,
-    /// The file that collects the results of all runs; a relative path begins at the repository.
-    #[arg(long, default_value = "target/bench/results.json")]
-    pub results: PathBuf,
+    /// The file that collects the results of all runs; a relative path begins at the repository. By default
+    /// target/bench/results.json; a comparison of builds replaces target/bench/comparison.json.
+    #[arg(long)]
+    results: Option<PathBuf>,
     /// Skip the loads that have all their rounds in that file.
     #[arg(long)]
     pub resume: bool,
@@ -64,6 +74,37 @@ pub struct Step {
 }
 
 impl RecordOptions {
+    /// The program of one of [`Contender::OTHER_BUILDS`], if it takes part.
+    pub fn program_of(&self, contender: Contender) -> Option<&Path> {
+        match contender {
+            Contender::Old => self.against.as_deref(),
+            Contender::Dist => self.against_dist.as_deref(),
+            _ => None,
+        }
+    }
+
+    pub fn has_other_build(&self) -> bool {
+        self.against.is_some() || self.against_dist.is_some()
+    }
+
+    /// Whether the run is a short comparison of builds.
+    pub fn is_comparison(&self) -> bool {
+        self.has_other_build() && !self.complete
+    }
+
+    pub fn results_file(&self) -> &Path {
+        match &self.results {
+            Some(named) => named,
+            None if self.is_comparison() => Path::new("target/bench/comparison.json"),
+            None => Path::new("target/bench/results.json"),
+        }
+    }
+
+    /// Whether the run begins with the saved results. Those of an earlier comparison are usually about other builds.
+    pub fn reads_results(&self) -> bool {
+        !self.is_comparison() || self.results.is_some() || self.resume || self.report
+    }
+
     /// The setups in the order in which they run, each with its steps.
     pub fn plan(&self) -> Vec<(Setup, Vec<Step>)> {
         let on = |disk, nodes| Setup { disk, nodes };
@@ -72,7 +113,11 @@ impl RecordOptions {
             setups.extend([Setup::ONE_NODE, Setup::THREE_NODES]);
             setups.extend([DiskKind::Ext4, DiskKind::Xfs, DiskKind::Slow].map(|disk| on(disk, 1)));
         } else {
-            let nodes: &[u32] = if self.cluster { &[3] } else { &self.nodes };
+            let nodes: &[u32] = match &self.nodes[..] {
+                [] if self.cluster => &[3],
+                [] => &[1, 3],
+                named => named,
+            };
             for disk in &self.disks {
                 setups.extend(nodes.iter().map(|nodes| on(*disk, *nodes)));
             }
@@ -83,25 +128,61 @@ impl RecordOptions {
 
     fn steps(&self, setup: Setup) -> Vec<Step> {
         let mut loads = match &self.loads[..] {
+            [] if self.is_comparison() => compared_loads(setup.nodes),
             [] => catalog::select(default_loads(setup)),
             named => catalog::select(named),
         };
         loads.retain(|load| !(self.no_java && load.work.has_java_client()));
-        let step = |load: Load| {
-            let wanted: &[Contender] = match &self.contenders[..] {
-                [] => default_contenders(setup, load),
-                named => named,
-            };
-            let contenders = Contender::ALL
-                .into_iter()
-                .filter(|one| wanted.contains(one));
-            Step {
-                load,
-                contenders: contenders.collect(),
-            }
+        if self.nodes.is_empty() && !self.cluster && !self.complete {
+            loads.retain(|load| self.default_nodes(*load).contains(&setup.nodes));
+        }
+        let step = |load| Step {
+            load,
+            contenders: self.contenders(setup, load),
         };
         loads.into_iter().map(step).collect()
     }
+
+    /// The numbers of nodes that a load runs on if no option chooses them.
+    fn default_nodes(&self, load: Load) -> &'static [u32] {
+        if matches!(load.work, Work::Production { .. }) {
+            &[3]
+        } else if self.is_comparison() && compared_loads(3).iter().any(|one| one.name == load.name)
+        {
+            &[1, 3]
+        } else {
+            &[1]
+        }
+    }
+
+    fn contenders(&self, setup: Setup, load: Load) -> Vec<Contender> {
+        let wanted: &[Contender] = match &self.contenders[..] {
+            [] if self.is_comparison() => &[Contender::Dlog],
+            [] => default_contenders(setup, load),
+            named => named,
+        };
+        let all = Contender::PUBLISHED
+            .into_iter()
+            .chain(Contender::OTHER_BUILDS);
+        let chosen = all.filter(|one| wanted.contains(one) || self.program_of(*one).is_some());
+        chosen.collect()
+    }
+}
+
+/// The loads of a comparison of builds: those with a target of their own.
+fn compared_loads(nodes: u32) -> Vec<Load> {
+    if nodes > 1 {
+        return catalog::select(&["production-fixed", "6x1", "1000x100"]);
+    }
+    catalog::select(&[
+        "6x1",
+        "100x32",
+        "1000x100",
+        "catch-up",
+        "connections-1000",
+        "10000x100",
+        "tls",
+    ])
 }
 
 /// The loads of a setup in a complete run. Each takes about three minutes for two contenders.
@@ -116,9 +197,10 @@ fn default_loads(setup: Setup) -> &'static [&'static str] {
             "follow-1-of-1000",
             "catch-up",
             "scale",
+            "tls",
             "restart",
         ],
-        (DiskKind::Own, _) => &["shapes"],
+        (DiskKind::Own, _) => &["production", "shapes"],
         (DiskKind::Ext4 | DiskKind::Xfs, _) => &["1000x100"],
         (DiskKind::Slow, _) => &["1000x100", "paced"],
     }
@@ -127,10 +209,60 @@ fn default_loads(setup: Setup) -> &'static [&'static str] {
 fn default_contenders(setup: Setup, load: Load) -> &'static [Contender] {
     let is_shape = SHAPES.iter().any(|shape| shape.name == load.name);
     match (setup.disk, setup.nodes) {
-        (DiskKind::Own, 1) if is_shape => &Contender::ALL,
+        (DiskKind::Own, 1) if is_shape => &Contender::PUBLISHED,
         (DiskKind::Own, _) if is_shape && load.partitions >= 100 => {
             &[Contender::Dlog, Contender::Kafka, Contender::DlogOs]
         }
         _ => &Contender::DEFAULTS,
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::bench::BenchOptions;
+    use crate::test::parsed;
+
+    /// The setups and loads that these arguments choose.
+    pub fn planned(arguments: &str) -> Vec<(Setup, &'static str)> {
+        let plan = parsed::<BenchOptions>(arguments).records.plan();
+        let loads = plan
+            .iter()
+            .flat_map(|(setup, steps)| steps.iter().map(|step| (*setup, step.load.name)));
+        loads.collect()
+    }
+
+    #[test]
+    fn a_load_has_its_own_numbers_of_nodes_unless_they_are_chosen() {
+        let (one, three) = (Setup::ONE_NODE, Setup::THREE_NODES);
+        assert_eq!(
+            planned("--loads 6x1,production-max"),
+            [(one, "6x1"), (three, "production-max")]
+        );
+        assert_eq!(
+            planned("--against old --loads 6x1,paced"),
+            [(one, "6x1"), (one, "paced"), (three, "6x1")]
+        );
+        assert_eq!(
+            planned("--against old --loads paced --nodes 3"),
+            [(three, "paced")]
+        );
+    }
+
+    #[test]
+    fn a_comparison_is_short_and_has_no_kafka_unless_the_run_is_complete() {
+        use Contender::{Dlog, Kafka, Old};
+        for (arguments, length, contenders) in [
+            ("--loads paced --against old", (2, 3), &[Dlog, Old][..]),
+            (
+                "--loads paced --against old --complete",
+                (3, 20),
+                &[Dlog, Kafka, Old],
+            ),
+        ] {
+            let options: BenchOptions = parsed(arguments);
+            assert_eq!((options.rounds, options.seconds), length);
+            assert_eq!(options.records.plan()[0].1[0].contenders, contenders);
+        }
     }
 }

@@ -16,10 +16,9 @@ const TOPIC: &str = "large";
 /// Time that a broker idles before its memory is read.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// Starts a broker without data, and kills it with a log of at least `log_gib`. No other broker of its kind may be running.
+/// Starts a broker that has no data yet, and kills it with a log of at least `log_gib`.
 pub fn measure(brokers: &Brokers, contender: Contender, log_gib: u64) -> Result<Figures> {
     let kind = contender.kind();
-    brokers.delete_data(kind)?;
     let broker = brokers.start(kind)?;
     thread::sleep(IDLE);
     let mut figures = Figures::from([

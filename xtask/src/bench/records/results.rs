@@ -95,6 +95,10 @@ impl Results {
         self.machines.push(machine);
     }
 
+    pub fn machine(&self, setup: Setup) -> Option<&Machine> {
+        self.machines.iter().find(|machine| machine.setup == setup)
+    }
+
     pub fn put(&mut self, series: Series) {
         let key = (series.setup, &series.load, series.contender);
         self.series

@@ -1,18 +1,19 @@
 //! Runs the loads of one setup, and saves each round.
 //!
-//! Kafka runs for the whole session, so that it stays warm. This server starts without data for each load, so that its memory is
-//! that of the load. The contenders take turns within a round, so that changes in the speed of the machine affect all of them.
+//! Kafka runs on from load to load, so that it stays warm, unless only one of the two uses TLS. This server starts without data for
+//! each load, so that its memory is that of the load. The contenders take turns within a round, so that changes in the speed of the
+//! machine affect all of them.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use dlog_test_clients::usage::anonymous_mib;
 
 use super::catalog::{Contender, Load, Work};
 use super::client::Client;
 use super::disk::Disk;
 use super::figures::{self, Figures, Measure};
+use super::launcher::{Launcher, Running};
 use super::libraries::Java;
 use super::plan::Step;
 use super::results::{Machine, Results, Series, Setup};
@@ -20,18 +21,21 @@ use super::trial::Trial;
 use super::warm_up::{self, FIRST_SECONDS, WINDOW_SECONDS, WarmUp};
 use super::{limits, restart};
 use crate::bench::BenchOptions;
-use crate::bench::brokers::{Broker, Brokers, Kind};
+use crate::bench::brokers::Kind;
 use crate::bench::machine::{self, Filler};
 
 /// A warm-up replaces its topics when it has moved this much, so that the disk does not fill.
 const MAX_WARM_UP_MB: f64 = 4000.0;
+
+/// The rounds of a comparison of builds share their topics if they last at most this long together. Longer ones could fill the disk.
+const MAX_SHARED_TOPIC_SECONDS: u64 = 15;
 
 /// One setup with its brokers and its disk.
 pub struct Session<'a> {
     pub options: &'a BenchOptions,
     pub results_file: PathBuf,
     pub setup: Setup,
-    pub brokers: &'a Brokers,
+    pub launcher: Launcher<'a>,
     pub disk: &'a Disk,
     pub java: Option<&'a Java>,
     pub filler: Option<&'a Filler>,
@@ -40,7 +44,9 @@ pub struct Session<'a> {
 impl Session<'_> {
     /// Measures the limits of the machine, and then each step.
     pub fn run(&self, steps: &[Step], results: &mut Results) -> Result<()> {
-        results.put_machine(self.machine()?);
+        if !self.options.records.is_comparison() {
+            results.put_machine(self.machine()?);
+        }
         let mut kafka = None;
         for step in steps {
             println!("{}: {}", step.load.name, step.load.title);
@@ -77,57 +83,74 @@ impl Session<'_> {
 
     fn restarts(&self, step: &Step, results: &mut Results) -> Result<()> {
         self.rounds(step, None, results, |contender| {
-            restart::measure(self.brokers, contender, self.options.records.recovery_gib)
+            let brokers = self.launcher.brokers(contender)?;
+            restart::measure(&brokers, contender, self.options.records.recovery_gib)
         })
     }
 
     /// Starts and warms the brokers that a step needs, and runs its rounds.
-    fn loads(&self, step: &Step, kafka: &mut Option<Broker>, results: &mut Results) -> Result<()> {
-        let first_of = |kind| {
+    fn loads(&self, step: &Step, kafka: &mut Option<Running>, results: &mut Results) -> Result<()> {
+        let load = step.load;
+        let first_of = |base| {
             step.contenders
                 .iter()
                 .copied()
-                .find(|one| one.kind() == kind)
+                .find(|one| one.base() == base)
         };
+        drop(kafka.take_if(|running| running.broker.login.is_some() != load.is_secured));
         let mut warm_up = None;
-        if let Some(contender) = first_of(Kind::Kafka) {
-            let (broker, least_seconds) = match kafka {
+        if let Some(contender) = first_of(Contender::Kafka) {
+            let (running, least_seconds) = match kafka {
                 Some(running) => (running, 0),
-                None => (kafka.insert(self.start_empty(Kind::Kafka)?), FIRST_SECONDS),
+                None => (
+                    kafka.insert(self.launcher.start(contender, load)?),
+                    FIRST_SECONDS,
+                ),
             };
-            let trial = self.trial(broker, step.load, contender);
+            let trial = self.trial(running, load, contender);
             warm_up = Some(self.warm_kafka(&trial, least_seconds)?);
         }
-        let (mut dlog, mut idle_mib) = (None, None);
-        if let Some(contender) = first_of(Kind::Dlog) {
-            let broker = dlog.insert(self.start_empty(Kind::Dlog)?);
-            idle_mib = Some(broker.sum(anonymous_mib)?);
-            self.warm_dlog(&self.trial(broker, step.load, contender))?;
+        let shares_topics = self.shares_topics(step);
+        let mut ours = Vec::new();
+        let builds = [Contender::Dlog].into_iter().chain(Contender::OTHER_BUILDS);
+        for contender in builds.filter_map(first_of) {
+            let running = self.launcher.start(contender, load)?;
+            let trial = self.trial(&running, load, contender);
+            if shares_topics {
+                trial.prepare(self.options.seconds)?;
+            } else {
+                self.warm_dlog(&trial)?;
+            }
+            ours.push(running);
         }
         self.rounds(step, warm_up, results, |contender| {
-            let (broker, idle_mib) = match contender.kind() {
-                Kind::Dlog => (&dlog, idle_mib),
-                Kind::Kafka => (&*kafka, None),
-            };
-            let broker = broker.as_ref().context("the broker is not running")?;
-            let trial = self.trial(broker, step.load, contender);
-            let mut figures = self.round(&trial, self.options.seconds)?;
-            figures.extend(idle_mib.map(|mib| (Measure::IdleMemoryMib, mib)));
-            Ok(figures)
+            let mut all = ours.iter().chain(kafka.as_ref());
+            let running = all.find(|running| running.base == contender.base());
+            let running = running.context("the broker is not running")?;
+            let trial = self.trial(running, load, contender);
+            if shares_topics {
+                self.fill_page_cache()?;
+                trial.measure(self.options.seconds)
+            } else {
+                self.round(&trial, self.options.seconds)
+            }
         })
     }
 
-    fn start_empty(&self, kind: Kind) -> Result<Broker> {
-        self.brokers.delete_data(kind)?;
-        let started = self.brokers.start(kind);
-        started.with_context(|| format!("{kind:?} does not start"))
+    /// Whether each broker keeps its topics for all rounds, which saves time. Their first writes are then its only warm-up.
+    fn shares_topics(&self, step: &Step) -> bool {
+        let is_build = |one: &Contender| one.kind() == Kind::Dlog && one.base() == *one;
+        self.options.records.is_comparison()
+            && step.contenders.iter().all(is_build)
+            && self.options.seconds * u64::from(self.options.rounds) <= MAX_SHARED_TOPIC_SECONDS
     }
 
-    fn trial<'t>(&'t self, broker: &'t Broker, load: Load, contender: Contender) -> Trial<'t> {
+    fn trial<'t>(&'t self, running: &'t Running, load: Load, contender: Contender) -> Trial<'t> {
         Trial {
+            options: &self.options.records,
             client: Client {
-                brokers: self.brokers,
-                broker,
+                brokers: &running.brokers,
+                broker: &running.broker,
             },
             disk: self.disk,
             java: self.java,
@@ -196,7 +219,10 @@ impl Session<'_> {
                 setup: self.setup,
                 load: step.load.name.to_owned(),
                 contender,
-                broker: self.brokers.describe(contender.kind())?,
+                broker: self
+                    .launcher
+                    .programs(contender)?
+                    .describe(contender.kind())?,
                 seconds: self.options.seconds,
                 warm_up: kafka_warm_up.filter(|_| contender.kind() == Kind::Kafka),
                 rounds: Vec::new(),

@@ -14,6 +14,7 @@ use super::figures::{Figures, Measure};
 use super::libraries::{self, Java};
 use super::limits;
 use super::meter::{self, Traffic};
+use super::plan::RecordOptions;
 use crate::bench::brokers::topic_setting;
 
 /// The topic of the load.
@@ -30,6 +31,7 @@ const FOLLOWED: Requests = Requests::of(1, 1).at(500);
 /// A load with all that it needs to run.
 #[derive(Clone, Copy)]
 pub struct Trial<'a> {
+    pub options: &'a RecordOptions,
     pub client: Client<'a>,
     pub disk: &'a Disk,
     /// Needed if the load has a Java client.
@@ -98,6 +100,7 @@ impl Trial<'_> {
         let address = &client.broker.address;
         let produce = |requests| Ok(client.produce(TOPIC, requests, seconds)?.into());
         match self.load.work {
+            Work::Production { is_paced } => self.production(is_paced, seconds),
             Work::Produce(requests) => self.metered(|| produce(requests)),
             Work::Paced => {
                 let mut figures = self.metered(|| produce(PACED))?;
@@ -129,6 +132,17 @@ impl Trial<'_> {
 
     fn java(&self) -> Result<&Java> {
         self.java.context("the Java clients were not compiled")
+    }
+
+    fn production(&self, is_paced: bool, seconds: u64) -> Result<Figures> {
+        let rate = is_paced.then_some(self.options.production_rate);
+        self.java()?.with_production(|clients| {
+            clients.open(self.client.broker, TOPIC)?;
+            clients.warm_up(rate, self.options.warm_up_cap)?;
+            let figures = self.metered(|| clients.run(rate, seconds))?;
+            clients.close()?;
+            Ok(figures)
+        })
     }
 
     fn follow(&self, busy: u32, assigned: u32, seconds: u64) -> Result<Figures> {

@@ -1,5 +1,6 @@
-//! Shows the saved results: [`tables`] and a [`chart`] for `docs/PERFORMANCE.md`, and [`targets`] for the terminal.
+//! Shows the saved results: [`tables`] and a [`chart`] for `docs/PERFORMANCE.md`, and [`builds`] and [`targets`] for the terminal.
 
+mod builds;
 mod chart;
 mod tables;
 mod targets;
@@ -10,6 +11,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
+use super::catalog::Contender;
 use super::disk::DiskKind;
 use super::results::{Results, Setup};
 use crate::bench::report::replace_in_docs;
@@ -17,16 +19,29 @@ use crate::bench::report::replace_in_docs;
 /// The file of the chart, in `docs`.
 const CHART: &str = "performance.svg";
 
-/// Prints all tables, the summary and the targets last.
+/// Prints the tables of the document.
 pub fn print(results: &Results) {
+    print!(
+        "\n{}{}",
+        tables::production(results),
+        tables::summary(results)
+    );
     for setup in setups(results) {
         println!("\n## {setup}\n\n{}", tables::details(results, setup));
     }
-    println!(
-        "{}\n{}",
-        tables::summary(results),
-        targets::table_of(results)
-    );
+}
+
+/// Prints the comparisons with other builds, and then the targets.
+pub fn print_builds_and_targets(results: &Results) {
+    for other in Contender::OTHER_BUILDS {
+        for setup in setups(results) {
+            let table = builds::table_of(results, setup, other);
+            if !table.is_empty() {
+                print!("\n## {setup}, against {}\n\n{table}", other.title());
+            }
+        }
+    }
+    println!("\n{}", targets::table_of(results));
 }
 
 /// Replaces the chart and those parts of the document for which there are results.
@@ -43,7 +58,7 @@ pub fn write(root: &Path, results: &Results) -> Result<()> {
         .map(|setup| format!("### {setup}\n\n{}", tables::details(results, setup)))
         .collect();
     let parts = [
-        ("summary", summary),
+        ("summary", tables::production(results) + &summary),
         ("bench", tables::details(results, Setup::ONE_NODE)),
         ("cluster", tables::details(results, Setup::THREE_NODES)),
         ("disks", disks.join("\n")),

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::bench::records::catalog::Contender::{self, Dlog, DlogOs, Kafka, KafkaFsync};
-use crate::bench::records::catalog::{GROUPS, Group, SHAPES};
+use crate::bench::records::catalog::{GROUPS, Group, PRODUCTION, SHAPES};
 use crate::bench::records::figures::{Measure, Spread};
 use crate::bench::records::results::{Results, Series, Setup};
+use crate::bench::report::number;
 
 /// The comparisons, ours first: the defaults, both with a sync, and both without.
 const PAIRS: [(Contender, Contender); 3] = [(Dlog, Kafka), (Dlog, KafkaFsync), (DlogOs, Kafka)];
@@ -47,59 +48,88 @@ fn ratio(ours: Option<Spread>, theirs: Option<Spread>, measure: Measure) -> Stri
     }
 }
 
+/// The cells of two figures and of their ratio.
+pub fn ratio_cells(ours: Option<Spread>, theirs: Option<Spread>, measure: Measure) -> [String; 3] {
+    [cell(ours), cell(theirs), ratio(ours, theirs, measure)]
+}
+
+/// The table of `production` on three nodes, and an empty line after it. It is empty without results.
+pub fn production(results: &Results) -> String {
+    let table = group_table(results, Setup::THREE_NODES, &PRODUCTION);
+    if table.is_empty() {
+        return table;
+    }
+    format!(
+        "The load `production`: three replicas, TLS for clients and between nodes, idempotent producers with keys, JSON records of\n\
+         200 bytes with lz4, 100 partitions, two consumer groups. Latency is the time from producer to consumer.\n\n{table}\n"
+    )
+}
+
 /// The throughput of the shapes: default against default, and then at equal durability.
 pub fn summary(results: &Results) -> String {
+    let [defaults, with_syncs, without_syncs] = PAIRS;
     let parts = [
         (
-            "Default against default, in MB/s. dlog syncs a record before it acknowledges it, and Kafka does not.",
-            &PAIRS[..1],
+            "Default against default, in MB/s. dlog syncs a record before it acknowledges it, and Kafka does not. With \"+ sync\" the time\n\
+             includes a final sync. The disk's limit is that of plain writes with a sync after each MiB, divided by the number of replicas.",
+            [
+                (defaults, Measure::MbPerS),
+                (defaults, Measure::SyncedMbPerS),
+            ],
         ),
         (
             "At equal durability, in MB/s: first both with a sync, then both without.",
-            &PAIRS[1..],
+            [
+                (with_syncs, Measure::MbPerS),
+                (without_syncs, Measure::MbPerS),
+            ],
         ),
     ];
-    let parts = parts.iter().filter_map(|(sentence, pairs)| {
-        let table = summary_table(results, pairs);
+    let parts = parts.iter().filter_map(|(sentence, comparisons)| {
+        let table = summary_table(results, comparisons);
         (!table.is_empty()).then(|| format!("{sentence}\n\n{table}"))
     });
     parts.collect::<Vec<_>>().join("\n")
 }
 
-fn summary_table(results: &Results, pairs: &[(Contender, Contender)]) -> String {
-    let mut head = vec!["nodes", "partitions, and batches in a request"];
-    head.extend(
-        pairs
-            .iter()
-            .flat_map(|(ours, theirs)| [ours.title(), theirs.title(), "ratio"]),
-    );
+fn summary_table(results: &Results, comparisons: &[((Contender, Contender), Measure)]) -> String {
+    let mut head = vec![
+        "nodes".to_owned(),
+        "partitions, and batches in a request".to_owned(),
+    ];
+    for &((ours, theirs), measure) in comparisons {
+        let suffix = if measure == Measure::SyncedMbPerS {
+            " + sync"
+        } else {
+            ""
+        };
+        head.extend([ours, theirs].map(|one| format!("{}{suffix}", one.title())));
+        head.push("ratio".to_owned());
+    }
+    head.push("disk's limit".to_owned());
     let mut rows = Vec::new();
     for setup in [Setup::ONE_NODE, Setup::THREE_NODES] {
         for shape in SHAPES {
-            let of = |contender| results.spread(setup, shape.name, contender, Measure::MbPerS);
-            let pairs: Vec<_> = pairs
-                .iter()
-                .map(|(ours, theirs)| (of(*ours), of(*theirs)))
-                .collect();
-            if !pairs
-                .iter()
-                .any(|(ours, theirs)| ours.is_some() && theirs.is_some())
-            {
-                continue;
-            }
             let mut row = vec![setup.nodes.to_string(), shape.title.to_owned()];
-            for (ours, theirs) in pairs {
-                row.extend([
-                    cell(ours),
-                    cell(theirs),
-                    ratio(ours, theirs, Measure::MbPerS),
-                ]);
+            let mut has_pair = false;
+            for &((ours, theirs), measure) in comparisons {
+                let of = |contender| results.spread(setup, shape.name, contender, measure);
+                has_pair |= of(ours).is_some() && of(theirs).is_some();
+                row.extend(ratio_cells(of(ours), of(theirs), measure));
             }
-            rows.push(row);
+            if has_pair {
+                row.push(disk_limit(results, setup).map_or(MISSING.to_owned(), number));
+                rows.push(row);
+            }
         }
     }
-    let head: Vec<_> = head.into_iter().map(str::to_owned).collect();
     table(&head, &rows)
+}
+
+/// The MB/s of records that the disk can store. All nodes share it, and each has a replica.
+fn disk_limit(results: &Results, setup: Setup) -> Option<f64> {
+    let plain = Spread::of(&results.machine(setup)?.limits, Measure::SequentialMbPerS)?;
+    Some(plain.median / f64::from(setup.nodes))
 }
 
 /// The conditions and all tables of a setup. It is empty if the setup has no results.
@@ -107,7 +137,7 @@ pub fn details(results: &Results, setup: Setup) -> String {
     let series: Vec<_> = results
         .series
         .iter()
-        .filter(|series| series.setup == setup)
+        .filter(|series| series.setup == setup && Contender::PUBLISHED.contains(&series.contender))
         .collect();
     if series.is_empty() {
         return String::new();
@@ -124,11 +154,7 @@ pub fn details(results: &Results, setup: Setup) -> String {
 }
 
 fn machine(results: &Results, setup: Setup) -> Vec<String> {
-    let Some(machine) = results
-        .machines
-        .iter()
-        .find(|machine| machine.setup == setup)
-    else {
+    let Some(machine) = results.machine(setup) else {
         return Vec::new();
     };
     let limits = [Measure::SequentialMbPerS, Measure::LoopbackMbPerS].map(|measure| {
@@ -181,7 +207,7 @@ fn group_table(results: &Results, setup: Setup, group: &Group) -> String {
             .iter()
             .any(|load| results.get(setup, load.name, contender).is_some())
     };
-    let contenders: Vec<_> = Contender::ALL
+    let contenders: Vec<_> = Contender::PUBLISHED
         .into_iter()
         .filter(|one| has_run(*one))
         .collect();
@@ -227,6 +253,8 @@ fn group_table(results: &Results, setup: Setup, group: &Group) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -241,10 +269,28 @@ mod tests {
             .filter(|line| line.starts_with("| 1 |"))
             .collect();
         let expected = [
-            "| 1 | 6 partitions, 1 × 64 kB | 200 (100–400) | 400 | **0.50** |",
-            "| 1 | 6 partitions, 1 × 64 kB | 200 (100–400) | 50.0 | 4.00 | – | 400 | – |",
+            "| 1 | 6 partitions, 1 × 64 kB | 200 (100–400) | 400 | **0.50** | – | – | – | – |",
+            "| 1 | 6 partitions, 1 × 64 kB | 200 (100–400) | 50.0 | 4.00 | – | 400 | – | – |",
         ];
         assert_eq!(rows, expected);
+    }
+
+    #[test]
+    fn the_summary_has_the_final_sync_and_the_disks_limit_for_one_replica() {
+        let setup = json!({"disk": "own", "nodes": 3});
+        let series = |contender: &str, unsynced: u32, synced: u32| {
+            let rounds = json!([{"mb_per_s": unsynced, "synced_mb_per_s": synced}]);
+            json!({"setup": setup, "load": "6x1", "contender": contender, "broker": "", "seconds": 20, "rounds": rounds})
+        };
+        let saved = json!({
+            "machines": [{"setup": setup, "description": "", "limits": [{"sequential_mb_per_s": 900}]}],
+            "series": [series("dlog", 200, 200), series("kafka", 400, 100)],
+        });
+        let text = summary(&serde_json::from_value(saved).unwrap());
+        assert!(
+            text.ends_with("| 200 | 400 | **0.50** | 200 | 100 | 2.00 | 300 |\n"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -1,143 +1,175 @@
 //! Compares the results with the project's targets. Documents have no targets, so this table is only for the terminal.
+//!
+//! The bounds against the old build hold for commit 1ab28e9f, built with the same profile as this server.
 
 use super::tables::table;
-use crate::bench::records::catalog::Contender::{self, Dlog, DlogOs, Kafka};
-use crate::bench::records::catalog::SHAPES;
-use crate::bench::records::figures::Measure::{
-    self, CpuPerGib, CpuPercent, DiskRequestsPerMb, DiskRequestsPerS, IdleMemoryMib, MbPerS,
-    MemoryMib, P99Ms, PlainP99Ms,
-};
+use crate::bench::records::catalog::Contender::{self, Dist, Dlog, Kafka, Old};
+use crate::bench::records::figures::Measure::{self, CpuPerGib, MbPerS, P99Ms, ReachedPercent};
 use crate::bench::records::results::{Results, Setup};
-use crate::bench::report::number;
-use Bound::{AtLeast, AtMost};
 
+const ONE: Setup = Setup::ONE_NODE;
+const THREE: Setup = Setup::THREE_NODES;
+
+/// The targets of single loads. All other loads must be no worse than with the old build.
+#[rustfmt::skip]
+const TARGETS: [Target<'static>; 12] = [
+    target(THREE, "production-fixed", CpuPerGib, Kafka, 0.33),
+    target(THREE, "production-fixed", P99Ms, Kafka, 1.0),
+    target(ONE, "1000x100", CpuPerGib, Old, 0.4),
+    target(ONE, "1000x100", MbPerS, Kafka, 1.5),
+    target(ONE, "100x32", CpuPerGib, Old, 0.65),
+    target(ONE, "connections-1000", CpuPerGib, Old, 0.65),
+    target(ONE, "10000x100", MbPerS, Kafka, 1.0),
+    target(THREE, "1000x100", CpuPerGib, Old, 0.4),
+    Target { other_setup: ONE, ..target(THREE, "6x1", CpuPerGib, Dlog, 4.0) },
+    target(ONE, "tls-produce", CpuPerGib, Old, 0.75),
+    target(ONE, "tls-fetch", CpuPerGib, Old, 0.75),
+    target(ONE, "catch-up", P99Ms, Kafka, 1.5),
+];
+
+/// The profile `release` may take this many times the CPU time of `dist`.
+const MAX_RELEASE_CPU: f64 = 1.15;
+
+/// A broker sustains a fixed rate if it reaches this part of it.
+const MIN_REACHED_PERCENT: f64 = 95.0;
+
+/// A bound for the ratio of this server's median to that of another series of the same load.
 #[derive(Clone, Copy)]
-enum Bound {
-    AtLeast(f64),
-    AtMost(f64),
+struct Target<'a> {
+    setup: Setup,
+    load: &'a str,
+    measure: Measure,
+    other: Contender,
+    other_setup: Setup,
+    /// The lowest ratio if more is better, and otherwise the highest.
+    bound: f64,
 }
 
-/// A name, the measured figure if there is one, and the bound for it.
-type Target = (String, Option<f64>, Bound);
+const fn target(
+    setup: Setup,
+    load: &str,
+    measure: Measure,
+    other: Contender,
+    bound: f64,
+) -> Target<'_> {
+    Target {
+        setup,
+        load,
+        measure,
+        other,
+        other_setup: setup,
+        bound,
+    }
+}
 
 /// The targets for which there are results, and whether each is met.
 pub fn table_of(results: &Results) -> String {
-    let targets = [throughput(results), costs(results), growth(results)].concat();
-    let rows = targets.into_iter().filter_map(|(name, figure, bound)| {
-        let figure = figure.filter(|figure| figure.is_finite())?;
-        let (bound, is_met) = match bound {
-            AtLeast(least) => (format!("≥ {least}"), figure >= least),
-            AtMost(most) => (format!("≤ {most}"), figure <= most),
+    let mut targets = TARGETS.to_vec();
+    for series in results.series.iter().filter(|one| one.contender == Dlog) {
+        let (setup, load) = (series.setup, series.load.as_str());
+        if !TARGETS
+            .iter()
+            .any(|one| (one.setup, one.load) == (setup, load))
+        {
+            targets.extend([MbPerS, P99Ms].map(|measure| target(setup, load, measure, Old, 1.0)));
+        }
+        targets.push(target(setup, load, CpuPerGib, Dist, MAX_RELEASE_CPU));
+    }
+    let rows = targets.iter().filter_map(|target| target.row(results));
+    let head = ["load", "measure", "against", "ratio", "target", ""];
+    table(&head.map(str::to_owned), &rows.collect::<Vec<_>>())
+}
+
+impl Target<'_> {
+    /// Returns `None` unless both series have the measure.
+    fn row(&self, results: &Results) -> Option<Vec<String>> {
+        let medians = |measure| {
+            let ours = results.spread(self.setup, self.load, Dlog, measure)?;
+            let theirs = results.spread(self.other_setup, self.load, self.other, measure)?;
+            Some((ours.median, theirs.median))
         };
-        let verdict = if is_met { "met" } else { "MISSED" };
-        Some(vec![name, number(figure), bound, verdict.to_owned()])
-    });
-    let head = ["target", "measured", "bound", ""].map(str::to_owned);
-    table(&head, &rows.collect::<Vec<_>>())
+        let (ours, theirs) = medians(self.measure).filter(|(_, theirs)| *theirs > 0.0)?;
+        // The verdict is about the ratio as it is printed.
+        let ratio = (ours / theirs * 100.0).round() / 100.0;
+        let (sign, is_met) = if self.measure.is_more_better() {
+            ('≥', ratio >= self.bound)
+        } else {
+            ('≤', ratio <= self.bound)
+        };
+        let verdict = match medians(ReachedPercent) {
+            Some((ours, theirs)) if ours.min(theirs) < MIN_REACHED_PERCENT => "RATE NOT SUSTAINED",
+            _ if is_met => "met",
+            _ => "MISSED",
+        };
+        let against = if self.other_setup == self.setup {
+            self.other.title().to_owned()
+        } else {
+            short_name(self.other_setup)
+        };
+        Some(vec![
+            format!("{}, {}", self.load, short_name(self.setup)),
+            self.measure.title().to_owned(),
+            against,
+            format!("{ratio:.2}"),
+            format!("{sign} {}", self.bound),
+            verdict.to_owned(),
+        ])
+    }
 }
 
-/// A median of this server with its defaults, on one node.
-fn ours(results: &Results, load: &str, measure: Measure) -> Option<f64> {
-    Some(results.spread(Setup::ONE_NODE, load, Dlog, measure)?.median)
-}
-
-fn quotient(dividend: Option<f64>, divisor: Option<f64>) -> Option<f64> {
-    Some(dividend? / divisor.filter(|divisor| *divisor > 0.0)?)
-}
-
-fn throughput(results: &Results) -> Vec<Target> {
-    let ratio = |setup: Setup, load: &str, first: Contender, second: Contender, least| {
-        let of = |contender| Some(results.spread(setup, load, contender, MbPerS)?.median);
-        let name = format!(
-            "{load}, nodes: {}, {} / {}",
-            setup.nodes,
-            first.title(),
-            second.title()
-        );
-        (name, quotient(of(first), of(second)), AtLeast(least))
-    };
-    let defaults = SHAPES.iter().zip([1.1, 1.1, 1.1, 1.5]);
-    let defaults =
-        defaults.map(|(shape, least)| ratio(Setup::ONE_NODE, shape.name, Dlog, Kafka, least));
-    let unsynced = SHAPES.map(|shape| ratio(Setup::ONE_NODE, shape.name, DlogOs, Kafka, 1.5));
-    let replicated =
-        ["100x32", "1000x100"].map(|load| ratio(Setup::THREE_NODES, load, Dlog, DlogOs, 0.8));
-    defaults.chain(unsynced).chain(replicated).collect()
-}
-
-fn costs(results: &Results) -> Vec<Target> {
-    let of = |load, measure| ours(results, load, measure);
-    // The producer costs the same with and without a consumer.
-    let consumer = |load| Some(of(load, CpuPercent)? - of("follow-none", CpuPercent)?);
-    let targets = [
-        (
-            "1000x100: disk requests/MB",
-            of("1000x100", DiskRequestsPerMb),
-            60.0,
-        ),
-        (
-            "paced: disk requests/s",
-            of("paced", DiskRequestsPerS),
-            600.0,
-        ),
-        (
-            "paced: p99 / p99 of plain writes",
-            quotient(of("paced", P99Ms), of("paced", PlainP99Ms)),
-            3.0,
-        ),
-        (
-            "CPU for a consumer of 1,000 partitions / of the busy one",
-            quotient(consumer("follow-1-of-1000"), consumer("follow-1-of-1")),
-            2.0,
-        ),
-    ];
-    targets
-        .map(|(name, figure, most)| (name.to_owned(), figure, AtMost(most)))
-        .to_vec()
-}
-
-/// The costs with ten times the partitions or connections. The loads of a pair have the same requests.
-fn growth(results: &Results) -> Vec<Target> {
-    let cpu = |load| ours(results, load, CpuPerGib);
-    let memory = |load| Some(ours(results, load, MemoryMib)? - ours(results, load, IdleMemoryMib)?);
-    let pairs = [
-        ("partitions", "1000x100", "10000x100"),
-        ("connections", "connections-100", "connections-1000"),
-    ];
-    let targets = pairs.into_iter().flat_map(|(what, few, many)| {
-        let memory_of_each = quotient(memory(many), memory(few)).map(|growth| growth / 10.0);
-        [
-            ("CPU for a byte", quotient(cpu(many), cpu(few))),
-            ("memory for each", memory_of_each),
-        ]
-        .map(|(cost, growth)| {
-            (
-                format!("ten times the {what}: growth of {cost}"),
-                growth,
-                AtMost(1.5),
-            )
-        })
-    });
-    targets.collect()
+fn short_name(setup: Setup) -> String {
+    match setup {
+        ONE => "1 node".to_owned(),
+        THREE => "3 nodes".to_owned(),
+        other => other.to_string(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bench::records::plan::tests::planned;
 
     #[test]
-    fn measured_targets_are_judged_and_the_producer_does_not_count_for_a_consumer() {
+    fn measured_targets_are_judged_and_other_loads_must_be_no_worse() {
         let results = Results::default()
-            .with("6x1", Dlog, MbPerS, &[120.0])
-            .with("6x1", Kafka, MbPerS, &[100.0])
-            .with("follow-none", Dlog, CpuPercent, &[10.0])
-            .with("follow-1-of-1", Dlog, CpuPercent, &[12.0])
-            .with("follow-1-of-1000", Dlog, CpuPercent, &[16.0]);
+            .with("1000x100", Dlog, CpuPerGib, &[6.0])
+            .with("1000x100", Old, CpuPerGib, &[20.0])
+            .with("1000x100", Dist, CpuPerGib, &[5.0])
+            .with("6x6", Dlog, MbPerS, &[90.0])
+            .with("6x6", Old, MbPerS, &[100.0]);
         let text = table_of(&results);
         let expected = [
-            "| 6x1, nodes: 1, dlog / Kafka | 1.20 | ≥ 1.1 | met |",
-            "| CPU for a consumer of 1,000 partitions / of the busy one | 3.00 | ≤ 2 | MISSED |",
+            "| 1000x100, 1 node | broker CPU s/GiB | old | 0.30 | ≤ 0.4 | met |",
+            "| 1000x100, 1 node | broker CPU s/GiB | dist | 1.20 | ≤ 1.15 | MISSED |",
+            "| 6x6, 1 node | MB/s | old | 0.90 | ≥ 1 | MISSED |",
         ];
         assert_eq!(text.lines().skip(2).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn no_target_is_met_at_a_rate_that_a_broker_does_not_sustain() {
+        let mut results = Results::default()
+            .with("catch-up", Dlog, P99Ms, &[1.0])
+            .with("catch-up", Kafka, P99Ms, &[900.0]);
+        for (series, percent) in results.series.iter_mut().zip([100.0, 60.0]) {
+            series.rounds[0].insert(ReachedPercent, percent);
+        }
+        assert!(table_of(&results).ends_with("| RATE NOT SUSTAINED |\n"));
+    }
+
+    #[test]
+    fn a_comparison_and_a_complete_run_have_the_loads_of_all_targets() {
+        for plan in ["--against old", "--complete"].map(planned) {
+            for target in TARGETS {
+                for setup in [target.setup, target.other_setup] {
+                    assert!(
+                        plan.contains(&(setup, target.load)),
+                        "{} with {setup}",
+                        target.load
+                    );
+                }
+            }
+        }
     }
 }

@@ -1,0 +1,87 @@
+//! The clients of the load `production`: the program `tests/compat/java/bench/ProductionClients.java`.
+//!
+//! One virtual machine serves all rounds of all contenders, so that its compiler does not disturb each of them. Each round has new
+//! producers and groups.
+
+use anyhow::{Context, Result};
+
+use super::client::Output;
+use super::figures::Measure;
+use super::libraries::Dialogue;
+use super::meter::Traffic;
+use crate::bench::brokers::Broker;
+
+/// Time that the clients run before the first round at a rate, while the virtual machine compiles them.
+const FIRST_WARM_UP_SECONDS: u64 = 15;
+/// Time that the clients run before a later round, while they connect to the leaders.
+const WARM_UP_SECONDS: u64 = 2;
+
+/// The running program.
+pub struct ProductionClients {
+    dialogue: Dialogue,
+    /// The rates of the rounds so far.
+    warm_rates: Vec<Option<u32>>,
+}
+
+impl ProductionClients {
+    pub fn new(dialogue: Dialogue) -> Self {
+        Self {
+            dialogue,
+            warm_rates: Vec::new(),
+        }
+    }
+
+    /// Starts the producers and the groups.
+    pub fn open(&mut self, broker: &Broker, topic: &str) -> Result<()> {
+        let login = broker.login.as_ref().context("the broker has no TLS")?;
+        let command = format!("open\t{}\t{topic}\t{}", broker.address, login.display());
+        self.dialogue.ask(&command).map(drop)
+    }
+
+    /// Runs the open clients before a round. `cap_seconds` can shorten the first warm-up to the length of a later one.
+    pub fn warm_up(&mut self, rate: Option<u32>, cap_seconds: u64) -> Result<()> {
+        let mut seconds = WARM_UP_SECONDS;
+        if !self.warm_rates.contains(&rate) {
+            self.warm_rates.push(rate);
+            seconds = cap_seconds.clamp(WARM_UP_SECONDS, FIRST_WARM_UP_SECONDS);
+        }
+        self.run(rate, seconds).map(drop)
+    }
+
+    /// Sends `rate` records a second, or as many as possible. The time counts until each group has all records.
+    pub fn run(&mut self, rate: Option<u32>, seconds: u64) -> Result<Traffic> {
+        let command = format!("run\t{}\t{seconds}", rate.unwrap_or(0));
+        traffic(&self.dialogue.ask(&command)?, rate)
+    }
+
+    /// Closes the producers and the groups.
+    pub fn close(&mut self) -> Result<()> {
+        self.dialogue.ask("close").map(drop)
+    }
+}
+
+fn traffic(answer: &str, rate: Option<u32>) -> Result<Traffic> {
+    let output: Output = serde_json::from_str(answer)
+        .with_context(|| format!("the Java clients printed {answer}"))?;
+    let per_second = output.records as f64 / output.seconds;
+    let mut traffic = Traffic::from(output);
+    traffic.figures.insert(Measure::RecordsPerS, per_second);
+    if let Some(rate) = rate {
+        let percent = (per_second / f64::from(rate)).min(1.0) * 100.0;
+        traffic.figures.insert(Measure::ReachedPercent, percent);
+    }
+    Ok(traffic)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_that_finish_late_lower_the_rate_reached() {
+        let answer = r#"{"records": 4000, "bytes": 800000, "seconds": 8.0, "latency_us": {"p50": 1000, "p99": 2000, "p99_9": 3000}}"#;
+        let figures = traffic(answer, Some(1000)).unwrap().figures;
+        assert_eq!(figures[&Measure::ReachedPercent], 50.0);
+        assert_eq!(figures[&Measure::P999Ms], 3.0);
+    }
+}
