@@ -364,3 +364,23 @@ fn a_leader_that_has_lost_its_journal_gets_the_records_from_its_followers() {
         rounds * batch_bytes
     );
 }
+
+#[test]
+fn buffered_records_are_served_and_survive_a_kill() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let server = start(&data);
+    let mut connection = Connection::open(server.kafka).unwrap();
+    create_topic(&mut connection, TOPIC, 1, &[]).unwrap();
+    let mut rounds = 0;
+    wait_for("a fetch that ends in the write buffer", || {
+        produce(&mut connection, 1, rounds);
+        rounds += 1;
+        assert_has(server.kafka, 0, rounds);
+        (server.metric("dlog_write_buffer_bytes").unwrap() > 0.0).then_some(())
+    })
+    .unwrap();
+    server.kill().unwrap();
+    assert_tools_read(&data.join(format!("{TOPIC}-0")), rounds);
+    assert_has(start(&data).kafka, 0, rounds);
+}
