@@ -188,7 +188,7 @@ impl ResponseWriter<'_> {
                 ReplyPart::Bytes(unwritten),
             ];
             self.parts
-                .extend(parts.into_iter().filter(|part| part.len() > 0));
+                .extend(parts.into_iter().filter(|part| !part.is_empty()));
         } else {
             self.parts.push_back(part);
         }

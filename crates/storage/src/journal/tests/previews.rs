@@ -88,22 +88,22 @@ fn a_preview_names_what_a_replay_would_refuse() {
     type Harm = fn(&SimDisk);
     let harms: [(&str, bool, Harm); 6] = [
         ("damaged frame at byte 4096", true, |disk| {
-            disk.flip_bit(&first_file(), 4200 * 8)
+            disk.flip_bit(&first_file(), 4200 * 8);
         }),
         ("journal is missing", true, |disk| {
-            remove(disk, &first_file())
+            remove(disk, &first_file());
         }),
         ("the file ends here", true, |disk| {
-            shorten(disk, &segment(0), 10)
+            shorten(disk, &segment(0), 10);
         }),
         ("the file is missing", true, |disk| {
-            remove(disk, &segment(0))
+            remove(disk, &segment(0));
         }),
         ("missing or unreadable", true, |disk| {
-            remove(disk, &checkpoint::path(&dir(0)))
+            remove(disk, &checkpoint::path(&dir(0)));
         }),
         ("state is missing", false, |disk| {
-            disk.remove_dir_all(&journal_folder()).unwrap()
+            disk.remove_dir_all(&journal_folder()).unwrap();
         }),
     ];
     for (expected, is_damage, harm) in harms {
