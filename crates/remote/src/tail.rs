@@ -94,11 +94,8 @@ impl TailEntry {
     /// The offsets that this entry adds to the segments of a manifest. If there are none, the entry is never needed again.
     pub fn adds_to(&self, manifest: &Manifest) -> Option<Range<i64>> {
         let of_epoch = manifest.offsets_of_epoch(self.epoch);
-        let start = self
-            .offsets
-            .start
-            .max(of_epoch.start)
-            .max(manifest.remote_end());
+        // The entry may begin before its epoch, with offsets that have no batch: a follower starts an epoch at its first batch.
+        let start = self.offsets.start.max(manifest.remote_end());
         let end = self.offsets.end.min(of_epoch.end);
         (self.lineage == manifest.origin.lineage && start < end).then_some(start..end)
     }
@@ -149,6 +146,7 @@ mod tests {
             (7, 1, 15..25, Some(15..20)),
             (7, 2, 15..25, None),
             (7, 3, 20..25, Some(20..25)),
+            (7, 3, 15..25, Some(15..25)),
             (7, 4, 25..30, None),
             (8, 3, 20..25, None),
         ] {
