@@ -69,6 +69,15 @@ pub fn facts_of(topic: &TopicImage) -> TopicFacts {
     }
 }
 
+/// As [`facts_of`], with the number of replicas that a topic gets after its restore. Until then it has only one.
+pub fn facts_in(image: &MetadataImage, topic: &TopicImage) -> TopicFacts {
+    let mut facts = facts_of(topic);
+    if let Some(restore) = image.restore(topic.id) {
+        facts.replicas = restore.replicas;
+    }
+    facts
+}
+
 /// The records that create a topic whose partitions wait for their restore.
 pub fn restoring_topic(
     id: Uuid,
@@ -141,13 +150,10 @@ impl Refounding {
 pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage, MetadataError> {
     let mut records: Vec<_> = snapshot::changes(old).flatten().filter(is_kept).collect();
     for topic in old.topics().filter(|topic| is_recovered(&topic.name)) {
-        let mut facts = facts_of(topic);
+        let mut facts = facts_in(old, topic);
         if source.keeps_records && !COORDINATOR_TOPICS.contains(&&*topic.name) {
             lift_retention(&mut facts.configs);
         }
-        let replicas = old
-            .restore(topic.id)
-            .map_or(facts.replicas, |earlier| earlier.replicas);
         let planned = (!source.is_plan_stored).then(|| source.ends_of(topic).collect());
         let restore = Restore {
             topic: topic.id,
@@ -155,7 +161,9 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
             leaves_gap: source.restore.leaves_gap
                 && !COORDINATOR_TOPICS.contains(&&*topic.name)
                 && old.mirrored(topic.id).is_none(),
-            replicas: replicas.filter(|count| *count <= source.restore.nodes),
+            replicas: facts
+                .replicas
+                .filter(|count| *count <= source.restore.nodes),
             ..source.restore.clone()
         };
         let epochs = topic.partitions.iter().map(|one| one.leader_epoch);

@@ -10,7 +10,7 @@ use crate::backups::NewBackup;
 use crate::error::{Error, Result};
 use crate::losses::{Cause, Evidence, Loss};
 use crate::newest::Manifests;
-use crate::recovered_metadata::{facts_of, is_left_out};
+use crate::recovered_metadata::{facts_in, is_left_out};
 use crate::recovery::note_later_use;
 use crate::verify;
 use crate::{clusters, deleted};
@@ -143,7 +143,7 @@ async fn in_backup(
     let mut partitions = archive.read_partitions(&backup).await?;
     partitions.retain(|copy| copy.id.topic == topic.id);
     note_later_use(archive, &mut partitions).await?;
-    Ok((topic.id, facts_of(topic), partitions))
+    Ok((topic.id, facts_in(&image, topic), partitions))
 }
 
 /// The records in manifests and tails. `losses` gets the partitions that lack some.

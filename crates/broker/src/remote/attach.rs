@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use dlog_backup::recovered_metadata::facts_of;
+use dlog_backup::recovered_metadata::facts_in;
 use dlog_backup::segments::copy_released;
 use dlog_backup::{Archive, OpenManifest};
 use dlog_objects::Store;
@@ -83,7 +83,7 @@ impl Shared {
             }
             let draft = open.writer.begin(remote.node.random.uuid());
             draft.raise_log_start(copy.offsets.start, attaching.session.now_ms(&remote.node));
-            draft.origin.topic = Arc::new(facts_of(&topic));
+            draft.origin.topic = Arc::new(facts_in(&remote.cluster.image(), &topic));
             draft.origin.epochs.clone_from(&copy.epochs);
             attaching
                 .attach_some(&mut open, &pieces[first..], first)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use dlog_backup::recovered_metadata::{PROBE_TOPIC, facts_of};
+use dlog_backup::recovered_metadata::{PROBE_TOPIC, facts_in};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_remote::TopicFacts;
 use tokio::task::JoinSet;
@@ -114,7 +114,7 @@ fn facts(
     let known = before
         .remove(&hosted.id)
         .filter(|(of, _)| Arc::ptr_eq(of, topic));
-    let known = known.unwrap_or_else(|| (topic.clone(), Arc::new(facts_of(topic))));
+    let known = known.unwrap_or_else(|| (topic.clone(), Arc::new(facts_in(image, topic))));
     Some(now.entry(hosted.id).or_insert(known).1.clone())
 }
 
