@@ -30,9 +30,29 @@ impl Cluster {
         answer.unwrap_or_else(|| {
             Err(ClientError::Disconnected {
                 address: format!("node {node}"),
-                reason: "it is no longer the leader".to_owned(),
+                reason: "it is no longer the leader, or cannot be reached".to_owned(),
             })
         })
+    }
+
+    /// As [`Self::while_leader`], for a request that may be repeated. The wait also ends when the link to `node` is cut: this node
+    /// may be the degraded end, and its client must go to the new leader.
+    pub(crate) async fn while_linked_leader<T>(
+        &self,
+        node: i32,
+        is_leader: impl Fn(&MetadataImage) -> bool,
+        answer: Pin<&mut impl Future<Output = Result<T, ClientError>>>,
+    ) -> Result<T, ClientError> {
+        let is_expected =
+            move |image: &MetadataImage| is_leader(image) && !self.is_link_cut(image, node);
+        self.while_leader(node, is_expected, answer).await
+    }
+
+    /// Whether a verdict names the link to a node, and that node is still silent.
+    fn is_link_cut(&self, image: &MetadataImage, node: i32) -> bool {
+        let own = self.identity.node_id;
+        let names = |of, peer| degraded_for(image, of) == Some(Sign::Link { peer });
+        (names(own, node) || names(node, own)) && self.watchdog.is_silent(node)
     }
 
     /// Waits for the answer of `node`, unless that node is stuck.

@@ -34,7 +34,7 @@ async fn answer_of<T>(
 ) -> Result<T, StateError> {
     let name = key.to_string();
     let is_leader = |image: &MetadataImage| coordinates(image, node, STATE_TOPIC, &name);
-    let answer = cluster.while_leader(node, is_leader, asked).await;
+    let answer = cluster.while_linked_leader(node, is_leader, asked).await;
     answer.map_err(|error| {
         tracing::debug!(%error, "a share coordinator does not answer");
         StateError::CoordinatorNotAvailable

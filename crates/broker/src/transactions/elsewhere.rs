@@ -39,7 +39,9 @@ pub(super) async fn join(
     let is_leader = |image: &MetadataImage| coordinates(image, coordinator, STATE_TOPIC, id);
     let codes = loop {
         let answer = pin!(ask(state, coordinator, &asked));
-        let answer = state.cluster.while_leader(coordinator, is_leader, answer);
+        let answer = state
+            .cluster
+            .while_linked_leader(coordinator, is_leader, answer);
         match answer.await {
             Ok(codes) => {
                 let is_busy = codes.values().any(|code| *code == busy);

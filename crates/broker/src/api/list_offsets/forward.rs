@@ -130,5 +130,7 @@ async fn ask(
             .call(&request, ctx.version)
             .await
     };
-    cluster.while_leader(leader, is_leader, pin!(asked)).await
+    cluster
+        .while_linked_leader(leader, is_leader, pin!(asked))
+        .await
 }
