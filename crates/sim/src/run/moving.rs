@@ -285,8 +285,12 @@ impl World {
         };
         self.wait(calm_ms)?;
         self.suffer_briefly(FAULTS_MS)?;
-        self.wait_for_state("the end of a cut-over", MirrorState::is_done)?;
+        // Faults can abort a cut-over, and the next one is refused while the slow node is degraded.
+        self.wait_for_state("the end of a cut-over, or its abort", |it| {
+            it.is_done() || it == MirrorState::Copying
+        })?;
         self.machines.iter().for_each(|it| it.slow_down_flushes(0));
+        self.wait_for_state("the end of a cut-over", MirrorState::is_done)?;
         self.suffer_briefly(FAULTS_MS)?;
         self.finish(&[operator], "the cut-over")
     }
