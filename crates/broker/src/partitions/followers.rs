@@ -34,6 +34,9 @@ pub(crate) struct Commits {
     filled: Notify,
 }
 
+// `Followers` is public and unwind safe. No panic leaves the queue half changed.
+impl std::panic::RefUnwindSafe for Commits {}
+
 impl Commits {
     fn add(&self, slot: Slot) {
         let mut slots = self.slots.lock();

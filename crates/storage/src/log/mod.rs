@@ -271,8 +271,6 @@ impl Drop for Log {
 }
 
 /// The log itself. [`Log`], the flushing threads and pending acknowledgements share it.
-// The fields that each append uses come first, and stay in this order.
-#[repr(C)]
 pub struct LogCore {
     lifecycle: Lifecycle,
     config: ArcSwap<LogConfig>,
