@@ -134,7 +134,13 @@ impl Attaching<'_> {
         listed: usize,
     ) -> Result<(), Failed> {
         let (archive, draft) = (&self.session.archive, draft(open)?);
-        let borrows = self.source.store.url() == archive.store.url() && !self.is_topic_restore();
+        // A manifest can borrow only from its own partition. A recovery that takes over a restore has pieces of another topic.
+        let is_own = |piece: &Piece| {
+            dlog_remote::names::parse_partition(&piece.object).is_none_or(|id| id == self.id())
+        };
+        let borrows = self.source.store.url() == archive.store.url()
+            && !self.is_topic_restore()
+            && pieces.iter().all(is_own);
         let entries = match borrows {
             true => pieces.iter().map(Piece::borrowed).collect(),
             false => {
