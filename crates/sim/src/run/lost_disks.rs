@@ -39,16 +39,27 @@ impl Lost {
     }
 }
 
+/// The old ledger applies policies only at intervals, so it can miss a last change to compaction. The new cluster then compacts.
+fn allow_compaction(old: &mut Ledger, new: &Ledger) {
+    for (id, ..) in new.partitions().filter(|(.., it)| it.compactable_end > 0) {
+        let topic = old.topics.get_mut(&id.topic);
+        if let Some(partition) = topic.and_then(|it| it.partitions.get_mut(&id.partition)) {
+            partition.compactable_end = partition.end;
+        }
+    }
+}
+
 impl World {
     /// See the module's documentation. Afterwards the new cluster is healthy, and has all users and topics.
     pub(super) fn lose_disks_and_recover(&mut self) -> Result<()> {
         let old = self.lose_disks()?;
         self.store()?.verify(&old.cluster, true)?;
         let Lost {
-            ledger: old,
+            ledger: mut old,
             recover,
         } = self.recover(old)?;
         let plan = recover.plan()?;
+        allow_compaction(&mut old, &self.shared.ledger.lock());
         let restored = judge::check(&old, &plan, &self.read(&plan)?);
         restored.context("the restored records are wrong")?;
         // The recovered state may be older than each of these steps.
