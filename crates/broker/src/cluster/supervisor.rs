@@ -103,7 +103,11 @@ async fn run_tasks(cluster: &Cluster) {
             (broker.node_id, (broker.epoch, is_placeable))
         });
         let brokers = Some(brokers.collect());
-        if memory.grown_for != brokers
+        if memory.grown_for != brokers {
+            // The earlier brokers may be back before the growth is done, and topics may have been created without them.
+            memory.grown_for = None;
+        }
+        if memory.grown_for.is_none()
             && let PeerAnswer::Done {
                 answer: Answer::Done,
                 ..
