@@ -73,6 +73,8 @@ async fn a_recovery_aborts_open_transactions_and_uses_no_offset_or_id_again() {
             },
         )
         .unwrap();
+    // A backup has only committed records.
+    log_of(&server, "t").flush().unwrap();
     backup(&server, "b").await;
     write(&mut client, "t", 31..50).await;
     backup(&server, "later").await;

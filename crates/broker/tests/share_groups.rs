@@ -499,6 +499,7 @@ fn transaction(server: &Server, producer_id: i64, sequence: i32, value: &str, co
         strict_epoch: false,
     };
     log.append_end_marker(marker, 0).unwrap();
+    log.flush().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
