@@ -51,8 +51,7 @@ impl Cluster {
     /// Whether a verdict names the link to a node, and that node is still silent.
     fn is_link_cut(&self, image: &MetadataImage, node: i32) -> bool {
         let own = self.identity.node_id;
-        let names = |of, peer| degraded_for(image, of) == Some(Sign::Link { peer });
-        (names(own, node) || names(node, own)) && self.watchdog.is_silent(node)
+        names_link(own, node, |of| degraded_for(image, of)) && self.watchdog.is_silent(node)
     }
 
     /// Waits for the answer of `node`, unless that node is stuck.
@@ -100,9 +99,14 @@ pub(crate) fn coordinates(image: &MetadataImage, node: i32, topic: &str, name: &
 fn prevents_answers(asking: i32, asked: i32, sign_of: impl Fn(i32) -> Option<Sign>) -> bool {
     match sign_of(asked) {
         Some(Sign::Stall { .. } | Sign::Blocked { .. } | Sign::Unreachable) => true,
-        Some(Sign::Link { peer }) if peer == asking => true,
-        _ => sign_of(asking) == Some(Sign::Link { peer: asked }),
+        _ => names_link(asking, asked, sign_of),
     }
+}
+
+/// Whether the sign of either node names the link between them.
+fn names_link(one: i32, other: i32, sign_of: impl Fn(i32) -> Option<Sign>) -> bool {
+    let names = |of, peer| sign_of(of) == Some(Sign::Link { peer });
+    names(one, other) || names(other, one)
 }
 
 async fn wait_while<F: Future>(
@@ -140,6 +144,8 @@ mod tests {
         ] {
             let found = prevents_answers(1, 2, |node| (node == sick).then_some(sign));
             assert_eq!(found, expected, "node {sick}: {sign:?}");
+            let is_named = names_link(1, 2, |node| (node == sick).then_some(sign));
+            assert_eq!(is_named, expected && matches!(sign, Sign::Link { .. }));
         }
     }
 
