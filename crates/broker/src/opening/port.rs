@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use dlog_controller::StoredMetadata;
 use dlog_protocol::FieldError;
 use dlog_protocol::frame::PREFIX_BYTES;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::io::{AsyncReadExt, BufReader};
 use tokio::sync::SetOnce;
 use uuid::Uuid;
@@ -35,7 +35,7 @@ use crate::request_id;
 use crate::runs::Runs;
 use crate::state::BrokerState;
 
-/// The reason why a binary report is not applied.
+/// The reason why a report is not applied.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum ReportError {
     #[error("it cannot be read: {0}")]
@@ -46,6 +46,25 @@ enum ReportError {
     Superseded,
     #[error("this node does not lead partitions yet")]
     Starting,
+}
+
+/// A connection to the peer port.
+struct PeerConnection {
+    peer: SocketAddr,
+    /// A connection that was accepted later has a larger number.
+    number: u64,
+    /// Set when a report was refused. The connection must end without an answer, so that the follower repeats it on a new one.
+    refusal: Option<ReportError>,
+}
+
+impl PeerConnection {
+    fn new(peer: SocketAddr, number: u64) -> Self {
+        Self {
+            peer,
+            number,
+            refusal: None,
+        }
+    }
 }
 
 /// The state of the peer port. The start of the node fills it step by step.
@@ -62,9 +81,9 @@ pub(crate) struct PeerPort {
     runs: Mutex<Runs>,
     cluster: OnceLock<Arc<Cluster>>,
     state: SetOnce<Arc<BrokerState>>,
-    /// For each follower, the connection of its last report in JSON. Only that one may carry its binary reports: those that are
-    /// still queued on an abandoned connection would overwrite newer offsets.
-    report_connections: RwLock<BTreeMap<i32, SocketAddr>>,
+    /// For each follower, the number of the newest connection with a report in JSON. Only that one may carry its reports: those that
+    /// are still queued on an abandoned connection would overwrite newer offsets.
+    report_connections: RwLock<BTreeMap<i32, u64>>,
     /// Held while a node joins, so that no two nodes get the same id.
     joining: tokio::sync::Mutex<()>,
 }
@@ -120,7 +139,8 @@ impl PeerPort {
     }
 
     /// Answers the frames of a node, one after the other.
-    async fn answer_all(&self, stream: Transport, peer: SocketAddr) {
+    async fn answer_all(&self, stream: Transport, mut connection: PeerConnection) {
+        let peer = connection.peer;
         let Some((reading, mut writing)) = stream.into_split() else {
             return;
         };
@@ -137,22 +157,26 @@ impl PeerPort {
                     return;
                 }
             };
-            if let Some((&REPORT, content)) = frame.split_first() {
-                if let Err(error) = self.apply_report(content, peer) {
-                    // The connection must end, or the next confirmation would cover this report.
-                    tracing::debug!(%peer, %error, "the report of a follower was refused");
-                    return;
-                }
-                continue;
+            let answer = if let Some((&REPORT, content)) = frame.split_first() {
+                connection.refusal = self.apply_report(content, connection.number).err();
+                None
+            } else {
+                Some(self.answer(&frame, &mut connection).await)
+            };
+            if let Some(error) = &connection.refusal {
+                tracing::debug!(%peer, %error, "the report of a follower was refused");
+                return;
             }
-            let answer = self.answer(&frame, peer).await;
-            if frames::write(&mut writing, &answer).await.is_err() {
+            if let Some(answer) = answer
+                && frames::write(&mut writing, &answer).await.is_err()
+            {
                 return;
             }
         }
     }
 
-    fn apply_report(&self, content: &[u8], peer: SocketAddr) -> Result<(), ReportError> {
+    /// Applies a binary report from the connection with this number.
+    fn apply_report(&self, content: &[u8], number: u64) -> Result<(), ReportError> {
         let (cluster_id, report) = Report::decode(content)?;
         if self
             .identity()
@@ -160,17 +184,33 @@ impl PeerPort {
         {
             return Err(ReportError::OtherCluster);
         }
-        // Held until the report is applied, so that the first report of a new connection comes after it.
-        let connections = self.report_connections.read();
-        if connections.get(&report.node) != Some(&peer) {
+        self.apply_if_newest(&self.report_connections.read(), &report, number)
+    }
+
+    /// Applies a report in JSON. Its connection supersedes the follower's older ones.
+    fn apply_json_report(&self, report: &Report, number: u64) -> Result<(), ReportError> {
+        let mut connections = self.report_connections.write();
+        let newest = connections.entry(report.node).or_default();
+        *newest = number.max(*newest);
+        self.apply_if_newest(&RwLockWriteGuard::downgrade(connections), report, number)
+    }
+
+    /// `connections` stays locked meanwhile, so that the first report of a newer connection is applied after this one.
+    fn apply_if_newest(
+        &self,
+        connections: &BTreeMap<i32, u64>,
+        report: &Report,
+        number: u64,
+    ) -> Result<(), ReportError> {
+        if connections.get(&report.node) != Some(&number) {
             return Err(ReportError::Superseded);
         }
         let state = self.state.get().ok_or(ReportError::Starting)?;
-        replication::handle_report(&state.replication, &report);
+        replication::handle_report(&state.replication, report);
         Ok(())
     }
 
-    async fn answer(&self, frame: &[u8], peer: SocketAddr) -> Vec<u8> {
+    async fn answer(&self, frame: &[u8], connection: &mut PeerConnection) -> Vec<u8> {
         let answer = match frame.split_first() {
             Some((&RAFT, rest)) => match rest.split_first_chunk() {
                 Some((directory, request)) => {
@@ -186,7 +226,7 @@ impl PeerPort {
                         PeerAnswer::Unavailable(format!("this node belongs to cluster {own}"))
                     }
                     None => {
-                        let answer = self.answer_request(asked.request, peer);
+                        let answer = self.answer_request(asked.request, connection);
                         match asked.request_id {
                             Some(id) => request_id::during(id, answer).await,
                             None => answer.await,
@@ -253,7 +293,12 @@ impl PeerPort {
         })
     }
 
-    async fn answer_request(&self, request: PeerRequest, peer: SocketAddr) -> PeerAnswer {
+    async fn answer_request(
+        &self,
+        request: PeerRequest,
+        connection: &mut PeerConnection,
+    ) -> PeerAnswer {
+        let peer = connection.peer;
         let cluster = self.cluster.get();
         match (request, cluster) {
             (PeerRequest::Hello, _) => PeerAnswer::Hello(Hello {
@@ -302,16 +347,16 @@ impl PeerPort {
             }
             (PeerRequest::ReadIndex, Some(cluster)) => cluster.read_index().await,
             (PeerRequest::AwaitEntry(index), Some(cluster)) => cluster.await_entry(index).await,
-            (PeerRequest::Report(report), Some(_)) => match self.state.get() {
-                Some(state) => {
-                    self.report_connections.write().insert(report.node, peer);
-                    replication::handle_report(&state.replication, &report);
-                    PeerAnswer::Ack
+            (PeerRequest::Report(report), Some(_)) => {
+                let Err(error) = self.apply_json_report(&report, connection.number) else {
+                    return PeerAnswer::Ack;
+                };
+                let answer = PeerAnswer::Unavailable(error.to_string());
+                if error == ReportError::Superseded {
+                    connection.refusal = Some(error);
                 }
-                None => {
-                    PeerAnswer::Unavailable("this node does not lead partitions yet".to_owned())
-                }
-            },
+                answer
+            }
             (PeerRequest::Vitals(vitals), Some(cluster)) => watchdog::answer(cluster, *vitals),
             (PeerRequest::Lagging(lagging), Some(cluster)) => {
                 cluster.note_lagging(lagging);
@@ -375,17 +420,21 @@ const _: () = assert!(PREFIX_BYTES == 4 && (GREETING as u32) << 24 > i32::MAX as
 mod tests {
     use super::*;
 
+    fn connection() -> PeerConnection {
+        PeerConnection::new(([127, 0, 0, 1], 9).into(), 0)
+    }
+
     #[tokio::test]
     async fn a_request_of_a_newer_release_is_unavailable() {
         let port = PeerPort::new(Uuid::from_u128(7), None, None);
         let request = br#"J{"cluster":null,"request":{"not_known_yet":{"node":1}}}"#;
-        let answer = port.answer(request, ([127, 0, 0, 1], 9).into()).await;
+        let answer = port.answer(request, &mut connection()).await;
         let answer: PeerAnswer = serde_json::from_slice(&answer).unwrap();
         assert!(matches!(answer, PeerAnswer::Unavailable(_)), "{answer:?}");
     }
 
     #[test]
-    fn a_binary_report_needs_the_right_cluster_and_connection() {
+    fn a_report_needs_the_right_cluster_and_the_newest_connection() {
         let identity = Identity {
             cluster_id: "own".to_owned(),
             node_id: 1,
@@ -398,12 +447,16 @@ mod tests {
             held: Vec::new(),
             answer_now: true,
         };
-        let [old, new] = [8, 9].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        port.report_connections.write().insert(2, new);
-        let apply = |cluster_id, peer| {
+        let [old, new] = [8, 9];
+        // `Starting` is the result of a report that has passed all checks.
+        let apply_json = |number| port.apply_json_report(&report, number);
+        assert_eq!(apply_json(old), Err(ReportError::Starting));
+        assert_eq!(apply_json(new), Err(ReportError::Starting));
+        assert_eq!(apply_json(old), Err(ReportError::Superseded));
+        let apply = |cluster_id, number| {
             let mut frame = Vec::new();
             report.encode(cluster_id, &mut frame);
-            port.apply_report(&frame[1..], peer)
+            port.apply_report(&frame[1..], number)
         };
         assert_eq!(apply("other", new), Err(ReportError::OtherCluster));
         assert_eq!(apply("own", old), Err(ReportError::Superseded));
@@ -417,10 +470,12 @@ mod tests {
             node_id: 2,
             directory_id: Uuid::from_u128(7),
         };
-        let peer = ([127, 0, 0, 1], 9).into();
         let hello = async |identity| {
             let port = PeerPort::new(Uuid::from_u128(7), identity, None);
-            match port.answer_request(PeerRequest::Hello, peer).await {
+            match port
+                .answer_request(PeerRequest::Hello, &mut connection())
+                .await
+            {
                 PeerAnswer::Hello(hello) => {
                     // Or the controller would have leaders count it as in sync before its logs are open.
                     assert_eq!(hello.serves, Some(false));

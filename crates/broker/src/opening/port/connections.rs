@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::PeerPort;
+use super::{PeerConnection, PeerPort};
 use crate::cluster::frames::GREETING;
 use crate::net::accept;
 use crate::net::connection::Ended;
@@ -65,7 +65,7 @@ impl PeerPort {
         });
         let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let mut newest = VecDeque::new();
-        loop {
+        for number in 0.. {
             let accepted = tokio::select! {
                 biased;
                 accepted = shared.listener.accept() => accepted,
@@ -86,10 +86,11 @@ impl PeerPort {
             newest.truncate(MAX_BEGINNING - 1);
             newest.push_front(displaced.clone().drop_guard());
             let connections = shared.clone();
+            let connection = PeerConnection::new(peer, number);
             shared.tasks.spawn(boxed(async move {
                 tokio::select! {
                     biased;
-                    () = connections.serve(stream, peer, &displaced) => {}
+                    () = connections.serve(stream, connection, &displaced) => {}
                     () = connections.stop.cancelled() => {}
                 }
                 drop(place);
@@ -99,7 +100,13 @@ impl PeerPort {
 }
 
 impl Connections {
-    async fn serve(&self, stream: Stream, peer: SocketAddr, displaced: &CancellationToken) {
+    async fn serve(
+        &self,
+        stream: Stream,
+        connection: PeerConnection,
+        displaced: &CancellationToken,
+    ) {
+        let peer = connection.peer;
         if let Err(error) = stream.set_server_options(0, 0) {
             tracing::debug!(%peer, %error, "socket options were not set");
         }
@@ -122,7 +129,7 @@ impl Connections {
         };
         let serving = async {
             if is_greeting {
-                return self.port.answer_all(stream, peer).await;
+                return self.port.answer_all(stream, connection).await;
             }
             let state = self.port.state.wait().await;
             let (listener, tasks, stop) = (&self.listener, &self.tasks, &self.stop);
