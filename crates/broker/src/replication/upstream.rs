@@ -54,7 +54,8 @@ struct Reporter {
     replication: Arc<Replication>,
     upstream: Arc<Upstream>,
     messages: UnboundedReceiver<ReporterMessage>,
-    /// The messages whose reports the leader has not confirmed, the oldest first.
+    /// The messages whose reports the leader has not confirmed, the oldest first. The time limit of a confirmation bounds
+    /// their number. Until its report is sent, a partition queues no further message.
     unconfirmed: Vec<ReporterMessage>,
     /// The epoch of the registration in which the leader has refused binary reports.
     json_only_in: Option<i64>,
@@ -303,5 +304,24 @@ mod tests {
             older.expect_json().await;
             older.answer(&PeerAnswer::Ack).await;
         }
+    }
+
+    #[tokio::test]
+    async fn further_reports_do_not_prolong_the_wait_for_a_confirmation() {
+        let (_dir, upstream, leader) = follow().await;
+        upstream.answer_fetch();
+        let mut silent = Accepted::at(&leader).await;
+        silent.negotiate(&PeerAnswer::Ack).await;
+        upstream.answer_fetch();
+        let reading = async {
+            while let Ok(Some(_)) = frames::read(&mut silent.0).await {
+                tokio::time::sleep(CONFIRMATION_INTERVAL).await;
+                upstream.answer_fetch();
+            }
+        };
+        timeout(PATIENCE, reading)
+            .await
+            .expect("the connection stays open");
+        Accepted::at(&leader).await.expect_json().await;
     }
 }
