@@ -43,6 +43,12 @@ impl Standing {
     pub fn has_enough_in_sync(&self, is_there: impl Fn(NodeId) -> bool) -> bool {
         self.state.has_enough_in_sync(self.min_insync, is_there)
     }
+
+    /// Whether a node is in the ISR. It must be one of the replicas.
+    pub(crate) fn is_in_sync(&self, replica: NodeId) -> bool {
+        let state = &self.state;
+        state.isr.len() == state.replicas.len() || state.isr.contains(&replica)
+    }
 }
 
 /// The replicas that may serve a request of a client.
@@ -168,14 +174,16 @@ impl Roles {
 
 /// Whether records count as soon as they are appended, by the topic's flush policy.
 fn counts_before_flush(log: &Log) -> bool {
-    log.config().flush != FlushPolicy::Always
+    log.flush_policy() != FlushPolicy::Always
 }
 
 /// Records before this offset are as safe in this log as the topic's flush policy asks for.
 fn safe_end(log: &Log) -> i64 {
-    match counts_before_flush(log) {
-        true => log.log_end_offset(),
-        false => log.durable_end(),
+    let (durable_end, end) = (log.durable_end(), log.log_end_offset());
+    if durable_end != end && counts_before_flush(log) {
+        end
+    } else {
+        durable_end
     }
 }
 

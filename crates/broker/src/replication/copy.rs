@@ -96,13 +96,16 @@ pub(super) fn read(
         return Ok(Step::Disk(DiskStep::BeginAt(data.log_start)));
     }
     let records = whole_batches(std::mem::take(&mut data.records))?;
+    if records.is_empty() {
+        return Ok(Step::Append(records));
+    }
     let begins_at = match start == end {
         true => begins_inside(&records, end)?,
         false => None,
     };
     // In the compacted section, an append that rolls the log waits for the disk.
     let may_wait = compacted.holes_before > log.holes_before() || end < log.holes_before();
-    if !records.is_empty() && (may_wait || begins_at.is_some()) {
+    if may_wait || begins_at.is_some() {
         return Ok(Step::Disk(DiskStep::Append(Unlinked {
             records,
             compacted,

@@ -320,7 +320,7 @@ impl Fetcher {
         };
         let pause = {
             let standing = copied.partition.standing();
-            if standing.state.isr.contains(&own) {
+            if standing.is_in_sync(own) {
                 return false;
             }
             let key = copied.partition.key();
@@ -519,7 +519,7 @@ impl Fetcher {
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
         let Ok(log) = partition.log() else { return };
         let own = self.replication.node.node_id();
-        let is_first = !copied.agrees && !partition.standing().state.isr.contains(&own);
+        let is_first = !copied.agrees && !partition.standing().is_in_sync(own);
         let step = match copy::read(log, is_first, &mut data) {
             Ok(step) => step,
             Err(error) => return self.pause_after_error(slot, &error),

@@ -14,6 +14,7 @@ use std::task::{Context, Poll};
 use super::acknowledge::WaiterKey;
 use super::places::BatchPlace;
 use super::{Acknowledged, Appended, LogCore, LogEnds, LogEvent, LogPosition, Role};
+use crate::config::FlushPolicy;
 use crate::error::Result;
 use crate::planted::{Fault, is_planted};
 use crate::record::RecordError;
@@ -99,7 +100,7 @@ impl CommitMark {
 }
 
 impl LogEnds {
-    /// The high watermark. `always` says that the flush policy is [`crate::FlushPolicy::Always`].
+    /// The high watermark. `always` says that the flush policy is [`FlushPolicy::Always`].
     pub(super) fn acknowledged(&self, always: bool) -> LogPosition {
         match &self.commit {
             Some(commit) => commit.committed,
@@ -166,6 +167,11 @@ impl LogCore {
     /// Whether records wait for other replicas before they are committed.
     pub fn is_replicated(&self) -> bool {
         self.ends.committed().is_some()
+    }
+
+    /// The flush policy of [`Self::config`], without the cost of a counted reference.
+    pub fn flush_policy(&self) -> FlushPolicy {
+        self.config.load().flush
     }
 
     /// Records that all offsets before `offset` are committed, and returns the high watermark. It never falls, and stays within
