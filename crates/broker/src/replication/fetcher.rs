@@ -364,9 +364,9 @@ impl Fetcher {
         }
     }
 
-    /// Takes the partitions that the next request names. Those of one topic that follow each other share an entry.
+    /// Takes the partitions that the next request names, with one entry for each topic.
     fn take_topics(&mut self) -> Vec<FetchTopic> {
-        let mut topics: Vec<FetchTopic> = Vec::new();
+        let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
         while let Some(slot) = self.to_fetch.pop() {
             let Some(copied) = self.copied.get(slot).filter(|one| one.is_fetched()) else {
                 continue;
@@ -375,15 +375,14 @@ impl Fetcher {
                 continue;
             };
             let id = copied.partition.topic_id;
-            match topics.last_mut() {
-                Some(topic) if topic.topic_id == id => topic.partitions.push(wanted),
-                _ => {
-                    let topic = FetchTopic::default().with_topic_id(id);
-                    topics.push(topic.with_partitions(vec![wanted]));
-                }
-            }
+            topics.entry(id).or_default().push(wanted);
         }
-        topics
+        let topics = topics.into_iter().map(|(id, partitions)| {
+            FetchTopic::default()
+                .with_topic_id(id)
+                .with_partitions(partitions)
+        });
+        topics.collect()
     }
 
     fn request(&mut self) -> FetchRequest {
