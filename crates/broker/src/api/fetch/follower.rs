@@ -4,7 +4,7 @@
 //! looks only at those. *An append after a look notifies the session again.* So a follower that asks for the end which the
 //! last look saw causes no further look.
 //!
-//! A new high watermark is no reason to answer at once: it is sent with the next records or, if there are none, by itself a
+//! A new high watermark is no reason to answer at once: it is sent with later records or, if there are none, by itself a
 //! little later.
 
 use std::sync::atomic::Ordering;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::follower_sessions::{CopiedPartition, Session};
 use super::read::{FetchedPartition, Target};
-use super::{MAX_WAIT, TopicKey, Wanted, encode, replica_of, take_forgotten, take_wanted};
+use super::{MAX_WAIT, TopicKey, Wanted, encode, nearest, replica_of, take_forgotten, take_wanted};
 use crate::context::Context;
 use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
@@ -30,6 +30,10 @@ use crate::state::BrokerState;
 
 /// Maximum delay until a follower that has all records gets a new high watermark.
 const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(50);
+
+/// Answers with records list the high watermarks of other partitions only this often, unless clients may read from the follower. A
+/// busy partition gets its high watermark with its own next records, so that the follower visits it once for each batch.
+const COMMITS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Maximum size of an answer in bytes, whatever the follower asks for.
 const MAX_BYTES: usize = 64 << 20;
@@ -99,7 +103,10 @@ async fn answer(
         let must_answer =
             !results.is_empty() || std::mem::take(&mut session.answer_now) || now >= deadline;
         let are_commits_due = now >= commits_due;
-        if must_answer || are_commits_due {
+        if are_commits_due || (must_answer && now >= session.next_commits) {
+            if !nearest::may_have_readers(&ctx.state, session.node) {
+                session.next_commits = now + COMMITS_INTERVAL;
+            }
             session.add_committed(&mut results);
         }
         if must_answer || !results.is_empty() {

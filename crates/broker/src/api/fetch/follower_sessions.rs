@@ -34,6 +34,8 @@ pub(super) struct Session {
     /// The partitions with records in the last answer.
     pub(super) sent: Vec<Slot>,
     pub(super) commits: Arc<Commits>,
+    /// Answers with records leave out `commits` until this time.
+    pub(super) next_commits: Instant,
     pub(super) news: UnboundedReceiver<FetchNotice>,
     pub(super) tell: UnboundedSender<FetchNotice>,
     pub(super) answer_now: bool,
@@ -83,6 +85,7 @@ impl FollowerSessions {
             ready: SlotQueue::default(),
             sent: Vec::new(),
             commits: Arc::default(),
+            next_commits: Instant::now(),
             news,
             tell: tell.clone(),
             answer_now: false,

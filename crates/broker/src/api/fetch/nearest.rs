@@ -63,3 +63,12 @@ impl Reader {
         }
     }
 }
+
+/// Whether this node may send clients to a follower.
+pub(super) fn may_have_readers(state: &HostState, follower: NodeId) -> bool {
+    !state.settings().clients.replica_selector_class.is_empty()
+        && state
+            .image()
+            .broker(follower)
+            .is_some_and(|it| it.rack.is_some())
+}
