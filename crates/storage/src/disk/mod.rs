@@ -249,6 +249,10 @@ pub trait DiskFile: Send + Sync + Debug {
     fn split_unwritten(&self, _position: u64, _len: usize) -> Option<(Arc<dyn DiskFile>, Bytes)> {
         None
     }
+    /// Fills `buffer` if a write buffer has all of its bytes, and returns whether it did. Never waits for the disk.
+    fn read_unwritten(&self, _buffer: &mut [u8], _position: u64) -> bool {
+        false
+    }
     /// Tells the operating system how a range will be used. It may ignore this.
     fn advise(&self, _use: ExpectedUse, _position: u64, _len: u64) {}
     /// Starts writing the dirty pages of a range, without waiting for them. This makes nothing durable, and leaves write errors

@@ -175,6 +175,18 @@ impl DiskFile for KeptFile {
         Ok(if read < in_file { read } else { in_both })
     }
 
+    fn read_unwritten(&self, buffer: &mut [u8], position: u64) -> bool {
+        let end = position.saturating_add(buffer.len() as u64);
+        self.buffer.lock().as_ref().is_some_and(|held| {
+            let range = held.range();
+            let has_all = range.start <= position && end <= range.end;
+            if has_all {
+                held.copy_to(buffer, position);
+            }
+            has_all
+        })
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.has_unsynced.store(false, Ordering::Release);
         let synced = self.file.sync_data();

@@ -100,6 +100,10 @@ impl DiskFile for WithoutDescriptor {
         Some((self.0.clone(), copy))
     }
 
+    fn read_unwritten(&self, buffer: &mut [u8], position: u64) -> bool {
+        self.0.read_unwritten(buffer, position)
+    }
+
     fn write_all_at(&self, _: &mut [IoSlice<'_>], _: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -1,10 +1,11 @@
 //! Encodes a fetch response. Its fields are written into memory; between them are the records, as ranges of
 //! log files.
 //!
-//! The generated encoder copies records into one buffer; this one does not. Versions 4 to 18.
+//! The generated encoder copies records into one buffer; this one copies only small ranges of write buffers. Versions 4 to 18.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dlog_metadata::{BrokerImage, Endpoint};
+use dlog_storage::disk::DiskFile;
 use dlog_storage::{AbortedTransaction, SliceBytes};
 use kafka_protocol::ResponseError;
 
@@ -20,6 +21,15 @@ const NODE_ENDPOINTS: i16 = 16;
 /// Approximate size of the metadata of a partition, in bytes.
 const PARTITION_BYTES: usize = 64;
 
+/// A range of a write buffer up to this size is copied between the fields, which costs less than a piece of its own.
+const MAX_INLINE_RANGE_BYTES: usize = 8 << 10;
+
+/// Limit of these copies in a response to a client. They are outside the budget of the write buffers, and clients are many.
+pub(super) const CLIENT_INLINE_BYTES: usize = 16 << 10;
+
+/// The same limit for a follower, which has one fetch at a time.
+pub(super) const FOLLOWER_INLINE_BYTES: usize = 512 << 10;
+
 /// Collects the pieces of a response.
 struct Pieces {
     version: i16,
@@ -28,6 +38,8 @@ struct Pieces {
     /// The first piece stays writable until the length is known.
     first: Option<BytesMut>,
     len: usize,
+    /// Number of record bytes that may still be copied into `buffer`.
+    inline_bytes: usize,
 }
 
 /// The response for a session that cannot be used.
@@ -48,8 +60,12 @@ pub(super) fn response(
     session_id: i32,
     results: &[FetchedPartition],
     leaders: &[(BrokerImage, Endpoint)],
+    max_inline_bytes: usize,
 ) -> Result<Reply, ProtocolError> {
-    let mut pieces = Pieces::new(raw, 64 + results.len() * PARTITION_BYTES);
+    let small = results.iter().filter(|it| may_inline(&it.records));
+    let inline_bytes = max_inline_bytes.min(small.map(FetchedPartition::len).sum());
+    let mut pieces = Pieces::new(raw, 64 + results.len() * PARTITION_BYTES + inline_bytes);
+    pieces.inline_bytes = inline_bytes;
     pieces.head(throttle_ms, 0, session_id);
     // Partitions of one topic that follow each other share an entry.
     let topics: Vec<&[FetchedPartition]> = results.chunk_by(|a, b| a.topic == b.topic).collect();
@@ -73,6 +89,12 @@ pub(super) fn response(
     Ok(reply)
 }
 
+/// Whether records are a small range that may be in a write buffer.
+fn may_inline(records: &SliceBytes) -> bool {
+    records.len() <= MAX_INLINE_RANGE_BYTES
+        && matches!(records, SliceBytes::File { file, .. } if file.descriptor().is_none())
+}
+
 impl Pieces {
     fn new(raw: &RawRequest, capacity: usize) -> Self {
         let mut buffer = BytesMut::with_capacity(capacity);
@@ -84,6 +106,7 @@ impl Pieces {
             parts: Vec::new(),
             first: None,
             len: 0,
+            inline_bytes: 0,
         };
         // The header of a flexible response ends with its tagged fields.
         pieces.no_tags();
@@ -226,6 +249,9 @@ impl Pieces {
                 position,
                 len,
             } => {
+                if may_inline(&looked.records) && self.inline(&**file, *position, *len) {
+                    return;
+                }
                 self.push(ReplyPart::File {
                     file: file.clone(),
                     position: *position,
@@ -233,6 +259,22 @@ impl Pieces {
                 });
             }
         }
+    }
+
+    /// Copies a range behind what was written so far, if it fits and a write buffer has all of it. Returns whether it did.
+    fn inline(&mut self, file: &dyn DiskFile, position: u64, len: usize) -> bool {
+        if len > self.inline_bytes {
+            return false;
+        }
+        let start = self.buffer.len();
+        self.buffer.resize(start + len, 0);
+        let is_copied = file.read_unwritten(&mut self.buffer[start..], position);
+        if is_copied {
+            self.inline_bytes -= len;
+        } else {
+            self.buffer.truncate(start);
+        }
+        is_copied
     }
 
     /// Puts a piece behind what was written so far.

@@ -67,7 +67,7 @@ pub(super) async fn handle(
     session.queue_unfinished();
     let mut waits = Waits::default();
     let results = answer(ctx, session, &request, &mut waits).await;
-    let reply = encode::response(raw, 0, id, &results, &[])?;
+    let reply = encode::response(raw, 0, id, &results, &[], encode::FOLLOWER_INLINE_BYTES)?;
     Ok(Outcome::Ready(Reply { waits, ..reply }))
 }
 

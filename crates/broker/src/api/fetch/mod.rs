@@ -84,7 +84,14 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
     let bytes = answer.results.iter().map(FetchedPartition::len).sum();
     let throttle_ms = ctx.charge_fetched(bytes);
     let (session_id, results) = (answer.session_id, &answer.results);
-    let reply = encode::response(raw, throttle_ms, session_id, results, &leaders)?;
+    let reply = encode::response(
+        raw,
+        throttle_ms,
+        session_id,
+        results,
+        &leaders,
+        encode::CLIENT_INLINE_BYTES,
+    )?;
     Ok(Outcome::Ready(Reply { waits, ..reply }))
 }
 
