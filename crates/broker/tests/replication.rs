@@ -129,10 +129,14 @@ async fn commit(nodes: &Nodes, value: &str) -> i64 {
 
 /// Creates the topic with a partition on these nodes.
 async fn create_on(client: &mut Client, replicas: &[i32]) {
+    create_named_on(client, TOPIC, replicas).await;
+}
+
+async fn create_named_on(client: &mut Client, name: &str, replicas: &[i32]) {
     let replicas = replicas.iter().copied().map(BrokerId);
     let assignment = CreatableReplicaAssignment::default().with_broker_ids(replicas.collect());
     let topic = CreatableTopic::default()
-        .with_name(topic_name(TOPIC))
+        .with_name(topic_name(name))
         .with_num_partitions(-1)
         .with_replication_factor(-1)
         .with_assignments(vec![assignment]);
@@ -557,6 +561,30 @@ async fn a_follower_gets_records_until_it_asks_for_the_offset_after_them() {
             .flat_map(records)
             .count();
         assert_eq!((response.error_code, count), (0, expected), "{epoch}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_gets_the_high_watermark_of_a_quiet_partition_beside_a_busy_one() {
+    let nodes = Nodes::start(2).await;
+    let ids = [0, 1].map(|at| nodes.node(at).broker.state().node_id());
+    let mut client = nodes.client(0).await;
+    create_named_on(&mut client, "busy", &ids).await;
+    create_on(&mut client, &ids).await;
+    until_in_sync(&nodes, 2).await;
+    let busy = async {
+        let request = produce_request("busy", Uuid::nil(), 0, batch(&["more"]), 1);
+        loop {
+            client.call(9, &request).await;
+        }
+    };
+    let quiet = async {
+        commit(&nodes, "only").await;
+        until_equal(&nodes).await;
+    };
+    tokio::select! {
+        () = busy => {}
+        () = quiet => {}
     }
 }
 

@@ -93,6 +93,22 @@ fn an_append_changes_no_file_and_an_idle_log_has_no_buffer() {
 }
 
 #[test]
+fn only_a_range_within_the_buffer_is_read_without_the_file() {
+    let (_disk, node, logs) = with_buffers(1);
+    let slice = logs[0].read_range(3, 1 << 20, ReadLimit::End).unwrap();
+    let SliceBytes::File { file, position, .. } = &slice.bytes else {
+        panic!("{slice:?}")
+    };
+    let mut copy = vec![0; slice.len()];
+    assert!(file.read_unwritten(&mut copy, *position));
+    assert_eq!(slice.to_bytes().unwrap(), copy);
+    assert!(!file.read_unwritten(&mut copy, position + 1));
+    assert!(!file.read_unwritten(&mut copy, 0));
+    stay_idle(&node);
+    assert!(!file.read_unwritten(&mut copy, *position));
+}
+
+#[test]
 fn buffers_and_the_copies_of_fetches_stay_within_the_budget() {
     let (_disk, node, logs) = with_buffers(80);
     logs.iter()
