@@ -26,6 +26,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Number of the slowest tests that are printed.
 const SLOWEST_SHOWN: usize = 10;
 
+// Bounds of the causes that are repeated before the totals.
+const MAX_CAUSES: usize = 10;
+const MAX_CAUSE_LINES: usize = 12;
+const MAX_PANIC_LINES: usize = 6;
+const MAX_LINE_CHARS: usize = 300;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Passed,
@@ -37,6 +43,8 @@ struct Finished {
     id: String,
     verdict: Verdict,
     took: Duration,
+    /// The lines of the output that explain a failure.
+    cause: Option<String>,
 }
 
 /// Runs a suite as one step. `RUST_TEST_THREADS` may lower the number of workers.
@@ -61,6 +69,7 @@ pub fn run_staggered(
             pool::map_staggered(tests, workers, wait_for_turn, |test| run_one(root, test));
         finished.sort_by_key(|test| Reverse(test.took));
         report_times(root, suite, &finished)?;
+        print!("{}", causes(&finished));
         conclude(&finished, started.elapsed())
     });
 }
@@ -77,6 +86,10 @@ fn run_one(root: &Path, test: &Test) -> Finished {
     let started = Instant::now();
     let result = output_of(&mut command, TIME_LIMIT).and_then(|output| judge(&output));
     let took = started.elapsed();
+    let cause = result
+        .as_ref()
+        .err()
+        .map(|error| cause(&format!("{error:#}")));
     let (verdict, text) = result.unwrap_or_else(|error| {
         (
             Verdict::Failed,
@@ -84,7 +97,12 @@ fn run_one(root: &Path, test: &Test) -> Finished {
         )
     });
     println!("test {id} ... {text}");
-    Finished { id, verdict, took }
+    Finished {
+        id,
+        verdict,
+        took,
+        cause,
+    }
 }
 
 /// Returns the output of a program that succeeds in time. An error contains the output too.
@@ -139,6 +157,39 @@ fn report_times(root: &Path, suite: &str, slowest_first: &[Finished]) -> Result<
     Ok(())
 }
 
+/// Extracts the panics and the returned error from the output of a failed test. Without them it takes the last lines.
+fn cause(output: &str) -> String {
+    let is_start = |line: &str| line.contains("panicked at ") || line.starts_with("Error: ");
+    let is_end = |line: &str| {
+        ["stack backtrace:", "note: run with", "FAILED"]
+            .iter()
+            .any(|end| line.starts_with(end))
+    };
+    let all: Vec<_> = output.lines().filter(|line| !line.is_empty()).collect();
+    let panics = all
+        .chunk_by(|_, next| !is_start(next) && !is_end(next))
+        .filter(|part| is_start(part[0]));
+    let mut lines: Vec<_> = panics
+        .flat_map(|part| part.iter().take(MAX_PANIC_LINES))
+        .collect();
+    if lines.is_empty() {
+        lines.extend(&all[all.len().saturating_sub(MAX_PANIC_LINES)..]);
+    } else if lines.len() > MAX_CAUSE_LINES {
+        // The first panic is often the origin, and the last one is that of the test.
+        lines.drain(MAX_CAUSE_LINES / 2..lines.len() - MAX_CAUSE_LINES / 2);
+    }
+    lines
+        .iter()
+        .map(|line| format!("    {line:.MAX_LINE_CHARS$}\n"))
+        .collect()
+}
+
+/// Repeats the causes of failures, because CI shows only the end of a long output.
+fn causes(finished: &[Finished]) -> String {
+    let text = |test: &Finished| Some(format!("{} failed:\n{}\n", test.id, test.cause.as_ref()?));
+    finished.iter().filter_map(text).take(MAX_CAUSES).collect()
+}
+
 /// Prints the totals in the format of `cargo test`. The error names the failed tests.
 fn conclude(finished: &[Finished], took: Duration) -> Result<()> {
     let [passed, failed, ignored] =
@@ -186,5 +237,43 @@ mod tests {
         };
         assert!(error("echo a; echo b >&2; exit 1", TIME_LIMIT).starts_with("a\nb\n"));
         assert!(error("exec sleep 600", Duration::ZERO).contains("did not end"));
+    }
+
+    #[test]
+    fn a_cause_has_the_panic_or_else_the_last_lines() {
+        let noise = "noise\n".repeat(50);
+        let output =
+            format!("{noise}thread 'a' panicked at a.rs:1:2:\nleft: 1\nstack backtrace:\n{noise}");
+        assert_eq!(
+            cause(&output),
+            "    thread 'a' panicked at a.rs:1:2:\n    left: 1\n"
+        );
+        assert_eq!(
+            cause(&format!("Error: no leader\nFAILED\n{noise}")),
+            "    Error: no leader\n"
+        );
+        assert!(cause(&format!("{noise}did not end")).ends_with("    noise\n    did not end\n"));
+    }
+
+    #[test]
+    fn causes_are_bounded_and_keep_the_first_and_the_last_panic() {
+        let panic = |line| format!("panicked at a.rs:{line}:\n{}\n", "é".repeat(1000));
+        let output: String = (0..100).map(panic).collect();
+        let failed = |number| Finished {
+            id: format!("test_{number}"),
+            verdict: Verdict::Failed,
+            took: Duration::ZERO,
+            cause: Some(cause(&output)),
+        };
+        let text = causes(&Vec::from_iter((0..50).map(failed)));
+        assert!(
+            text.starts_with("test_0 failed:\n    panicked at a.rs:0:\n")
+                && text.contains("a.rs:99:")
+        );
+        assert_eq!(text.lines().count(), MAX_CAUSES * (MAX_CAUSE_LINES + 2));
+        assert!(
+            text.lines()
+                .all(|line| line.trim().chars().count() <= MAX_LINE_CHARS)
+        );
     }
 }
