@@ -319,6 +319,7 @@ impl Brokers {
         let (distribution, secured) = (self.programs.kafka()?, self.secured.as_ref());
         // Deleted topics give their space back soon; nothing else differs from the defaults.
         let mut options = BrokerOptions::new(self.folder.join("kafka"))
+            .with("log.initial.task.delay.ms", "1000")
             .with("file.delete.delay.ms", "1000")
             .with("log.segment.delete.delay.ms", "1000");
         options.java.clone_from(&self.programs.java);
@@ -383,14 +384,17 @@ impl Brokers {
         partitions: u32,
         settings: impl IntoIterator<Item = &'a str>,
     ) -> Result<()> {
-        let partitions = partitions.to_string();
-        let mut arguments = vec!["topic", "create", name, "--partitions", &partitions];
+        let count = partitions.to_string();
+        let mut arguments = vec!["topic", "create", name, "--partitions", &count];
         arguments.extend(TOPIC_TIMEOUT);
         for setting in settings {
             arguments.extend(["--config", setting]);
         }
         self.dlog(broker, &arguments)?;
-        self.wait_until_served(broker, name)
+        match broker.kind {
+            Kind::Dlog => self.wait_until_served(broker, name),
+            Kind::Kafka => self.wait_until_created(broker, name, partitions),
+        }
     }
 
     /// Adds partitions to a topic until it has this many.
@@ -401,6 +405,11 @@ impl Brokers {
         let count = partitions.to_string();
         let alter = ["topic", "alter", name, "--partitions", &count];
         self.dlog(broker, &[&alter[..], &TOPIC_TIMEOUT].concat())?;
+        self.wait_until_created(broker, name, partitions)
+    }
+
+    /// Waits for the folders of all replicas, and then until they are served. Earlier requests would slow their creation.
+    fn wait_until_created(&self, broker: &Broker, name: &str, partitions: u32) -> Result<()> {
         let started = Instant::now();
         while self.partition_folders(broker.kind, name)?.len() < partitions as usize * self.nodes {
             if started.elapsed() > ANSWER_TIMEOUT {

@@ -47,10 +47,15 @@ pub fn duties_markdown(about: &[String], rows: &[BrokerFigure]) -> Result<String
 /// # Errors
 /// An I/O error, or a document without the marks.
 pub(super) fn replace_in_docs(root: &Path, name: &str, markdown: &str) -> Result<()> {
-    let path = root.join("docs/PERFORMANCE.md");
-    let text = fs::read_to_string(&path).context("docs/PERFORMANCE.md")?;
+    replace_in(&root.join("docs/PERFORMANCE.md"), name, markdown)
+}
+
+/// As [`replace_in_docs`], for any document.
+pub(super) fn replace_in(path: &Path, name: &str, markdown: &str) -> Result<()> {
+    let text =
+        fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
     let [begin, end] = ["begin", "end"].map(|mark| format!("<!-- {name}:{mark} -->"));
-    fs::write(&path, replace_between(&text, &begin, &end, markdown)?)?;
+    fs::write(path, replace_between(&text, &begin, &end, markdown)?)?;
     Ok(())
 }
 

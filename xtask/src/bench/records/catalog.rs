@@ -147,8 +147,8 @@ impl Work {
     pub fn measures(self) -> &'static [Measure] {
         use Measure::{
             CpuPerGib, CpuPercent, DiskMbPerMb, DiskRequestsPerMb, DiskRequestsPerS, IdleMemoryMib,
-            MbPerS, MemoryMib, P50Ms, P99Ms, P999Ms, PlainP99Ms, ReachedPercent, ReaderMbPerS,
-            RecordsPerS, RecoveryMs, StartUpMs, SyncedMbPerS,
+            LogGib, MbPerS, MemoryMib, P50Ms, P99Ms, P999Ms, PlainP99Ms, ReachedPercent,
+            ReaderMbPerS, RecordsPerS, RecoveryMs, StartUpMs, SyncedMbPerS,
         };
         match self {
             Self::Production { is_paced: true } => &[
@@ -193,7 +193,7 @@ impl Work {
             Self::Follow { .. } => &[CpuPercent],
             Self::Fetch { .. } => &[MbPerS, CpuPerGib],
             Self::CatchUp => &[ReachedPercent, P99Ms, ReaderMbPerS],
-            Self::Restart => &[StartUpMs, IdleMemoryMib, RecoveryMs],
+            Self::Restart => &[StartUpMs, IdleMemoryMib, LogGib, RecoveryMs],
         }
     }
 
@@ -218,6 +218,12 @@ pub struct Load {
 }
 
 impl Load {
+    /// Whether `dlog bench` writes small batches to many partitions as fast as it can.
+    pub fn fills_journal(self) -> bool {
+        self.partitions >= 100
+            && matches!(self.work, Work::Produce(requests) if requests.per_second.is_none())
+    }
+
     const fn secured(self) -> Self {
         Self {
             is_secured: true,
@@ -274,7 +280,7 @@ const IDEMPOTENT: Requests = Requests {
     ..Requests::of(100, 1)
 };
 
-/// All loads, in the order in which they run. Those that are hardest on Kafka's heap come late, and the one that kills it last.
+/// All loads, in their usual order. Those that are hardest on Kafka's heap come late, and the one that kills it last.
 #[rustfmt::skip]
 pub const GROUPS: [Group; 9] = [
     PRODUCTION,

@@ -28,7 +28,7 @@ pub struct Java {
     /// Starts `BenchClient`.
     command: Vec<OsString>,
     production_command: Vec<OsString>,
-    /// Runs from its first use on.
+    /// Runs from its first use until a round fails.
     production: Mutex<Option<ProductionClients>>,
 }
 
@@ -53,12 +53,16 @@ impl Java {
             .production
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some(clients) = running.as_mut() {
-            return round(clients);
-        }
         let words = &self.production_command;
-        let dialogue = Dialogue::start(Command::new(&words[0]).args(&words[1..]))?;
-        round(running.insert(ProductionClients::new(dialogue)))
+        let mut clients = match running.take() {
+            Some(clients) => clients,
+            None => {
+                ProductionClients::new(Dialogue::start(Command::new(&words[0]).args(&words[1..]))?)
+            }
+        };
+        let figures = round(&mut clients)?;
+        *running = Some(clients);
+        Ok(figures)
     }
 
     fn command(&self, mode: &str, bootstrap: &str, topic: &str) -> Command {

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
-use dlog_test_clients::usage::{anonymous_mib, cpu_seconds};
+use dlog_test_clients::usage::{anonymous_mib, cpu_seconds, cpu_seconds_in};
 
 use super::disk::Disk;
 use super::figures::{Figures, Measure};
@@ -52,19 +52,33 @@ impl DiskCounters {
 /// Runs the clients of a load, and adds the costs to their figures.
 ///
 /// The disk is synced before and after. Its counters thus include the write-back of all bytes that the load has left in the page
-/// cache, and nothing from an earlier load.
+/// cache, and nothing from an earlier load. The costs include the `drain_time` after the load.
 pub fn measure(
     broker: &Broker,
     disk: &Disk,
+    drain_time: Duration,
     clients: impl FnOnce() -> Result<Traffic> + Send,
 ) -> Result<Figures> {
     disk.sync()?;
     let (disk_before, cpu_before) = (DiskCounters::read(disk), broker.sum(cpu_seconds)?);
+    let compilers_before = broker.sum(compiler_seconds)?;
     let (Traffic { bytes, mut figures }, seconds, memory_mib) = watch_memory(broker, clients)?;
-    let cpu = broker.sum(cpu_seconds)? - cpu_before;
+    let cpu_so_far = || anyhow::Ok(broker.sum(cpu_seconds)? - cpu_before);
+    let mut cpu = cpu_so_far()?;
+    // A compiler thread may have ended.
+    let compilers = (broker.sum(compiler_seconds)? - compilers_before).clamp(0.0, cpu);
     let syncing = Instant::now();
     disk.sync()?;
     let sync_time = syncing.elapsed();
+    if !drain_time.is_zero() {
+        thread::sleep(drain_time.saturating_sub(sync_time));
+        cpu = cpu_so_far()?;
+        disk.sync()?;
+    }
+    if compilers > 0.0 {
+        figures.insert(Measure::CompilerPercent, compilers / cpu * 100.0);
+        cpu -= compilers;
+    }
     ensure!(bytes > 0, "the clients have moved no records");
     let bytes = bytes as f64;
     if let Some(&mb_per_s) = figures.get(&Measure::MbPerS) {
@@ -88,6 +102,17 @@ pub fn measure(
         ]);
     }
     Ok(figures)
+}
+
+/// CPU time of the compiler threads of a Java process so far. They are idle in a broker that has run for hours.
+fn compiler_seconds(pid: u32) -> Result<f64> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+    let is_compiler = |thread: &fs::DirEntry| {
+        fs::read_to_string(thread.path().join("comm"))
+            .is_ok_and(|name| name.contains(" CompilerThre"))
+    };
+    let seconds = |thread: fs::DirEntry| cpu_seconds_in(thread.path().join("stat").to_str()?).ok();
+    Ok(threads.filter(is_compiler).filter_map(seconds).sum())
 }
 
 /// The throughput of a load of `mb` if the final sync counts as part of it.

@@ -2,6 +2,7 @@
 //!
 //! * [`catalog`] lists the loads, and [`plan`] chooses among them.
 //! * [`session`] runs the loads of one setup on a [`disk`], after a [`warm_up`]. The [`launcher`] starts its brokers.
+//!   [`topics`] last from round to round, and [`progress`] records failures.
 //! * [`trial`] runs one load with [`client`], [`libraries`] or [`production`], while [`meter`] measures its costs. [`restart`] is a
 //!   load of its own.
 //! * [`limits`] measures the machine without a broker.
@@ -17,10 +18,12 @@ mod limits;
 mod meter;
 mod plan;
 mod production;
+mod progress;
 mod report;
 mod restart;
 mod results;
 mod session;
+mod topics;
 mod trial;
 mod warm_up;
 
@@ -36,13 +39,14 @@ use launcher::Launcher;
 use libraries::Java;
 pub use plan::RecordOptions;
 use plan::Step;
+use progress::Progress;
 use results::{Results, Setup};
 use session::Session;
 
 /// Measures the chosen loads, and prints the tables of all saved results.
 ///
 /// # Errors
-/// When a disk cannot be made, or a broker or a client fails. The rounds before that are saved.
+/// When a disk cannot be made, or a broker or a client fails. All other loads are measured and reported first.
 pub fn run(root: &Path, folder: &Path, options: &BenchOptions) -> Result<()> {
     ensure!(
         !(options.write && options.records.is_comparison()),
@@ -54,8 +58,9 @@ pub fn run(root: &Path, folder: &Path, options: &BenchOptions) -> Result<()> {
     } else {
         Results::default()
     };
+    let progress = Progress::start(options.records.stop_after);
     if !options.records.report {
-        measure(root, folder, options, &mut results)?;
+        measure(root, folder, options, &progress, &mut results)?;
     }
     ensure!(
         !results.series.is_empty(),
@@ -65,17 +70,18 @@ pub fn run(root: &Path, folder: &Path, options: &BenchOptions) -> Result<()> {
     if !options.records.is_comparison() {
         report::print(&results);
     }
-    report::print_builds_and_targets(&results);
+    report::print_builds_and_targets(&results, options.records.complete);
     if options.write {
         report::write(root, &results)?;
     }
-    Ok(())
+    progress.conclude()
 }
 
 fn measure(
     root: &Path,
     folder: &Path,
     options: &BenchOptions,
+    progress: &Progress,
     results: &mut Results,
 ) -> Result<()> {
     let mut plan = options.records.plan();
@@ -86,6 +92,10 @@ fn measure(
     }
     plan.retain(|(_, steps)| !steps.is_empty());
     plan.iter().try_for_each(|(setup, _)| setup.disk.check())?;
+    let builds = catalog::Contender::OTHER_BUILDS.map(|build| options.records.program_of(build));
+    for program in builds.into_iter().flatten() {
+        super::find(program)?;
+    }
     let steps = || plan.iter().flat_map(|(_, steps)| steps);
     let needs_java = steps().any(|step| step.load.work.has_java_client());
     let mut contenders = steps().flat_map(|step| &step.contenders);
@@ -99,12 +109,14 @@ fn measure(
         .transpose()?;
     let fills = !options.records.no_cache_fill;
     let filler = fills.then(|| Filler::create(folder)).transpose()?;
-    for (setup, steps) in plan {
+    let mut run_setup = |setup: Setup, steps: &[Step]| {
+        progress.check_time()?;
         println!("\n{setup}");
         let disk = Disk::create(setup.disk, folder, options.records.disk_gib)?;
         let session = Session {
             options,
             results_file: root.join(options.records.results_file()),
+            progress,
             setup,
             launcher: Launcher {
                 options: &options.records,
@@ -116,17 +128,21 @@ fn measure(
             java: java.as_ref(),
             filler: filler.as_ref(),
         };
-        session.run(&steps, results)?;
+        session.run(steps, results)
+    };
+    for (setup, steps) in plan {
+        progress.record(setup, run_setup(setup, &steps));
     }
     Ok(())
 }
 
 /// Whether the results have all rounds of a step, with the wanted length.
 fn is_complete(results: &Results, setup: Setup, step: &Step, options: &BenchOptions) -> bool {
+    let seconds = options.records.round_seconds(step.load, options.seconds);
     step.contenders.iter().all(|contender| {
         let saved = results.get(setup, step.load.name, *contender);
         saved.is_some_and(|saved| {
-            saved.seconds == options.seconds && saved.rounds.len() >= options.rounds as usize
+            saved.seconds == seconds && saved.rounds.len() >= options.rounds as usize
         })
     })
 }

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
-use super::catalog::{self, Contender, Load, SHAPES, Work};
+use super::catalog::{self, Contender, Load, Work};
 use super::disk::DiskKind;
 use super::results::Setup;
+use super::warm_up::FIRST_SECONDS;
 
 /// The options of `cargo xtask bench` without `--duties` and `--tls`.
 #[derive(Clone, Debug, Args)]
@@ -22,7 +23,7 @@ pub struct RecordOptions {
     /// Loads, or groups of loads. By default those of docs/PERFORMANCE.md, and in a comparison of builds those with a target.
     #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(catalog::names()))]
     loads: Vec<String>,
-    /// By default those of docs/PERFORMANCE.md: dlog and kafka, and more for the shapes on the own disk.
+    /// By default those of docs/PERFORMANCE.md: dlog and kafka, and all for 6x1 and 1000x100 on one node.
     #[arg(long, value_enum, value_delimiter = ',')]
     contenders: Vec<Contender>,
     /// Numbers of nodes. Each node has a replica of each partition. By default 1; 3 for production, and both in a comparison of builds.
@@ -36,16 +37,23 @@ pub struct RecordOptions {
     disks: Vec<DiskKind>,
     /// All setups of docs/PERFORMANCE.md: one node on each disk, and three nodes on the own one.
     #[arg(long, conflicts_with_all = ["nodes", "disks"])]
-    complete: bool,
+    pub complete: bool,
     /// Leave out the loads of the Java clients.
     #[arg(long)]
     no_java: bool,
     /// Records a second of the load production-fixed. Both brokers must sustain them.
     #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(10..=200_000))]
     pub production_rate: u32,
-    /// Most seconds of warm-up for each load.
+    /// Seconds after which the warm-up for a load begins no further window.
     #[arg(long, default_value_t = 120)]
     pub warm_up_cap: u64,
+    /// Least seconds of warm-up after Kafka's start, even beyond the cap. A cluster gets twice as many, and five times as many with
+    /// TLS. By default 60, within the cap.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(..=3600))]
+    first_warm_up: Option<u64>,
+    /// Begin no load after so many minutes, and report the results so far.
+    #[arg(long, value_name = "MINUTES")]
+    pub stop_after: Option<u32>,
     /// GiB in the log that is recovered after SIGKILL; 0 leaves that out.
     #[arg(long, default_value_t = 4)]
     pub recovery_gib: u64,
@@ -92,6 +100,26 @@ impl RecordOptions {
         self.has_other_build() && !self.complete
     }
 
+    /// The shortest warm-up after Kafka's start. The compilers of a cluster share the cores, and TLS gives them more work.
+    pub fn first_warm_up_seconds(&self, nodes: u32, is_secured: bool) -> u64 {
+        let factor = match (nodes, is_secured) {
+            (1, _) => 1,
+            (_, false) => 2,
+            (_, true) => 5,
+        };
+        let default = (FIRST_SECONDS * factor).min(self.warm_up_cap);
+        self.first_warm_up
+            .map_or(default, |seconds| seconds * factor)
+    }
+
+    /// The length of a round. A complete run doubles it for the loads whose p99 has a target, because that needs more samples.
+    pub fn round_seconds(&self, load: Load, seconds: u64) -> u64 {
+        match load.work {
+            Work::Production { is_paced: true } | Work::CatchUp if self.complete => seconds * 2,
+            _ => seconds,
+        }
+    }
+
     pub fn results_file(&self) -> &Path {
         match &self.results {
             Some(named) => named,
@@ -110,8 +138,8 @@ impl RecordOptions {
         let on = |disk, nodes| Setup { disk, nodes };
         let mut setups = Vec::new();
         if self.complete {
-            setups.extend([Setup::ONE_NODE, Setup::THREE_NODES]);
-            setups.extend([DiskKind::Ext4, DiskKind::Xfs, DiskKind::Slow].map(|disk| on(disk, 1)));
+            setups.extend([Setup::THREE_NODES, Setup::ONE_NODE]);
+            setups.extend([DiskKind::Slow, DiskKind::Ext4, DiskKind::Xfs].map(|disk| on(disk, 1)));
         } else {
             let nodes: &[u32] = match &self.nodes[..] {
                 [] if self.cluster => &[3],
@@ -136,6 +164,10 @@ impl RecordOptions {
         if self.nodes.is_empty() && !self.cluster && !self.complete {
             loads.retain(|load| self.default_nodes(*load).contains(&setup.nodes));
         }
+        if self.complete {
+            // Loads with a target come first, in case the time runs out. Those with TLS stay together, and share one Kafka.
+            loads.sort_by_key(|load| (!load.is_secured, !is_compared(*load, 1)));
+        }
         let step = |load| Step {
             load,
             contenders: self.contenders(setup, load),
@@ -147,8 +179,7 @@ impl RecordOptions {
     fn default_nodes(&self, load: Load) -> &'static [u32] {
         if matches!(load.work, Work::Production { .. }) {
             &[3]
-        } else if self.is_comparison() && compared_loads(3).iter().any(|one| one.name == load.name)
-        {
+        } else if self.is_comparison() && is_compared(load, 3) {
             &[1, 3]
         } else {
             &[1]
@@ -164,9 +195,27 @@ impl RecordOptions {
         let all = Contender::PUBLISHED
             .into_iter()
             .chain(Contender::OTHER_BUILDS);
-        let chosen = all.filter(|one| wanted.contains(one) || self.program_of(*one).is_some());
-        chosen.collect()
+        let joins = |build| {
+            self.program_of(build).is_some()
+                && (!self.complete || joins_complete_run(build, setup, load))
+        };
+        all.filter(|one| wanted.contains(one) || joins(*one))
+            .collect()
     }
+}
+
+/// Whether a complete run needs one of [`Contender::OTHER_BUILDS`] for a load.
+fn joins_complete_run(build: Contender, setup: Setup, load: Load) -> bool {
+    if build == Contender::Old {
+        return matches!(setup.disk, DiskKind::Own | DiskKind::Slow);
+    }
+    setup.disk == DiskKind::Own && is_compared(load, setup.nodes)
+}
+
+fn is_compared(load: Load, nodes: u32) -> bool {
+    compared_loads(nodes)
+        .iter()
+        .any(|one| one.name == load.name)
 }
 
 /// The loads of a comparison of builds: those with a target of their own.
@@ -185,7 +234,7 @@ fn compared_loads(nodes: u32) -> Vec<Load> {
     ])
 }
 
-/// The loads of a setup in a complete run. Each takes about three minutes for two contenders.
+/// The loads of a setup in a complete run.
 fn default_loads(setup: Setup) -> &'static [&'static str] {
     match (setup.disk, setup.nodes) {
         (DiskKind::Own, 1) => &[
@@ -193,27 +242,23 @@ fn default_loads(setup: Setup) -> &'static [&'static str] {
             "paced",
             "clients",
             "follow-none",
-            "follow-1-of-1",
             "follow-1-of-1000",
             "catch-up",
             "scale",
             "tls",
             "restart",
         ],
-        (DiskKind::Own, _) => &["production", "shapes"],
+        (DiskKind::Own, _) => &["production", "6x1", "100x32", "1000x100"],
         (DiskKind::Ext4 | DiskKind::Xfs, _) => &["1000x100"],
         (DiskKind::Slow, _) => &["1000x100", "paced"],
     }
 }
 
 fn default_contenders(setup: Setup, load: Load) -> &'static [Contender] {
-    let is_shape = SHAPES.iter().any(|shape| shape.name == load.name);
-    match (setup.disk, setup.nodes) {
-        (DiskKind::Own, 1) if is_shape => &Contender::PUBLISHED,
-        (DiskKind::Own, _) if is_shape && load.partitions >= 100 => {
-            &[Contender::Dlog, Contender::Kafka, Contender::DlogOs]
-        }
-        _ => &Contender::DEFAULTS,
+    if setup == Setup::ONE_NODE && matches!(load.name, "6x1" | "1000x100") {
+        &Contender::PUBLISHED
+    } else {
+        &Contender::DEFAULTS
     }
 }
 
@@ -264,5 +309,36 @@ pub(super) mod tests {
             assert_eq!((options.rounds, options.seconds), length);
             assert_eq!(options.records.plan()[0].1[0].contenders, contenders);
         }
+    }
+
+    #[test]
+    fn only_a_chosen_first_warm_up_exceeds_the_cap() {
+        for (arguments, expected) in [
+            ("--complete", [60, 120]),
+            ("--warm-up-cap 8", [8, 8]),
+            ("--warm-up-cap 8 --first-warm-up 40", [40, 200]),
+        ] {
+            let options = parsed::<BenchOptions>(arguments).records;
+            assert_eq!(
+                [1, 3].map(|nodes| options.first_warm_up_seconds(nodes, true)),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_complete_run_begins_with_production_and_the_other_targets() {
+        let plan = planned("--complete");
+        assert_eq!(plan[0], (Setup::THREE_NODES, "production-fixed"));
+        let place = |load| {
+            plan.iter()
+                .position(|one| *one == (Setup::ONE_NODE, load))
+                .unwrap()
+        };
+        assert!(
+            ["tls-fetch", "6x1", "10000x100", "6x6", "restart"]
+                .map(place)
+                .is_sorted()
+        );
     }
 }

@@ -34,6 +34,7 @@ pub fn measure(brokers: &Brokers, contender: Contender, log_gib: u64) -> Result<
         broker: &broker,
     };
     client.fill(TOPIC, log_gib << 30)?;
+    figures.insert(Measure::LogGib, log_gib as f64);
     broker.kill()?;
     let began = Instant::now();
     let again = brokers.start(kind)?;

@@ -2,10 +2,10 @@
 //!
 //! Kafka runs on from load to load, so that it stays warm, unless only one of the two uses TLS. This server starts without data for
 //! each load, so that its memory is that of the load. The contenders take turns within a round, so that changes in the speed of the
-//! machine affect all of them.
+//! machine affect all of them. A contender that fails leaves the load, and the others go on.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
@@ -16,24 +16,21 @@ use super::figures::{self, Figures, Measure};
 use super::launcher::{Launcher, Running};
 use super::libraries::Java;
 use super::plan::Step;
+use super::progress::Progress;
 use super::results::{Machine, Results, Series, Setup};
+use super::topics::Topics;
 use super::trial::Trial;
-use super::warm_up::{self, FIRST_SECONDS, WINDOW_SECONDS, WarmUp};
+use super::warm_up::{self, WINDOW_SECONDS, WarmUp};
 use super::{limits, restart};
 use crate::bench::BenchOptions;
 use crate::bench::brokers::Kind;
 use crate::bench::machine::{self, Filler};
 
-/// A warm-up replaces its topics when it has moved this much, so that the disk does not fill.
-const MAX_WARM_UP_MB: f64 = 4000.0;
-
-/// The rounds of a comparison of builds share their topics if they last at most this long together. Longer ones could fill the disk.
-const MAX_SHARED_TOPIC_SECONDS: u64 = 15;
-
 /// One setup with its brokers and its disk.
 pub struct Session<'a> {
     pub options: &'a BenchOptions,
     pub results_file: PathBuf,
+    pub progress: &'a Progress,
     pub setup: Setup,
     pub launcher: Launcher<'a>,
     pub disk: &'a Disk,
@@ -48,15 +45,25 @@ impl Session<'_> {
             results.put_machine(self.machine()?);
         }
         let mut kafka = None;
-        for step in steps {
-            println!("{}: {}", step.load.name, step.load.title);
-            let measured = if matches!(step.load.work, Work::Restart) {
-                kafka = None;
-                self.restarts(step, results)
-            } else {
-                self.loads(step, &mut kafka, results)
-            };
-            measured.with_context(|| format!("{} with {}", step.load.name, self.setup))?;
+        for (index, step) in steps.iter().enumerate() {
+            let load = step.load;
+            self.progress
+                .check_time()
+                .with_context(|| format!("from {} on", load.name))?;
+            println!(
+                "{}: {} (minute {:.1})",
+                load.name,
+                load.title,
+                self.progress.minutes()
+            );
+            if matches!(load.work, Work::Restart) {
+                self.restarts(step, results)?;
+                continue;
+            }
+            let keeps_kafka = steps.get(index + 1).is_some_and(|next| {
+                next.load.is_secured == load.is_secured && !matches!(next.load.work, Work::Restart)
+            });
+            kafka = self.loads(step, kafka, keeps_kafka, results)?;
         }
         Ok(())
     }
@@ -64,7 +71,7 @@ impl Session<'_> {
     fn machine(&self) -> Result<Machine> {
         let mut rounds = Vec::new();
         for _ in 0..self.options.rounds {
-            self.fill_page_cache()?;
+            self.filler.map_or(Ok(()), Filler::fill_page_cache)?;
             let round = limits::throughputs(self.disk, Duration::from_secs(self.options.seconds))?;
             let measures = [Measure::SequentialMbPerS, Measure::LoopbackMbPerS];
             println!("limits: {}", figures::line(&round, &measures));
@@ -77,72 +84,95 @@ impl Session<'_> {
         })
     }
 
-    fn fill_page_cache(&self) -> Result<()> {
-        self.filler.map_or(Ok(()), Filler::fill_page_cache)
+    /// Returns the value, or records the failure of a contender.
+    fn record<T>(&self, load: Load, contender: Contender, result: Result<T>) -> Option<T> {
+        let part = format!("{}, {}, {}", self.setup, load.name, contender.title());
+        self.progress.record(part, result)
+    }
+
+    fn round_seconds(&self, load: Load) -> u64 {
+        self.options
+            .records
+            .round_seconds(load, self.options.seconds)
     }
 
     fn restarts(&self, step: &Step, results: &mut Results) -> Result<()> {
-        self.rounds(step, None, results, |contender| {
+        let entrant = |&contender| Ok((self.series(step.load, contender)?, contender));
+        let mut entrants = step.contenders.iter().map(entrant).collect::<Result<_>>()?;
+        self.rounds(step.load, &mut entrants, results, |&mut contender| {
             let brokers = self.launcher.brokers(contender)?;
             restart::measure(&brokers, contender, self.options.records.recovery_gib)
         })
     }
 
-    /// Starts and warms the brokers that a step needs, and runs its rounds.
-    fn loads(&self, step: &Step, kafka: &mut Option<Running>, results: &mut Results) -> Result<()> {
+    /// Starts and warms the brokers that a step needs, and runs its rounds. Returns Kafka if it is to be kept and has not failed.
+    fn loads(
+        &self,
+        step: &Step,
+        kafka: Option<Running>,
+        keeps_kafka: bool,
+        results: &mut Results,
+    ) -> Result<Option<Running>> {
         let load = step.load;
-        let first_of = |base| {
-            step.contenders
+        let is_kafka_new = kafka.is_none();
+        let mut brokers = Vec::from_iter(kafka);
+        for &contender in &step.contenders {
+            if brokers.iter().all(|one| one.base != contender.base()) {
+                brokers.extend(self.record(load, contender, self.launcher.start(contender, load)));
+            }
+        }
+        let mut entrants = Vec::new();
+        for running in &brokers {
+            let users = step
+                .contenders
                 .iter()
-                .copied()
-                .find(|one| one.base() == base)
-        };
-        drop(kafka.take_if(|running| running.broker.login.is_some() != load.is_secured));
-        let mut warm_up = None;
-        if let Some(contender) = first_of(Contender::Kafka) {
-            let (running, least_seconds) = match kafka {
-                Some(running) => (running, 0),
-                None => (
-                    kafka.insert(self.launcher.start(contender, load)?),
-                    FIRST_SECONDS,
-                ),
-            };
-            let trial = self.trial(running, load, contender);
-            warm_up = Some(self.warm_kafka(&trial, least_seconds)?);
-        }
-        let shares_topics = self.shares_topics(step);
-        let mut ours = Vec::new();
-        let builds = [Contender::Dlog].into_iter().chain(Contender::OTHER_BUILDS);
-        for contender in builds.filter_map(first_of) {
-            let running = self.launcher.start(contender, load)?;
-            let trial = self.trial(&running, load, contender);
-            if shares_topics {
-                trial.prepare(self.options.seconds)?;
-            } else {
-                self.warm_dlog(&trial)?;
+                .filter(|one| one.base() == running.base);
+            for (index, &contender) in users.enumerate() {
+                let entrant = self.prepare(
+                    self.trial(running, load, contender),
+                    index == 0,
+                    is_kafka_new,
+                );
+                entrants.extend(self.record(load, contender, entrant));
             }
-            ours.push(running);
         }
-        self.rounds(step, warm_up, results, |contender| {
-            let mut all = ours.iter().chain(kafka.as_ref());
-            let running = all.find(|running| running.base == contender.base());
-            let running = running.context("the broker is not running")?;
-            let trial = self.trial(running, load, contender);
-            if shares_topics {
-                self.fill_page_cache()?;
-                trial.measure(self.options.seconds)
-            } else {
-                self.round(&trial, self.options.seconds)
-            }
-        })
+        self.rounds(load, &mut entrants, results, |topics| {
+            topics.measure(self.round_seconds(load))
+        })?;
+        let mut kafkas = step
+            .contenders
+            .iter()
+            .filter(|one| one.kind() == Kind::Kafka);
+        let is_kept = keeps_kafka
+            && kafkas.all(|&contender| {
+                let entrant = entrants
+                    .iter_mut()
+                    .find(|(series, _)| series.contender == contender);
+                entrant.is_some_and(|(_, topics)| {
+                    self.record(load, contender, topics.delete()).is_some()
+                })
+            });
+        Ok(brokers
+            .into_iter()
+            .find(|one| is_kept && one.base == Contender::Kafka))
     }
 
-    /// Whether each broker keeps its topics for all rounds, which saves time. Their first writes are then its only warm-up.
-    fn shares_topics(&self, step: &Step) -> bool {
-        let is_build = |one: &Contender| one.kind() == Kind::Dlog && one.base() == *one;
-        self.options.records.is_comparison()
-            && step.contenders.iter().all(is_build)
-            && self.options.seconds * u64::from(self.options.rounds) <= MAX_SHARED_TOPIC_SECONDS
+    /// Creates the topics of a contender. Only the first contender of a broker `warms` it.
+    fn prepare<'t>(
+        &'t self,
+        trial: Trial<'t>,
+        warms: bool,
+        is_kafka_new: bool,
+    ) -> Result<(Series, Topics<'t>)> {
+        let mut series = self.series(trial.load, trial.contender)?;
+        let mut topics = Topics::create(trial, self.filler, series.seconds)?;
+        if warms {
+            match trial.contender.kind() {
+                Kind::Dlog => self.warm_dlog(&mut topics)?,
+                Kind::Kafka => series.warm_up = Some(self.warm_kafka(&mut topics, is_kafka_new)?),
+            }
+        }
+        Ok((series, topics))
     }
 
     fn trial<'t>(&'t self, running: &'t Running, load: Load, contender: Contender) -> Trial<'t> {
@@ -159,86 +189,76 @@ impl Session<'_> {
         }
     }
 
-    fn round(&self, trial: &Trial<'_>, seconds: u64) -> Result<Figures> {
-        trial.prepare(seconds)?;
-        self.fill_page_cache()?;
-        let figures = trial.measure(seconds)?;
-        trial.clean()?;
-        Ok(figures)
-    }
-
-    /// Length of a window of a warm-up; 0 if there is no warm-up.
-    fn window_seconds(&self) -> u64 {
-        WINDOW_SECONDS.min(self.options.records.warm_up_cap)
-    }
-
-    /// Runs the load for one window, so that the server has its threads, buffers and files.
-    fn warm_dlog(&self, trial: &Trial<'_>) -> Result<()> {
-        if self.window_seconds() > 0 {
-            self.round(trial, self.window_seconds())?;
+    /// Runs the load for one window if the journal must grow for it.
+    fn warm_dlog(&self, topics: &mut Topics<'_>) -> Result<()> {
+        let options = &self.options.records;
+        let window = WINDOW_SECONDS.min(options.warm_up_cap);
+        if window > 0 && topics.trial.load.fills_journal() && !options.is_comparison() {
+            topics.measure(window)?;
         }
         Ok(())
     }
 
-    /// Runs the load for `least_seconds` and until Kafka's speed is steady, but not beyond the cap.
-    fn warm_kafka(&self, trial: &Trial<'_>, least_seconds: u64) -> Result<WarmUp> {
-        let (window, cap) = (self.window_seconds(), self.options.records.warm_up_cap);
-        let (mut speeds, mut seconds) = (Vec::new(), 0);
-        let is_over = |speeds: &[f64], seconds| {
-            seconds >= cap || (seconds >= least_seconds && warm_up::is_steady(speeds))
+    /// Runs the load until Kafka's speed is steady or the cap is reached. A new broker first gets its shortest warm-up.
+    fn warm_kafka(&self, topics: &mut Topics<'_>, is_new: bool) -> Result<WarmUp> {
+        let options = &self.options.records;
+        let least = if is_new {
+            options.first_warm_up_seconds(self.setup.nodes, topics.trial.load.is_secured)
+        } else {
+            0
         };
-        while !is_over(&speeds, seconds) {
-            trial.prepare(window)?;
-            self.fill_page_cache()?;
-            let mut moved_mb = 0.0;
-            while !is_over(&speeds, seconds) && moved_mb < MAX_WARM_UP_MB {
-                let figures = trial.measure(window)?;
-                speeds.extend(warm_up::speed(&figures));
-                seconds += window;
-                moved_mb += figures[&Measure::MbPerS] * window as f64;
-            }
-            trial.clean()?;
+        let cap = options.warm_up_cap.max(least);
+        let (began, mut speeds, mut seconds) = (Instant::now(), Vec::new(), 0);
+        while seconds < least || (seconds < cap && !warm_up::is_steady(&speeds)) {
+            speeds.extend(warm_up::speed(&topics.measure(WINDOW_SECONDS.min(cap))?));
+            seconds = began.elapsed().as_secs();
         }
         let is_steady = warm_up::is_steady(&speeds);
-        let verdict = if is_steady { "steady" } else { "not steady" };
-        println!("  Kafka is {verdict} after {seconds} s; speeds of the windows: {speeds:.3?}");
+        let verdict = if is_steady {
+            "steady"
+        } else {
+            "not known to be steady"
+        };
+        println!("  Kafka is {verdict} after {seconds} s; speeds of the windows: {speeds:.4?}");
         Ok(WarmUp { seconds, is_steady })
     }
 
-    /// Measures each contender once in each round, in an order that changes with the round.
-    fn rounds(
+    /// A series without rounds.
+    fn series(&self, load: Load, contender: Contender) -> Result<Series> {
+        let programs = self.launcher.programs(contender)?;
+        Ok(Series {
+            setup: self.setup,
+            load: load.name.to_owned(),
+            contender,
+            broker: programs.describe(contender.kind())?,
+            seconds: self.round_seconds(load),
+            warm_up: None,
+            rounds: Vec::new(),
+        })
+    }
+
+    /// Measures each entrant once in each round, in an order that changes with the round. Removes those that fail.
+    fn rounds<T>(
         &self,
-        step: &Step,
-        kafka_warm_up: Option<WarmUp>,
+        load: Load,
+        entrants: &mut Vec<(Series, T)>,
         results: &mut Results,
-        measure: impl Fn(Contender) -> Result<Figures>,
+        measure: impl Fn(&mut T) -> Result<Figures>,
     ) -> Result<()> {
-        let mut order = Vec::new();
-        for &contender in &step.contenders {
-            order.push(Series {
-                setup: self.setup,
-                load: step.load.name.to_owned(),
-                contender,
-                broker: self
-                    .launcher
-                    .programs(contender)?
-                    .describe(contender.kind())?,
-                seconds: self.options.seconds,
-                warm_up: kafka_warm_up.filter(|_| contender.kind() == Kind::Kafka),
-                rounds: Vec::new(),
-            });
-        }
-        for round in 1..=self.options.rounds {
-            for series in &mut order {
-                let title = series.contender.title();
-                let figures = measure(series.contender).context(title)?;
-                let line = figures::line(&figures, step.load.work.measures());
-                println!("  round {round}, {title}: {line}");
+        let shown = [load.work.measures(), &[Measure::CompilerPercent]].concat();
+        for round in 1..=self.options.rounds as usize {
+            for (series, subject) in entrants.iter_mut() {
+                let Some(figures) = self.record(load, series.contender, measure(subject)) else {
+                    continue;
+                };
+                let line = figures::line(&figures, &shown);
+                println!("  round {round}, {}: {line}", series.contender.title());
                 series.rounds.push(figures);
                 results.put(series.clone());
                 results.save(&self.results_file)?;
             }
-            order.rotate_left(1);
+            entrants.retain(|(series, _)| series.rounds.len() == round);
+            entrants.reverse();
         }
         Ok(())
     }

@@ -15,18 +15,16 @@ use super::libraries::{self, Java};
 use super::limits;
 use super::meter::{self, Traffic};
 use super::plan::RecordOptions;
-use crate::bench::brokers::topic_setting;
+use crate::bench::brokers::{Durability, Kind, topic_setting};
 
-/// The topic of the load.
-const TOPIC: &str = "load";
-/// The topic that readers of old records read.
-const BACKLOG: &str = "backlog";
 /// Size of the backlog for each second of a round.
 const BACKLOG_BYTES_PER_S: u64 = 100_000_000;
 /// Kafka refuses to create 10,000 partitions in one request.
 const MAX_PARTITIONS_PER_REQUEST: u32 = 5000;
 /// The requests of the producer beside a consumer of many partitions.
 const FOLLOWED: Requests = Requests::of(1, 1).at(500);
+/// Time in which this server drains its write buffers after a load. It begins after an idle second.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// A load with all that it needs to run.
 #[derive(Clone, Copy)]
@@ -41,17 +39,34 @@ pub struct Trial<'a> {
 }
 
 impl Trial<'_> {
+    /// The topic of the load. Two contenders that share a broker differ in their durability.
+    fn topic(&self) -> &'static str {
+        match self.contender.durability() {
+            Durability::Fsync => "load_fsync",
+            Durability::Os => "load_os",
+        }
+    }
+
+    /// The topic that readers of old records read.
+    fn backlog(&self) -> &'static str {
+        match self.contender.durability() {
+            Durability::Fsync => "backlog_fsync",
+            Durability::Os => "backlog_os",
+        }
+    }
+
     fn has_backlog(&self) -> bool {
         matches!(self.load.work, Work::Fetch { .. } | Work::CatchUp)
     }
 
     /// Creates the topics for rounds of this length.
     pub fn prepare(&self, seconds: u64) -> Result<()> {
-        self.create_topic(TOPIC, self.load.partitions)?;
+        self.create_topic(self.topic(), self.load.partitions)?;
         self.touch_partitions()?;
         if self.has_backlog() {
-            self.create_topic(BACKLOG, 6)?;
-            self.client.fill(BACKLOG, seconds * BACKLOG_BYTES_PER_S)?;
+            self.create_topic(self.backlog(), 6)?;
+            self.client
+                .fill(self.backlog(), seconds * BACKLOG_BYTES_PER_S)?;
         }
         Ok(())
     }
@@ -60,9 +75,9 @@ impl Trial<'_> {
     pub fn clean(&self) -> Result<()> {
         let Client { brokers, broker } = self.client;
         if self.has_backlog() {
-            brokers.delete_topic(broker, BACKLOG)?;
+            brokers.delete_topic(broker, self.backlog())?;
         }
-        brokers.delete_topic(broker, TOPIC)
+        brokers.delete_topic(broker, self.topic())
     }
 
     fn create_topic(&self, topic: &str, partitions: u32) -> Result<()> {
@@ -86,7 +101,7 @@ impl Trial<'_> {
         };
         // Each run begins with the same partition, so one run must reach them all.
         for seconds in [1, 4, 16, 64] {
-            let written = self.client.produce(TOPIC, requests, seconds)?;
+            let written = self.client.produce(self.topic(), requests, seconds)?;
             if written.records >= 2 * u64::from(self.load.partitions) {
                 return Ok(());
             }
@@ -97,27 +112,29 @@ impl Trial<'_> {
     /// Runs the clients for so many seconds.
     pub fn measure(&self, seconds: u64) -> Result<Figures> {
         let (client, time) = (self.client, Duration::from_secs(seconds));
-        let address = &client.broker.address;
-        let produce = |requests| Ok(client.produce(TOPIC, requests, seconds)?.into());
+        let (address, topic) = (&client.broker.address, self.topic());
+        let produce = |requests| Ok(client.produce(topic, requests, seconds)?.into());
         match self.load.work {
             Work::Production { is_paced } => self.production(is_paced, seconds),
             Work::Produce(requests) => self.metered(|| produce(requests)),
             Work::Paced => {
                 let mut figures = self.metered(|| produce(PACED))?;
-                figures.insert(Measure::PlainP99Ms, limits::paced_p99_ms(self.disk, time)?);
+                if Contender::PUBLISHED.contains(&self.contender) {
+                    figures.insert(Measure::PlainP99Ms, limits::paced_p99_ms(self.disk, time)?);
+                }
                 Ok(figures)
             }
             Work::EndToEnd => {
                 let line = format!(
-                    "e2e {TOPIC} --seconds {seconds} --record-bytes 1000 --batch-records 1 --rate 500"
+                    "e2e {topic} --seconds {seconds} --record-bytes 1000 --batch-records 1 --rate 500"
                 );
                 self.metered(|| Ok(client.run(&line)?.into()))
             }
             Work::Keyed(Library::Java) => {
-                self.metered(|| self.java()?.produce(address, TOPIC, seconds))
+                self.metered(|| self.java()?.produce(address, topic, seconds))
             }
             Work::Keyed(Library::Librdkafka) => {
-                self.metered(|| libraries::librdkafka_produce(address, TOPIC, time))
+                self.metered(|| libraries::librdkafka_produce(address, topic, time))
             }
             Work::Follow { busy, assigned } => self.follow(busy, assigned, seconds),
             Work::Fetch { is_cold } => self.metered(|| self.read_backlog(is_cold, time)),
@@ -127,7 +144,17 @@ impl Trial<'_> {
     }
 
     fn metered(&self, clients: impl FnOnce() -> Result<Traffic> + Send) -> Result<Figures> {
-        meter::measure(self.client.broker, self.disk, clients)
+        // With fewer partitions the buffers hold a negligible part of a round.
+        let fills_buffers = self.load.partitions >= 1000
+            && self.load.fills_journal()
+            && (self.contender.kind(), self.contender.durability())
+                == (Kind::Dlog, Durability::Fsync);
+        let drain_time = if fills_buffers {
+            DRAIN_TIME
+        } else {
+            Duration::ZERO
+        };
+        meter::measure(self.client.broker, self.disk, drain_time, clients)
     }
 
     fn java(&self) -> Result<&Java> {
@@ -137,7 +164,7 @@ impl Trial<'_> {
     fn production(&self, is_paced: bool, seconds: u64) -> Result<Figures> {
         let rate = is_paced.then_some(self.options.production_rate);
         self.java()?.with_production(|clients| {
-            clients.open(self.client.broker, TOPIC)?;
+            clients.open(self.client.broker, self.topic())?;
             clients.warm_up(rate, self.options.warm_up_cap)?;
             let figures = self.metered(|| clients.run(rate, seconds))?;
             clients.close()?;
@@ -148,12 +175,13 @@ impl Trial<'_> {
     fn follow(&self, busy: u32, assigned: u32, seconds: u64) -> Result<Figures> {
         let mut consumer = None;
         if assigned > 0 {
-            consumer = Some(
-                self.java()?
-                    .follow(&self.client.broker.address, TOPIC, assigned)?,
-            );
+            consumer = Some(self.java()?.follow(
+                &self.client.broker.address,
+                self.topic(),
+                assigned,
+            )?);
         }
-        let line = self.client.produce_line(TOPIC, FOLLOWED, seconds);
+        let line = self.client.produce_line(self.topic(), FOLLOWED, seconds);
         let mut written = 0;
         let figures = self.metered(|| {
             let output = self
@@ -181,9 +209,10 @@ impl Trial<'_> {
                 self.evict_backlog()?;
             }
             let left_seconds = time.saturating_sub(began.elapsed()).as_secs() + 1;
-            let read = self
-                .client
-                .run(&format!("fetch {BACKLOG} --seconds {left_seconds}"))?;
+            let read = self.client.run(&format!(
+                "fetch {} --seconds {left_seconds}",
+                self.backlog()
+            ))?;
             bytes += read.bytes;
             seconds += read.seconds;
         }
@@ -194,7 +223,7 @@ impl Trial<'_> {
     fn catch_up(&self, seconds: u64) -> Result<Traffic> {
         thread::scope(|scope| {
             let reader = scope.spawn(|| self.read_backlog(true, Duration::from_secs(seconds)));
-            let mut live = Traffic::from(self.client.produce(TOPIC, PACED, seconds)?);
+            let mut live = Traffic::from(self.client.produce(self.topic(), PACED, seconds)?);
             let read = reader
                 .join()
                 .map_err(|_| anyhow!("the reader panicked"))??;
@@ -207,7 +236,7 @@ impl Trial<'_> {
     /// Removes the segments of the backlog from the page cache. They must be synced.
     fn evict_backlog(&self) -> Result<()> {
         let Client { brokers, broker } = self.client;
-        for partition in brokers.partition_folders(broker.kind, BACKLOG)? {
+        for partition in brokers.partition_folders(broker.kind, self.backlog())? {
             for file in fs::read_dir(partition)? {
                 let path = file?.path();
                 if path.extension().is_some_and(|extension| extension == "log") {

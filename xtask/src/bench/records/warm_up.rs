@@ -20,6 +20,7 @@ const MAX_GAIN: f64 = 1.05;
 /// The outcome of a warm-up.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct WarmUp {
+    /// Includes the pauses between the windows.
     pub seconds: u64,
     /// False if the warm-up ended at its cap.
     pub is_steady: bool,

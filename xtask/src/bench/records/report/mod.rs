@@ -1,7 +1,9 @@
-//! Shows the saved results: [`tables`] and a [`chart`] for `docs/PERFORMANCE.md`, and [`builds`] and [`targets`] for the terminal.
+//! Shows the saved results: [`tables`] and a [`chart`] for `docs/PERFORMANCE.md`, a [`headline`] for the README, and
+//! [`builds`] and [`targets`] for the terminal.
 
 mod builds;
 mod chart;
+mod headline;
 mod tables;
 mod targets;
 
@@ -14,7 +16,7 @@ use anyhow::Result;
 use super::catalog::Contender;
 use super::disk::DiskKind;
 use super::results::{Results, Setup};
-use crate::bench::report::replace_in_docs;
+use crate::bench::report::{replace_in, replace_in_docs};
 
 /// The file of the chart, in `docs`.
 const CHART: &str = "performance.svg";
@@ -31,8 +33,8 @@ pub fn print(results: &Results) {
     }
 }
 
-/// Prints the comparisons with other builds, and then the targets.
-pub fn print_builds_and_targets(results: &Results) {
+/// Prints the comparisons with other builds, and then the targets. A complete run also names the targets that it lacks.
+pub fn print_builds_and_targets(results: &Results, is_complete: bool) {
     for other in Contender::OTHER_BUILDS {
         for setup in setups(results) {
             let table = builds::table_of(results, setup, other);
@@ -42,29 +44,41 @@ pub fn print_builds_and_targets(results: &Results) {
         }
     }
     println!("\n{}", targets::table_of(results));
+    if is_complete {
+        print!("{}", targets::unmeasured(results));
+    }
 }
 
-/// Replaces the chart and those parts of the document for which there are results.
+/// Replaces the chart and those parts of the documents for which there are results.
 pub fn write(root: &Path, results: &Results) -> Result<()> {
     let mut summary = tables::summary(results);
     if let Some(chart) = chart::svg(results) {
         fs::write(root.join("docs").join(CHART), chart)?;
         summary = format!("![{}]({CHART})\n\n{summary}", chart::TITLE);
     }
-    let disks = setups(results)
-        .into_iter()
-        .filter(|setup| setup.disk != DiskKind::Own);
-    let disks: Vec<_> = disks
-        .map(|setup| format!("### {setup}\n\n{}", tables::details(results, setup)))
-        .collect();
+    let on = |disk| {
+        let setups = setups(results)
+            .into_iter()
+            .filter(|setup| setup.disk == disk);
+        let sections =
+            setups.map(|setup| format!("### {setup}\n\n{}", tables::details(results, setup)));
+        Vec::from_iter(sections).join("\n")
+    };
     let parts = [
         ("summary", tables::production(results) + &summary),
         ("bench", tables::details(results, Setup::ONE_NODE)),
         ("cluster", tables::details(results, Setup::THREE_NODES)),
-        ("disks", disks.join("\n")),
+        ("ext4", on(DiskKind::Ext4)),
+        ("xfs", on(DiskKind::Xfs)),
+        ("slow", on(DiskKind::Slow)),
     ];
     for (name, markdown) in parts.iter().filter(|(_, markdown)| !markdown.is_empty()) {
         replace_in_docs(root, name, markdown)?;
+    }
+    if let Some(headline) = headline::markdown(results) {
+        replace_in(&root.join("README.md"), "figures", &headline)?;
+    } else {
+        println!("README.md is unchanged: it needs production, and shapes with all contenders");
     }
     Ok(())
 }

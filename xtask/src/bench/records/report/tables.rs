@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::bench::records::catalog::Contender::{self, Dlog, DlogOs, Kafka, KafkaFsync};
-use crate::bench::records::catalog::{GROUPS, Group, PRODUCTION, SHAPES};
+use crate::bench::records::catalog::{GROUPS, Group, PRODUCTION, SHAPES, Work};
 use crate::bench::records::figures::{Measure, Spread};
 use crate::bench::records::results::{Results, Series, Setup};
 use crate::bench::report::number;
@@ -14,6 +14,9 @@ const PAIRS: [(Contender, Contender); 3] = [(Dlog, Kafka), (Dlog, KafkaFsync), (
 /// The cell of a figure that was not measured.
 const MISSING: &str = "–";
 
+/// The method names the loads in which Java's compilers took more than this share of Kafka's CPU time.
+const NOTABLE_COMPILER_PERCENT: f64 = 10.0;
+
 /// Formats a table. Without rows it is empty.
 pub fn table(head: &[String], rows: &[Vec<String>]) -> String {
     if rows.is_empty() {
@@ -22,6 +25,10 @@ pub fn table(head: &[String], rows: &[Vec<String>]) -> String {
     let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
     let body: String = rows.iter().map(|row| line(row)).collect();
     format!("{}|{}\n{body}", line(head), "---|".repeat(head.len()))
+}
+
+fn list(lines: &[String]) -> String {
+    lines.iter().map(|line| format!("- {line}\n")).collect()
 }
 
 fn cell(spread: Option<Spread>) -> String {
@@ -59,9 +66,13 @@ pub fn production(results: &Results) -> String {
     if table.is_empty() {
         return table;
     }
+    let series = PRODUCTION.loads.iter().flat_map(|load| {
+        Contender::DEFAULTS.map(|one| results.get(Setup::THREE_NODES, load.name, one))
+    });
+    let method = list(&method(&Vec::from_iter(series.flatten())));
     format!(
         "The load `production`: three replicas, TLS for clients and between nodes, idempotent producers with keys, JSON records of\n\
-         200 bytes with lz4, 100 partitions, two consumer groups. Latency is the time from producer to consumer.\n\n{table}\n"
+         200 bytes with lz4, 100 partitions, two consumer groups. Latency is the time from producer to consumer.\n\n{table}\n{method}\n"
     )
 }
 
@@ -127,7 +138,7 @@ fn summary_table(results: &Results, comparisons: &[((Contender, Contender), Meas
 }
 
 /// The MB/s of records that the disk can store. All nodes share it, and each has a replica.
-fn disk_limit(results: &Results, setup: Setup) -> Option<f64> {
+pub fn disk_limit(results: &Results, setup: Setup) -> Option<f64> {
     let plain = Spread::of(&results.machine(setup)?.limits, Measure::SequentialMbPerS)?;
     Some(plain.median / f64::from(setup.nodes))
 }
@@ -143,7 +154,7 @@ pub fn details(results: &Results, setup: Setup) -> String {
         return String::new();
     }
     let lines = [machine(results, setup), method(&series)].concat();
-    let mut text: String = lines.iter().map(|line| format!("- {line}\n")).collect();
+    let mut text = list(&lines);
     for group in &GROUPS {
         let table = group_table(results, setup, group);
         if !table.is_empty() {
@@ -192,11 +203,32 @@ fn method(series: &[&Series]) -> Vec<String> {
         distinct(&|series| (!series.warm_up?.is_steady).then(|| format!("`{}`", series.load)));
     if !unsteady.is_empty() {
         lines.push(format!(
-            "the warm-up ended before Kafka was steady: {}",
+            "the warm-up ended before Kafka was known to be steady: {}",
             unsteady.join(", ")
         ));
     }
+    let compiling = distinct(&|series| {
+        let percent = Spread::of(&series.rounds, Measure::CompilerPercent)?.median;
+        (series.contender == Kafka && percent > NOTABLE_COMPILER_PERCENT)
+            .then(|| format!("`{}` {percent:.0}%", series.load))
+    });
+    if !compiling.is_empty() {
+        lines.push(format!(
+            "Java's compilers still took a part of Kafka's CPU time: {}",
+            compiling.join(", ")
+        ));
+    }
     lines
+}
+
+/// The title of a row. That of a throughput of uncompressed writes has the disk's limit.
+fn row_title(work: Work, measure: Measure, limit: Option<f64>) -> String {
+    match (work, measure, limit) {
+        (Work::Produce(_) | Work::Keyed(_), Measure::MbPerS, Some(limit)) => {
+            format!("{} (disk's limit: {})", measure.title(), number(limit))
+        }
+        _ => measure.title().to_owned(),
+    }
 }
 
 /// The table of a group, with a column for each contender that has run one of its loads.
@@ -237,7 +269,7 @@ fn group_table(results: &Results, setup: Setup, group: &Group) -> String {
             }
             let mut row = vec![
                 title.take().unwrap_or_default().to_owned(),
-                measure.title().to_owned(),
+                row_title(load.work, measure, disk_limit(results, setup)),
             ];
             row.extend(contenders.iter().map(|contender| cell(of(*contender))));
             row.extend(
@@ -286,7 +318,12 @@ mod tests {
             "machines": [{"setup": setup, "description": "", "limits": [{"sequential_mb_per_s": 900}]}],
             "series": [series("dlog", 200, 200), series("kafka", 400, 100)],
         });
-        let text = summary(&serde_json::from_value(saved).unwrap());
+        let results = serde_json::from_value(saved).unwrap();
+        assert!(
+            details(&results, Setup::THREE_NODES)
+                .contains("| MB/s (disk's limit: 300) | 200 | 400 |")
+        );
+        let text = summary(&results);
         assert!(
             text.ends_with("| 200 | 400 | **0.50** | 200 | 100 | 2.00 | 300 |\n"),
             "{text}"

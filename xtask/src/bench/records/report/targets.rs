@@ -80,6 +80,27 @@ pub fn table_of(results: &Results) -> String {
     table(&head.map(str::to_owned), &rows.collect::<Vec<_>>())
 }
 
+/// A line for each target that has no ratio.
+pub fn unmeasured(results: &Results) -> String {
+    let missing = TARGETS.iter().filter(|one| one.row(results).is_none());
+    let name = |one: &Target<'_>| {
+        format!(
+            "{}, {}, {}",
+            one.load,
+            short_name(one.setup),
+            one.measure.title()
+        )
+    };
+    let mut names: Vec<_> = missing.map(name).collect();
+    if results.series.iter().all(|one| one.contender != Dist) {
+        names.push("release against dist, which needs --against-dist".to_owned());
+    }
+    names
+        .iter()
+        .map(|name| format!("NOT MEASURED: {name}\n"))
+        .collect()
+}
+
 impl Target<'_> {
     /// Returns `None` unless both series have the measure.
     fn row(&self, results: &Results) -> Option<Vec<String>> {
@@ -145,6 +166,9 @@ mod tests {
             "| 6x6, 1 node | MB/s | old | 0.90 | ≥ 1 | MISSED |",
         ];
         assert_eq!(text.lines().skip(2).collect::<Vec<_>>(), expected);
+        let missing = unmeasured(&results);
+        assert_eq!(missing.lines().count(), TARGETS.len() - 1);
+        assert!(missing.contains("NOT MEASURED: 1000x100, 1 node, MB/s\n"));
     }
 
     #[test]
