@@ -2,7 +2,7 @@
 //!
 //! Invariants: a frame is synced and acknowledged before the next one is begun; a file gets no frame after a failed one; the
 //! writer takes no lock of a log that is held during disk I/O, so a slow log delays no other; a log that the writer cannot serve is
-//! flushed directly. The listeners of the logs run on the writer's thread.
+//! flushed directly.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -21,6 +21,9 @@ use crate::error::{IoContext, Result};
 use crate::log::{LogCore, TakenEntry};
 use crate::threads::Threads;
 use crate::waits::INDIRECT_GRACE;
+
+/// Another thread reports a frame with this many entries, while the writer goes on. Fewer take less time than its wake-up.
+const MIN_HANDED_OVER: usize = 64;
 
 /// State of the writer. Its lock is held while a frame is written.
 #[derive(Default)]
@@ -47,7 +50,7 @@ impl CurrentFile {
 }
 
 /// An entry that is not acknowledged yet.
-struct Pending {
+pub(super) struct Pending {
     stream: Arc<Stream>,
     log: Arc<LogCore>,
     taken: TakenEntry,
@@ -114,8 +117,9 @@ impl JournalCore {
                 return self.wake_writer();
             }
         }
-        self.acknowledge(&mut writer.entries);
-        if !writer.waiting.is_empty() || !self.queue.lock().is_empty() {
+        let has_more = !writer.waiting.is_empty() || !self.queue.lock().is_empty();
+        self.acknowledge(&mut writer.entries, has_more);
+        if has_more {
             self.wake_writer();
         }
     }
@@ -267,8 +271,26 @@ impl JournalCore {
     }
 
     /// Moves the durable ends first, and wakes afterwards. So a request for many logs wakes once.
-    fn acknowledge(&self, entries: &mut Vec<Pending>) {
+    fn acknowledge(&self, entries: &mut Vec<Pending>, has_more: bool) {
         entries.retain(|entry| entry.log.acknowledge_entry(&entry.stream, &entry.taken));
+        // A simulation has few logs, and must take both ways.
+        let is_simulated = matches!(self.env.threads, Threads::Simulated(_));
+        if has_more && (is_simulated || entries.len() >= MIN_HANDED_OVER) {
+            self.unreported.lock().append(entries);
+            self.jobs.report.request();
+        } else {
+            self.report(entries);
+        }
+    }
+
+    /// Reports the entries that the writer has handed over.
+    pub(super) fn report_handed_over(&self) {
+        let mut entries = std::mem::take(&mut *self.unreported.lock());
+        self.report(&mut entries);
+    }
+
+    /// Wakes the appends of acknowledged entries, and calls the listeners of their logs.
+    fn report(&self, entries: &mut Vec<Pending>) {
         for Pending { stream, log, taken } in entries.drain(..) {
             // The panic of one listener must not end the only writer. The panic hook has reported it.
             let _ = catch_unwind(AssertUnwindSafe(|| log.report_entry(&stream)));

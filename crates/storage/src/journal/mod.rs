@@ -21,7 +21,7 @@
 //! | `passing` | one pass at a time; it takes the locks of logs | yes |
 //! | `folder_state` | the state file and the set of files | yes |
 //! | `writer` | the current file and the frame; it takes `reporting` and `ends` of logs, and calls their listeners | yes |
-//! | `state`, `queue`, `write_backs` | themselves | no |
+//! | `state`, `queue`, `unreported`, `write_backs` | themselves | no |
 
 mod budget;
 mod commit;
@@ -69,7 +69,7 @@ use crate::disk::{DirLock, Disk};
 use crate::error::{Result, StorageError};
 use crate::log::{History, Log, LogCore, LogEnv, RecoveryReport};
 use crate::waits::Ticket;
-use commit::Writer;
+use commit::{Pending, Writer};
 use demand::Demand;
 use drain::Buffers;
 use files::Files;
@@ -169,6 +169,8 @@ pub(crate) struct JournalCore {
     state: Mutex<State>,
     /// Logs that have asked for an entry since the writer last took them.
     queue: Mutex<VecDeque<Arc<Stream>>>,
+    /// Acknowledged entries whose logs have not reported them.
+    unreported: Mutex<Vec<Pending>>,
     write_backs: Mutex<Vec<WriteBack>>,
     buffers: Buffers,
     reserve: Reserve,
@@ -217,6 +219,7 @@ impl State {
 
 struct Jobs {
     commit: Arc<Job>,
+    report: Arc<Job>,
     prepare: Arc<Job>,
     tick: Arc<Job>,
     pass: Arc<Job>,
@@ -231,9 +234,10 @@ impl Jobs {
         let pool =
             |name, threads| Arc::new(env.flusher.sibling(name, env.threads.clone(), threads));
         let (writer, upkeep) = (pool("dlog-journal", 1), pool("dlog-keep", 3));
-        let drains = pool("dlog-drain", 1);
+        let (reports, drains) = (pool("dlog-report", 1), pool("dlog-drain", 1));
         Self {
             commit: Job::new(journal, &writer, JournalCore::commit),
+            report: Job::new(journal, &reports, JournalCore::report_handed_over),
             prepare: Job::new(journal, &upkeep, JournalCore::prepare),
             tick: Job::new(journal, &upkeep, JournalCore::tick),
             pass: Job::new(journal, &upkeep, JournalCore::pass),
@@ -355,6 +359,7 @@ impl JournalCore {
             writer: Mutex::default(),
             state: Mutex::new(state),
             queue: Mutex::default(),
+            unreported: Mutex::default(),
             write_backs: Mutex::default(),
             buffers: Buffers::new(sizes.buffer_bytes),
             reserve: Reserve::default(),
@@ -427,5 +432,6 @@ impl JournalCore {
         let mut writer = self.writer.lock();
         self.close_file(&mut writer);
         self.refuse_waiting(&mut writer);
+        self.report_handed_over();
     }
 }
