@@ -344,7 +344,11 @@ fn verify_segment(
                 break;
             }
             // If a segment follows, `check_sequence` reports the missing offsets.
-            Step::Bad { .. } if view.is_unfinished_append(segment, &walker)? => break,
+            Step::Bad { .. }
+                if view.is_unfinished_append(segment, walker.position(), expected)? =>
+            {
+                break;
+            }
             Step::Bad { reason } => {
                 report.damage = Some((walker.position(), reason));
                 break;
@@ -394,17 +398,18 @@ fn dump_view(view: &LogView, from: i64, mut show: impl FnMut(DumpedFrame) -> boo
             base,
         );
         loop {
+            let (position, next_offset) = (walker.position(), walker.next_offset());
+            let is_unfinished = || view.is_unfinished_append(&segment, position, next_offset);
             match walker.step().context("read", segment.path())? {
                 Step::Frame(frame) if frame.last_offset < from => {}
                 Step::Frame(frame) => {
-                    if !show(dumped(&segment, &mut walker, &frame)?) {
+                    let frame = dumped(&segment, &mut walker, &frame)?;
+                    if (!frame.sound && is_last && is_unfinished()?) || !show(frame) {
                         return Ok(());
                     }
                 }
                 Step::End => break,
-                Step::Bad { .. } if is_last && view.is_unfinished_append(&segment, &walker)? => {
-                    break;
-                }
+                Step::Bad { .. } if is_last && is_unfinished()? => break,
                 Step::Bad { reason } => return Err(segment.damaged(walker.position(), reason)),
             }
         }

@@ -1,5 +1,6 @@
 //! Reading logs together with the records that only their journal has.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,8 +9,8 @@ use crate::disk::{Disk, RealDisk};
 use crate::error::{IoContext, Result};
 use crate::journal::{JournalProblem, Preview, Previewer};
 use crate::salvage::{self, Cut};
-use crate::segment::Segment;
-use crate::walk::Walker;
+use crate::segment::{PAGE_BYTES, Segment};
+use crate::walk::{Depth, Step, Walker};
 
 /// Reads the [journal](crate::Journal) of a data folder, after a crash or while it is in use. Takes no lock, and changes no file.
 ///
@@ -86,9 +87,14 @@ impl LogView {
         super::mend::losses_on(&self.preview.disk, &self.path, behind, progress)
     }
 
-    /// Whether the bad bytes at which `walker` stands are only the beginning of a batch behind the durable end.
-    pub(super) fn is_unfinished_append(&self, segment: &Segment, walker: &Walker) -> Result<bool> {
-        let place = (segment.base_offset(), walker.position());
+    /// Whether the bad bytes at `position` are only the beginning of a batch behind the durable end.
+    pub(super) fn is_unfinished_append(
+        &self,
+        segment: &Segment,
+        position: u64,
+        next_offset: i64,
+    ) -> Result<bool> {
+        let place = (segment.base_offset(), position);
         if self.preview.durable_end.is_none_or(|end| place < end) {
             return Ok(false);
         }
@@ -96,10 +102,45 @@ impl LogView {
             file: segment.file()?,
             segment: segment.base_offset(),
             format: segment.format(),
-            position: walker.position(),
-            next_offset: walker.next_offset(),
+            position,
+            next_offset,
             end: segment.size(),
         };
-        salvage::is_unfinished_frame(&rest).context("read", segment.path())
+        was_unfinished(rest).context("read", segment.path())
     }
+}
+
+/// Whether the bytes are the beginning of a frame, or a server has completed that frame since they were read.
+fn was_unfinished(mut rest: Cut) -> io::Result<bool> {
+    let file_end = rest.end;
+    rest.end = written_end(&rest)?;
+    if salvage::is_unfinished_frame(&rest)? {
+        return Ok(true);
+    }
+    let mut walker = Walker::new(
+        rest.file,
+        rest.format,
+        Depth::Checksum,
+        rest.position,
+        file_end,
+        rest.next_offset,
+    );
+    Ok(matches!(walker.step()?, Step::Frame(_)))
+}
+
+/// The end of the bytes without the zeros that were written ahead. Only whole pages count as such zeros: a drain splits a batch
+/// at the end of a page, and most batches end with a zero.
+fn written_end(rest: &Cut) -> io::Result<u64> {
+    let (mut end, mut page) = (rest.end, [0; PAGE_BYTES]);
+    while end > rest.position {
+        let start = (end - 1) / PAGE_BYTES as u64 * PAGE_BYTES as u64;
+        let read = rest
+            .file
+            .read_at(&mut page[..(end - start) as usize], start)?;
+        if page[..read].iter().any(|byte| *byte != 0) {
+            return Ok(end);
+        }
+        end = start;
+    }
+    Ok(rest.position)
 }

@@ -9,6 +9,8 @@ use crate::checkpoint;
 use crate::disk::{Disk, OpenMode, SimDisk};
 use crate::journal::Previewer;
 use crate::offline::{Behind, LogView};
+use crate::record::{BATCH_HEADER_BYTES, crc32c};
+use crate::segment::PAGE_BYTES;
 
 fn previewer(disk: &SimDisk) -> Previewer {
     Previewer::new(Arc::new(disk.clone()), Path::new(DATA))
@@ -33,6 +35,17 @@ fn records(view: &LogView) -> usize {
         dumped as u64
     );
     dumped
+}
+
+/// The bytes of all batches in the view of the first log.
+fn batches(disk: &SimDisk) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let walked = view(disk).dump(0, |frame| {
+        bytes.extend_from_slice(&frame.content);
+        true
+    });
+    walked.unwrap();
+    bytes
 }
 
 /// Runs `change` after this many reads of the disk.
@@ -118,17 +131,62 @@ fn a_preview_names_what_a_replay_would_refuse() {
 #[test]
 fn the_beginning_of_a_batch_is_damage_only_without_the_journal() {
     let disk = crashed();
-    let mut bytes = Vec::new();
-    let walked = view(&disk).dump(0, |frame| {
-        bytes.extend_from_slice(&frame.content);
-        true
-    });
-    walked.unwrap();
+    let mut bytes = batches(&disk);
     bytes.extend_from_within(..30);
     disk.set_content(&segment(0), bytes);
     assert_eq!(records(&view(&disk)), RECORDS);
     checkpoint::remove_stream(&disk, &dir(0)).unwrap();
     assert!(view(&disk).verify(|_| ()).unwrap()[0].damage.is_some());
+}
+
+/// The segment of [`crashed`], with one more batch that ends in its second page, and with zeros behind that.
+fn with_batch_before_zeros() -> Vec<u8> {
+    let disk = crashed();
+    let mut bytes = batches(&disk);
+    let mut batch = bytes[..BATCH_HEADER_BYTES].to_vec();
+    batch.resize(PAGE_BYTES, 7);
+    batch[..8].copy_from_slice(&(RECORDS as u64).to_be_bytes());
+    batch[8..12].copy_from_slice(&(PAGE_BYTES as u32 - 12).to_be_bytes());
+    let crc = crc32c(&batch[21..]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    bytes.extend(batch);
+    bytes.resize(4 * PAGE_BYTES, 0);
+    bytes
+}
+
+#[test]
+fn a_drain_may_end_within_zeros_that_were_written_ahead() {
+    for (written, is_sound) in [(PAGE_BYTES, true), (PAGE_BYTES + 1, false)] {
+        let (disk, mut bytes) = (crashed(), with_batch_before_zeros());
+        bytes[written..].fill(0);
+        disk.set_content(&segment(0), bytes);
+        let view = view(&disk);
+        assert_eq!(view.verify(|_| ()).unwrap()[0].damage.is_none(), is_sound);
+        let mut frames = 0;
+        let walked = view.dump(0, |_| {
+            frames += 1;
+            true
+        });
+        walked.unwrap();
+        assert_eq!(frames, RECORDS + usize::from(!is_sound));
+    }
+}
+
+#[test]
+fn a_batch_may_be_completed_between_any_two_reads() {
+    let whole = with_batch_before_zeros();
+    for reads in 0..30 {
+        let (disk, mut begun) = (crashed(), whole.clone());
+        begun[PAGE_BYTES..].fill(0);
+        disk.set_content(&segment(0), begun);
+        let (view, same, whole) = (view(&disk), disk.clone(), whole.clone());
+        after_reads(
+            &disk,
+            reads,
+            Box::new(move || same.set_content(&segment(0), whole)),
+        );
+        assert_eq!(view.verify(|_| ()).unwrap()[0].damage, None, "{reads}");
+    }
 }
 
 #[test]
