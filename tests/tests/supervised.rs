@@ -231,6 +231,7 @@ fn the_limits_of_a_container_lower_the_buffers_and_are_named() {
     for line in [
         "# \"log.cleaner.dedupe.buffer.size\" = 12582912 # memory limit",
         "# \"dlog.remote.restore.buffer.bytes\" = 25165824 # memory limit",
+        "# \"dlog.max.partitions.per.node\" = 4096 # memory limit",
         "\"dlog.remote.copy.buffer.bytes\" = 2048 # --dlog-remote-copy-buffer-bytes",
     ] {
         assert!(settings.lines().any(|it| it == line), "{line}");
@@ -253,4 +254,37 @@ fn the_limits_of_a_container_lower_the_buffers_and_are_named() {
     ] {
         assert!(findings.contains(text), "{findings}");
     }
+}
+
+#[test]
+fn partitions_beyond_the_limit_of_a_node_are_refused() {
+    const SETTING: &str = "dlog.max.partitions.per.node";
+    let dir = tempfile::tempdir().unwrap();
+    let start = |most: u32| {
+        let options =
+            ServerOptions::new(dir.path().join("data")).set("offsets.topic.num.partitions", 1);
+        options.set(SETTING, most).start().unwrap()
+    };
+    let server = start(3);
+    let cli = Cli::new(server.kafka);
+    cli.run(&["topic", "create", "a", "-p", "2"]).unwrap();
+    for words in [
+        ["topic", "create", "b", "-p", "2"],
+        ["topic", "alter", "a", "--partitions", "4"],
+    ] {
+        let errors = String::from_utf8(cli.output(&words).unwrap().stderr).unwrap();
+        assert!(errors.contains("would have 4 partitions"), "{errors}");
+    }
+    cli.run(&["topic", "create", "b", "-p", "1"]).unwrap();
+    cli.run(&["topic", "create", "__consumer_offsets"]).unwrap();
+    server.stop().unwrap();
+    let server = start(2);
+    wait_for("a warning", || {
+        server
+            .log()
+            .unwrap()
+            .contains("more partitions than")
+            .then_some(())
+    })
+    .unwrap();
 }

@@ -574,6 +574,11 @@ fn open_partitions(state: &Arc<BrokerState>) {
     let started = tokio::time::Instant::now();
     // `reconcile::follow` handles later changes, once clients are served.
     let (_, image) = state.cluster.controller.take_touched();
+    warn_of_too_many(
+        &image,
+        state.node_id(),
+        state.settings().topics.dlog_max_partitions_per_node,
+    );
     let is_own = |topic: &&Arc<TopicImage>| {
         let mut partitions = topic.partitions.iter();
         partitions.any(|partition| partition.replicas.contains(&state.node_id()))
@@ -601,6 +606,19 @@ fn open_partitions(state: &Arc<BrokerState>) {
         cluster = state.identity.cluster_id,
         "data folder opened"
     );
+}
+
+/// Warns before the partitions are opened, because the kernel may end the process during that.
+fn warn_of_too_many(image: &MetadataImage, node_id: i32, most: u32) {
+    let all = image.topics().flat_map(|topic| topic.partitions.iter());
+    let partitions = all.filter(|it| it.replicas.contains(&node_id)).count();
+    if partitions > most as usize {
+        tracing::warn!(
+            partitions,
+            most,
+            "this node has more partitions than dlog.max.partitions.per.node, and may run out of memory: raise its memory limit"
+        );
+    }
 }
 
 /// Logs the limits of the operating system, and how the server divides them.

@@ -2,6 +2,7 @@
 //!
 //! *The returned records fit the image. An error changes nothing.*
 
+mod capacity;
 mod readers;
 mod request;
 mod security;
@@ -78,6 +79,7 @@ impl Planner<'_> {
         }
         self.check_collision(&new.name)?;
         let partitions = self.new_partitions(new, id)?;
+        self.check_capacity(&new.name, &partitions)?;
         let mut records = vec![
             MetadataRecord::TopicCreated {
                 topic_id: id,
@@ -382,6 +384,7 @@ impl Planner<'_> {
                 ));
             }
         };
+        self.check_capacity(name, &partitions)?;
         Ok(MetadataRecord::PartitionsAdded {
             topic_id: topic.id,
             first: have,

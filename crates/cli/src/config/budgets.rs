@@ -1,10 +1,10 @@
-//! The large buffers of the server, and their sizes under a memory limit.
+//! The sizes of the large buffers, and the number of partitions, under a memory limit.
 //!
-//! *By default they take less than three quarters of the limit, when all are in use at once.* The rest is for connections and
+//! *By default the buffers take less than three quarters of the limit, when all are in use at once.* The rest is for connections and
 //! partitions, and for the page cache, which counts towards the limit too.
 
 use dlog_metadata::configs::ConfigDef;
-use dlog_metadata::configs::broker::{BrokerValues, RemoteValues, UpkeepValues};
+use dlog_metadata::configs::broker::{BrokerValues, NewTopicValues, RemoteValues, UpkeepValues};
 
 use super::sources::{Given, Origin};
 
@@ -20,7 +20,20 @@ const SHARES: [(&ConfigDef, u64); 5] = [
 /// Smallest size that all of these settings accept.
 const MIN_BYTES: u64 = 1 << 20;
 
-/// The defaults that this limit lowers.
+/// Part of the limit for each partition. A busy one takes about 16 KiB in the process and the kernel, without the page cache.
+const PARTITION_BYTES: u64 = 24 << 10;
+
+/// The default of `dlog.max.partitions.per.node` under this limit.
+pub fn max_partitions(limit_bytes: u64) -> Given {
+    let count = (limit_bytes / PARTITION_BYTES).clamp(1, i32::MAX as u64);
+    Given {
+        name: NewTopicValues::dlog_max_partitions_per_node.name.to_owned(),
+        value: count.to_string(),
+        origin: Origin::MemoryLimit,
+    }
+}
+
+/// The defaults of buffers that this limit lowers.
 pub fn lowered(limit_bytes: u64) -> impl Iterator<Item = Given> {
     SHARES.into_iter().filter_map(move |(def, divisor)| {
         let share = (limit_bytes / divisor).max(MIN_BYTES);

@@ -63,6 +63,7 @@ impl ServeArgs {
         let memory_limit = cgroup::Limits::of_process().memory_bytes;
         let mut defaults = self.defaults.clone();
         defaults.extend(memory_limit.into_iter().flat_map(budgets::lowered));
+        defaults.extend(memory_limit.map(budgets::max_partitions));
         defaults.retain(|default| all.iter().all(|given| given.name != default.name));
         resolve::resolve([defaults, all].concat())
     }
