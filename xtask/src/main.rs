@@ -24,7 +24,7 @@ use clap::{Parser, Subcommand};
 use dlog_test_clients::steps::{self, Steps};
 use dlog_test_clients::{
     backup, chaos, compat, containers, dataset, eos, examples, failover, grpc, kafka, kubernetes,
-    mirror, permissions, schemas, security, share, upgrade, verdicts, watch,
+    mirror, permissions, schemas, security, share, survival, upgrade, verdicts, watch,
 };
 
 /// Automation of this repository.
@@ -71,6 +71,8 @@ enum Command {
     Failover(failover::FailoverOptions),
     /// Checks that no healthy node is degraded: under full load, during a stall of all disks, and at a distance.
     Verdicts(verdicts::VerdictsOptions),
+    /// Runs one node under a memory limit, and through power losses on ext4 and XFS.
+    Survival(survival::SurvivalOptions),
     /// Runs the programs of docs/CLIENTS.md against an open and a secured node.
     Examples(examples::ExamplesOptions),
     /// Runs the examples of gRPC clients against three nodes, and kills one.
@@ -140,6 +142,7 @@ fn main() -> ExitCode {
         Command::Mirror(options) => mirror::run(&mut steps, &options),
         Command::Failover(options) => failover::run(&mut steps, &options),
         Command::Verdicts(options) => verdicts::run(&mut steps, &options),
+        Command::Survival(options) => survival::run(&mut steps, &options),
         Command::Examples(options) => examples::run(&mut steps, &options),
         Command::Grpc(options) => grpc::run(&mut steps, &options),
         Command::Permissions(options) => permissions::run(&mut steps, &options, docs::served),

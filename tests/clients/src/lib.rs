@@ -16,6 +16,7 @@
 //! * [`mirror`]: clusters of Apache Kafka move here, with their clients.
 //! * [`failover`]: how long writes wait after a node has failed or become sick.
 //! * [`verdicts`]: healthy nodes get no verdict, also under full load.
+//! * [`survival`]: one node under a memory limit, and through power losses on ext4 and XFS.
 //! * [`examples`]: the programs of the manual in four languages; [`python`]: virtual environments.
 //! * [`grpc`]: the examples of gRPC clients, in Python and Go, while a node is killed.
 //! * [`permissions`]: which rights each request needs, tried against this server and Apache Kafka.
@@ -28,7 +29,7 @@
 //! * [`kubernetes`]: the Helm chart, on a real kubelet; [`conda`]: programs from conda-forge.
 //! * [`steps`]: the steps of a run, and the summary at its end.
 //!
-//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|mirror|failover|verdicts|grpc|permissions|security|schemas|share|watch|containers|kubernetes` start
+//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|mirror|failover|verdicts|survival|grpc|permissions|security|schemas|share|watch|containers|kubernetes` start
 //! them. The judges decide only from recorded histories, and have their own tests.
 
 pub mod backup;
@@ -61,6 +62,7 @@ pub mod security;
 pub mod server;
 pub mod share;
 pub mod steps;
+pub mod survival;
 pub mod tls;
 pub mod upgrade;
 pub mod usage;

@@ -19,7 +19,7 @@ use dlog_test_clients::compat::clients::{self, Client, Prepared};
 use dlog_test_clients::steps::{Outcome, Steps};
 use dlog_test_clients::{
     backup, chaos, compat, containers, dataset, eos, failover, grpc, kubernetes, mirror, schemas,
-    security, share, upgrade, verdicts,
+    security, share, survival, upgrade, verdicts,
 };
 
 use crate::{archive, instructions, lint, sim, ui};
@@ -182,6 +182,7 @@ fn long(steps: &mut Steps) {
     mirror::run(steps, &parsed("--all"));
     failover::run(steps, &parsed(""));
     verdicts::run(steps, &parsed(""));
+    survival::run(steps, &parsed(""));
     steps.step("instructions", |root| instructions::run(root, &parsed("")));
     backup::run(steps, &parsed(""));
     containers::run(steps, &parsed(""), archive::make);

@@ -11,11 +11,11 @@ use anyhow::{Context, Result, bail};
 
 /// Keeps a change in effect. Dropping it waits until the change is undone.
 #[derive(Debug)]
-pub(super) struct Holder(Child);
+pub(crate) struct Holder(Child);
 
 impl Holder {
     /// Runs the shell command `change` now, and `undo` at the end. Both get `arguments` from `$1` on.
-    pub(super) fn shell(
+    pub(crate) fn shell(
         mut shell: Command,
         change: &str,
         undo: &str,

@@ -21,6 +21,7 @@ use crate::network::Network;
 use crate::process::{Guarded, install_package, is_installed};
 pub(crate) use disk::Disk;
 pub use disk::Medium;
+pub(crate) use holder::Holder;
 
 /// The delay of a call that hangs. It is longer than any test.
 const FOREVER: Duration = Duration::from_secs(24 * 3_600);

@@ -6,7 +6,8 @@
 //! (`roll`), as in docs/UPGRADING.md. At the end the same judges as in `chaos` look for records that are lost, duplicated or
 //! reordered, for offsets of groups that went back, and for replicas that differ. If the release has logins and object storage, the
 //! nodes use both (`secured`). The same holds for tiered topics, mirrors and schemas ([`features`]). The way back begins with a
-//! degraded node in a mixed cluster (`verdict`).
+//! degraded node in a mixed cluster (`verdict`). Before all that, the last release opens the folder of a single current node that was
+//! killed with records in its write buffer.
 
 pub mod features;
 mod own;
@@ -23,8 +24,9 @@ use clap::Args;
 use crate::chaos::run::{LIBRARIES, Load, run_on};
 use crate::cluster::Cluster;
 use crate::eos::programs::Programs;
-use crate::server;
+use crate::server::{self, Server};
 use crate::steps::{Outcome, Steps};
+use crate::survival::buffered::crash_and_read;
 use features::Features;
 use roll::Versions;
 
@@ -70,6 +72,10 @@ pub fn run(steps: &mut Steps, options: &UpgradeOptions) {
                 None => server::build(root)?,
             },
         };
+        // Releases without a journal refuse such a folder.
+        if options.from == LAST_RELEASE {
+            go_back_after_kill(&versions).context("on the way back after a kill")?;
+        }
         let programs = match Programs::prepare(root, versions.new.clone(), &LIBRARIES)? {
             Ok(programs) => programs,
             Err(missing) if options.all => return Ok(Outcome::Failed(missing)),
@@ -78,6 +84,19 @@ pub fn run(steps: &mut Steps, options: &UpgradeOptions) {
         println!("{}", programs.versions);
         one_run(root, &programs, &versions, options).map(|()| Outcome::Passed)
     });
+}
+
+/// The node is alone, because replicas would hide a loss.
+fn go_back_after_kill(versions: &Versions) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let data = folder.path().join("data");
+    crash_and_read(
+        &versions.new,
+        &versions.old,
+        &data,
+        folder.path(),
+        Server::kill,
+    )
 }
 
 fn one_run(
