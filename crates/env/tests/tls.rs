@@ -18,7 +18,11 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair,
 };
-use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
+use rustls::crypto::cipher::OutboundPlainMessage;
+use rustls::{
+    ClientConfig, ClientConnection, ConnectionTrafficSecrets, ContentType, ProtocolVersion,
+    RootCertStore, SupportedProtocolVersion, version,
+};
 use rustls_pki_types::ServerName;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -159,11 +163,12 @@ async fn raw_client(
     roots.add(issuer.der().clone()).unwrap();
     #[expect(deprecated, reason = "as in the product")]
     let provider = rustls::crypto::ring::default_provider();
-    let config = ClientConfig::builder_with_provider(Arc::new(provider))
+    let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[version])
         .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
+    config.enable_secret_extraction = true;
     let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let name = ServerName::try_from("localhost").unwrap();
     let connector = TlsConnector::from(Arc::new(config));
@@ -700,6 +705,70 @@ async fn buffered_records_are_readable_although_the_socket_is_empty() {
     }
     drop((reading, writing));
     assert_eq!(connection.peek().await.unwrap(), None);
+}
+
+/// Encrypts each of `contents` as one record of TLS 1.3, padded to 16,000 bytes. rustls itself sends no empty records.
+fn padded_records(client: ClientConnection, contents: &[&[u8]]) -> Vec<u8> {
+    let suite = client.negotiated_cipher_suite().unwrap().tls13().unwrap();
+    let (first_sequence, secrets) = client.dangerous_extract_secrets().unwrap().tx;
+    let (ConnectionTrafficSecrets::Aes128Gcm { key, iv }
+    | ConnectionTrafficSecrets::Aes256Gcm { key, iv }
+    | ConnectionTrafficSecrets::Chacha20Poly1305 { key, iv }) = secrets
+    else {
+        panic!("unknown cipher in {suite:?}");
+    };
+    let mut encrypter = suite.aead_alg.encrypter(key, iv);
+    let mut records = Vec::new();
+    for (sequence, content) in (first_sequence..).zip(contents) {
+        let mut padded = content.to_vec();
+        padded.push(ContentType::ApplicationData.into());
+        padded.resize(16_000, 0);
+        let message = OutboundPlainMessage {
+            // The encrypter appends this byte, and a zero is more padding.
+            typ: ContentType::from(0),
+            version: ProtocolVersion::TLSv1_2,
+            payload: padded.as_slice().into(),
+        };
+        records.extend(encrypter.encrypt(message, sequence).unwrap().encode());
+    }
+    records
+}
+
+#[tokio::test]
+async fn records_without_data_do_not_keep_the_thread() {
+    let ca = authority();
+    let server = TlsServer::new(&issued(&ca, &["localhost"]), ClientAuth::None).unwrap();
+    let (listener, port) = listen();
+    let accepting = async {
+        let (socket, _) = listener.accept().await.unwrap();
+        socket.set_server_options(0, 1 << 20).unwrap();
+        server.establish(Arc::new(socket), STALL).await.unwrap()
+    };
+    let (Established { connection, .. }, client) =
+        tokio::join!(accepting, raw_client(&ca, &version::TLS13, port));
+    let (mut sending, client) = client.into_inner();
+    let Stream::Tcp(receiving) = &**connection.socket() else {
+        panic!("not a TCP socket");
+    };
+    // The empty records exceed one read of the socket, which takes 128 KiB.
+    let mut contents: Vec<&[u8]> = vec![b""; 9];
+    contents.push(REQUEST);
+    let records = padded_records(client, &contents);
+    let arriving = async {
+        sending.write_all(&records).await.unwrap();
+        let mut arrived = vec![0; records.len()];
+        while receiving.peek(&mut arrived).await.unwrap() < records.len() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(STALL, arriving).await.unwrap();
+
+    let mut buffer = BytesMut::with_capacity(100);
+    let paused = connection.try_read_buf(&mut buffer).unwrap_err();
+    assert_eq!(paused.kind(), io::ErrorKind::WouldBlock);
+    // The socket is still ready, although no more bytes arrive.
+    connection.try_read_buf(&mut buffer).unwrap();
+    assert_eq!(buffer, REQUEST);
 }
 
 #[tokio::test]
