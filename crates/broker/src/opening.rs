@@ -614,6 +614,7 @@ fn warn_of_too_many(image: &MetadataImage, node_id: i32, most: u32) {
     let partitions = all.filter(|it| it.replicas.contains(&node_id)).count();
     if partitions > most as usize {
         tracing::warn!(
+            event = "too_many_partitions",
             partitions,
             most,
             "this node has more partitions than dlog.max.partitions.per.node, and may run out of memory: raise its memory limit"
