@@ -44,10 +44,9 @@ impl Standing {
         self.state.has_enough_in_sync(self.min_insync, is_there)
     }
 
-    /// Whether a node is in the ISR. It must be one of the replicas.
-    pub(crate) fn is_in_sync(&self, replica: NodeId) -> bool {
-        let state = &self.state;
-        state.isr.len() == state.replicas.len() || state.isr.contains(&replica)
+    /// Whether a node is in the ISR.
+    pub(crate) fn is_in_sync(&self, node: NodeId) -> bool {
+        self.state.isr.contains(&node)
     }
 }
 
