@@ -29,7 +29,7 @@ use dlog_grpc::GrpcServer;
 use dlog_storage::disk::{Disk, RealDisk};
 
 use super::connection::DEFAULT_BROKER;
-use crate::config::{ConfigError, PortAddress, ServerConfig};
+use crate::config::{ConfigError, PortAddress, ServerConfig, budgets, cgroup};
 use logging::Loggers;
 use pid_file::PidFile;
 use signals::{SignalRequest, Signals};
@@ -66,6 +66,9 @@ pub(super) fn run_on(disk: Arc<dyn Disk>, arguments: &ServeArgs) -> anyhow::Resu
     let loggers = logging::start(&resolved.server)?;
     let _flush = logging::FlushOnDrop;
     reload::warn_of_idle_settings(&resolved);
+    if let Some(limit_bytes) = cgroup::Limits::of_process().memory_bytes {
+        dlog_storage::index::set_memory_budget(budgets::index_bytes(limit_bytes));
+    }
     let config = resolved.server;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("dlog-worker")

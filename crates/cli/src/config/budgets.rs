@@ -33,6 +33,11 @@ pub fn max_partitions(limit_bytes: u64) -> Given {
     }
 }
 
+/// The budget of the indexes of active segments under this limit.
+pub fn index_bytes(limit_bytes: u64) -> u64 {
+    limit_bytes / 16
+}
+
 /// The defaults of buffers that this limit lowers.
 pub fn lowered(limit_bytes: u64) -> impl Iterator<Item = Given> {
     SHARES.into_iter().filter_map(move |(def, divisor)| {

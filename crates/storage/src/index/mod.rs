@@ -15,10 +15,13 @@
 //! - `.txnindex`, 34 bytes an entry, one for each aborted transaction: see [`AbortedTransaction`].
 
 mod aborted;
+mod memory;
 mod table;
 
 pub(crate) use aborted::facts_with;
 pub use aborted::{ABORTED_ENTRY_BYTES, AbortedTransaction};
+pub(crate) use memory::min_interval_bytes;
+pub use memory::set_memory_budget;
 pub(crate) use table::EntryTable;
 
 use std::path::Path;
@@ -26,6 +29,7 @@ use std::path::Path;
 use crate::disk::Disk;
 use crate::error::{IoContext, Result};
 use crate::segment::OFFSETS_PER_TIME;
+use memory::CountedBytes;
 
 /// Bytes of an offset-index entry.
 pub const OFFSET_ENTRY_BYTES: usize = 8;
@@ -56,6 +60,7 @@ pub(crate) struct SegmentIndex {
     base_offset: i64,
     offsets: EntryTable<OFFSET_ENTRY_BYTES>,
     times: EntryTable<TIME_ENTRY_BYTES>,
+    on_heap: CountedBytes,
 }
 
 impl SegmentIndex {
@@ -65,6 +70,7 @@ impl SegmentIndex {
             base_offset,
             offsets: EntryTable::heap(),
             times: EntryTable::heap(),
+            on_heap: CountedBytes::default(),
         }
     }
 
@@ -78,11 +84,16 @@ impl SegmentIndex {
         let offsets =
             EntryTable::load(disk, &paths.offsets, growing).context("read", &paths.offsets)?;
         let times = EntryTable::load(disk, &paths.times, growing).context("read", &paths.times)?;
-        Ok(Self {
+        let mut index = Self {
             base_offset,
             offsets,
             times,
-        })
+            on_heap: CountedBytes::default(),
+        };
+        if growing {
+            index.on_heap.set(index.size_bytes());
+        }
+        Ok(index)
     }
 
     /// Writes both files by replacing them. After a power loss either the old or the new file is there,
@@ -124,6 +135,7 @@ impl SegmentIndex {
         bytes[..4].copy_from_slice(&relative.to_be_bytes());
         bytes[4..].copy_from_slice(&(entry.position as u32).to_be_bytes());
         self.offsets.push(bytes);
+        self.on_heap.set(self.size_bytes());
     }
 
     /// Adds a time entry, unless its timestamp is not larger than the last.

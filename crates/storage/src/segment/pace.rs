@@ -1,6 +1,6 @@
-//! Which batches get an index entry: one per `index.interval.bytes`.
+//! Which batches get an index entry: one per `index.interval.bytes`, and fewer when memory is short.
 
-use crate::index::{OffsetEntry, SegmentIndex, TimeEntry};
+use crate::index::{OffsetEntry, SegmentIndex, TimeEntry, min_interval_bytes};
 use crate::walk::Frame;
 
 /// One time entry is written for this many offset entries. Lookups by timestamp are rare and may read a
@@ -79,7 +79,7 @@ impl IndexPace {
                 offset: last_offset,
             });
         }
-        if self.since_entry <= self.interval_bytes {
+        if self.since_entry <= self.interval_bytes || self.since_entry <= min_interval_bytes() {
             self.since_entry += len;
             return (None, None);
         }
