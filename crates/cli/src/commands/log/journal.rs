@@ -169,6 +169,11 @@ impl Journals {
         Ok(view)
     }
 
+    /// Whether a view may lack records of its journal.
+    pub(super) fn has_problems(&self) -> bool {
+        !self.problems.is_empty()
+    }
+
     /// Prints the problems of all views, each once. Returns those that are damage.
     pub(super) fn report(self) -> Vec<String> {
         for problem in &self.problems {

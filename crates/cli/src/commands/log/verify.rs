@@ -23,6 +23,7 @@ pub(super) fn run(args: &VerifyArgs, out: &mut impl Write) -> Result<bool> {
         reports.extend(journals.view(log)?.verify(|bytes| bar.inc(bytes))?);
     }
     bar.finish_and_clear();
+    let is_complete = !journals.has_problems();
     let journal_damage = journals.report();
     let mut salvaged = Vec::new();
     for log in logs.iter().filter(|log| log.is_dir()) {
@@ -38,7 +39,12 @@ pub(super) fn run(args: &VerifyArgs, out: &mut impl Write) -> Result<bool> {
             to_json(&reports, &salvaged, &journal_damage, sound)
         )?;
     } else {
-        table(&reports, sound, begin.elapsed().as_secs_f64(), out)?;
+        let if_undamaged = match (sound, is_complete) {
+            (true, true) => "all sound",
+            (true, false) => "no damage, but the journal was not read: records may be missing",
+            (false, _) => "records of the journal cannot be replayed",
+        };
+        table(&reports, if_undamaged, begin.elapsed().as_secs_f64(), out)?;
         for salvaged in &salvaged {
             writeln!(out, "{}", salvaged.sentence())?;
         }
@@ -134,7 +140,13 @@ fn to_json(
     })
 }
 
-fn table(reports: &[SegmentReport], sound: bool, seconds: f64, out: &mut impl Write) -> Result<()> {
+/// `if_undamaged` is the verdict if no segment is damaged.
+fn table(
+    reports: &[SegmentReport],
+    if_undamaged: &str,
+    seconds: f64,
+    out: &mut impl Write,
+) -> Result<()> {
     let name = |report: &SegmentReport| report.path.display().to_string();
     let width = reports
         .iter()
@@ -173,8 +185,7 @@ fn table(reports: &[SegmentReport], sound: bool, seconds: f64, out: &mut impl Wr
         .filter(|report| report.damage.is_some())
         .count();
     let verdict = match damaged {
-        0 if sound => "all sound".to_owned(),
-        0 => "records of the journal cannot be replayed".to_owned(),
+        0 => if_undamaged.to_owned(),
         1 => "1 segment is damaged".to_owned(),
         n => format!("{n} segments are damaged"),
     };
