@@ -277,6 +277,14 @@ fn partitions_beyond_the_limit_of_a_node_are_refused() {
     }
     cli.run(&["topic", "create", "b", "-p", "1"]).unwrap();
     cli.run(&["topic", "create", "__consumer_offsets"]).unwrap();
+    cli.run(&[
+        "topic",
+        "create",
+        "_schemas",
+        "--config",
+        "cleanup.policy=compact",
+    ])
+    .unwrap();
     server.stop().unwrap();
     let server = start(2);
     wait_for("a warning", || {

@@ -617,7 +617,7 @@ fn warn_of_too_many(image: &MetadataImage, node_id: i32, most: u32) {
             event = "too_many_partitions",
             partitions,
             most,
-            "this node has more partitions than dlog.max.partitions.per.node, and may run out of memory: raise its memory limit"
+            "this node has more partitions than dlog.max.partitions.per.node, and may run out of memory: raise its memory limit or the setting"
         );
     }
 }

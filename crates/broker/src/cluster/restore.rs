@@ -96,10 +96,12 @@ impl RestoreStep {
 /// Checks that a restore can create this topic.
 pub(crate) fn check_new_topic(planner: &Planner<'_>, topic: &TopicFacts) -> Result<(), TopicError> {
     check_readers(planner.image, RESTORE_VERSION, "restores")?;
+    let fits = |count: &u16| (1..=planner.placeable().len()).contains(&usize::from(*count));
+    let replicas = topic.replicas.filter(fits);
     let new = NewTopic {
         name: topic.name.clone(),
         partitions: topic.partitions,
-        replication_factor: -1,
+        replication_factor: replicas.map_or(-1, u16::cast_signed),
         assignments: Vec::new(),
         configs: topic.configs.clone().into_iter().collect(),
     };

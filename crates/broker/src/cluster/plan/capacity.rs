@@ -4,20 +4,24 @@ use std::collections::BTreeMap;
 
 use dlog_backup::recovered_metadata::is_internal;
 use dlog_metadata::record::PartitionState;
+use dlog_metadata::schemas_topic;
 use kafka_protocol::ResponseError;
 
 use super::{Planner, TopicError};
 
 impl Planner<'_> {
     /// Checks that the nodes of new partitions stay within `dlog.max.partitions.per.node`. Internal topics are always allowed,
-    /// because groups and transactions need them.
+    /// because groups, transactions and schemas need them.
     pub(super) fn check_capacity(
         &self,
         topic: &str,
         added: &[PartitionState],
     ) -> Result<(), TopicError> {
         let most = self.settings.topics.dlog_max_partitions_per_node as usize;
-        if is_internal(topic) || self.image.partition_count() + added.len() <= most {
+        if is_internal(topic)
+            || topic == schemas_topic::NAME
+            || self.image.partition_count() + added.len() <= most
+        {
             return Ok(());
         }
         let mut counts = BTreeMap::<i32, usize>::new();
