@@ -8,15 +8,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The interval that is doubled: the default of `index.interval.bytes`.
 const BASE_INTERVAL_BYTES: u64 = 4096;
 
-/// Limits the interval, and so the bytes that a lookup passes, to 16 MiB.
-const MAX_DOUBLINGS: u64 = 12;
+/// Limits the interval to 128 KiB. A lookup by offset reads up to one interval, and the start of a log nine.
+const MAX_DOUBLINGS: u64 = 5;
 
 static USED_BYTES: AtomicU64 = AtomicU64::new(0);
 static BUDGET_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// Sets a budget for the entries of all active segments of this process. By default there is none.
 ///
-/// Above half of it, the interval between new entries doubles with each further sixteenth, from 8 KiB up to 16 MiB.
+/// Above half of it, the interval between new entries doubles with each further sixteenth, from 8 KiB up to 128 KiB. So the
+/// entries can exceed the budget, but 32 times more slowly.
 pub fn set_memory_budget(bytes: u64) {
     BUDGET_BYTES.store(bytes, Ordering::Relaxed);
 }

@@ -375,6 +375,15 @@ impl LogCore {
         Ok(aborted.iter().any(|of| of.producer_id == batch.producer_id))
     }
 
+    /// Whether a committed reader gets records from a frame.
+    fn has_records(&self, frame: &Frame) -> Result<bool> {
+        Ok(match &frame.batch {
+            Some(batch) if batch.is_control() || batch.record_count == 0 => false,
+            Some(batch) if batch.is_transactional() => !self.is_aborted(batch)?,
+            _ => true,
+        })
+    }
+
     /// The record at `from`, or the next one, and about when it was written: the largest timestamp of its batch. Reads headers,
     /// no record. `None` if only the ends of transactions, and what was aborted, are left before the high watermark.
     ///
@@ -385,18 +394,21 @@ impl LogCore {
         while from < end {
             self.check_range(from)?;
             let found = self.retry_if_replaced(|segments| {
-                let frame = self.frame_at(segments, from)?;
-                Ok(frame.map(|(_, frame)| frame))
+                let Some((segment, mut frame)) = self.frame_at(segments, from)? else {
+                    return Ok(None);
+                };
+                while frame.base_offset < end
+                    && !self.has_records(&frame)?
+                    && let Some(next) = segment.find_after(&frame)?
+                {
+                    frame = next;
+                }
+                Ok(Some(frame))
             })?;
             let Some(frame) = found.filter(|frame| frame.base_offset < end) else {
                 return Ok(None);
             };
-            let is_record = match &frame.batch {
-                Some(batch) if batch.is_control() || batch.record_count == 0 => false,
-                Some(batch) if batch.is_transactional() => !self.is_aborted(batch)?,
-                _ => true,
-            };
-            if !is_record {
+            if !self.has_records(&frame)? {
                 from = frame.last_offset + 1;
                 continue;
             }
@@ -420,7 +432,7 @@ impl LogCore {
             if segment.max_timestamp()?.timestamp_ms < timestamp_ms {
                 continue;
             }
-            let mut from = segment.find_timestamp(timestamp_ms)?;
+            let mut from = segment.find_timestamp_from(start, timestamp_ms)?;
             // The record that makes the batch match may be below the log start; then go on with the next
             // batch.
             while let Some(frame) = from {
@@ -430,7 +442,7 @@ impl LogCore {
                 match found {
                     Some(found) if found.offset < end => return Ok(Some(found)),
                     Some(_) => return Ok(None),
-                    None => from = segment.find(frame.last_offset + 1)?,
+                    None => from = segment.find_after(&frame)?,
                 }
             }
         }

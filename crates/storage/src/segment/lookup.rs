@@ -21,6 +21,11 @@ impl Segment {
         self.find_from(walker, |frame| frame.last_offset >= offset)
     }
 
+    /// The frame behind this one; `None` at the end. It needs no index, so its time does not depend on the index interval.
+    pub(crate) fn find_after(&self, frame: &Frame) -> Result<Option<Frame>> {
+        self.find_from(self.walker_at(frame)?, |it| it.position > frame.position)
+    }
+
     /// Where the frames end that can be found from `offset` on: before the end of the file when there are zeros in
     /// the place of the others.
     pub(crate) fn end_of_frames(&self, offset: i64) -> Result<u64> {
