@@ -52,7 +52,7 @@ enum Command {
     /// Runs real Kafka clients against the server, or against a real Kafka.
     Compat(compat::CompatOptions),
     /// Measures the server and a real Kafka in the same run, with the same clients.
-    Bench(bench::BenchOptions),
+    Bench(Box<bench::BenchOptions>),
     /// Counts the instructions of produce and fetch with callgrind, and compares them with a baseline.
     Instructions(instructions::InstructionsOptions),
     /// Sends a real data set through real clients while the server is killed, and reads it back.
