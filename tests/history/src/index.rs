@@ -186,8 +186,17 @@ impl<'a> Index<'a> {
         }
         let send = self.by_value[log].get(value);
         let send = send.map(|send| &mut self.sends[*send]);
-        let send = send.filter(|send| send.process == event.process && send.ended.is_none());
+        let send = send.filter(|send| send.process == event.process);
         let send = send.ok_or_else(|| malformed(at, "the end of a send without a beginning"))?;
+        // A fenced Java producer can call a callback twice: `send` reports the error after it has queued the record, and the
+        // sender then aborts that batch. An unknown outcome contradicts no other.
+        if send.ended.is_some() && event.phase == Phase::Info {
+            return Ok(());
+        }
+        if send.outcome != Outcome::Unknown {
+            let why = format!("process {} ends a send twice", event.process);
+            return Err(malformed(at, why));
+        }
         send.ended = Some(at);
         send.outcome = outcome(event.phase);
         send.acked_offset = offset.filter(|_| event.phase == Phase::Ok);

@@ -67,6 +67,7 @@ pub fn merge(mut events: Vec<Timed>) -> Vec<Event> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::index::{Index, Outcome};
     use crate::{Anomaly, check};
 
     const SENDER: &str = r#"{"at":10,"process":1,"type":"invoke","f":"send","log":"a-0","value":7}
@@ -96,6 +97,24 @@ mod tests {
         assert_eq!(shown, expected);
         let report = check(&events).unwrap();
         assert_eq!(report.anomalies(), [Anomaly::Unsent], "{report}");
+    }
+
+    #[test]
+    fn a_send_may_end_twice_unless_both_outcomes_are_known() {
+        let outcome_of = |phases: [&str; 3]| {
+            let lines = phases.map(|phase| {
+                format!(
+                    r#"{{"at":1,"process":1,"type":"{phase}","f":"send","log":"a-0","value":7}}"#
+                )
+            });
+            let events = merge(read_timed((lines.join("\n") + "\n").as_bytes()).unwrap());
+            Index::new(&events).map(|index| index.sends[0].outcome)
+        };
+        assert_eq!(outcome_of(["invoke", "info", "info"]), Ok(Outcome::Unknown));
+        assert_eq!(outcome_of(["invoke", "info", "ok"]), Ok(Outcome::Done));
+        assert_eq!(outcome_of(["invoke", "ok", "info"]), Ok(Outcome::Done));
+        let error = outcome_of(["invoke", "ok", "fail"]).unwrap_err();
+        assert_eq!(error.to_string(), "line 3: process 1 ends a send twice");
     }
 
     #[test]
