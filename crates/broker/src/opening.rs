@@ -577,7 +577,7 @@ fn open_partitions(state: &Arc<BrokerState>) {
     warn_of_too_many(
         &image,
         state.node_id(),
-        state.settings().topics.dlog_max_partitions_per_node,
+        state.settings().budgets.dlog_max_partitions_per_node,
     );
     let is_own = |topic: &&Arc<TopicImage>| {
         let mut partitions = topic.partitions.iter();

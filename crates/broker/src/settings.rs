@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use dlog_metadata::MetadataImage;
-use dlog_metadata::configs::broker::{self, BrokerValues};
+use dlog_metadata::configs::broker::{self, BrokerValues, BudgetValues};
 use dlog_metadata::configs::group::{GroupSettings, GroupValues};
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::configs::{Served, StaticConfigs, Update};
@@ -39,6 +39,8 @@ pub struct CurrentSettings {
     /// As they were given to the server by flags, environment and file.
     pub given: Arc<StaticConfigs>,
     values: BrokerValues,
+    /// The limits of memory.
+    pub budgets: BudgetValues,
     /// The settings of permissions.
     pub access: AccessSettings,
     /// The users of certificates.
@@ -74,6 +76,7 @@ impl CurrentSettings {
                 .parse()
                 .unwrap_or_default(),
             values,
+            budgets: BudgetValues::given(&given),
             any_group: Arc::new(any_group),
             groups: Mutex::default(),
             given,

@@ -65,7 +65,7 @@ impl Folder {
         logs.flusher.observe(flush_metrics);
         let peer = peer.unwrap_or_default();
         let owner = find_owner(process, &logs, &config, peer, may_be_unmounted)?;
-        let (journal, lost) = journal::start(&logs, &dir, &process.boot, &values.upkeep)?;
+        let (journal, lost) = journal::start(&logs, &dir, &process.boot, &config.settings)?;
         let disk_watch = Arc::new(DiskWatch::open(&logs, &dir));
         Ok(Self {
             process: process.clone(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use dlog_controller::elections::LostData;
 use dlog_metadata::configs::StaticConfigs;
-use dlog_metadata::configs::broker::{BrokerValues, UpkeepValues};
+use dlog_metadata::configs::broker::{BrokerValues, BudgetValues};
 use dlog_storage::disk::{DirLock, Disk};
 use dlog_storage::{Journal, JournalOptions, LogEnv, ReplayReport, lock_dir, offline};
 
@@ -22,12 +22,13 @@ pub(super) fn start(
     logs: &LogEnv,
     dir: &Path,
     boot: &str,
-    settings: &UpkeepValues,
+    settings: &StaticConfigs,
 ) -> Result<(Journal, LostData)> {
+    let upkeep = BrokerValues::given(settings).upkeep;
     let mut options = JournalOptions::default();
-    options.max_bytes = settings.dlog_journal_bytes;
-    options.min_flushes_per_second = settings.dlog_journal_min_flushes_per_second;
-    options.write_buffer_bytes = settings.dlog_write_buffer_bytes;
+    options.max_bytes = upkeep.dlog_journal_bytes;
+    options.min_flushes_per_second = upkeep.dlog_journal_min_flushes_per_second;
+    options.write_buffer_bytes = BudgetValues::given(settings).dlog_write_buffer_bytes;
     let before = Mark::read(&*logs.disk, dir)?;
     let long = Mark {
         boot: boot.to_owned(),
@@ -231,7 +232,7 @@ mod tests {
             disk: Arc::new(disk.clone()),
             ..Env::real()
         };
-        let settings = BrokerValues::given(&StaticConfigs::default()).upkeep;
+        let settings = StaticConfigs::default();
         start(&process.for_logs(1), Path::new(DIR), boot, &settings).unwrap()
     }
 

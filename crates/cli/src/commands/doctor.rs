@@ -148,7 +148,7 @@ pub fn run(arguments: &DoctorArgs) -> Result<ExitCode> {
     let limits = Limits::from(&BrokerValues::given(&config.settings).disk);
     findings.extend(disk(&config.data_dir, &limits));
     let cgroup = cgroup::Limits::of_process();
-    let buffer_bytes = budgets::total_bytes(&BrokerValues::given(&config.settings));
+    let buffer_bytes = budgets::total_bytes(&config.settings);
     findings.push(memory(cgroup.memory_bytes, buffer_bytes));
     findings.push(processors(cgroup.cores));
     findings.push(open_files());

@@ -3,14 +3,14 @@
 //! *By default the buffers take less than three quarters of the limit, when all are in use at once.* The rest is for connections and
 //! partitions, and for the page cache, which counts towards the limit too.
 
-use dlog_metadata::configs::ConfigDef;
-use dlog_metadata::configs::broker::{BrokerValues, NewTopicValues, RemoteValues, UpkeepValues};
+use dlog_metadata::configs::broker::{BrokerValues, BudgetValues, RemoteValues, UpkeepValues};
+use dlog_metadata::configs::{ConfigDef, StaticConfigs};
 
 use super::sources::{Given, Origin};
 
 /// The settings of the buffers, each with the divisor of its share of the limit.
 const SHARES: [(&ConfigDef, u64); 5] = [
-    (&UpkeepValues::dlog_write_buffer_bytes, 16),
+    (&BudgetValues::dlog_write_buffer_bytes, 16),
     (&UpkeepValues::log_cleaner_dedupe_buffer_size, 8),
     (&RemoteValues::dlog_remote_copy_buffer_bytes, 16),
     (&RemoteValues::dlog_remote_read_buffer_bytes, 16),
@@ -27,7 +27,7 @@ const PARTITION_BYTES: u64 = 24 << 10;
 pub fn max_partitions(limit_bytes: u64) -> Given {
     let count = (limit_bytes / PARTITION_BYTES).clamp(1, i32::MAX as u64);
     Given {
-        name: NewTopicValues::dlog_max_partitions_per_node.name.to_owned(),
+        name: BudgetValues::dlog_max_partitions_per_node.name.to_owned(),
         value: count.to_string(),
         origin: Origin::MemoryLimit,
     }
@@ -51,12 +51,13 @@ pub fn lowered(limit_bytes: u64) -> impl Iterator<Item = Given> {
 }
 
 /// The memory of all buffers with these settings, in bytes. Tails add to the buffers of object storage.
-pub fn total_bytes(values: &BrokerValues) -> u64 {
+pub fn total_bytes(settings: &StaticConfigs) -> u64 {
+    let values = BrokerValues::given(settings);
     let copy = values.remote.dlog_remote_copy_buffer_bytes;
     let restore = u64::from(values.remote.dlog_remote_restore_buffer_bytes);
     let read = u64::from(values.remote.dlog_remote_read_buffer_bytes);
     let cleaner = values.upkeep.log_cleaner_dedupe_buffer_size;
-    let write = values.upkeep.dlog_write_buffer_bytes;
+    let write = BudgetValues::given(settings).dlog_write_buffer_bytes;
     cleaner.saturating_add(write + copy / 8 * 11 + read + restore / 2 * 3)
 }
 
@@ -69,7 +70,7 @@ mod tests {
 
     fn total_with(given: Vec<Given>) -> u64 {
         let settings = resolve(given).unwrap().server.broker.settings;
-        total_bytes(&BrokerValues::given(&settings))
+        total_bytes(&settings)
     }
 
     /// A new setting with a large size must get a share, or a place in this list.

@@ -107,14 +107,14 @@ impl<T: SettingValue> SettingValue for IfOwn<T> {
 /// [`ConfigDef`] from the row.
 macro_rules! settings {
     (
-        $(#[doc = $about:literal])+
+        $(#[$attribute:meta])+
         pub struct $values:ident = $make:path, $section:expr;
         $(
             $(#[doc = $doc:literal])+
             $field:ident: $type:ty = ($name:literal, $default:expr, $check:expr, $last:expr);
         )+
     ) => {
-        $(#[doc = $about])+
+        $(#[$attribute])+
         #[derive(Clone, Debug, PartialEq)]
         pub struct $values {
             $(
@@ -179,6 +179,7 @@ mod tests {
             CoordinatorValues::rows(),
             TransactionValues::rows(),
             UpkeepValues::rows(),
+            BudgetValues::rows(),
             DiskValues::rows(),
             RemoteValues::rows(),
             TopicValues::rows(),

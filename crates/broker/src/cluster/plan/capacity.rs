@@ -17,7 +17,7 @@ impl Planner<'_> {
         topic: &str,
         added: &[PartitionState],
     ) -> Result<(), TopicError> {
-        let most = self.settings.topics.dlog_max_partitions_per_node as usize;
+        let most = self.settings.budgets.dlog_max_partitions_per_node as usize;
         if is_internal(topic)
             || topic == schemas_topic::NAME
             || self.image.partition_count() + added.len() <= most

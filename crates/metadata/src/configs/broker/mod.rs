@@ -3,6 +3,7 @@
 //! There are also broker settings that give the defaults for the settings of topics and groups. They are created from the rows in
 //! [`super::topic`] and [`super::group`].
 
+mod budgets;
 mod clients;
 mod disk;
 mod groups;
@@ -24,6 +25,7 @@ use super::{
 };
 use crate::image::MetadataImage;
 
+pub use budgets::BudgetValues;
 pub use clients::ClientValues;
 pub use disk::DiskValues;
 pub use groups::CoordinatorValues;
@@ -124,6 +126,7 @@ pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
         groups::BOUNDS,
         TransactionValues::DEFS,
         UpkeepValues::DEFS,
+        BudgetValues::DEFS,
         DiskValues::DEFS,
         RemoteValues::DEFS,
         MirrorValues::DEFS,

@@ -23,10 +23,6 @@ settings! {
     /// Most partitions that one topic may have.
     max_partitions_per_topic: i32 = ("max.partitions.per.topic", Some("10000"), AtLeast(1), ReadOnly);
 
-    /// Most partitions that one node may have a replica of. The controller refuses new topics and partitions beyond it. A memory
-    /// limit lowers the default.
-    dlog_max_partitions_per_node: u32 = ("dlog.max.partitions.per.node", Some("2147483647"), AtLeast(1), ReadOnly);
-
     /// Guarantee of an acknowledgement: always (on the disk), messages:N, interval:Tms, os.
     log_flush: String = ("log.flush", Some("always"), By(flush_policy), ClusterWide);
 }

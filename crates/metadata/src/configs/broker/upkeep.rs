@@ -37,10 +37,6 @@ settings! {
     /// The journal is created when partitions flush small appends more often than this in a second.
     dlog_journal_min_flushes_per_second: u64 = ("dlog.journal.min.flushes.per.second", Some("100"), AtLeast(0), ReadOnly);
 
-    /// Memory for the write buffers of all partitions that use the journal, in bytes. At most a quarter of the journal's limit is
-    /// used. With 0, each append writes to its segment at once.
-    dlog_write_buffer_bytes: u64 = ("dlog.write.buffer.bytes", Some("67108864"), Between(0, 1 << 36), ReadOnly);
-
     /// Bytes per second that all compaction threads together may read and write while clients produce or fetch. The
     /// limit rises if compacted topics grow too fast for it. It does not apply while no client produces or fetches, or
     /// while the disk is nearly full.

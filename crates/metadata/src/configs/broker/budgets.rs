@@ -1,0 +1,31 @@
+//! Limits of memory that hold from the start of a node.
+
+use super::setting;
+use crate::configs::Check::{AtLeast, Between};
+use crate::configs::Section::Upkeep;
+use crate::configs::Update::ReadOnly;
+use crate::configs::typed::settings;
+use crate::configs::{StaticConfigs, resolve_broker};
+use crate::image::MetadataImage;
+
+settings! {
+    /// Limits of memory. They are no part of [`BrokerValues`](super::BrokerValues), because a new field there would break programs.
+    #[non_exhaustive]
+    pub struct BudgetValues = setting, Upkeep;
+
+    /// Memory for the write buffers of all partitions that use the journal, in bytes. At most a quarter of the journal's limit is
+    /// used. With 0, each append writes to its segment at once.
+    dlog_write_buffer_bytes: u64 = ("dlog.write.buffer.bytes", Some("67108864"), Between(0, 1 << 36), ReadOnly);
+
+    /// Most partitions that one node may have a replica of. The controller refuses new topics and partitions beyond it. A memory
+    /// limit lowers the default.
+    dlog_max_partitions_per_node: u32 = ("dlog.max.partitions.per.node", Some("2147483647"), AtLeast(1), ReadOnly);
+}
+
+impl BudgetValues {
+    /// The values of a server that was started with these settings.
+    pub fn given(statics: &StaticConfigs) -> Self {
+        let image = MetadataImage::default();
+        Self::read(&|def| resolve_broker(def, &image, Some(-1), statics))
+    }
+}
