@@ -311,6 +311,18 @@ fn convert_keeps_every_record() {
 }
 
 #[test]
+fn a_segment_is_found_by_its_name_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    make_log(dir.path(), Format::V2, Compression::None);
+    for command in ["dump", "verify"] {
+        let mut dlog = Command::new(binary().unwrap());
+        dlog.args(["log", command, "00000000000000000000.log"]);
+        let output = dlog.current_dir(dir.path()).output().unwrap();
+        assert!(output.status.success(), "{command}: {output:?}");
+    }
+}
+
+#[test]
 fn an_open_log_is_read_but_never_changed() {
     let dir = tempfile::tempdir().unwrap();
     make_log(dir.path(), Format::V1, Compression::None);

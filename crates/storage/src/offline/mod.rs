@@ -29,7 +29,7 @@ pub use crate::journal::JournalProblem;
 use crate::checkpoint::{self, Found};
 use crate::compaction::swap;
 use crate::config::{Format, LogConfig};
-use crate::disk::{DirLock, Disk, OpenMode, RealDisk, sync_dir};
+use crate::disk::{DirLock, Disk, OpenMode, RealDisk, parent_of, sync_dir};
 use crate::error::{IoContext, Result, StorageError};
 use crate::index::IndexPaths;
 use crate::log::lock_dir;
@@ -147,11 +147,10 @@ fn needs_journal_on(disk: &dyn Disk, dir: &Path) -> Result<bool> {
 
 /// The segment files of a log's folder, ascending; or one file, if `path` is that of a segment.
 fn segments_of(disk: &Arc<dyn Disk>, path: &Path) -> Result<Vec<Segment>> {
-    let (dir, only) = match path.extension() {
-        Some(extension) if extension == "log" || extension == "swap" => {
-            (path.parent().unwrap_or(Path::new(".")), path.file_name())
-        }
-        _ => (path, None),
+    let (dir, only) = if is_one_segment(path) {
+        (parent_of(path), path.file_name())
+    } else {
+        (path, None)
     };
     let mut segments = Vec::new();
     let files = disk.list(dir).context("list", dir)?;
@@ -278,7 +277,7 @@ fn is_one_segment(path: &Path) -> bool {
 /// The offset before which compaction may have removed records.
 fn holes_before(disk: &dyn Disk, path: &Path) -> Result<i64> {
     let dir = if is_one_segment(path) {
-        path.parent().unwrap_or(Path::new("."))
+        parent_of(path)
     } else {
         path
     };
