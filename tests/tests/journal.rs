@@ -217,6 +217,11 @@ fn a_missing_journal_is_reported_once_and_the_server_goes_on() {
     let data = folder.path().join("data");
     let rounds = lose_power(&data);
     fs::remove_dir_all(data.join("journal")).unwrap();
+    let (is_sound, text) = log_command(&["verify"], &data);
+    assert!(
+        !is_sound && text.contains("records may be missing"),
+        "{text}"
+    );
     for tool in ["replay", "repair-index"] {
         let (has_succeeded, text) = log_command(&[tool], &data);
         assert!(

@@ -31,7 +31,7 @@ pub(super) fn run(args: &VerifyArgs, out: &mut impl Write) -> Result<bool> {
             salvaged.push(look_into(file)?);
         }
     }
-    let sound = journal_damage.is_empty() && reports.iter().all(|report| report.damage.is_none());
+    let sound = is_complete && reports.iter().all(|report| report.damage.is_none());
     if args.json {
         writeln!(
             out,
@@ -39,7 +39,7 @@ pub(super) fn run(args: &VerifyArgs, out: &mut impl Write) -> Result<bool> {
             to_json(&reports, &salvaged, &journal_damage, sound)
         )?;
     } else {
-        let if_undamaged = match (sound, is_complete) {
+        let if_undamaged = match (journal_damage.is_empty(), is_complete) {
             (true, true) => "all sound",
             (true, false) => "no damage, but the journal was not read: records may be missing",
             (false, _) => "records of the journal cannot be replayed",
