@@ -142,15 +142,8 @@ impl Change<'_> {
         let (led, remote) = (led.clone(), self.remote.clone());
         let released_end = stored.released_end();
         let offload = move || {
-            // The limits may have been raised since the last look.
-            let look = || {
-                remote.overdue(
-                    &led.partition,
-                    &led.log,
-                    led.tiering(),
-                    remote.node.expiry_ms(),
-                )
-            };
+            // The limits may have been raised since the last look, and since the last scan of the led partitions.
+            let look = || remote.overdue(&led.partition, &led.log, remote.node.expiry_ms());
             let end = end.min(look()?.end);
             let report = led.partition.while_leading(led.epoch, |log| {
                 let report = log.offload_before(end)?;

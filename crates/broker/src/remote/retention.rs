@@ -128,15 +128,21 @@ impl Remote {
         sizes.collect()
     }
 
+    /// The tiering that the settings of a partition's topic ask for now.
+    fn tiering(&self, partition: &Partition) -> Tiering {
+        let topic = self.partitions.topic_by_id(partition.topic_id);
+        topic.map_or(Tiering::Off, |topic| topic.settings.load().tiering)
+    }
+
     /// The local segments of a led partition that should leave the disk. Waits for the disk.
     pub(super) fn overdue(
         &self,
         partition: &Partition,
         log: &Log,
-        tiering: Tiering,
         now_ms: i64,
     ) -> Result<Overdue, StorageError> {
-        let Some(retention) = tiering.local_retention().filter(|_| partition.leads()) else {
+        let retention = self.tiering(partition).local_retention();
+        let Some(retention) = retention.filter(|_| partition.leads()) else {
             return Ok(Overdue::default());
         };
         let mut overdue = log.overdue(retention, now_ms)?;
@@ -161,15 +167,13 @@ impl Remote {
         log: &Log,
         now_ms: i64,
     ) -> Result<RetentionReport, StorageError> {
-        let topic = self.partitions.topic_by_id(partition.topic_id);
-        let tiering = topic.map_or(Tiering::Off, |topic| topic.settings.load().tiering);
-        if tiering == Tiering::Deleting {
+        if self.tiering(partition) == Tiering::Deleting {
             delete_offloaded(partition, log)?;
         }
         let offloaded = self.offloaded(partition);
         let segments: Vec<_> = offloaded.iter().flat_map(Offloaded::segments).collect();
         let mut report = log.apply_retention_with(&segments, now_ms)?;
-        let overdue = self.overdue(partition, log, tiering, now_ms)?;
+        let overdue = self.overdue(partition, log, now_ms)?;
         if let Some(led) = self.led(partition) {
             led.state.lock().overdue = overdue;
         }
