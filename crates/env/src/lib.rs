@@ -23,6 +23,7 @@ mod net;
 pub mod places;
 mod random;
 pub mod release;
+mod system;
 pub mod task;
 pub mod tls;
 pub mod transfer;
@@ -91,12 +92,10 @@ impl Env {
 
 /// The id of the machine's current boot. If the system has none, the id is random. Every start then counts as the first one after
 /// a power loss.
-#[expect(clippy::disallowed_methods, reason = "this is the seam")]
 fn boot_id() -> Arc<str> {
-    let named = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
-    let named = named.map(|name| name.trim().to_owned());
+    let named = dlog_storage::system::boot_id();
     named
-        .unwrap_or_else(|_| Random::System.uuid().to_string())
+        .unwrap_or_else(|| Random::System.uuid().to_string())
         .into()
 }
 

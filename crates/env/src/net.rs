@@ -8,19 +8,20 @@ pub mod sim;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{BufMut, BytesMut};
-use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags};
+use rustix::net::RecvFlags;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream, UnixStream, unix};
 use tokio_rustls::client::TlsStream;
 
+use crate::system::{SENDS_FILES, send, send_file};
 use crate::tls::{TlsClient, TlsConnection};
 use allowlist::Allowlist;
 use sim::{SimHost, SimListener, SimStream};
@@ -354,13 +355,13 @@ impl Stream {
 
     /// Whether [`Stream::try_send_file`] is supported.
     pub fn takes_files(&self) -> bool {
-        matches!(self, Self::Tcp(_) | Self::Pair(_))
+        SENDS_FILES && matches!(self, Self::Tcp(_) | Self::Pair(_))
     }
 
     /// Writes a range of a file without copying it.
     ///
     /// # Errors
-    /// The operating system's error, or `WouldBlock`; `Unsupported` in a simulated network.
+    /// The operating system's error, or `WouldBlock`; `Unsupported` unless [`Stream::takes_files`].
     pub fn try_send_file(
         &self,
         file: BorrowedFd<'_>,
@@ -425,26 +426,6 @@ pub(crate) fn read_tcp(stream: &TcpStream, buffer: &mut impl BufMut) -> io::Resu
         Ok(read)
     });
     if read > 0 { Ok(read) } else { result }
-}
-
-fn send(socket: impl AsFd, parts: &[IoSlice<'_>], more: bool) -> io::Result<usize> {
-    let flags = if more {
-        SendFlags::NOSIGNAL | SendFlags::MORE
-    } else {
-        SendFlags::NOSIGNAL
-    };
-    let mut no_control = SendAncillaryBuffer::default();
-    rustix::net::sendmsg(socket, parts, &mut no_control, flags).map_err(io::Error::from)
-}
-
-fn send_file(
-    socket: impl AsFd,
-    file: BorrowedFd<'_>,
-    position: u64,
-    len: usize,
-) -> io::Result<usize> {
-    let mut offset = position;
-    rustix::fs::sendfile(socket, file, Some(&mut offset), len).map_err(io::Error::from)
 }
 
 /// The half of a connection that is read from.

@@ -45,6 +45,7 @@ mod retention;
 mod rolling;
 mod salvage;
 mod segment;
+pub mod system;
 mod threads;
 mod waits;
 mod walk;

@@ -54,8 +54,8 @@ static THREADS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         .worker_threads(cores.min(MAX_THREADS))
         .thread_name("dlog-store")
         .on_thread_start(|| {
-            // On Linux this is about the calling thread. Requests work without it, too.
-            let _ = rustix::process::setpriority_process(None, NICENESS);
+            // Requests work without it, too.
+            let _ = dlog_storage::system::lower_thread_priority(NICENESS);
         })
         .enable_all()
         .build()

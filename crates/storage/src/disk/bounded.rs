@@ -250,6 +250,10 @@ impl Disk for BoundedDisk {
         self.disk.space(path)
     }
 
+    fn ignores_case(&self, dir: &Path) -> bool {
+        self.disk.ignores_case(dir)
+    }
+
     fn kept(&self) -> Option<&Kept> {
         Some(&self.kept)
     }

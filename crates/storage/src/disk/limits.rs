@@ -3,7 +3,9 @@
 
 use std::io;
 
-/// Linux's default for `vm.max_map_count`, if it cannot be read.
+use crate::system;
+
+/// Linux's default for `vm.max_map_count`, for systems that name no limit.
 const USUAL_MAPPINGS: u64 = 65_530;
 
 /// How many files, connections included, this process may have open.
@@ -13,11 +15,8 @@ pub fn max_open_files() -> u64 {
 }
 
 /// How many memory mappings a process may have (`vm.max_map_count`).
-#[expect(clippy::disallowed_methods, reason = "this is the seam")]
 pub fn max_mappings() -> u64 {
-    let text = std::fs::read_to_string("/proc/sys/vm/max_map_count");
-    let told = text.ok().and_then(|text| text.trim().parse().ok());
-    told.unwrap_or(USUAL_MAPPINGS)
+    system::max_mappings().unwrap_or(USUAL_MAPPINGS)
 }
 
 /// Whether something could not be opened or mapped because a limit was reached. It can be tried again when
@@ -36,13 +35,14 @@ pub(crate) fn explain_shortage(error: &io::Error) -> Option<String> {
             "out of open files: limit {}; raise `ulimit -n`, or LimitNOFILE= of the service",
             max_open_files()
         )),
-        libc::ENFILE => {
-            Some("the whole system is out of open files: raise the sysctl fs.file-max".to_owned())
-        }
-        libc::ENOMEM => Some(format!(
-            "out of memory, or of memory mappings: limit {}; raise the sysctl vm.max_map_count",
-            max_mappings()
+        libc::ENFILE => Some(format!(
+            "the whole system is out of open files: {}",
+            system::MORE_SYSTEM_FILES
         )),
+        libc::ENOMEM => system::MORE_MAPPINGS.map(|advice| {
+            let limit = max_mappings();
+            format!("out of memory, or of memory mappings: limit {limit}; {advice}")
+        }),
         _ => None,
     }
 }

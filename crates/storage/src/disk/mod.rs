@@ -24,6 +24,7 @@ mod limits;
 mod mapping;
 mod real;
 mod sim;
+mod unsynced;
 
 pub use bounded::{BoundedDisk, Kept, KeptOpen, Reopenable};
 pub(crate) use limits::{explain_shortage, is_shortage};
@@ -31,6 +32,10 @@ pub use limits::{max_mappings, max_open_files};
 pub use mapping::Mapping;
 pub use real::RealDisk;
 pub use sim::{SimDisk, SimFault, SplitMix, each_seed};
+pub use unsynced::UnsyncedDisk;
+
+/// The file by which a folder is locked.
+pub(crate) const LOCK_FILE: &str = ".lock";
 
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
@@ -185,6 +190,11 @@ pub trait Disk: Send + Sync + Debug {
     fn space(&self, path: &Path) -> io::Result<Space> {
         let _ = path;
         Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Whether names in a locked folder are the same file if they differ only in case, as on macOS by default.
+    fn ignores_case(&self, dir: &Path) -> bool {
+        let _ = dir;
+        false
     }
     /// The files and mappings that are kept open, with their limits; `None` without limits.
     fn kept(&self) -> Option<&Kept> {

@@ -11,14 +11,8 @@ use std::sync::Arc;
 
 use dlog_sort::ColdSort;
 
-#[cfg(target_os = "linux")]
-use super::ExpectedUse;
-use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, Mapping, OpenMode, Space};
-
-/// The largest folio of the Linux page cache, with pages of 4 KiB. Truncating a file inside a folio fills
-/// the rest of the folio with zeros, even while a socket is still sending it.
-#[cfg(target_os = "linux")]
-const FOLIO_BYTES: u64 = 2 << 20;
+use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, ExpectedUse, Mapping, OpenMode, Space};
+use crate::system;
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,7 +32,7 @@ impl Disk for RealDisk {
             }
         }
         Ok(Arc::new(RealFile {
-            file: open_without_access_time(&options, path)?,
+            file: system::open(&options, path)?,
         }))
     }
 
@@ -121,29 +115,12 @@ impl Disk for RealDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        let stat = rustix::fs::statvfs(path)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-        Ok(Space {
-            total_bytes: bytes(stat.f_blocks),
-            used_bytes: bytes(stat.f_blocks.saturating_sub(stat.f_bfree)),
-            free_bytes: bytes(stat.f_bavail),
-        })
+        system::space(path)
     }
-}
 
-/// Opens a file so that reads do not update its access time. Otherwise each read behind an append changes the inode, also with
-/// the mount option `relatime`.
-fn open_without_access_time(options: &OpenOptions, path: &Path) -> io::Result<File> {
-    #[cfg(target_os = "linux")]
-    {
-        use std::os::unix::fs::OpenOptionsExt as _;
-        match options.clone().custom_flags(libc::O_NOATIME).open(path) {
-            // Only the owner of a file may ask for it.
-            Err(error) if error.raw_os_error() == Some(libc::EPERM) => {}
-            opened => return opened,
-        }
+    fn ignores_case(&self, dir: &Path) -> bool {
+        dir.join(super::LOCK_FILE.to_ascii_uppercase()).exists()
     }
-    options.open(path)
 }
 
 fn create_dir_if_missing(path: &Path) -> io::Result<()> {
@@ -158,7 +135,7 @@ struct RealDir(File);
 
 impl DirHandle for RealDir {
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_all()
+        system::sync_folder(&self.0)
     }
 }
 
@@ -218,38 +195,23 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
+        system::sync_file(&self.file)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
     }
 
-    #[cfg(target_os = "linux")]
     fn free_tail(&self) -> io::Result<Option<u64>> {
-        let stat = rustix::fs::fstat(&self.file)?;
-        if stat.st_nlink > 0 || rustix::param::page_size() != 4096 {
-            return Ok(None);
-        }
-        let len = u64::try_from(stat.st_size).unwrap_or_default();
-        let left = len.saturating_sub(1) / FOLIO_BYTES * FOLIO_BYTES;
-        if left < len {
-            self.file.set_len(left)?;
-        }
-        Ok(Some(left))
+        system::free_tail(&self.file)
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        use rustix::fs::{FallocateFlags, fallocate};
-        use rustix::io::Errno;
-        match fallocate(&self.file, FallocateFlags::empty(), 0, len) {
-            // Written zeros reserve the space, too.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
-                let have = self.len()?;
-                super::write_zeros(self, have, len)
-            }
-            allocated => Ok(allocated?),
+        if system::allocate(&self.file, len)? {
+            return Ok(());
         }
+        // Written zeros reserve the space, too.
+        super::write_zeros(self, self.len()?, len)
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -264,34 +226,17 @@ impl DiskFile for RealFile {
         Some(self.file.as_fd())
     }
 
-    #[cfg(target_os = "linux")]
     fn advise(&self, expected: ExpectedUse, position: u64, len: u64) {
-        use rustix::fs::{Advice, fadvise};
-        let advice = match expected {
-            ExpectedUse::Sequential => Advice::Sequential,
-            ExpectedUse::Exact => Advice::Random,
-            ExpectedUse::NotSoon => Advice::DontNeed,
-        };
-        // Ignored advice only costs memory.
-        let _ = fadvise(&self.file, position, std::num::NonZeroU64::new(len), advice);
+        system::advise(&self.file, expected, position, len);
     }
 
-    #[cfg(target_os = "linux")]
-    #[expect(unsafe_code, reason = "no safe wrapper has this call")]
     fn start_write_back(&self, position: u64, len: u64) {
-        use std::os::fd::AsRawFd;
-        let (Ok(position), Ok(len)) = (position.try_into(), len.try_into()) else {
-            return;
-        };
-        // The flags that wait would consume write errors, which the next sync has to report.
-        let flags = libc::SYNC_FILE_RANGE_WRITE;
-        // SAFETY: the call takes no pointer, and `self.file` keeps the descriptor open.
-        unsafe { libc::sync_file_range(self.file.as_raw_fd(), position, len, flags) };
+        system::start_write_back(&self.file, position, len);
     }
 }
 
 #[cfg(test)]
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use std::io::Read;

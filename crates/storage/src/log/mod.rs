@@ -186,7 +186,7 @@ pub fn system_time_ms() -> i64 {
 /// # Errors
 /// [`StorageError::Locked`] when another process or `Log` has it.
 pub fn lock_dir(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DirLock>> {
-    let path = dir.join(".lock");
+    let path = dir.join(crate::disk::LOCK_FILE);
     match disk.try_lock(&path).context("lock", &path)? {
         Some(lock) => Ok(lock),
         None => Err(StorageError::Locked {

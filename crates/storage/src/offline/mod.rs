@@ -440,7 +440,7 @@ fn lock_log(disk: &dyn Disk, dir: &Path) -> Result<Vec<Box<dyn DirLock>>> {
     let mut locks = vec![lock_dir(disk, dir)?];
     // Not `parent`, which knows nothing of `.` and of links.
     for around in ["..", "../.."] {
-        let lock = dir.join(around).join(".lock");
+        let lock = dir.join(around).join(crate::disk::LOCK_FILE);
         match disk.open(&lock, OpenMode::Read) {
             Ok(_) => {}
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
