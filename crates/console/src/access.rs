@@ -8,6 +8,12 @@ use std::net::IpAddr;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, header};
 
+/// The entry of `console.hosts` that stands for all names that no public DNS has.
+const LOCAL_NAMES: &str = "<local>";
+
+/// The endings of those names. Names without a dot are local too.
+const LOCAL_DOMAINS: [&str; 3] = [".internal", ".local", ".localhost"];
+
 /// The browsers that may open the console: `console.access`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reach {
@@ -68,6 +74,9 @@ impl Access {
     /// # Errors
     /// The reason why it is no host name.
     pub fn host_name(entry: &str) -> Result<String, String> {
+        if entry == LOCAL_NAMES {
+            return Ok(entry.to_owned());
+        }
         let rest = entry.split_once("://").map_or(entry, |(_, rest)| rest);
         let authority = rest.split('/').next().unwrap_or_default();
         let name = name_of(authority).filter(|name| !name.contains('*'));
@@ -81,14 +90,26 @@ impl Access {
             Reach::Local => check_local(peer, headers)?,
             Reach::Open => {}
         }
-        let text = |name| Some(String::from_utf8_lossy(headers.get(name)?.as_bytes()));
-        let host = text(header::HOST).unwrap_or_default();
-        if !name_of(&host).is_some_and(|name| is_address(&name) || self.hosts.contains(&name)) {
-            return Err(Denied::Host(host.into_owned()));
-        }
-        match text(header::ORIGIN) {
-            Some(origin) if !self.is_own(&origin, &host) => Err(Denied::Origin(origin.into())),
+        let host = self.check_host(headers)?;
+        match text(headers, &header::ORIGIN) {
+            Some(origin) if !self.is_own(&origin, &host) => Err(Denied::Origin(origin)),
             _ => Ok(()),
+        }
+    }
+
+    /// Checks that a request names this server, and returns its header `Host`.
+    pub(crate) fn check_host(&self, headers: &HeaderMap) -> Result<String, Denied> {
+        let host = text(headers, &header::HOST).unwrap_or_default();
+        let takes_local_names = self.hosts.iter().any(|entry| entry == LOCAL_NAMES);
+        let is_own = |name: String| {
+            is_address(&name)
+                || self.hosts.contains(&name)
+                || (takes_local_names && is_local(&name))
+        };
+        if name_of(&host).is_some_and(is_own) {
+            Ok(host)
+        } else {
+            Err(Denied::Host(host))
         }
     }
 
@@ -100,6 +121,15 @@ impl Access {
         authority.eq_ignore_ascii_case(host)
             || name_of(authority).is_some_and(|name| self.hosts.contains(&name))
     }
+}
+
+fn text(headers: &HeaderMap, name: &header::HeaderName) -> Option<String> {
+    Some(String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned())
+}
+
+/// Whether no page of the internet can have this name. The names of services in Compose are such names.
+fn is_local(name: &str) -> bool {
+    !name.contains('.') || LOCAL_DOMAINS.iter().any(|end| name.ends_with(end))
 }
 
 fn check_local(peer: IpAddr, headers: &HeaderMap) -> Result<(), Denied> {
@@ -186,6 +216,35 @@ mod tests {
         }
         assert!(check(Reach::Open, "::1", &[]).is_err());
         assert!(Access::host_name("*.example.com").is_err());
+    }
+
+    #[test]
+    fn local_names_are_hosts_but_no_origins() {
+        let access = Access {
+            reach: Reach::Open,
+            hosts: vec![Access::host_name("<local>").unwrap()],
+            ..Access::default()
+        };
+        for (host, origin, passes) in [
+            ("kafka:9644", "http://kafka:9644", true),
+            ("my_kafka", "http://my_kafka", true),
+            (
+                "host.docker.internal:1",
+                "http://host.docker.internal:1",
+                true,
+            ),
+            ("kafka:9644", "http://shop:3000", false),
+            ("kafka:9644", "http://localhost:3000", false),
+            ("example.com:9644", "http://example.com:9644", false),
+            ("local.example.com", "http://local.example.com", false),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert("host", host.parse().unwrap());
+            headers.insert("origin", origin.parse().unwrap());
+            let checked = access.check([192, 0, 2, 1].into(), &headers);
+            assert_eq!(checked.is_ok(), passes, "{host} {origin}");
+        }
+        assert!(check(Reach::Open, "::1", &[("host", "kafka")]).is_err());
     }
 
     #[test]

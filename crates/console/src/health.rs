@@ -51,6 +51,8 @@ pub struct ConsoleState {
     is_superseded: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     catch_up: OnceLock<CatchUp>,
     access: OnceLock<Access>,
+    /// Set if the registry's own port checks the header `Host`.
+    pub(crate) registry_checks_host: OnceLock<()>,
     start_progress: OnceLock<StartProgress>,
     api: OnceLock<Arc<Api>>,
     schema_api: OnceLock<SchemaApi>,
@@ -161,6 +163,12 @@ impl ConsoleState {
     /// Sets the settings of the console. Only a call before the first request has an effect.
     pub fn set_access(&self, access: Access) {
         drop(self.access.set(access));
+    }
+
+    /// Lets the registry's own port accept only the host names of the console. Otherwise a web page whose name resolves to this
+    /// machine could read the schemas.
+    pub fn check_hosts_of_registry(&self) {
+        _ = self.registry_checks_host.set(());
     }
 
     /// Sets the source of the progress that the console shows during a start. Only the first call has an effect.

@@ -30,6 +30,7 @@ mod port_thread;
 mod process;
 mod routes;
 mod server;
+mod system;
 
 pub use access::{Access, Reach};
 pub use dlog_security::Rights;

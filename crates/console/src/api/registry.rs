@@ -189,6 +189,10 @@ fn check_origin(port: Port, state: &ConsoleState, peer: &Peer, parts: &Parts) ->
         }
         Port::Registry if parts.headers.contains_key(header::ORIGIN) => Err(Code::Forbidden
             .error("This port serves no web pages, and the request has the header Origin.")),
+        Port::Registry if state.registry_checks_host.get().is_some() => {
+            let checked = state.access().check_host(&parts.headers).map(drop);
+            checked.map_err(|denied| Code::Forbidden.error(format!("{denied}. {}", denied.help())))
+        }
         Port::Registry => Ok(()),
     }
 }
