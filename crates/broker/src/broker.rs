@@ -29,6 +29,7 @@ use crate::metrics::Metrics;
 use crate::net::{accept, from_here, listener, login};
 use crate::observe::probe;
 use crate::opening::{self, BackgroundThreads, Entered, Folder, Peers};
+use crate::preset::Preset;
 use crate::settings::Reloaded;
 use crate::state::BrokerState;
 use crate::{backup, remote};
@@ -235,13 +236,26 @@ impl Broker {
         config: BrokerConfig,
         watch: impl FnOnce(&Metrics, Option<TlsServer>),
     ) -> Result<Self> {
+        Self::start_with_preset(disk, config, Preset::default(), watch).await
+    }
+
+    /// As [`Self::start_watched_on`]. The topics and users of `preset` exist before the first client is served.
+    ///
+    /// # Errors
+    /// As [`Self::start_in`]; also when a topic or a user is refused.
+    pub async fn start_with_preset(
+        disk: Arc<dyn Disk>,
+        config: BrokerConfig,
+        preset: Preset,
+        watch: impl FnOnce(&Metrics, Option<TlsServer>),
+    ) -> Result<Self> {
         // First, since it bounds what the disk keeps open.
         listener::raise_open_file_limit();
         let env = Env {
             disk: Arc::new(BoundedDisk::new(disk)),
             ..Env::real()
         };
-        Self::begin(env, config, watch).await
+        Self::begin(env, config, preset, watch).await
     }
 
     /// Opens the data folder, recovers the logs, and listens. When this returns, clients are served. Must be called on
@@ -250,25 +264,26 @@ impl Broker {
     /// # Errors
     /// [`BrokerError`]: the settings, the data folder or an address does not work.
     pub async fn start_in(env: Env, config: BrokerConfig) -> Result<Self> {
-        Self::begin(env, config, |_, _| ()).await
+        Self::begin(env, config, Preset::default(), |_, _| ()).await
     }
 
     async fn begin(
         env: Env,
         config: BrokerConfig,
+        preset: Preset,
         watch: impl FnOnce(&Metrics, Option<TlsServer>),
     ) -> Result<Self> {
         let bound = Bound::new(env, config)?;
         watch(&bound.metrics, bound.tls.for_clients());
-        Self::open_boxed(bound).await
+        Self::open_boxed(bound, preset).await
     }
 
     /// Boxed, so that only this crate compiles the server.
-    fn open_boxed(bound: Bound) -> BoxFuture<'static, Result<Self>> {
-        Box::pin(Self::open(bound))
+    fn open_boxed(bound: Bound, preset: Preset) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(Self::open(bound, preset))
     }
 
-    async fn open(bound: Bound) -> Result<Self> {
+    async fn open(bound: Bound, preset: Preset) -> Result<Self> {
         let Bound {
             env,
             config,
@@ -328,6 +343,7 @@ impl Broker {
             served.ready.set(0);
         }));
         opening::create_first_user(&state).await?;
+        preset.apply(&state).await?;
         for gap in opening::security::gaps(&state.config, state.image().security().mode) {
             tracing::warn!(event = "security_incomplete", "{gap}");
         }

@@ -23,7 +23,8 @@
 //! * `certificates`: those of the ports, which can be replaced.
 //! * [`expiry_clock`]: the time for everything that is deleted by age.
 //! * [`node`], [`host`], [`state`]: the state of a running server, by layer.
-//! * `opening`: the start, from the data folder to the first client.
+//! * `opening`: the start, from the data folder to the first client. [`preset`]: topics and users that exist by then.
+//! * [`dev`]: the settings of a node for development, and a broker for tests.
 //!
 //! Invariants: nothing that waits for a disk runs on a tokio worker (an append is one write into the
 //! page cache); record bytes are slices of the receive buffer on the way in and file ranges on the
@@ -42,6 +43,7 @@ pub mod config;
 mod context;
 pub mod coordinator;
 mod deletions;
+pub mod dev;
 mod disk_watch;
 pub mod error;
 pub mod expiry_clock;
@@ -62,6 +64,7 @@ pub mod node;
 pub mod observe;
 mod opening;
 pub mod partitions;
+pub mod preset;
 pub mod producer_ids;
 mod reconcile;
 pub mod recover;
@@ -73,6 +76,7 @@ pub mod runs;
 pub mod settings;
 pub mod share;
 pub mod state;
+mod system;
 #[cfg(test)]
 mod tests;
 mod throttle;
@@ -97,3 +101,7 @@ pub use state::BrokerState;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/LIBRARY.md")]
 struct LibraryGuide;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/TESTING.md")]
+struct TestingGuide;

@@ -69,7 +69,7 @@ use crate::settings::Settings;
 use crate::state::BrokerState;
 use crate::upkeep::{self, Upkeep};
 use crate::view::{self, View};
-pub(crate) use admin_file::create_first_user;
+pub(crate) use admin_file::{create_first_user, password_change};
 use folder::Owner;
 pub(crate) use folder::{Folder, found_cluster};
 use port::PeerPort;

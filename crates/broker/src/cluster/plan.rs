@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::Guard;
+use dlog_metadata::configs::broker::DevelopmentValues;
 use dlog_metadata::configs::group::{GROUP_CONFIGS, GroupSettings};
 use dlog_metadata::configs::{self, ConfigError};
 use dlog_metadata::image::Configs;
@@ -152,6 +153,9 @@ impl Planner<'_> {
                 ResponseError::InvalidReplicationFactor,
                 "Replication factor must be larger than 0, or -1 to use the default value.",
             )),
+            Ok(factor) if DevelopmentValues::given(&self.settings.given).dlog_replicas_capped => {
+                Ok(factor.min(brokers).max(1))
+            }
             Ok(factor) if factor > brokers => Err(TopicError::new(
                 ResponseError::InvalidReplicationFactor,
                 format!(

@@ -176,8 +176,7 @@ pub(crate) fn adjust_threads(compaction: &Arc<Compaction>) -> std::io::Result<()
 const NICENESS: i32 = 10;
 
 fn work(compaction: &Weak<Compaction>, number: usize) {
-    // On Linux this is about the calling thread. Without it compaction works all the same.
-    if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
+    if let Err(error) = dlog_storage::system::lower_thread_priority(NICENESS) {
         tracing::debug!(%error, "the priority of a compaction thread cannot be lowered: it competes with requests");
     }
     loop {

@@ -178,19 +178,10 @@ pub fn bind(net: &Net, config: &ListenerConfig) -> Result<BoundListener> {
 
 /// Raises the limit of open files to what the system allows; returns the limit that holds.
 pub fn raise_open_file_limit() -> u64 {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
-    match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum.unwrap_or(u64::MAX),
-        Err(error) => {
-            tracing::warn!(event = "limit_unchanged", %error, "the limit of open files could not be raised");
-            limit.current.unwrap_or(u64::MAX)
-        }
+    if let Err(error) = dlog_storage::system::raise_open_file_limit() {
+        tracing::warn!(event = "limit_unchanged", %error, "the limit of open files could not be raised");
     }
+    dlog_storage::disk::max_open_files()
 }
 
 #[cfg(test)]

@@ -3,14 +3,15 @@
 //! Invariant: only [`load`] waits for the disk.
 
 use std::collections::VecDeque;
-use std::io::{IoSlice, IoSliceMut};
+use std::io::IoSlice;
 use std::os::fd::BorrowedFd;
 
 use bytes::Bytes;
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::io::Errno;
 
 use super::reply::ReplyPart;
 use super::writer::WriteError;
+use crate::system::read_now;
 
 /// One byte in each step of this size is tested to find out whether a file range is in the page cache.
 const PROBE_STEP: usize = 128 << 10;
@@ -103,11 +104,6 @@ fn is_cached(file: BorrowedFd<'_>, position: u64) -> bool {
     // Treat every other error as cached, for example that the file system does not support the test:
     // `sendfile` then reports what is wrong.
     read_now(file, &mut [0], position) != Err(Errno::AGAIN)
-}
-
-fn read_now(file: BorrowedFd<'_>, buffer: &mut [u8], position: u64) -> Result<usize, Errno> {
-    let mut buffers = [IoSliceMut::new(buffer)];
-    rustix::io::preadv2(file, &mut buffers, position, ReadWriteFlags::NOWAIT)
 }
 
 #[cfg(test)]

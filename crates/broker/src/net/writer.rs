@@ -5,6 +5,7 @@
 //! tokio worker waits for a disk. Small ranges are read into memory, so that many of them share one `sendmsg`.
 //!
 //! With TLS all ranges pass through memory. The worker reads those in the page cache, and the blocking pool reads the others.
+//! On systems other than Linux, the blocking pool reads all ranges.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -31,11 +32,12 @@ use super::reply::{Outcome, Reply, ReplyPart};
 use super::transport::Transport;
 use crate::metrics::RequestTimer;
 use crate::state::BrokerState;
+use crate::system::READS_WITHOUT_WAITING;
 
 /// Up to this many bytes of replies are collected and then written together.
 const GATHER_BYTES: usize = 256 << 10;
 
-/// Most pieces of memory in one system call. It is the limit of Linux.
+/// Most pieces of memory in one system call. It is the limit of Linux and macOS.
 const GATHER_SLICES: usize = 1024;
 
 /// Most bytes given to one `sendfile`.
@@ -216,6 +218,10 @@ impl ResponseWriter<'_> {
             let sent = match self.parts.front() {
                 None => return Ok(()),
                 Some(ReplyPart::Bytes(_)) => self.send_bytes(stream)?,
+                Some(ReplyPart::File { .. }) if !READS_WITHOUT_WAITING => {
+                    self.load_ranges().await?;
+                    continue;
+                }
                 Some(ReplyPart::File {
                     file,
                     position,

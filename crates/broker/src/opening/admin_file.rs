@@ -43,20 +43,8 @@ pub(crate) async fn create_first_user(state: &Arc<BrokerState>) -> Result<()> {
             "{path} names {user}, who is not in super.users: add User:{user} there"
         )));
     }
-    let (random, of_user) = (state.random.clone(), user.clone());
-    let hashing = state.run_blocking(move || {
-        let credentials = ScramMechanism::ALL.into_iter().map(|mechanism| {
-            let salt = random.bytes();
-            let credential = Credential::new(mechanism, &password, Iterations::MIN, salt)?;
-            Ok(CredentialChange::set(of_user.clone(), credential, &random))
-        });
-        credentials.collect::<Result<Vec<_>, dlog_security::scram::CredentialError>>()
-    });
-    let changes = hashing
-        .await
-        .map_err(|error| wrong(error.to_string()))?
-        .map_err(|error| wrong(format!("{path}: {error}")))?;
-    let change = SecurityChange::credentials(changes, &state.random);
+    let change = password_change(state, user.clone(), password).await;
+    let change = change.map_err(|reason| wrong(format!("{path}: {reason}")))?;
     match state.cluster.submit(Command::ChangeSecurity(change)).await {
         Ok(_) => {
             tracing::info!(target: "audit", event = "first_user_created", %user, "created the user of dlog.admin.file");
@@ -66,6 +54,29 @@ pub(crate) async fn create_first_user(state: &Arc<BrokerState>) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The change that gives a user a password for all mechanisms.
+///
+/// # Errors
+/// The reason why the password cannot be used.
+pub(crate) async fn password_change(
+    state: &Arc<BrokerState>,
+    user: UserName,
+    password: Secret,
+) -> Result<SecurityChange, String> {
+    let random = state.random.clone();
+    let hashing = state.run_blocking(move || {
+        let credentials = ScramMechanism::ALL.into_iter().map(|mechanism| {
+            let salt = random.bytes();
+            let credential = Credential::new(mechanism, &password, Iterations::MIN, salt)?;
+            Ok(CredentialChange::set(user.clone(), credential, &random))
+        });
+        credentials.collect::<Result<Vec<_>, dlog_security::scram::CredentialError>>()
+    });
+    let changes = hashing.await.map_err(|error| error.to_string())?;
+    let changes = changes.map_err(|error| error.to_string())?;
+    Ok(SecurityChange::credentials(changes, &state.random))
 }
 
 /// Reads the user and the password from a file with one line, or from a folder.

@@ -10,6 +10,7 @@ use dlog_metadata::{MetadataImage, TopicImage, before_raft};
 use dlog_storage::disk::{self, Disk, OpenMode};
 use uuid::Uuid;
 
+use super::case::are_twins;
 use crate::identity::{kafka_uuid, parse_kafka_uuid};
 
 /// File in a partition's folder that names the incarnation of the topic, as Kafka has it.
@@ -140,7 +141,12 @@ fn fate(image: &MetadataImage, node_id: i32, topic: &str, index: i32, owner: Own
                 .map_or(Fate::Stay, |topic| Fate::Delete(topic.id));
         }
     };
-    let known = image.topic_by_id(id).filter(|topic| has(topic));
+    let known = image.topic_by_id(id);
+    // On a disk that ignores case, the name of one topic also finds the folder of its twin.
+    if known.is_some_and(|twin| are_twins(&twin.name, topic)) {
+        return Fate::Stay;
+    }
+    let known = known.filter(|topic| has(topic));
     if known.is_some_and(|topic| is_replica(topic, index, node_id)) {
         Fate::Stay
     } else if known.is_some() || image.deleted_topic(id).is_some() {
@@ -398,6 +404,7 @@ mod tests {
             ("a-0", topic(9), aside(9)),
             ("b-1", topic(2), deleted(2)),
             ("c-0", topic(9), aside(9)),
+            ("A-0", topic(3), Fate::Stay),
             // No record in these was ever acknowledged.
             ("a-0", Owner::Unmarked, deleted(1)),
             ("b-0", Owner::Damaged, deleted(2)),

@@ -11,6 +11,7 @@
 //! * `agenda`: the partitions that retention and compaction have to visit.
 
 mod agenda;
+pub(crate) mod case;
 mod deposed;
 pub(crate) mod filler;
 mod flushed;

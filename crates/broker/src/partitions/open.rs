@@ -13,6 +13,7 @@ use dlog_storage::{History, Journal, Log, LogConfig, LogEnv, NoteFirstFlush, Sto
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use super::case;
 use super::folders::{self, Owner, PARTITION_METADATA, Retired, folder_name, owner_text};
 use super::partition::{PartitionId, Unopened};
 use super::{Agendas, FlushedPartitions, HostedTopic, Partition, PartitionAlerts, TopicSettings};
@@ -123,6 +124,9 @@ impl Opener<'_> {
         let failed = |error: std::io::Error| Unopened::io(dir, error);
         let was_flushed = self.flushed.contains(topic.id, index);
         let mut owner = folders::owner(disk, dir).map_err(failed)?;
+        if let Some(twin) = self.twin_with_folder(topic, index, owner) {
+            return Err(failed(std::io::Error::other(case::offline_reason(twin))));
+        }
         let is_another = match owner {
             Some(Owner::Topic(id)) => id != topic.id,
             // It may belong to another topic, and none of its records was acknowledged.
@@ -162,6 +166,27 @@ impl Opener<'_> {
         Ok(History::NeverFlushed(
             self.first_flush(dir, topic.id, index),
         ))
+    }
+
+    /// The topic that has the folder of this partition, because their names differ only in case.
+    fn twin_with_folder<'a>(
+        &'a self,
+        topic: &'a TopicImage,
+        index: i32,
+        owner: Option<Owner>,
+    ) -> Option<&'a Arc<TopicImage>> {
+        if let Some(Owner::Topic(id)) = owner
+            && let Some(other) = self.image.topic_by_id(id)
+        {
+            return case::are_twins(&other.name, &topic.name).then_some(other);
+        }
+        if !self.env.disk.ignores_case(self.data_dir) {
+            return None;
+        }
+        let was_flushed = |id| self.flushed.contains(id, index);
+        case::twins(self.image, &topic.name)
+            .filter(|twin| folders::is_replica(twin, index, self.node_id))
+            .find(|twin| case::gets_new_folder(twin, topic, was_flushed))
     }
 
     /// The function that the log of a new partition calls before its first flush counts.

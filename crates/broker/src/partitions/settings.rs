@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::broker::BrokerValues;
+use dlog_metadata::configs::broker::DevelopmentValues;
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::configs::{ConfigSource, StaticConfigs, resolve_topic};
 use dlog_metadata::record::PartitionState;
@@ -84,13 +85,15 @@ impl TopicSettings {
     ) -> usize {
         let def = &TopicValues::min_insync_replicas;
         let resolved = resolve_topic(def, Some(own), image, node_id, given);
-        match resolved.source() {
-            ConfigSource::Default => Self::default_min_insync(replicas),
-            _ => resolved
-                .value()
-                .and_then(|value| value.parse().ok())
-                .unwrap_or(1),
+        if resolved.source() == ConfigSource::Default {
+            return Self::default_min_insync(replicas);
         }
+        let set = resolved.value().and_then(|value| value.parse().ok());
+        let set: usize = set.unwrap_or(1);
+        if set > replicas && DevelopmentValues::given(given).dlog_replicas_capped {
+            return replicas.max(1);
+        }
+        set
     }
 
     /// Resolves the settings of a topic. `own` are those that are set on the topic itself.

@@ -15,6 +15,7 @@ use uuid::Uuid;
 pub use crate::cluster::plan::{NewTopic, TopicError, check_name};
 use crate::cluster::{Answer, Command};
 use crate::coordinator::CoordinatorState;
+use crate::partitions::case;
 use crate::partitions::check_descriptors;
 use crate::settings::Reloaded;
 use crate::{internal_topics, reconcile};
@@ -38,6 +39,10 @@ impl CoordinatorState {
             .remote
             .image_for_topic(&new.configs, validate_only)
             .await?;
+        if self.env.disk.ignores_case(&self.config.data_dir) {
+            case::check_new_name(&image, &new.name)
+                .map_err(|reason| TopicError::new(ResponseError::InvalidTopicException, reason))?;
+        }
         if validate_only {
             let mut image = MetadataImage::clone(&image);
             for record in self.cluster.planner(&image).create(&new, id)? {

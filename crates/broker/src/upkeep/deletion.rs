@@ -27,13 +27,15 @@ const FOLDERS_AT_ONCE: usize = 32;
 /// Renames the folders of a topic whose deletion is durable, and plans their removal.
 pub fn retire_topic(state: &HostState, topic: &Arc<TopicImage>) {
     let data_dir = &state.config.data_dir;
+    let disk = &*state.env.disk;
+    let ignores_case = disk.ignores_case(data_dir);
     for index in indexes(topic, 0) {
         let dir = data_dir.join(folder_name(&topic.name, index));
-        match state
-            .env
-            .disk
-            .rename(&dir, &data_dir.join(deleted_name(topic, index)))
-        {
+        // The folder may belong to a topic whose name differs only in case.
+        if ignores_case && folders::owner(disk, &dir).ok() != Some(Some(Owner::Topic(topic.id))) {
+            continue;
+        }
+        match disk.rename(&dir, &data_dir.join(deleted_name(topic, index))) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(event = "folder_stays", dir = %dir.display(), %error, "the folder of a deleted partition cannot be renamed yet");
             }

@@ -180,6 +180,7 @@ mod tests {
             TransactionValues::rows(),
             UpkeepValues::rows(),
             BudgetValues::rows(),
+            DevelopmentValues::rows(),
             DiskValues::rows(),
             RemoteValues::rows(),
             TopicValues::rows(),

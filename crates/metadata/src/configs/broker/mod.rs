@@ -5,6 +5,7 @@
 
 mod budgets;
 mod clients;
+mod development;
 mod disk;
 mod groups;
 mod mirror;
@@ -27,6 +28,7 @@ use crate::image::MetadataImage;
 
 pub use budgets::BudgetValues;
 pub use clients::ClientValues;
+pub use development::DevelopmentValues;
 pub use disk::DiskValues;
 pub use groups::CoordinatorValues;
 pub use mirror::MirrorValues;
@@ -122,6 +124,7 @@ pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
         ClientValues::DEFS,
         SecurityValues::DEFS,
         NewTopicValues::DEFS,
+        DevelopmentValues::DEFS,
         CoordinatorValues::DEFS,
         groups::BOUNDS,
         TransactionValues::DEFS,

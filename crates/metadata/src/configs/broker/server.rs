@@ -29,6 +29,7 @@ settings! {
     console_read_only: bool = ("console.read.only", Some("false"), Any, ReadOnly);
 
     /// Host names under which browsers open the console, besides localhost and IP addresses; for example that of a proxy.
+    /// `<local>` stands for all names that no public DNS has.
     console_hosts: Vec<String> = ("console.hosts", None, Any, ReadOnly);
 
     /// Address of the gRPC port, for clients without a Kafka library, tls://host:port for one with TLS, or off.
