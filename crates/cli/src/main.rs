@@ -7,6 +7,7 @@
 mod commands;
 mod config;
 mod paths;
+mod system;
 mod text;
 mod times;
 mod units;
@@ -42,6 +43,8 @@ struct Arguments {
 enum Command {
     /// Run the server.
     Serve(Box<ServeArgs>),
+    /// Run one node for development and tests, alone or for the time of a command.
+    Dev(Box<commands::dev::DevArgs>),
     /// Try a cluster: three nodes on this machine that you can kill and revive while records are
     /// written and read.
     Demo(commands::demo::DemoArgs),
@@ -140,6 +143,7 @@ fn run(command: Option<Command>) -> anyhow::Result<ExitCode> {
     match command {
         None => return commands::serve::run(&ServeArgs::default()),
         Some(Command::Serve(arguments)) => return commands::serve::run(&arguments),
+        Some(Command::Dev(arguments)) => return commands::dev::run(&arguments),
         Some(Command::Demo(arguments)) => return commands::demo::run(&arguments),
         Some(Command::Config(arguments)) => return commands::config::run(arguments),
         Some(Command::Doctor(arguments)) => return commands::doctor::run(&arguments),
@@ -282,6 +286,9 @@ fn is_setting(flag: &str) -> bool {
 
 fn main() -> ExitCode {
     dlog_env::release::set_name(BUILD_NAME);
+    if let Some(code) = commands::kafka_tools::run() {
+        return code;
+    }
     match run(parse().command) {
         Ok(code) => code,
         Err(error) if connection::is_broken_pipe(&error) => ExitCode::SUCCESS,

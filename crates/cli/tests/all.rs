@@ -3,5 +3,7 @@
 
 mod common;
 mod demo;
+mod dev;
+mod kafka_tools;
 mod logins;
 mod serve;

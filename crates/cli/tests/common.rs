@@ -11,7 +11,9 @@ use tempfile::NamedTempFile;
 pub fn dlog() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dlog"));
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("DLOG_") {
+        if name.to_string_lossy().starts_with("DLOG_")
+            || name.to_string_lossy().starts_with("KAFKA_")
+        {
             command.env_remove(name);
         }
     }

@@ -16,13 +16,13 @@ use dlog_env::Env;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_storage::FlushPolicy;
 use dlog_storage::disk::max_mappings;
-use rustix::fs::statfs;
-use rustix::process::{Resource, getrlimit};
+use dlog_storage::system::{open_file_ceiling, sync_file};
 use serde::Serialize;
 
 use super::log::render;
 use super::serve::ServeArgs;
 use crate::config::{ServerConfig, budgets, cgroup};
+use crate::system;
 use crate::text::write_line;
 
 /// Fewer open files than this are a warning. Each client connection and each segment file takes
@@ -41,53 +41,22 @@ const SLOW_FLUSH: Duration = Duration::from_millis(20);
 const FLUSHES: usize = 32;
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// File systems by their magic number in Linux, with their problem, if any.
-const FILE_SYSTEMS: [(u64, &str, Option<&str>); 12] = [
-    (0xef53, "ext4", None),
-    (0x5846_5342, "XFS", None),
-    (
-        0x9123_683e,
-        "Btrfs",
-        Some("each flush writes its trees, too: ext4 and XFS are faster"),
-    ),
-    (0x2fc1_2fc1, "ZFS", None),
-    (0xf2f5_2010, "F2FS", None),
-    (
-        0x0102_1994,
-        "tmpfs",
-        Some("it is in memory: a restart of the machine loses everything"),
-    ),
-    (
-        0x8584_58f6,
-        "ramfs",
-        Some("it is in memory: a restart of the machine loses everything"),
-    ),
-    (
-        0x794c_7630,
-        "overlayfs",
-        Some("its data is lost with the container: mount a volume there"),
-    ),
-    (
-        0x6969,
-        "NFS",
-        Some("a log needs locks and flushes that do not depend on a network: use a local disk"),
-    ),
-    (
-        0xff53_4d42,
-        "CIFS",
-        Some("a log needs locks and flushes that do not depend on a network: use a local disk"),
-    ),
-    (
-        0xfe53_4d42,
-        "SMB",
-        Some("a log needs locks and flushes that do not depend on a network: use a local disk"),
-    ),
-    (
-        0x6573_5546,
-        "FUSE",
-        Some("whether it keeps acknowledged writes depends on the program behind it"),
-    ),
-];
+/// The problem of a file system, if it has one.
+fn fault_of(file_system: &str) -> Option<&'static str> {
+    Some(match &*file_system.to_ascii_lowercase() {
+        "ext4" | "xfs" | "zfs" | "f2fs" | "apfs" | "hfs" => return None,
+        "btrfs" => "each flush writes its trees, too: ext4 and XFS are faster",
+        "tmpfs" | "ramfs" => "it is in memory: a restart of the machine loses everything",
+        "overlayfs" => "its data is lost with the container: mount a volume there",
+        "nfs" | "cifs" | "smb" | "smbfs" | "afpfs" | "webdav" => {
+            "a log needs locks and flushes that do not depend on a network: use a local disk"
+        }
+        "fuse" | "macfuse" => {
+            "whether it keeps acknowledged writes depends on the program behind it"
+        }
+        _ => "it is not known whether it keeps acknowledged writes",
+    })
+}
 
 /// Options of `dlog doctor`.
 #[derive(Args, Debug)]
@@ -152,7 +121,7 @@ pub fn run(arguments: &DoctorArgs) -> Result<ExitCode> {
     findings.push(memory(cgroup.memory_bytes, buffer_bytes));
     findings.push(processors(cgroup.cores));
     findings.push(open_files());
-    findings.push(mappings());
+    findings.extend(system::LIMITS_MAPPINGS.then(mappings));
     findings.push(clock());
     findings.extend(peers(config));
     let mut out = io::stdout().lock();
@@ -303,23 +272,14 @@ fn disk(data_dir: &Path, limits: &Limits) -> Vec<Finding> {
 }
 
 fn file_system(folder: &Path) -> Finding {
-    let kind = match statfs(folder) {
-        // The type of this field differs between systems.
-        #[allow(clippy::unnecessary_cast)]
-        Ok(found) => found.f_type as u64 & 0xffff_ffff,
+    let name = match system::file_system(folder) {
+        Ok(name) => name,
         Err(error) => return finding(Level::Warning, "file system", error.to_string()),
     };
-    let place = folder.display();
-    match FILE_SYSTEMS.iter().find(|(number, ..)| *number == kind) {
-        Some((_, name, None)) => finding(Level::Ok, "file system", format!("{name} at {place}")),
-        Some((_, name, Some(fault))) => {
-            let text = format!("{name} at {place}: {fault}");
-            finding(Level::Warning, "file system", text)
-        }
-        None => {
-            let text = format!("{place} is on an unknown file system ({kind:#x})");
-            finding(Level::Warning, "file system", text)
-        }
+    let text = format!("{name} at {}", folder.display());
+    match fault_of(&name) {
+        None => finding(Level::Ok, "file system", text),
+        Some(fault) => finding(Level::Warning, "file system", format!("{text}: {fault}")),
     }
 }
 
@@ -330,7 +290,7 @@ fn flush_time(folder: &Path) -> io::Result<Duration> {
     for _ in 0..FLUSHES {
         file.write_all(&[7; 4096])?;
         let began = Instant::now();
-        file.sync_data()?;
+        sync_file(&file)?;
         times.push(began.elapsed());
     }
     times.sort_unstable();
@@ -405,7 +365,7 @@ fn processors(limit_cores: Option<f64>) -> Finding {
 
 fn open_files() -> Finding {
     // The server raises its own limit up to this one.
-    let most = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    let most = open_file_ceiling().unwrap_or(u64::MAX);
     match most {
         ..MIN_OPEN_FILES => finding(
             Level::Warning,
@@ -434,7 +394,7 @@ fn mappings() -> Finding {
 
 /// Retention and lookups by time depend on the clocks of all nodes and clients.
 fn clock() -> Finding {
-    match is_synchronized() {
+    match system::is_clock_synchronized() {
         Some(true) => finding(Level::Ok, "clock", "synchronized"),
         Some(false) => finding(
             Level::Warning,
@@ -446,19 +406,6 @@ fn clock() -> Finding {
             "clock",
             "the system does not say whether it is synchronized: check it yourself",
         ),
-    }
-}
-
-/// The kernel's state of clock synchronization; `None` if it is not available.
-#[allow(unsafe_code)]
-fn is_synchronized() -> Option<bool> {
-    // SAFETY: `timex` consists of numbers, for which zeros are valid. With `modes` 0 nothing is
-    // changed.
-    let mut asked: libc::timex = unsafe { std::mem::zeroed() };
-    // SAFETY: the pointer is to a `timex` that outlives the call.
-    match unsafe { libc::adjtimex(&raw mut asked) } {
-        -1 => None,
-        state => Some(state != libc::TIME_ERROR),
     }
 }
 

@@ -62,7 +62,7 @@ const EXAMPLES: &str = "Examples:
 #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct ProduceArgs {
     #[command(flatten)]
-    remote: RemoteArgs,
+    pub(super) remote: RemoteArgs,
     /// Topic; created when it is missing and the broker does that.
     topic: String,
     /// Files to read; standard input without any. Each line is a record.
@@ -218,7 +218,7 @@ pub fn run(arguments: ProduceArgs) -> Result<ExitCode> {
     connection::run(async move { produce(&arguments).await })
 }
 
-async fn produce(arguments: &ProduceArgs) -> Result<ExitCode> {
+pub(super) async fn produce(arguments: &ProduceArgs) -> Result<ExitCode> {
     let config = arguments.config()?;
     // A request for the topic may create it.
     arguments

@@ -12,29 +12,25 @@ mod logging;
 mod pid_file;
 mod registry;
 mod reload;
+mod server;
 mod signals;
 
-use std::io::{IsTerminal as _, Write as _};
-use std::path::Path;
+use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context as _, anyhow, bail};
-use dlog_broker::cluster::PEER_LISTENER;
-use dlog_broker::net::from_here;
-use dlog_broker::{Broker, BrokerError, identity};
-use dlog_console::{Console, ConsoleState, Health, Reach};
-use dlog_env::Env;
-use dlog_grpc::GrpcServer;
+use anyhow::{Context as _, bail};
+use dlog_broker::preset::Preset;
 use dlog_storage::disk::{Disk, RealDisk};
+use tokio::runtime::Runtime;
 
-use super::connection::DEFAULT_BROKER;
-use crate::config::{ConfigError, PortAddress, ServerConfig, budgets, cgroup};
+use crate::config::resolve::Resolved;
+use crate::config::{ConfigError, ServerConfig, budgets, cgroup, kafka};
 use logging::Loggers;
-use pid_file::PidFile;
 use signals::{SignalRequest, Signals};
 
 pub use arguments::ServeArgs;
+pub(super) use server::Server;
 
 /// The exit code that clap uses for wrong arguments.
 pub const WRONG_USAGE: u8 = 2;
@@ -51,34 +47,77 @@ pub fn run(arguments: &ServeArgs) -> anyhow::Result<ExitCode> {
 pub(super) fn run_on(disk: Arc<dyn Disk>, arguments: &ServeArgs) -> anyhow::Result<ExitCode> {
     let resolved = arguments.resolve();
     let resolved = resolved.and_then(|resolved| resolved.check_data_dir().map(|()| resolved));
-    if let Err(ConfigError::Kafka { equivalent, .. }) = &resolved {
-        drop(std::io::stdout().write_all(equivalent.as_bytes()));
-    }
     let resolved = match resolved {
         Ok(resolved) => resolved,
-        // A restart does not help. Supervisors recognise that by this exit code.
-        Err(error) if !error.is_temporary() => {
-            super::connection::note(&error.to_string());
-            return Ok(ExitCode::from(WRONG_USAGE));
-        }
-        Err(error) => bail!("{error}"),
+        Err(error) => return refuse(&error),
     };
-    let loggers = logging::start(&resolved.server)?;
-    let _flush = logging::FlushOnDrop;
-    reload::warn_of_idle_settings(&resolved);
-    if let Some(limit_bytes) = cgroup::Limits::of_process().memory_bytes {
-        dlog_storage::index::set_memory_budget(budgets::index_bytes(limit_bytes));
+    let process = Process::start(&resolved)?;
+    warn_of_kafka_variables();
+    let loggers = process.loggers.clone();
+    process.run(serve(disk, resolved.server, arguments, loggers))
+}
+
+/// Ends the program after an error in its settings.
+pub(super) fn refuse(error: &ConfigError) -> anyhow::Result<ExitCode> {
+    if let ConfigError::Kafka { equivalent, .. } = error {
+        drop(std::io::stdout().write_all(equivalent.as_bytes()));
     }
-    let config = resolved.server;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .thread_name("dlog-worker")
-        .enable_all()
-        .build()
-        .context("cannot start threads")?;
-    let code = runtime.block_on(serve(disk, config, arguments, loggers))?;
-    // Tasks that outlived the shutdown must not delay the end of the process.
-    runtime.shutdown_background();
-    Ok(code)
+    if error.is_temporary() {
+        bail!("{error}");
+    }
+    // A restart does not help. Supervisors recognise that by this exit code.
+    super::connection::note(&error.to_string());
+    Ok(ExitCode::from(WRONG_USAGE))
+}
+
+fn warn_of_kafka_variables() {
+    for variable in kafka::ADDRESS_VARIABLES {
+        if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
+            tracing::warn!(
+                event = "settings_not_applied",
+                variable,
+                "dlog serve ignores the variables of Kafka, so clients may not reach it: set DLOG_KAFKA and DLOG_ADVERTISED_LISTENERS, or run dlog dev"
+            );
+        }
+    }
+}
+
+/// The log and the threads of a process that runs a server.
+pub(super) struct Process {
+    pub(super) loggers: Arc<Loggers>,
+    runtime: Runtime,
+    _flush: logging::FlushOnDrop,
+}
+
+impl Process {
+    pub(super) fn start(resolved: &Resolved) -> anyhow::Result<Self> {
+        let loggers = logging::start(&resolved.server)?;
+        let flush = logging::FlushOnDrop;
+        reload::warn_of_idle_settings(resolved);
+        if let Some(limit_bytes) = cgroup::Limits::of_process().memory_bytes {
+            dlog_storage::index::set_memory_budget(budgets::index_bytes(limit_bytes));
+        }
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .thread_name("dlog-worker")
+            .enable_all()
+            .build()
+            .context("cannot start threads")?;
+        Ok(Self {
+            loggers,
+            runtime,
+            _flush: flush,
+        })
+    }
+
+    pub(super) fn run(
+        self,
+        server: impl Future<Output = anyhow::Result<ExitCode>>,
+    ) -> anyhow::Result<ExitCode> {
+        let code = self.runtime.block_on(server)?;
+        // Tasks that outlived the shutdown must not delay the end of the process.
+        self.runtime.shutdown_background();
+        Ok(code)
+    }
 }
 
 async fn serve(
@@ -88,125 +127,26 @@ async fn serve(
     loggers: Arc<Loggers>,
 ) -> anyhow::Result<ExitCode> {
     let mut signals = Signals::new().context("cannot listen for signals")?;
-    let authenticates = |protocol| config.broker.authenticates(protocol);
-    let state = match config.broker.has_listener(authenticates) {
-        true => ConsoleState::with_logins(),
-        false => ConsoleState::new(),
-    };
-    let reach = config.console.reach;
-    state.set_access(config.console);
-    let http_port = http::bind(config.http).await?;
-    let grpc_port = grpc::bind(config.grpc).await?;
-    let registry_port = registry::bind(config.registry).await?;
-    let pid_file = config.pid_file.clone();
-    let data_dir = config.broker.data_dir.clone();
-    // Log lines of the recovery also need the broker's id.
-    if let Some(identity) = identity::read(&*Env::real().disk, &data_dir) {
-        logging::set_broker_id(identity.node_id);
-    }
-    let (mut console, limits) = (None, http::limits(&config.broker.settings));
-    let starting = Broker::start_watched_on(disk, config.broker, |metrics, tls| {
-        state.set_metrics(metrics.registry(), metrics.details());
-        state.set_start_progress(Box::new(metrics.start_progress()));
-        console = http::serve(http_port, &state, tls, limits);
-    });
-    let broker = tokio::select! {
-        started = starting => started.map_err(|error| anyhow!("{error}{}", how_to_fix(&error, &data_dir)))?,
+    let server = tokio::select! {
+        started = Server::start(disk, config, Preset::default(), loggers.clone()) => started?,
         // Nothing has been acknowledged yet, and the next start repeats the recovery.
         signal = signals.stop() => return Ok(signals::end_at_once(signal)),
     };
-    logging::set_broker_id(broker.state().node_id());
-    // Fails only if they were set before, and this server is new.
-    drop(broker.state().loggers.set(loggers.clone()));
-    _ = broker
-        .state()
-        .mirrors
-        .read_file
-        .set(super::mirror::read_source_file);
-    http::show(&state, broker.state());
-    console::connect(&state, &broker);
-    registry::connect(&state, &broker);
-    let pid_file = pid_file.map(PidFile::write).transpose()?;
-    let grpc = grpc::serve(grpc_port, &broker).await;
-    state.set_health(Health::Ready);
-    let registry = registry::serve(registry_port, &state, &broker);
-    let page = console
-        .as_ref()
-        .zip(config.http)
-        .filter(|_| reach != Reach::Off);
-    let page = page.map(|(port, at)| page_address(port, at));
-    announce(
-        &broker,
-        console.as_ref(),
-        grpc.as_ref(),
-        registry.as_ref(),
-        page.as_deref(),
-    );
-
-    let mut is_member = true;
+    server.announce();
     let end = loop {
         let request = tokio::select! {
             request = signals.next() => request,
-            () = broker.clients_go(), if is_member => {
-                state.set_health(Health::Stopping);
-                is_member = false;
-                match broker.failure() {
-                    // Ends the process, so that its supervisor starts it again.
-                    Some(reason) => break Err(reason),
-                    None => continue,
-                }
-            }
+            // Ends the process, so that its supervisor starts it again.
+            reason = server.failure() => break Err(reason),
         };
         match request {
-            SignalRequest::Stop(signal) => break Ok(signal),
-            SignalRequest::Reload => reload::reload(arguments, &broker, &loggers),
+            SignalRequest::Stop(signal) => break Ok(signal.name()),
+            SignalRequest::Reload => reload::reload(arguments, &server.broker, &loggers),
         }
     };
-    match &end {
-        Ok(signal) => tracing::info!(signal = signal.name(), "stopping"),
-        Err(reason) => tracing::error!(event = "server_failed", reason, "stopping"),
-    }
-    state.set_health(Health::Stopping);
-    let stopping = async {
-        // These first, because they are clients of this broker.
-        if let Some(registry) = registry {
-            registry.shutdown().await;
-        }
-        if let Some(grpc) = grpc {
-            grpc.shutdown().await;
-        }
-        broker.shutdown().await
-    };
-    let stopped = tokio::select! {
-        stopped = stopping => stopped,
-        signal = signals.stop() => return Ok(signals::end_at_once(signal)),
-    };
-    if let Some(console) = console {
-        console.shutdown().await;
-    }
-    drop(pid_file);
-    if let Err(reason) = end {
-        bail!(
-            "the metadata cannot be written any more; start the server again when the disk works: {reason}"
-        );
-    }
-    stopped.map_err(|error| anyhow!("the server did not stop cleanly: {error}"))?;
-    tracing::info!("stopped");
-    Ok(ExitCode::SUCCESS)
-}
-
-/// How to fix an error of the start, as the end of its sentence. It is added here because the
-/// broker does not know the names of flags.
-fn how_to_fix(error: &BrokerError, data_dir: &Path) -> &'static str {
-    match error {
-        BrokerError::Listen {
-            listener, source, ..
-        } if listener == PEER_LISTENER => another_address(source, "peer"),
-        BrokerError::Listen { source, .. } => another_address(source, "kafka"),
-        BrokerError::Io { path, .. } if path == data_dir => {
-            "; make that folder usable for this user, or choose another one with --data-dir"
-        }
-        _ => "",
+    tokio::select! {
+        stopped = server.stop(end) => stopped.map(|()| ExitCode::SUCCESS),
+        signal = signals.stop() => Ok(signals::end_at_once(signal)),
     }
 }
 
@@ -227,70 +167,5 @@ fn another_address(error: &std::io::Error, setting: &str) -> &'static str {
         }
         (PermissionDenied, _) => "; ports below 1024 may need more rights: choose a higher one",
         _ => "",
-    }
-}
-
-/// The address of the console for a browser on this machine.
-fn page_address(port: &Console, at: PortAddress) -> String {
-    let scheme = if at.has_tls { "https" } else { "http" };
-    format!("{scheme}://{}", from_here(port.address()))
-}
-
-/// Prints the ready line; on a terminal also the address of the console, and example commands.
-fn announce(
-    broker: &Broker,
-    console: Option<&Console>,
-    grpc: Option<&GrpcServer>,
-    registry: Option<&Console>,
-    page: Option<&str>,
-) {
-    let kafka: Vec<String> = broker
-        .kafka_addrs()
-        .iter()
-        .map(|(_, at)| at.to_string())
-        .collect();
-    let mut line = format!("ready kafka={}", kafka.join(","));
-    if let Some(console) = console {
-        line += &format!(" http={}", console.address());
-    }
-    if let Some(grpc) = grpc {
-        line += &format!(" grpc={}", grpc.address());
-    }
-    if let Some(peer) = broker.peer_addr() {
-        line += &format!(" peer={peer}");
-    }
-    let data_dir = &broker.state().config.data_dir;
-    let data_dir = data_dir.canonicalize().unwrap_or_else(|_| data_dir.clone());
-    line += &format!(" data={}", data_dir.display());
-    // New fields go at the end, because programs read the line by position.
-    line += &format!(" node={}", broker.state().node_id());
-    if let Some(registry) = registry {
-        line += &format!(" registry={}", registry.address());
-    }
-    line += "\n";
-    // The log of the start is complete when the ready line appears.
-    logging::flush();
-    let mut out = std::io::stdout().lock();
-    if out.is_terminal() {
-        // The path by which the program was started: after `cargo run` it is not on PATH.
-        let dlog = std::env::args().next().unwrap_or_else(|| "dlog".to_owned());
-        let broker = match kafka.first().map(String::as_str) {
-            None | Some(DEFAULT_BROKER) => String::new(),
-            Some(first) => format!(" -b {first}"),
-        };
-        if let Some(page) = page {
-            line += &format!("\nConsole: {page}\n");
-        }
-        line += &format!(
-            "\nIn another terminal:\n  \
-             echo hello | {dlog} produce greetings{broker}\n  \
-             {dlog} consume greetings --from beginning{broker}\n\
-             kcat and every other Kafka client work as well. Stop with Ctrl-C.\n"
-        );
-    }
-    // Programs wait for this line, so it must leave at once, also through a pipe.
-    if let Err(error) = out.write_all(line.as_bytes()).and_then(|()| out.flush()) {
-        // The server continues, because clients can connect.
-        tracing::warn!(event = "output_failed", %error, "the ready line was not written");
     }
 }

@@ -20,8 +20,8 @@ pub struct Limits {
 impl Limits {
     /// Reads the limits of this process. A file that cannot be read means no limit.
     pub fn of_process() -> Self {
-        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        Self::read(&groups, Path::new("/sys/fs/cgroup"))
+        let (groups, root) = crate::system::control_groups();
+        Self::read(&groups, &root)
     }
 
     /// `groups` is the text of `/proc/self/cgroup`, and `root` the folder at which the groups are mounted.

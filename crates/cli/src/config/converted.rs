@@ -41,7 +41,7 @@ pub fn convert(given: &mut BTreeMap<&'static str, Given>) {
 fn place(origin: &Origin) -> u8 {
     match origin {
         Origin::Default | Origin::MemoryLimit => 0,
-        Origin::File { .. } => 1,
+        Origin::File { .. } | Origin::Properties { .. } => 1,
         Origin::Variable(_) => 2,
         Origin::Flag(_) => 3,
     }

@@ -3,11 +3,13 @@
 //! A setting is given as a flag, else as a `DLOG_*` variable, else in the TOML file, else it has
 //! its default ([`sources`]). A memory limit ([`cgroup`]) lowers some defaults ([`budgets`]).
 //! [`resolve`] turns the given settings into a [`ServerConfig`]. An
-//! unknown name is an error with its place and the closest known name.
+//! unknown name is an error with its place and the closest known name. `dlog dev` also reads the settings of Kafka ([`kafka`]).
 
 pub mod budgets;
 pub mod cgroup;
 mod converted;
+pub mod jaas;
+pub mod kafka;
 pub mod print;
 pub mod properties;
 mod released;
@@ -34,6 +36,8 @@ pub struct ServerConfig {
     pub grpc: Option<PortAddress>,
     /// Address of the port that has only the schema registry; `None` when it is off.
     pub registry: Option<PortAddress>,
+    /// Whether that port accepts only the host names of the console. `dlog dev` sets it, because it runs beside a browser.
+    pub registry_checks_host: bool,
     /// File that gets the process id.
     pub pid_file: Option<PathBuf>,
     /// Which messages are logged: a level, or `tracing` directives.
@@ -68,7 +72,10 @@ impl ConfigError {
     pub fn is_temporary(&self) -> bool {
         match self {
             Self::Read { .. } | Self::NoDataFolder => true,
-            Self::Syntax { .. } | Self::Unknown { .. } | Self::Kafka { .. } => false,
+            Self::Syntax { .. }
+            | Self::Unknown { .. }
+            | Self::Kafka { .. }
+            | Self::Refused { .. } => false,
             Self::Invalid { reason, .. } => reason.starts_with(resolve::UNRESOLVED),
         }
     }
@@ -125,6 +132,14 @@ pub enum ConfigError {
         /// The value.
         value: String,
         /// Why it is not allowed.
+        reason: String,
+    },
+    /// The server cannot do what a setting asks for. The message has no value, because it may be secret.
+    #[error("{origin}: {reason}")]
+    Refused {
+        /// Where it was given.
+        origin: sources::Origin,
+        /// Why, and what to do.
         reason: String,
     },
     /// No data folder was given, and the user has no default one.

@@ -173,6 +173,7 @@ fn finish(
         http: port_or_off(&values.http).map_err(wrong(&ServerValues::http))?,
         grpc: port_or_off(&values.grpc).map_err(wrong(&ServerValues::grpc))?,
         registry: port_or_off(&values.registry).map_err(wrong(&ServerValues::registry))?,
+        registry_checks_host: false,
         pid_file: pid_file.map_err(wrong(&ServerValues::pid_file))?,
         log_level: log_level(&values.log_level).map_err(wrong(&ServerValues::log_level))?,
         log_format: match values.log_format.as_str() {

@@ -36,6 +36,13 @@ pub enum Origin {
         /// Line, from 1.
         line: usize,
     },
+    /// In a file of Kafka.
+    Properties {
+        /// The file.
+        path: PathBuf,
+        /// The name of the setting there.
+        name: String,
+    },
     /// By an environment variable.
     Variable(String),
     /// By a flag.
@@ -50,6 +57,7 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File { path, line } => write!(f, "{}:{line}", path.display()),
+            Self::Properties { path, name } => write!(f, "{name} in {}", path.display()),
             Self::Variable(name) => f.write_str(name),
             Self::Flag(name) => write!(f, "--{name}"),
             Self::MemoryLimit => f.write_str("memory limit"),
@@ -74,17 +82,7 @@ pub struct Given {
 /// # Errors
 /// When the file cannot be read, is not valid TOML, or has a value that no setting can have.
 pub fn read_file(path: &Path) -> Result<Vec<Given>, ConfigError> {
-    let failed = |source| ConfigError::Read {
-        path: path.to_owned(),
-        source,
-    };
-    let size = std::fs::metadata(path).map_err(failed)?.len();
-    if size > MAX_FILE_BYTES {
-        return Err(failed(std::io::Error::other("it is larger than 1 MiB")));
-    }
-    let bytes = std::fs::read(path).map_err(failed)?;
-    let text = text::decode(bytes).map_err(|reason| failed(std::io::Error::other(reason)))?;
-    let text = text::with_line_feeds(&text);
+    let text = read_text(path)?;
     let parsed = parse_file(path, &text);
     let is_properties = path.extension().is_some_and(|end| end == "properties");
     // Some files of Kafka can be read as TOML: those without a folder, for example.
@@ -97,6 +95,24 @@ pub fn read_file(path: &Path) -> Result<Vec<Given>, ConfigError> {
         }),
         None => parsed,
     }
+}
+
+/// Reads a file with settings, in any usual encoding and with any line ends.
+///
+/// # Errors
+/// When it cannot be read, is too large, or is no text.
+pub fn read_text(path: &Path) -> Result<String, ConfigError> {
+    let failed = |source| ConfigError::Read {
+        path: path.to_owned(),
+        source,
+    };
+    let size = std::fs::metadata(path).map_err(failed)?.len();
+    if size > MAX_FILE_BYTES {
+        return Err(failed(std::io::Error::other("it is larger than 1 MiB")));
+    }
+    let bytes = std::fs::read(path).map_err(failed)?;
+    let text = text::decode(bytes).map_err(|reason| failed(std::io::Error::other(reason)))?;
+    Ok(text::with_line_feeds(&text))
 }
 
 /// Reads the settings of a file's text. Tables and dotted keys mean the same: `[log] retention.ms = 1`,
@@ -185,8 +201,8 @@ fn line_of(text: &str, at: usize) -> usize {
     before.iter().filter(|&&byte| byte == b'\n').count() + 1
 }
 
-/// Whether Kubernetes has set this variable for a service whose name is `dlog` or begins with `dlog-`.
-fn is_service_link(variable: &str, value: &str) -> bool {
+/// Whether Kubernetes has set this variable for a service, such as `DLOG_PORT` for the service `dlog`.
+pub fn is_service_link(variable: &str, value: &str) -> bool {
     const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
     let name = variable.to_ascii_lowercase();
     let words: Vec<&str> = name.split('_').collect();

@@ -160,8 +160,7 @@ fn this_machine() -> Node {
     let mut hosts = ["127.0.0.1", "localhost", "::1"]
         .map(str::to_owned)
         .to_vec();
-    let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    if let Ok(machine) = node(name.trim()) {
+    if let Ok(machine) = node(&crate::system::host_name()) {
         hosts.extend(machine.hosts);
     }
     hosts.dedup();

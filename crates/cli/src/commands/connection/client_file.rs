@@ -12,7 +12,7 @@ use dlog_env::{Env, Net};
 use dlog_security::sasl::{AMAZON_IAM, Mechanism, password_alternative};
 use dlog_security::{Secret, UserName};
 
-use crate::config::properties;
+use crate::config::{jaas, properties};
 use crate::text;
 
 /// Names that only files of librdkafka have. Their values have no escapes: a backslash in a password is a backslash.
@@ -239,26 +239,8 @@ impl Settings {
 
 /// User and password of `sasl.jaas.config`: `Module required username="…" password="…";`. Errors contain no value.
 fn credentials(jaas: &str) -> Result<(String, String), String> {
-    let mut words = words(jaas)?.into_iter();
-    let mut options = BTreeMap::new();
-    while let Some(word) = words.next() {
-        match word {
-            Word::Mark(';') => break,
-            // The value of the option before it.
-            Word::Mark(_) => {
-                return Err("`=` needs a name before it and a value after it".to_owned());
-            }
-            Word::Text(name) => {
-                let mut ahead = words.clone();
-                if let (Some(Word::Mark('=')), Some(Word::Text(value))) =
-                    (ahead.next(), ahead.next())
-                {
-                    options.insert(name, value);
-                    words = ahead;
-                }
-            }
-        }
-    }
+    let module = jaas::modules(jaas)?.into_iter().next();
+    let mut options = module.unwrap_or_default().options;
     if options
         .get("tokenauth")
         .is_some_and(|value| value == "true")
@@ -270,52 +252,6 @@ fn credentials(jaas: &str) -> Result<(String, String), String> {
         value.ok_or_else(|| format!("{name} is missing: write {name}=\"…\""))
     };
     Ok((option("username")?, option("password")?))
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Word {
-    /// A word, or a text in quotes.
-    Text(String),
-    /// `=` or `;`.
-    Mark(char),
-}
-
-/// Splits the value as Kafka does: texts have single or double quotes, and escapes with a backslash.
-fn words(jaas: &str) -> Result<Vec<Word>, String> {
-    let is_end = |letter: char| letter.is_whitespace() || matches!(letter, '=' | ';' | '"' | '\'');
-    let mut words = Vec::new();
-    let mut letters = jaas.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '=' | ';' => words.push(Word::Mark(letter)),
-            '"' | '\'' => {
-                let mut inner = String::new();
-                loop {
-                    match letters.next() {
-                        Some(end) if end == letter => break,
-                        Some('\\') => match letters.next() {
-                            Some('n') => inner.push('\n'),
-                            Some('r') => inner.push('\r'),
-                            Some('t') => inner.push('\t'),
-                            other => inner.extend(other),
-                        },
-                        Some(other) => inner.push(other),
-                        None => return Err(format!("a text lacks the {letter} at its end")),
-                    }
-                }
-                words.push(Word::Text(inner));
-            }
-            letter if letter.is_whitespace() => {}
-            letter => {
-                let mut word = String::from(letter);
-                while let Some(next) = letters.next_if(|next| !is_end(*next)) {
-                    word.push(next);
-                }
-                words.push(Word::Text(word));
-            }
-        }
-    }
-    Ok(words)
 }
 
 #[cfg(test)]

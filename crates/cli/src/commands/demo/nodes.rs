@@ -239,8 +239,7 @@ fn free_addresses(count: i32) -> Result<Vec<SocketAddr>> {
 /// # Errors
 /// As [`serve::run`].
 pub fn become_node(arguments: &[OsString], marker: Option<&Path>) -> Result<ExitCode> {
-    #[cfg(target_os = "linux")]
-    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    crate::system::end_with_parent()?;
     let flags = ServeArgs::augment_args(clap::Command::new("serve").no_binary_name(true));
     let arguments = ServeArgs::from_arg_matches(&flags.try_get_matches_from(arguments)?)?;
     match marker.map(Arc::<Path>::from) {

@@ -81,6 +81,10 @@ impl Disk for SlowDisk {
     fn space(&self, path: &Path) -> io::Result<Space> {
         RealDisk.space(path)
     }
+
+    fn ignores_case(&self, dir: &Path) -> bool {
+        RealDisk.ignores_case(dir)
+    }
 }
 
 impl DiskFile for SlowFile {

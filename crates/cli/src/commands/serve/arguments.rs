@@ -18,6 +18,8 @@ pub struct ServeArgs {
     given: Vec<Given>,
     /// Values that count unless the file, the environment or a flag has another one.
     defaults: Vec<Given>,
+    /// Values that override the file, and yield to `DLOG_*` variables and flags.
+    of_kafka: Vec<Given>,
 }
 
 const CONFIG: &str = "config-file";
@@ -41,6 +43,11 @@ impl ServeArgs {
         self
     }
 
+    /// The same command line, with settings that were translated from Kafka's.
+    pub fn with_kafka_settings(self, of_kafka: Vec<Given>) -> Self {
+        Self { of_kafka, ..self }
+    }
+
     /// Merges file, environment and flags.
     ///
     /// # Errors
@@ -58,6 +65,7 @@ impl ServeArgs {
             }
             None => Vec::new(),
         };
+        all.extend(self.of_kafka.iter().cloned());
         all.extend(sources::from_environment(std::env::vars_os())?);
         all.extend(self.given.iter().cloned());
         let memory_limit = cgroup::Limits::of_process().memory_bytes;
@@ -82,7 +90,7 @@ impl ServeArgs {
         Self {
             config,
             given: given.collect(),
-            defaults: Vec::new(),
+            ..Self::default()
         }
     }
 }

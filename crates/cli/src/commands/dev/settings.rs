@@ -1,0 +1,104 @@
+//! The settings of `dlog dev`. From weak to strong: its defaults, the TOML file, Kafka's settings, `DLOG_*` variables, flags.
+
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+
+use dlog_broker::dev::DEFAULTS;
+use dlog_broker::preset::Preset;
+
+use super::DevArgs;
+use crate::commands::serve::ServeArgs;
+use crate::config::ConfigError;
+use crate::config::kafka::KafkaSettings;
+use crate::config::resolve::Resolved;
+use crate::config::sources::Origin;
+use crate::system;
+
+const FREE_PORT: &str = "127.0.0.1:0";
+
+/// The ports beside Kafka's, with their usual addresses.
+const OTHER_PORTS: [(&str, &str); 2] = [("http", "127.0.0.1:9644"), ("registry", "127.0.0.1:8081")];
+
+/// A node with logins needs a super user, and Kafka needs none. This one has no password.
+const SUPER_USER: &str = "User:dlog-dev-admin";
+
+/// The settings, before the temporary folder exists.
+pub struct Settings {
+    serve: ServeArgs,
+    /// The topics and users.
+    pub preset: Preset,
+    /// The places of Kafka's settings that have no meaning here.
+    pub unused: Vec<Origin>,
+    /// Whether no setting names a data folder.
+    pub is_temporary: bool,
+}
+
+impl Settings {
+    /// Reads and checks all settings.
+    pub fn read(arguments: &DevArgs) -> Result<Self, ConfigError> {
+        let variables = std::env::vars_os().filter(|_| !arguments.no_kafka_variables);
+        let kafka = KafkaSettings::read(arguments.kafka_properties.as_deref(), variables)?;
+        let mut kafka = kafka.translate(&system::host_name())?;
+        kafka.preset.topics.clone_from(&arguments.topics);
+        let mut defaults = DEFAULTS.to_vec();
+        // The folder is a placeholder, for users without a home folder.
+        defaults.extend([("log.format", "text"), ("data.dir", "temporary")]);
+        if !arguments.command.is_empty() {
+            defaults.extend([("kafka", FREE_PORT), ("log.level", "warn")]);
+        }
+        if kafka.preset.access_mode.is_some() {
+            defaults.push(("super.users", SUPER_USER));
+        }
+        let mut serve = arguments.serve.clone().with_kafka_settings(kafka.settings);
+        for (name, value) in defaults {
+            serve = serve.with_default(name, value);
+        }
+        let resolved = serve.resolve()?;
+        check_one_node(&resolved)?;
+        let listeners = &resolved.server.broker.listeners;
+        let takes_free_ports = listeners.iter().any(|listener| listener.bind.port() == 0);
+        for (name, usual) in OTHER_PORTS {
+            let is_usable = !takes_free_ports && is_free(usual);
+            serve = serve.with_default(name, if is_usable { usual } else { FREE_PORT });
+        }
+        let data_dir = resolved.given.get("data.dir");
+        Ok(Self {
+            serve,
+            preset: kafka.preset,
+            unused: kafka.unused,
+            is_temporary: data_dir.is_none_or(|given| given.origin == Origin::Default),
+        })
+    }
+
+    /// The settings of the server, with the temporary folder if it has one.
+    pub fn resolve(&self, temporary: Option<PathBuf>) -> Result<Resolved, ConfigError> {
+        let mut serve = self.serve.clone();
+        if let Some(folder) = temporary {
+            serve = serve.with_default("data.dir", &folder.to_string_lossy());
+        }
+        let mut resolved = serve.resolve()?;
+        resolved.server.registry_checks_host = true;
+        Ok(resolved)
+    }
+}
+
+/// macOS lets a program bind a loopback address whose port another program has bound at all addresses. A connection reveals that.
+fn is_free(address: &str) -> bool {
+    let can_bind = TcpListener::bind(address).is_ok();
+    can_bind && TcpStream::connect(address).is_err()
+}
+
+/// A node without syncs must not hold the replicas or the votes of a cluster.
+fn check_one_node(resolved: &Resolved) -> Result<(), ConfigError> {
+    match ["peer", "join"]
+        .iter()
+        .find_map(|name| resolved.given.get(name))
+    {
+        Some(given) => Err(ConfigError::Refused {
+            origin: given.origin.clone(),
+            reason: "dlog dev is one node: run a cluster with `dlog serve`, or try `dlog demo`"
+                .to_owned(),
+        }),
+        None => Ok(()),
+    }
+}
