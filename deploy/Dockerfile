@@ -6,6 +6,8 @@
 #
 #     docker build -t distributedlog -f deploy/Dockerfile --build-arg PROGRAM=archive .
 #
+# With `--target dev` it is the image for development, which replaces a single node of Kafka (docs/TESTING.md).
+#
 # It needs BuildKit, which is Docker's default: only the stages that are used are built.
 ARG PROGRAM=clone
 
@@ -24,6 +26,21 @@ COPY bin/dlog /dlog
 
 FROM ${PROGRAM} AS program
 
+FROM debian:bookworm-slim AS dev
+# Health checks use nc.
+RUN command -v nc || { apt-get update && apt-get install --yes --no-install-recommends netcat-openbsd && rm -r /var/lib/apt/lists/*; }
+COPY --from=program /dlog /usr/local/bin/dlog
+COPY deploy/dev /opt/dlog
+RUN sh /opt/dlog/install
+# Volumes of Apache's and Confluent's images belong to the user 1000, and those of Bitnami's image to the group 0.
+USER 1000:0
+WORKDIR /tmp
+ENV DLOG_CONFIG=/opt/dlog/dlog.toml
+EXPOSE 8081 9092 9644
+# Kafka's images have no entry point and no health check. Testcontainers and set-up services rely on that.
+CMD ["/opt/dlog/start"]
+
+# The image for production is the last stage, and so the default.
 FROM debian:bookworm-slim
 COPY --from=program /dlog /usr/local/bin/dlog
 # A new volume gets the owner of the folder that it covers. The rest of the file system is never written to.
