@@ -14,6 +14,7 @@ mod instructions;
 mod layers;
 mod lint;
 mod sim;
+mod systems;
 mod test;
 mod ui;
 mod web;
@@ -23,8 +24,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use dlog_test_clients::steps::{self, Steps};
 use dlog_test_clients::{
-    backup, chaos, compat, containers, dataset, eos, examples, failover, grpc, kafka, kubernetes,
-    mirror, permissions, schemas, security, share, survival, upgrade, verdicts, watch,
+    backup, chaos, compat, containers, dataset, dev, eos, examples, failover, grpc, kafka,
+    kubernetes, mirror, permissions, schemas, security, share, survival, upgrade, verdicts, watch,
 };
 
 /// Automation of this repository.
@@ -94,6 +95,10 @@ enum Command {
     Archive(archive::ArchiveOptions),
     /// Runs deploy/compose.yaml on a real engine, with clients in and outside of containers that fail.
     Containers(containers::ContainersOptions),
+    /// Tries the ways of docs/TESTING.md: the start of `dlog dev` beside Kafka's, the image, the wheel and the library.
+    Dev(dev::DevOptions),
+    /// Runs the system tests with the portable code, compiles the program for macOS, and runs it on an emulated Arm processor.
+    Systems(systems::SystemsOptions),
     /// Installs the Helm chart on a real Kubernetes, and changes, scales and breaks the cluster under load.
     Kubernetes(kubernetes::KubernetesOptions),
     /// Runs a real Kafka in the foreground.
@@ -153,6 +158,8 @@ fn main() -> ExitCode {
         Command::Sim(options) => sim::run(&mut steps, &options),
         Command::Archive(options) => archive::run(&mut steps, &options),
         Command::Containers(options) => containers::run(&mut steps, &options, archive::make),
+        Command::Dev(options) => dev::run(&mut steps, &options),
+        Command::Systems(options) => systems::run(&mut steps, &options),
         Command::Kubernetes(options) => kubernetes::run(&mut steps, &options),
         Command::Kafka(options) => steps.step("kafka", |root| kafka::run(root, &options)),
         Command::Deny => deny::run(&mut steps),

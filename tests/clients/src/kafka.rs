@@ -81,6 +81,14 @@ impl Distribution {
         Self::of_pom(root, "mirror-maker.xml", &[], "mirror-maker")
     }
 
+    /// As [`Self::fetch`], for the jars of Testcontainers and the Java client.
+    ///
+    /// # Errors
+    /// When Maven is missing or fails.
+    pub fn fetch_testcontainers(root: &Path) -> Result<Self> {
+        Self::of_pom(root, "testcontainers.xml", &[], "testcontainers")
+    }
+
     fn of_pom(root: &Path, pom: &str, options: &[&str], name: &str) -> Result<Self> {
         let pom = root.join("tests/compat/java").join(pom);
         let folder = root.join("target/compat/kafka");

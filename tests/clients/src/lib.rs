@@ -26,10 +26,11 @@
 //! * [`share`]: the Java share consumer, with kills.
 //! * [`watch`]: metrics, dashboards and alerts, with a real Prometheus.
 //! * [`containers`]: `docker compose up`, and clients on the host and in containers.
+//! * [`dev`]: the ways of docs/TESTING.md: the image for development, the wheel, and the library.
 //! * [`kubernetes`]: the Helm chart, on a real kubelet; [`conda`]: programs from conda-forge.
 //! * [`steps`]: the steps of a run, and the summary at its end.
 //!
-//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|mirror|failover|verdicts|survival|grpc|permissions|security|schemas|share|watch|containers|kubernetes` start
+//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|mirror|failover|verdicts|survival|grpc|permissions|security|schemas|share|watch|containers|dev|kubernetes` start
 //! them. The judges decide only from recorded histories, and have their own tests.
 
 pub mod backup;
@@ -39,6 +40,7 @@ pub mod compat;
 pub mod conda;
 pub mod containers;
 pub mod dataset;
+pub mod dev;
 pub mod eos;
 pub mod examples;
 pub mod failover;

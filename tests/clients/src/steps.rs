@@ -152,15 +152,20 @@ pub fn cargo_command(root: &Path, arguments: &[&str]) -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     println!("$ cargo {}", arguments.join(" "));
     let mut command = Command::new(cargo);
-    // `cargo run` has set these for xtask. The build script of ring watches them, so it and all that uses it would be built again.
+    forget_package(&mut command);
+    command.args(arguments).current_dir(root);
+    command
+}
+
+/// Removes the variables that `cargo run` has set for xtask from a command that builds. The build script of ring watches them, so
+/// it and all that uses it would be built again.
+pub fn forget_package(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
             command.env_remove(name);
         }
     }
-    command.args(arguments).current_dir(root);
-    command
 }
 
 /// Runs cargo in the workspace, with its output on the terminal.

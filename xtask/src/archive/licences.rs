@@ -12,6 +12,7 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package, Package
 use dlog_test_clients::process::must;
 
 use crate::docs::read;
+use crate::systems::MACOS;
 use crate::web::WEB;
 
 /// Prefixes of the names of licence files.
@@ -24,11 +25,18 @@ const FILE_PREFIXES: [&str; 5] = ["license", "licence", "copying", "notice", "co
 pub fn text(root: &Path) -> Result<String> {
     let mut command = MetadataCommand::new();
     command.manifest_path(root.join("Cargo.toml"));
-    // Without the dependencies that only other systems need.
+    // Without the dependencies that only other systems need. The archive for macOS gets this file too.
     let rustc = must(Command::new("rustc").arg("-vV"))?;
     let host = rustc.lines().find_map(|line| line.strip_prefix("host: "));
     let host = host.context("rustc does not say what it compiles for")?;
-    command.other_options(["--locked", "--filter-platform", host].map(str::to_owned));
+    let options = [
+        "--locked",
+        "--filter-platform",
+        host,
+        "--filter-platform",
+        MACOS,
+    ];
+    command.other_options(options.map(str::to_owned));
     let metadata = command.exec()?;
     let mut text = "dlog has code of these crates in it. Their licences follow.\n\n".to_owned();
     let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();

@@ -40,10 +40,10 @@ pub fn cargo_test(root: &Path, arguments: &[&str]) -> Command {
     cargo
 }
 
-/// Returns all tests except those in documentation. Cargo also builds `dlog`, because its package has integration tests.
-pub fn build(root: &Path) -> Result<Vec<Test>> {
+/// Returns the tests that these options of cargo select. Cargo also builds `dlog`, because its package has integration tests.
+pub fn build(root: &Path, selection: &[&str]) -> Result<Vec<Test>> {
     let format = "--message-format=json-render-diagnostics";
-    let built = cargo_test(root, &["--tests", "--no-run", format])
+    let built = cargo_test(root, &[selection, &["--no-run", format]].concat())
         .stderr(Stdio::inherit())
         .output()
         .context("cannot start cargo")?;

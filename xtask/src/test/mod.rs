@@ -18,11 +18,11 @@ use clap::{Args, FromArgMatches};
 use dlog_test_clients::compat::clients::{self, Client, Prepared};
 use dlog_test_clients::steps::{Outcome, Steps};
 use dlog_test_clients::{
-    backup, chaos, compat, containers, dataset, eos, failover, grpc, kubernetes, mirror, schemas,
-    security, share, survival, upgrade, verdicts,
+    backup, chaos, compat, containers, dataset, dev, eos, failover, grpc, kubernetes, mirror,
+    schemas, security, share, survival, upgrade, verdicts,
 };
 
-use crate::{archive, instructions, lint, sim, ui};
+use crate::{archive, instructions, lint, sim, systems, ui};
 use part::Phase;
 use slow::Suites;
 
@@ -94,6 +94,19 @@ pub fn ci(steps: &mut Steps, options: &CiOptions) {
     );
 }
 
+/// Runs the tests that start the program, with the code that systems other than Linux get.
+pub fn run_portable(steps: &mut Steps) {
+    let mut tests = Vec::new();
+    steps.step("build with the portable code", |root| {
+        let features = "--features=dlog/portable,dlog-system-tests/portable";
+        tests = catalog::build(root, &["--test=all", features])?;
+        Ok(())
+    });
+    let folders = ["tests", "crates/cli"].map(Path::new);
+    tests.retain(|test| folders.contains(&&*test.folder));
+    runner::run(steps, "portable", &tests, TESTS_PER_CORE * cores());
+}
+
 /// Installs the larger programs that `--rest` needs. A test installs its own if they are missing.
 pub fn install(steps: &mut Steps) {
     for client in Client::ALL {
@@ -115,7 +128,10 @@ fn install_client(root: &Path, client: Client) -> Result<Outcome> {
 fn build(steps: &mut Steps) -> Option<Suites> {
     let mut suites = None;
     let compile = |root: &Path| -> Result<()> {
-        suites = Some(slow::split(catalog::build(root)?, slow::LIST)?);
+        suites = Some(slow::split(
+            catalog::build(root, &["--tests"])?,
+            slow::LIST,
+        )?);
         Ok(())
     };
     pool::both(
@@ -187,6 +203,8 @@ fn long(steps: &mut Steps) {
     backup::run(steps, &parsed(""));
     containers::run(steps, &parsed(""), archive::make);
     kubernetes::run(steps, &parsed(""));
+    dev::run(steps, &parsed(""));
+    systems::run(steps, &parsed(""));
     for arguments in [
         "--minutes 20 --work 10",
         "--minutes 10 --plain",

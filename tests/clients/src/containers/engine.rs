@@ -100,11 +100,16 @@ impl Engine {
     /// The command line of this engine.
     pub fn docker(&self) -> Command {
         let mut command = Command::new("docker");
+        self.name_in(&mut command);
+        command
+    }
+
+    /// Lets a client of Docker find this engine.
+    pub fn name_in(&self, command: &mut Command) {
         let socket = self.folder.join("engine/sock");
         command
             .env("DOCKER_HOST", format!("unix://{}", socket.display()))
             .env("DOCKER_CONFIG", self.folder.join("docker"));
-        command
     }
 
     /// Moves this thread to the host of the containers, together with everything that it starts

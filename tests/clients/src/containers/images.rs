@@ -22,12 +22,17 @@ VOLUME /prometheus
 ENTRYPOINT [\"/usr/bin/prometheus\"]
 ";
 
-/// Builds the base image of dlog's image.
+/// Builds the base image of dlog's images. It has the package that the image for development would download.
 ///
 /// # Errors
 /// When packages cannot be downloaded.
 pub fn debian(engine: &Engine, folder: &Path) -> Result<()> {
-    root(engine, folder, "debian:bookworm-slim", &[])
+    root(
+        engine,
+        folder,
+        "debian:bookworm-slim",
+        &["--include=netcat-openbsd"],
+    )
 }
 
 /// Builds the image [`SYSTEMD`].

@@ -8,8 +8,8 @@
 //! images are built from Debian's packages (`images`). *Debian has no package of Grafana, so that service is left out.*
 
 mod compose;
-mod engine;
-mod images;
+pub(crate) mod engine;
+pub(crate) mod images;
 mod load;
 mod manual;
 mod service;
@@ -74,7 +74,8 @@ pub fn run(
     });
 }
 
-fn missing(root: &Path) -> Result<Option<String>> {
+/// The reason why no engine can run here, if there is one.
+pub(crate) fn missing(root: &Path) -> Result<Option<String>> {
     let version = |program| match program {
         "go" => "version",
         _ => "--version",
