@@ -15,3 +15,13 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/toolchains
       - run: .ci/as-root .ci/run
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install 1.95 && rustup default 1.95
+      - run: cargo build --locked
+      - run: .ci/smoke target/debug/dlog
+      - run: cargo test --locked --package dlog-storage --lib system
+      - run: "cargo test --locked --package dlog --test all dev::"

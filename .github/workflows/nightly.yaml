@@ -15,4 +15,5 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/toolchains
       - uses: mamba-org/setup-micromamba@v2
+      - run: sudo apt-get update && sudo apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
       - run: .ci/as-root cargo xtask test --long
