@@ -13,7 +13,8 @@ pub(crate) struct Usage {
     pub(crate) resident_bytes: Option<i64>,
 }
 
-#[cfg(all(target_os = "linux", not(feature = "portable")))]
+#[cfg(target_os = "linux")]
+#[allow(dead_code, reason = "the portable form uses only a part")]
 mod linux {
     use std::fs;
 
@@ -73,18 +74,51 @@ mod linux {
     }
 }
 
+#[cfg(target_os = "macos")]
+mod macos {
+    use super::Usage;
+
+    /// The threads and the resident memory.
+    #[expect(unsafe_code, reason = "no safe wrapper has this call")]
+    pub fn usage() -> Usage {
+        const SIZE: i32 = size_of::<libc::proc_taskinfo>() as i32;
+        // SAFETY: the struct consists of numbers, for which zeros are valid. The call writes at most `SIZE` bytes to it.
+        let (written, task) = unsafe {
+            let mut task: libc::proc_taskinfo = std::mem::zeroed();
+            let place = (&raw mut task).cast();
+            (
+                libc::proc_pidinfo(libc::getpid(), libc::PROC_PIDTASKINFO, 0, place, SIZE),
+                task,
+            )
+        };
+        if written != SIZE {
+            return Usage::default();
+        }
+        Usage {
+            cpu_seconds: None,
+            threads: Some(task.pti_threadnum.into()),
+            resident_bytes: task.pti_resident_size.try_into().ok(),
+        }
+    }
+}
+
 #[allow(dead_code, reason = "Linux compiles it too")]
 mod portable {
     use rustix::time::{ClockId, clock_gettime};
 
     use super::Usage;
 
-    /// No portable call tells the threads or the resident memory.
+    /// No portable call tells the threads or the resident memory, so each system has its own one.
     pub fn usage() -> Usage {
+        let of_system = cfg_select! {
+            target_os = "linux" => super::linux::usage(),
+            target_os = "macos" => super::macos::usage(),
+            _ => Usage::default(),
+        };
         let time = clock_gettime(ClockId::ProcessCPUTime);
         Usage {
             cpu_seconds: Some(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9),
-            ..Usage::default()
+            ..of_system
         }
     }
 

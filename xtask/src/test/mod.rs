@@ -98,8 +98,7 @@ pub fn ci(steps: &mut Steps, options: &CiOptions) {
 pub fn run_portable(steps: &mut Steps) {
     let mut tests = Vec::new();
     steps.step("build with the portable code", |root| {
-        let features = "--features=dlog/portable,dlog-system-tests/portable";
-        tests = catalog::build(root, &["--test=all", features])?;
+        tests = catalog::build(root, &["--test=all", "--features=dlog/portable"])?;
         Ok(())
     });
     let folders = ["tests", "crates/cli"].map(Path::new);
