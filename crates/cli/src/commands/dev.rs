@@ -103,7 +103,8 @@ pub fn run(arguments: &DevArgs) -> Result<ExitCode> {
         tracing::info!(%user, "this user can log in, by the settings of Kafka");
     }
     let loggers = process.loggers.clone();
-    process.run(async {
+    let has_command = command.is_some();
+    let code = process.run(async {
         // A signal waits until the start is complete. So no thread writes to the folder while it is removed.
         let mut signals = Signals::new().context("cannot listen for signals")?;
         let disk = dev::disk(&resolved.server.broker);
@@ -112,7 +113,12 @@ pub fn run(arguments: &DevArgs) -> Result<ExitCode> {
             Some(command) => Ok(serve_command(server, command, &mut signals).await),
             None => serve_until_signal(server, &mut signals).await,
         }
-    })
+    })?;
+    drop(folder);
+    if has_command {
+        command::end_by_interrupt(code);
+    }
+    Ok(code)
 }
 
 fn warn_of_limits(syncs: bool, is_temporary: bool) {

@@ -69,6 +69,18 @@ pub fn code_of_signal(signal: i32) -> ExitCode {
     ExitCode::from(u8::try_from(128 + signal).unwrap_or(u8::MAX))
 }
 
+/// Ends this process by SIGINT, if Ctrl-C has ended the command with this exit code. A shell stops its script only then.
+#[expect(unsafe_code, reason = "no safe wrapper has these calls")]
+pub fn end_by_interrupt(code: ExitCode) {
+    if code == code_of_signal(libc::SIGINT) && is_from_terminal(Signal::INT) {
+        // SAFETY: the default action runs no code of this process.
+        unsafe {
+            libc::signal(libc::SIGINT, libc::SIG_DFL);
+            libc::raise(libc::SIGINT);
+        }
+    }
+}
+
 /// A program with its arguments.
 pub struct UserCommand<'a> {
     program: &'a OsString,

@@ -43,8 +43,12 @@ impl Settings {
         let mut defaults = DEFAULTS.to_vec();
         // The folder is a placeholder, for users without a home folder.
         defaults.extend([("log.format", "text"), ("data.dir", "temporary")]);
-        if !arguments.command.is_empty() {
-            defaults.extend([("kafka", FREE_PORT), ("log.level", "warn")]);
+        // A new, empty folder is normal here, and needs no warning.
+        if arguments.command.is_empty() {
+            defaults.push(("log.level", "info,dlog_broker::opening::empty_folder=off"));
+        } else {
+            defaults.push(("log.level", "warn,dlog_broker::opening::empty_folder=off"));
+            defaults.push(("kafka", FREE_PORT));
         }
         if kafka.preset.access_mode.is_some() {
             defaults.push(("super.users", SUPER_USER));

@@ -14,7 +14,7 @@ use crate::text::Escaped;
 
 /// Lists, creates and describes topics, as Kafka's tool does. `dlog topic` does more.
 #[derive(Debug, Parser)]
-#[command(group = ArgGroup::new("action").required(true), infer_long_args = true)]
+#[command(group = ArgGroup::new("action").required(true), infer_long_args = true, allow_negative_numbers = true)]
 pub struct Topics {
     #[command(flatten)]
     broker: Broker,
