@@ -36,7 +36,7 @@ start; 2 wrong usage.";
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP, mut_args = show_own_flags)]
 pub struct DevArgs {
-    /// A topic that exists from the start: NAME[:PARTITIONS][:compact][:SETTING=VALUE]. May be repeated
+    /// A topic that exists from the start: `NAME[:PARTITIONS][:compact][:SETTING=VALUE]`. May be repeated
     #[arg(long = "topic", value_name = "TOPIC")]
     topics: Vec<PresetTopic>,
     /// A server.properties of Kafka. The variables KAFKA_* override it
