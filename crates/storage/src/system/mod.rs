@@ -78,6 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[allow(unused_qualifications, reason = "both names may be one function")]
     fn both_forms_grow_a_file_and_never_shrink_it() {
         for allocate in [portable::allocate, allocate] {
             let file = tempfile::tempfile().unwrap();
