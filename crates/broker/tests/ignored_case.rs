@@ -137,6 +137,9 @@ async fn a_twin_from_elsewhere_never_touches_the_folder() {
 
         server.broker.shutdown().await.unwrap();
         drop((state, server.broker));
+        // The folder then names no owner, and stays with the topic that has flushed records.
+        let owner = format!("data/{first}-0/partition.metadata");
+        std::fs::remove_file(server.dir.path().join(owner)).unwrap();
         let server = start(&disk, server.dir).await;
         assert!(!takes_record(&server, twin).await);
         let state = server.broker.state().clone();
