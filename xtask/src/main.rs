@@ -25,7 +25,8 @@ use clap::{Parser, Subcommand};
 use dlog_test_clients::steps::{self, Steps};
 use dlog_test_clients::{
     backup, chaos, compat, containers, dataset, dev, eos, examples, failover, grpc, kafka,
-    kubernetes, mirror, permissions, schemas, security, share, survival, upgrade, verdicts, watch,
+    kubernetes, mirror, permissions, queues, schemas, security, share, survival, upgrade, verdicts,
+    watch,
 };
 
 /// Automation of this repository.
@@ -86,6 +87,8 @@ enum Command {
     Schemas(schemas::SchemasOptions),
     /// Runs the Java share consumer, and kills it and the server meanwhile (KIP-932).
     Share(share::ShareOptions),
+    /// Runs queues with real clients: dead letters beside Kafka's, order per key through kills, and measurements.
+    Queues(queues::QueuesOptions),
     /// Lets a real Prometheus scrape three nodes: every panel of the dashboards must show data, and alerts must fire and clear.
     Watch(watch::WatchOptions),
     /// Runs whole servers with their clients in one thread, from seeds, while machines and networks fail.
@@ -154,6 +157,7 @@ fn main() -> ExitCode {
         Command::Security(options) => security::run(&mut steps, &options),
         Command::Schemas(options) => schemas::run(&mut steps, &options),
         Command::Share(options) => share::run(&mut steps, &options),
+        Command::Queues(options) => queues::run(&mut steps, &options),
         Command::Watch(options) => watch::run(&mut steps, &options),
         Command::Sim(options) => sim::run(&mut steps, &options),
         Command::Archive(options) => archive::run(&mut steps, &options),

@@ -1,5 +1,5 @@
 //! Real programs in tests: this repository's server, Apache Kafka, and the clients in Java, Python, Go and JavaScript,
-//! whose sources are in `tests/compat` and `tests/share`.
+//! whose sources are in `tests/compat`, `tests/share` and `tests/queues`.
 //!
 //! * [`process`], [`server`], [`kafka`]: starting, killing and stopping programs. All other tests use these, too.
 //! * [`cluster`], [`network`]: several servers, each on its own host that can be cut off; [`replicas`]: compares the replicas
@@ -23,14 +23,14 @@
 //! * [`security`]: real clients against logins, ACLs and quotas.
 //! * [`schemas`]: real clients of the schema registry read each other's records.
 //! * [`wire`]: a connection that sends single requests; [`users`]: logins and ACLs for it; [`tls`]: its encryption.
-//! * [`share`]: the Java share consumer, with kills.
+//! * [`share`]: the Java share consumer, with kills; [`queues`]: dead letters, order per key, and the speed of queues.
 //! * [`watch`]: metrics, dashboards and alerts, with a real Prometheus.
 //! * [`containers`]: `docker compose up`, and clients on the host and in containers.
 //! * [`dev`]: the ways of docs/TESTING.md: the image for development, the wheel, and the library.
 //! * [`kubernetes`]: the Helm chart, on a real kubelet; [`conda`]: programs from conda-forge.
 //! * [`steps`]: the steps of a run, and the summary at its end.
 //!
-//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|mirror|failover|verdicts|survival|grpc|permissions|security|schemas|share|watch|containers|dev|kubernetes` start
+//! `cargo xtask compat|dataset|eos|chaos|backup|upgrade|mirror|failover|verdicts|survival|grpc|permissions|security|schemas|share|queues|watch|containers|dev|kubernetes` start
 //! them. The judges decide only from recorded histories, and have their own tests.
 
 pub mod backup;
@@ -56,6 +56,7 @@ pub mod operator;
 pub mod permissions;
 pub mod process;
 pub mod python;
+pub mod queues;
 pub mod replicas;
 pub mod schemas;
 pub mod secured;
