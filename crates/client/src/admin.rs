@@ -1,6 +1,7 @@
 //! Administration of topics, settings, leaders and brokers.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,9 +24,10 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteRecordsRequest, DeleteTopicsRequest, DescribeConfigsRequest, DescribeLogDirsRequest,
-    ElectLeadersRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest,
-    TopicName, UnregisterBrokerRequest,
+    DeleteRecordsRequest, DeleteTopicsRequest, DescribeConfigsRequest, DescribeConfigsResponse,
+    DescribeLogDirsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, ListPartitionReassignmentsRequest, TopicName,
+    UnregisterBrokerRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -36,8 +38,12 @@ use crate::error::{ClientError, Result};
 /// Kafka's numbers for the kinds of resources that have settings.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
+
+/// Kafka's number for the source of a value that was set for a group.
+const GROUP_SOURCE: i8 = 8;
 
 /// A resource that has settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +82,7 @@ impl ConfigResource<'_> {
     }
 }
 
-impl std::fmt::Display for ConfigResource<'_> {
+impl Display for ConfigResource<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Topic(name) => write!(f, "{name}"),
@@ -238,28 +244,23 @@ impl Client {
     /// # Errors
     /// [`ClientError::Refused`].
     pub async fn settings(&self, of: ConfigResource<'_>) -> Result<Vec<Setting>> {
-        let resource = DescribeConfigsResource::default()
-            .with_resource_type(of.kind())
-            .with_resource_name(of.name())
-            .with_configuration_keys(None);
-        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let request = describe_request(of.kind(), of.name());
         // Only the broker itself knows the settings in its configuration file.
         let answer = match of {
             ConfigResource::Broker(id) => self.known_broker(id).await?.call(&request, 4).await?,
             _ => self.call(&request, 4).await?,
         };
-        let mut settings = Vec::new();
-        for result in answer.results {
-            let what = || format!("settings of {of}");
-            ClientError::check(result.error_code, what, result.error_message.as_deref())?;
-            settings.extend(result.configs.into_iter().map(|config| Setting {
-                name: config.name.to_string(),
-                value: config.value.map(|value| value.to_string()),
-                is_set: of.is_set(config.config_source),
-            }));
-        }
-        settings.cold_sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(settings)
+        read_settings(answer, &of, |source| of.is_set(source))
+    }
+
+    /// The settings of a group, by name. The group need not exist.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`].
+    pub async fn group_settings(&self, group: &str) -> Result<Vec<Setting>> {
+        let answer = self.call(&describe_request(GROUP, text(group)), 4).await?;
+        let of = format!("group {group}");
+        read_settings(answer, &of, |source| source == GROUP_SOURCE)
     }
 
     /// Sets (`Some`) and resets (`None`) settings of a topic or of brokers.
@@ -271,26 +272,26 @@ impl Client {
         of: ConfigResource<'_>,
         changes: &[(String, Option<String>)],
     ) -> Result<()> {
-        let configs = changes.iter().map(|(name, value)| {
-            AlterableConfig::default()
-                .with_name(text(name))
-                .with_config_operation(if value.is_some() { SET } else { DELETE })
-                .with_value(value.as_deref().map(text))
-        });
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(of.kind())
-            .with_resource_name(of.name())
-            .with_configs(configs.collect());
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let request = alter_request(of.kind(), of.name(), changes);
         let answer = match of {
             ConfigResource::Broker(id) => self.known_broker(id).await?.call(&request, 1).await?,
             _ => self.call_controller(&request, 1).await?,
         };
-        for result in &answer.responses {
-            let what = || format!("settings of {of}");
-            ClientError::check(result.error_code, what, result.error_message.as_deref())?;
-        }
-        Ok(())
+        check_altered(&answer, &of)
+    }
+
+    /// Sets (`Some`) and resets (`None`) settings of a group. The group need not exist.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`].
+    pub async fn change_group_settings(
+        &self,
+        group: &str,
+        changes: &[(String, Option<String>)],
+    ) -> Result<()> {
+        let request = alter_request(GROUP, text(group), changes);
+        let answer = self.call_controller(&request, 1).await?;
+        check_altered(&answer, &format!("group {group}"))
     }
 
     /// A connection to a broker, after a refresh of the addresses.
@@ -530,6 +531,59 @@ impl Client {
         };
         Ok(self.each_broker(ask).await?.concat())
     }
+}
+
+fn describe_request(kind: i8, name: StrBytes) -> DescribeConfigsRequest {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(name)
+        .with_configuration_keys(None);
+    DescribeConfigsRequest::default().with_resources(vec![resource])
+}
+
+/// The settings in an answer, by name. `is_set` gets the source of each value.
+fn read_settings(
+    answer: DescribeConfigsResponse,
+    of: &dyn Display,
+    is_set: impl Fn(i8) -> bool,
+) -> Result<Vec<Setting>> {
+    let mut settings = Vec::new();
+    for result in answer.results {
+        let what = || format!("settings of {of}");
+        ClientError::check(result.error_code, what, result.error_message.as_deref())?;
+        settings.extend(result.configs.into_iter().map(|config| Setting {
+            name: config.name.to_string(),
+            value: config.value.map(|value| value.to_string()),
+            is_set: is_set(config.config_source),
+        }));
+    }
+    settings.cold_sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(settings)
+}
+
+fn alter_request(
+    kind: i8,
+    name: StrBytes,
+    changes: &[(String, Option<String>)],
+) -> IncrementalAlterConfigsRequest {
+    let configs = changes.iter().map(|(name, value)| {
+        AlterableConfig::default()
+            .with_name(text(name))
+            .with_config_operation(if value.is_some() { SET } else { DELETE })
+            .with_value(value.as_deref().map(text))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(name)
+        .with_configs(configs.collect());
+    IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
+}
+
+fn check_altered(answer: &IncrementalAlterConfigsResponse, of: &dyn Display) -> Result<()> {
+    answer.responses.iter().try_for_each(|result| {
+        let what = || format!("settings of {of}");
+        ClientError::check(result.error_code, what, result.error_message.as_deref())
+    })
 }
 
 /// Chooses `count` replicas for each partition: first the existing ones, then brokers in other racks, and among those the brokers

@@ -4,6 +4,7 @@
 //! * [`Client`]: the cluster, its metadata, and administration.
 //! * [`Producer`], [`Consumer`]: write and read one topic. By default, keys go to the same partition as with Java's client.
 //! * [`GroupConsumer`]: shares the partitions of its topics with the other members of its group.
+//! * [`ShareConsumer`]: shares the records of its topics with the other members of its share group.
 //! * [`Pool`]: clients for a port that serves many callers.
 //! * [`Connection`]: single requests to one broker, for everything else.
 
@@ -29,6 +30,7 @@ mod producer;
 mod quotas;
 mod ranges;
 mod requests;
+mod share_consumer;
 mod transactions;
 mod users;
 
@@ -59,6 +61,9 @@ pub use producer::{
 pub use quotas::{QuotaTarget, QuotaValues};
 pub use ranges::RangeReader;
 pub use requests::MAX_ANSWER_BYTES;
+pub use share_consumer::{
+    Acknowledgement, Deliveries, Delivery, ShareConsumer, ShareConsumerConfig,
+};
 pub use transactions::{ActiveProducer, ListedTransaction, TransactionFilter, TransactionInfo};
 pub use users::UserInfo;
 

@@ -10,6 +10,7 @@
 mod offsets;
 mod quorum;
 pub mod share;
+pub mod share_fetch;
 
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
