@@ -33,6 +33,7 @@ mod mirror;
 mod node_changes;
 mod open_files;
 mod permissions;
+mod queue_commands;
 mod refused_apis;
 mod released;
 mod restored;

@@ -348,9 +348,17 @@ pub async fn check_resets(
     let of = brokers
         .first()
         .map_or(of, |any| ConfigResource::Broker(any.id));
-    let settings = client.settings(of).await?;
+    check_names(&client.settings(of).await?, &of.to_string(), resets)
+}
+
+/// Fails for a name that is none of these settings, and suggests a similar one.
+pub fn check_names<'a>(
+    settings: &[dlog_client::Setting],
+    of: &str,
+    wanted: impl IntoIterator<Item = &'a String>,
+) -> Result<()> {
     let names = || settings.iter().map(|setting| setting.name.as_str());
-    for name in resets {
+    for name in wanted {
         if !names().any(|known| known == name) {
             let default =
                 default_of_topics(name).filter(|default| names().any(|known| known == *default));

@@ -1,6 +1,7 @@
 //! `dlog consume`: records of topics to standard output.
 //!
-//! [`reading`] chooses partitions itself, [`member`] gets them from a group. Both pass fetched records to an [`Output`].
+//! [`reading`] chooses partitions itself, [`member`] gets them from a group, and [`worker`] gets single records from a share
+//! group. All pass their records to an [`Output`].
 //!
 //! Invariants: without `--follow` it ends at the ends that the partitions had when it began; when a
 //! broker goes away and comes back, no record is lost or printed twice.
@@ -9,9 +10,11 @@ mod decoding;
 mod member;
 pub(super) mod print;
 mod reading;
+mod worker;
 
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -36,7 +39,8 @@ const EXAMPLES: &str = "Examples:
   dlog consume orders --partitions 3 --from 1500 --count 1 --json
   dlog consume orders --from -10 --decode          # Avro, Protobuf and JSON Schema as JSON
   dlog consume orders payments --from -1h --until -30m
-  dlog consume --regex 'orders-.*' --group billing   # continues at the group's offsets, and commits what it has printed";
+  dlog consume --regex 'orders-.*' --group billing   # continues at the group's offsets, and commits what it has printed
+  dlog consume jobs --share-group workers --from beginning   # a queue: accepts each record that it has printed";
 
 /// Options of `dlog consume`.
 #[derive(Args, Debug)]
@@ -58,6 +62,20 @@ pub struct ConsumeArgs {
     /// printed --count records.
     #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["partitions", "until"])]
     group: Option<String>,
+    /// Read as a member of this share group. The members share the records; --from counts only for partitions that are new to
+    /// the group. Records are acknowledged after they are printed. The command runs until it is interrupted, or has printed
+    /// --count records.
+    #[arg(long, value_name = "GROUP", conflicts_with = "group")]
+    share_group: Option<String>,
+    /// How a member of a share group acknowledges the records that it has printed. The default is accept.
+    #[arg(
+        long,
+        value_enum,
+        value_name = "HOW",
+        requires = "share_group",
+        conflicts_with = "group"
+    )]
+    acknowledge: Option<worker::Outcome>,
     /// Where to begin in each partition: beginning, end, an offset, -N for the last N records, or a time: 2026-12-17T06:00:00Z,
     /// -1h for an hour ago, @ and Unix ms. The default is end, or beginning with --until.
     #[arg(short = 'o', long, visible_alias = "offset", allow_hyphen_values = true, value_parser = position, value_name = "WHERE")]
@@ -90,7 +108,7 @@ pub struct ConsumeArgs {
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
     /// Text for a record: %k key, %v value, %K and %S their bytes (-1: null), %t topic, %p partition,
-    /// %o offset, %T timestamp (Unix ms), %h headers, %% percent; \n, \r, \t, \0 and \\.
+    /// %o offset, %T timestamp (Unix ms), %h headers, %d delivery count in a share group, %% percent; \n, \r, \t, \0 and \\.
     #[arg(long, default_value = "%v\\n", value_parser = |text: &str| text.parse::<Template>())]
     template: Template,
     /// Printed for a null key or value.
@@ -115,7 +133,7 @@ impl ConsumeArgs {
 
     fn follows(&self) -> bool {
         let at_end = self.from() == Position::End && self.until.is_none();
-        self.follow || at_end || self.group.is_some()
+        self.follow || at_end || self.group.is_some() || self.share_group.is_some()
     }
 
     fn names(&self) -> impl Iterator<Item = &String> {
@@ -168,10 +186,11 @@ pub fn run(arguments: ConsumeArgs) -> Result<ExitCode> {
             bail!("--format hex prints bytes, so it cannot be used with --decode");
         }
         let mut output = Output::new(&arguments);
-        let is_done = match &arguments.group {
+        let is_done = match (&arguments.group, &arguments.share_group) {
             // A member commits and leaves the group before it ends, so it handles signals itself.
-            Some(group) => member::consume(&arguments, group, &mut output).await?,
-            None => tokio::select! {
+            (Some(group), _) => member::consume(&arguments, group, &mut output).await?,
+            (_, Some(group)) => worker::consume(&arguments, group, &mut output).await?,
+            (None, None) => tokio::select! {
                 done = reading::consume(&arguments, &mut output) => done.map(|()| true)?,
                 () = connection::stop_signal() => false,
             },
@@ -245,6 +264,24 @@ impl<'a> Output<'a> {
         fetched: &Fetched,
         end: Option<i64>,
     ) -> Result<i64> {
+        for record in fetched.records(topic) {
+            let record = record?;
+            if self.is_full() || end.is_some_and(|end| record.offset >= end) {
+                return Ok(record.offset);
+            }
+            self.print_record(topic, *partition, &record, None).await?;
+        }
+        Ok(fetched.next_offset())
+    }
+
+    /// Prints a record, unless --key excludes it.
+    async fn print_record(
+        &mut self,
+        topic: &Arc<str>,
+        partition: i32,
+        record: &Record,
+        delivery_count: Option<i16>,
+    ) -> Result<()> {
         let arguments = self.arguments;
         let printer = Printer {
             topic,
@@ -256,26 +293,18 @@ impl<'a> Output<'a> {
             },
             template: &arguments.template,
             null_marker: &arguments.null_marker,
+            delivery_count,
         };
-        for record in fetched.records(topic) {
-            let record = record?;
-            if self.is_full() || end.is_some_and(|end| record.offset >= end) {
-                return Ok(record.offset);
-            }
-            let decoded = match &mut self.decoder {
-                Some(decoder) => decoder.decode(topic, *partition, &record).await?,
-                None => Parts::default(),
-            };
-            if arguments
-                .key
-                .as_ref()
-                .is_none_or(|key| has_key(&record, &decoded, key))
-            {
-                printer.print_decoded(*partition, &record, &decoded, &mut self.out)?;
-                self.printed += 1;
-            }
+        let decoded = match &mut self.decoder {
+            Some(decoder) => decoder.decode(topic, partition, record).await?,
+            None => Parts::default(),
+        };
+        let key = arguments.key.as_ref();
+        if key.is_none_or(|key| has_key(record, &decoded, key)) {
+            printer.print_decoded(partition, record, &decoded, &mut self.out)?;
+            self.printed += 1;
         }
-        Ok(fetched.next_offset())
+        Ok(())
     }
 }
 

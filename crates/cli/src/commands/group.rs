@@ -1,5 +1,6 @@
-//! `dlog group`: list, describe and delete groups of any Kafka cluster, and move their offsets.
+//! `dlog group`: list, describe and delete groups of any Kafka cluster, and change their offsets and settings.
 
+mod config;
 mod lag;
 mod why;
 
@@ -12,6 +13,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use dlog_client::{
     Client, CommittedOffset, CommittedOffsets, GroupInfo, ListedGroup, Partitions, Position,
 };
+use kafka_protocol::ResponseError;
 use serde_json::json;
 
 use self::lag::{Lag, Logs, lag_at};
@@ -54,6 +56,8 @@ enum GroupCommand {
         /// The group.
         group: String,
     },
+    /// Show or change the settings of a group.
+    Config(config::ConfigArgs),
     /// Delete groups that have no members, with their offsets.
     #[command(alias = "rm")]
     Delete {
@@ -109,6 +113,9 @@ struct ResetArgs {
     /// To the first record that is at most this old: 1h, 7d; a number alone is ms.
     #[arg(long, value_name = "DURATION", value_parser = times::duration_ms)]
     by_duration: Option<i64>,
+    /// Create the group as a share group if it does not exist.
+    #[arg(long)]
+    share: bool,
     /// Change the offsets.
     #[arg(long)]
     execute: bool,
@@ -131,6 +138,7 @@ pub fn run(arguments: GroupArgs) -> Result<ExitCode> {
             }
             GroupCommand::Describe { group } => describe(&remote, &client, &group).await?,
             GroupCommand::Why { group } => why::run(&remote, &client, group).await?,
+            GroupCommand::Config(arguments) => config::run(&remote, &client, arguments).await?,
             GroupCommand::Delete { groups } => {
                 let delete =
                     async |group: &str| client.delete_group(group).await.map(|()| "deleted");
@@ -213,6 +221,16 @@ async fn offsets_of(client: &Client, group: &str, kind: &str) -> Result<Committe
         "share" => client.share_offsets(group).await?,
         _ => client.committed_with_lag(group).await?,
     })
+}
+
+/// The start offsets of a share group. A group that does not exist has none.
+pub(super) async fn share_offsets(client: &Client, group: &str) -> Result<CommittedOffsets> {
+    match client.share_offsets(group).await {
+        Err(error) if error.response_error() == Some(ResponseError::GroupIdNotFound) => {
+            Ok(CommittedOffsets::new())
+        }
+        found => Ok(found?),
+    }
 }
 
 /// One line of a group's offsets.
@@ -361,7 +379,13 @@ fn as_json(info: &GroupInfo, progress: &[Progress], lag: Lag) -> serde_json::Val
 
 async fn reset(remote: &RemoteArgs, client: &Client, arguments: &ResetArgs) -> Result<()> {
     let group = &arguments.group;
-    let committed = client.committed(group).await?;
+    // A group that does not exist becomes a consumer group, unless --share says otherwise.
+    let is_share = arguments.share || client.group(group).await.is_ok_and(|it| it.kind == "share");
+    let committed = if is_share {
+        share_offsets(client, group).await?
+    } else {
+        client.committed(group).await?
+    };
     let partitions = if arguments.all_topics {
         let mut of_group = Partitions::new();
         for (topic, partition) in committed.keys() {
@@ -383,7 +407,9 @@ async fn reset(remote: &RemoteArgs, client: &Client, arguments: &ResetArgs) -> R
     if plan.is_empty() {
         bail!("group {group} has no offsets; name topics with --topic");
     }
-    if arguments.execute {
+    if arguments.execute && is_share {
+        client.set_share_offsets(group, &plan).await?;
+    } else if arguments.execute {
         client.set_offsets(group, &plan).await?;
     }
     for ((topic, partition), offset) in &plan {

@@ -41,6 +41,7 @@ enum Placeholder {
     Offset,
     Timestamp,
     Headers,
+    DeliveryCount,
 }
 
 impl std::str::FromStr for Template {
@@ -65,6 +66,7 @@ impl std::str::FromStr for Template {
                 ('%', Some('o')) => Placeholder::Offset,
                 ('%', Some('T')) => Placeholder::Timestamp,
                 ('%', Some('h')) => Placeholder::Headers,
+                ('%', Some('d')) => Placeholder::DeliveryCount,
                 ('%', Some('%')) => {
                     text.push('%');
                     continue;
@@ -98,6 +100,8 @@ pub(in crate::commands) struct Printer<'a> {
     pub null_marker: &'a str,
     /// Whether the output is a terminal. Then [`Format::Text`] escapes control characters in records.
     pub is_terminal: bool,
+    /// The delivery count of the record, in a share group.
+    pub delivery_count: Option<i16>,
 }
 
 impl Printer<'_> {
@@ -148,6 +152,9 @@ impl Printer<'_> {
         object.insert("partition".to_owned(), partition.into());
         object.insert("offset".to_owned(), record.offset.into());
         object.insert("timestamp_ms".to_owned(), record.timestamp_ms.into());
+        if let Some(count) = self.delivery_count {
+            object.insert("delivery_count".to_owned(), count.into());
+        }
         render::put_bytes(&mut object, "key", record.key.as_deref());
         render::put_bytes(&mut object, "value", record.value.as_deref());
         object.insert("headers".to_owned(), render::headers_json(&record.headers));
@@ -189,6 +196,7 @@ impl Printer<'_> {
                 Placeholder::Partition => write!(out, "{partition}")?,
                 Placeholder::Offset => write!(out, "{}", record.offset)?,
                 Placeholder::Timestamp => write!(out, "{}", record.timestamp_ms)?,
+                Placeholder::DeliveryCount => write!(out, "{}", self.delivery_count.unwrap_or(-1))?,
                 Placeholder::Headers => {
                     for (i, header) in record.headers.iter().enumerate() {
                         out.write_all(if i > 0 { b"," } else { b"" })?;
@@ -218,6 +226,7 @@ mod tests {
             template: &template,
             null_marker: "NULL",
             is_terminal: false,
+            delivery_count: None,
         };
         printer.print(3, record, &mut out).unwrap();
         out
@@ -264,6 +273,7 @@ mod tests {
             template: &template,
             null_marker: "",
             is_terminal: true,
+            delivery_count: None,
         };
         let record = Record {
             key: Some("a\u{202e}b".into()),

@@ -159,6 +159,7 @@ fn print(path: &Path, out: &mut impl Write) -> Result<()> {
         template: &Template::default(),
         null_marker: "",
         is_terminal: false,
+        delivery_count: None,
     };
     let mut failed = None;
     let mut in_transactions = 0;

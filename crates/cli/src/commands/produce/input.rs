@@ -55,6 +55,8 @@ struct JsonRecord<T = String> {
     _topic: Option<IgnoredAny>,
     #[serde(default, rename = "offset")]
     _offset: Option<IgnoredAny>,
+    #[serde(default, rename = "delivery_count")]
+    _delivery_count: Option<IgnoredAny>,
     #[serde(default, rename = "key_schema_id")]
     _key_schema_id: Option<IgnoredAny>,
     #[serde(default, rename = "value_schema_id")]

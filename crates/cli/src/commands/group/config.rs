@@ -1,0 +1,63 @@
+//! `dlog group config`: shows and changes the settings of a group.
+
+use std::io::{self, Write};
+
+use anyhow::Result;
+use clap::Args;
+use dlog_client::Client;
+use serde_json::json;
+
+use crate::commands::connection::{self, RemoteArgs, check_names, setting};
+use crate::text::write_line;
+
+/// Options of `dlog group config`.
+#[derive(Args, Debug)]
+pub(super) struct ConfigArgs {
+    /// The group. It need not exist yet.
+    group: String,
+    /// Set a setting, name=value; may be repeated.
+    #[arg(long = "set", short = 'c', visible_alias = "config", value_parser = setting, value_name = "NAME=VALUE")]
+    sets: Vec<(String, String)>,
+    /// Reset a setting to its default; may be repeated.
+    #[arg(long = "reset", value_name = "NAME")]
+    resets: Vec<String>,
+    /// Also show settings that have their default.
+    #[arg(long)]
+    all: bool,
+}
+
+/// Applies the changes. Shows the settings if there are no changes, or with `--all`.
+pub(super) async fn run(remote: &RemoteArgs, client: &Client, arguments: ConfigArgs) -> Result<()> {
+    let group = &arguments.group;
+    if !arguments.resets.is_empty() {
+        // Brokers ignore the reset of an unknown name.
+        let settings = client.group_settings(group).await?;
+        check_names(&settings, &format!("group {group}"), &arguments.resets)?;
+    }
+    let sets = arguments.sets.into_iter().map(|it| (it.0, Some(it.1)));
+    let resets = arguments.resets.into_iter().map(|name| (name, None));
+    let changes: Vec<_> = sets.chain(resets).collect();
+    if !changes.is_empty() {
+        client.change_group_settings(group, &changes).await?;
+        if !arguments.all {
+            return super::done(remote, "altered", group);
+        }
+    }
+    let mut settings = client.group_settings(group).await?;
+    settings.retain(|setting| arguments.all || setting.is_set);
+    if remote.json {
+        let configs = settings.into_iter().map(|it| (it.name, json!(it.value)));
+        let configs: serde_json::Map<_, _> = configs.collect();
+        return connection::print_json(&json!({"group": group, "configs": configs}));
+    }
+    let mut out = io::stdout().lock();
+    write_line!(out, "group {group}")?;
+    for setting in &settings {
+        let value = setting.value.as_deref().unwrap_or("(unset)");
+        write_line!(out, "  {} = {value}", setting.name)?;
+    }
+    if settings.is_empty() {
+        connection::note("all settings have their default; --all shows them");
+    }
+    Ok(())
+}
