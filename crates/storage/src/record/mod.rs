@@ -40,6 +40,7 @@ pub mod condition;
 pub mod control;
 mod error;
 mod format;
+mod gather;
 mod header;
 mod iter;
 pub mod legacy;
@@ -56,6 +57,7 @@ pub use builder::BatchBuilder;
 pub use compression::Compression;
 pub use error::{Fault, RecordError};
 pub use format::{detect_format, detect_segment_format};
+pub use gather::{Gatherer, LooseRecord};
 pub use header::{
     BATCH_HEADER_BYTES, BATCH_MAGIC, BatchHeader, LOG_OVERHEAD_BYTES, NO_LEADER_EPOCH,
     NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, add_to_sequence,
