@@ -31,6 +31,7 @@ use crate::observe::probe;
 use crate::opening::{self, BackgroundThreads, Entered, Folder, Peers};
 use crate::preset::Preset;
 use crate::settings::Reloaded;
+use crate::share::letters;
 use crate::state::BrokerState;
 use crate::{backup, remote};
 use crate::{internal_topics, reconcile};
@@ -383,6 +384,11 @@ impl Broker {
         if let Some((net, address)) = inside.clone() {
             tasks.spawn(boxed(probe::run(state.clone(), net, address)));
         }
+        // A simulated node has no connections inside. Its port for clients may need a login, and its peer port does not.
+        let is_direct =
+            |(net, _): &(Net, String)| matches!(net, Net::Inside(_)) || peer_address.is_none();
+        let direct = inside.clone().filter(is_direct);
+        tasks.spawn(boxed(letters::run(state.coordinators.clone(), direct)));
         stop_on_failure.disarm();
         Ok(Self {
             state,

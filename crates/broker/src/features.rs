@@ -32,8 +32,8 @@ pub(crate) static FEATURES: &[Feature] = &[
     Feature {
         name: "share.version",
         min: 0,
-        max: 1,
-        level: 1,
+        max: 2,
+        level: 2,
     },
     Feature {
         name: "transaction.version",

@@ -16,13 +16,14 @@ use dlog_security::{AccessMode, Secret, UserName};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::configs::group::queue::needs_queue_version;
 use crate::image::MetadataError;
 use crate::mirror::{Mirror, Mirrored};
 use crate::restore::Restore;
 use crate::tiering::TieringChange;
 
 /// Newest version of the encoding that this release can read.
-pub const ENCODING_VERSION: u32 = 11;
+pub const ENCODING_VERSION: u32 = 12;
 
 /// The newest version to which [`LevelRaised`](MetadataRecord::LevelRaised) raises a cluster. Records of [`SECURITY_VERSION`] do
 /// without, so that a cluster that has none of them can go back to an older release.
@@ -54,6 +55,10 @@ pub const ACL_RANGE_VERSION: u32 = 10;
 /// The first version whose readers obey [verdicts](crate::verdicts). It has no records of its own, and older readers may stay in the
 /// cluster.
 pub const VERDICT_VERSION: u32 = 11;
+
+/// The first version whose readers obey the [settings of queues](crate::configs::group::queue). Older ones would ignore the order of
+/// keys, and drop records that wait for a dead letter. The rule of [`SECURITY_VERSION`] applies to it, too.
+pub const QUEUE_VERSION: u32 = 12;
 
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -312,6 +317,11 @@ impl MetadataRecord {
             | Self::AclRemoved { .. }
             | Self::AccessModeChanged { .. }
             | Self::QuotaChanged { .. } => SECURITY_VERSION,
+            Self::ConfigChanged {
+                resource: ConfigResource::Group(_),
+                name,
+                ..
+            } if needs_queue_version(name) => QUEUE_VERSION,
             Self::RestoreChanged { .. } => RESTORE_VERSION,
             Self::MirrorChanged { .. } | Self::MirroredChanged { .. } => MIRROR_VERSION,
             Self::TieringChanged { .. } => TIERING_VERSION,

@@ -4,6 +4,7 @@
 //! A key is an `i16` that says which record it is (0 a snapshot, 1 an update), then group, topic id and
 //! partition as a plain message. A value is an `i16` version 0, then fields of a flexible one; the delivery
 //! complete count (KIP-1226) is a tagged field. A snapshot without a value (a tombstone) deletes the state.
+//! A batch may have one tagged field of this server, which Kafka and older releases skip: see [`Delivered::tag`].
 
 use bytes::Bytes;
 use dlog_coordination::{CodecError, FieldError, FieldReader, FieldWriter};
@@ -188,24 +189,33 @@ fn read_batches(reader: &mut FieldReader<'_>) -> Result<Vec<StateBatch>, CodecEr
             field: "delivery count",
             length: i64::from(count),
         })?;
-        reader.end()?;
+        let mut delivered = Delivered::new(state, count);
+        reader.tagged(|tag, bytes| {
+            delivered.read_tag(tag, bytes);
+            Ok(())
+        })?;
         batches.push(StateBatch {
             first,
             last,
-            delivered: Delivered { state, count },
+            delivered,
         });
     }
     Ok(batches)
 }
 
 fn write_batches(writer: &mut FieldWriter, batches: &[StateBatch]) {
-    writer.structs(batches.iter(), "state batches", |writer, batch| {
+    writer.count(Some(batches.len()), "state batches");
+    for batch in batches {
         writer.i64(batch.first);
         writer.i64(batch.last);
         writer.i8(batch.delivered.state.id());
         // Kafka stores 16 bits. The delivery limit is far below that.
         writer.i16(i16::try_from(batch.delivered.count).unwrap_or(i16::MAX));
-    });
+        match batch.delivered.tag() {
+            Some((tag, bytes)) => writer.tagged(&[(tag, &bytes)]),
+            None => writer.end(),
+        }
+    }
 }
 
 fn read_complete_count(reader: &mut FieldReader<'_>) -> Result<i32, CodecError> {

@@ -4,7 +4,7 @@
 use dlog_share::codec::{
     RecordKey, SnapshotValue, UpdateValue, decode_key, encode_snapshot_key, encode_update_key,
 };
-use dlog_share::{Delivered, DeliveryState, ShareKey, StateBatch, combine, state_partition};
+use dlog_share::{Cause, Delivered, DeliveryState, ShareKey, StateBatch, combine, state_partition};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -27,10 +27,10 @@ fn batches(value: &Value) -> Vec<StateBatch> {
         StateBatch {
             first: number(0),
             last: number(1),
-            delivered: Delivered {
-                state: DeliveryState::from_id(number(2) as i8).unwrap(),
-                count: number(3) as u16,
-            },
+            delivered: Delivered::new(
+                DeliveryState::from_id(number(2) as i8).unwrap(),
+                number(3) as u16,
+            ),
         }
     };
     value.as_array().unwrap().iter().map(batch).collect()
@@ -135,4 +135,38 @@ fn batches_are_combined_as_kafka_does() {
         assert_eq!(each(&combined), each(&expected), "{vector}");
         assert!(combined.len() <= expected.len(), "{vector}");
     }
+}
+
+#[test]
+fn the_end_of_a_backoff_and_the_cause_of_a_letter_are_stored() {
+    let waiting = Delivered {
+        retry_at_ms: Some(1_700_000_000_000),
+        ..Delivered::new(DeliveryState::Available, 2)
+    };
+    let causes = [
+        Cause::Rejected,
+        Cause::DeliveryLimit,
+        Cause::InvalidDelay,
+        Cause::DistantDelay,
+    ];
+    let letters = causes.map(|cause| Delivered::new(DeliveryState::Archiving(cause), 1));
+    let batch = |(first, delivered)| StateBatch {
+        first,
+        last: first,
+        delivered,
+    };
+    let update = UpdateValue {
+        snapshot_epoch: 0,
+        leader_epoch: 0,
+        start_offset: 0,
+        batches: (0..)
+            .zip([waiting].into_iter().chain(letters))
+            .map(batch)
+            .collect(),
+        delivery_complete_count: 0,
+    };
+    assert_eq!(
+        UpdateValue::decode(&update.encode().unwrap()).unwrap(),
+        update
+    );
 }

@@ -1,611 +1,566 @@
-//! Random members, acknowledgements, failed writes, lost sessions, a trimmed log and crashes, under
-//! thousands of seeds, against a model that remembers every offset by itself.
+//! Random members, acknowledgements, failed writes, lost sessions, deleted records, new settings and crashes, under many seeds. The
+//! model remembers each offset by itself, and knows only what was delivered and what was stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use dlog_coordination::Time;
 use dlog_share::{
-    AcknowledgementBatch, Acquire, AcquireMode, DeliveryState, ShareLimits, SharePartition, Span,
-    StateBatch, StateWrite, combine,
+    AcknowledgementBatch, Acquire, AcquireMode, Acquired, Content, Delay, Delivered, DeliveryState,
+    Offer, Reading, Rules, Scanned, ShareLimits, SharePartition, Span, StateBatch, StateWrite,
+    combine,
 };
 use dlog_storage::disk::{SplitMix, each_seed};
 
-const SEEDS: u64 = 400;
-const STEPS: usize = 250;
-const MEMBERS: usize = 3;
+const SEEDS: u64 = 600;
+const STEPS: usize = 300;
+const MAX_BATCH: i64 = 12;
+const READINGS: [Reading; 3] = [Reading::Batches, Reading::Records, Reading::OrderedRecords];
 
-/// Offsets are signed.
-struct Random(SplitMix);
+const GAP: i8 = 0;
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+const RENEW: i8 = 4;
 
-impl Random {
-    fn below(&mut self, bound: i64) -> i64 {
-        self.0.below(bound.cast_unsigned()).cast_signed()
-    }
-
-    fn chance(&mut self, percent: u64) -> bool {
-        self.0.chance(percent)
-    }
-}
-
-#[derive(Clone, Debug, PartialEq)]
-enum RecordState {
-    Available,
-    Held {
-        member: usize,
-        until_ms: i64,
-    },
-    /// The write, what it makes of the offset, and the lock that holds should it fail.
-    Ending {
-        write: u64,
-        done: bool,
-        until_ms: i64,
-        member: usize,
-    },
-    Done,
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Kind {
+    Records,
+    Aborted,
+    Unreadable,
 }
 
 #[derive(Clone, Debug)]
-struct ExpectedRecord {
-    state: RecordState,
-    deliveries: u16,
-    /// The member got the answer that its acceptance is stored.
-    accepted: bool,
+struct Batch {
+    span: Span,
+    kind: Kind,
+    records: Vec<Scanned>,
 }
 
-impl ExpectedRecord {
-    fn new() -> Self {
-        Self {
-            state: RecordState::Available,
-            deliveries: 0,
-            accepted: false,
-        }
-    }
+/// A write without a result.
+struct OpenWrite {
+    number: u64,
+    write: StateWrite,
+    /// The locks that hold again if it fails.
+    locks: Vec<(i64, Lock)>,
 }
+
+/// A member, and the end of its lock.
+type Lock = (&'static str, i64);
 
 struct Run {
-    random: Random,
-    limits: ShareLimits,
-    members: Vec<Arc<str>>,
+    random: SplitMix,
+    rules: Rules,
+    reading: Reading,
+    /// Whether the settings change. Delays and order then hold only from the change on, so they are not checked.
+    changes: bool,
     now_ms: i64,
     partition: SharePartition,
-    /// Batches of the log, ascending, with holes between them.
-    log: Vec<(Span, bool)>,
+    log: Vec<Batch>,
     log_start: i64,
-    offsets: BTreeMap<i64, ExpectedRecord>,
-    writes: Vec<(u64, StateWrite, bool)>,
-    last_write: u64,
+    /// All records that were ever appended and are not aborted, with the kind of their batch.
+    appended: BTreeMap<i64, (Scanned, Kind)>,
+    deleted: BTreeSet<i64>,
+    locks: BTreeMap<i64, Lock>,
+    /// Offsets with a sent acceptance, and those with a written letter.
+    accepted: BTreeSet<i64>,
+    letters: BTreeSet<i64>,
+    /// Offsets whose release the member has seen confirmed, with the earliest next delivery.
+    retries: BTreeMap<i64, i64>,
+    /// Offsets that this leader knows to be finished.
+    finished: BTreeSet<i64>,
+    writes: VecDeque<OpenWrite>,
     stored: (i64, Vec<StateBatch>),
     handed_out: usize,
 }
 
 impl Run {
     fn new(seed: u64) -> Self {
-        let mut random = Random(SplitMix(seed));
-        let limits = ShareLimits {
-            max_deliveries: 1 + random.below(6) as u16,
-            lock_ms: 50 + random.below(100),
-            max_in_flight: 20 + random.below(100),
-            may_renew: random.chance(80),
+        let mut random = SplitMix(seed);
+        let rules = Rules {
+            limits: ShareLimits {
+                max_deliveries: 1 + random.below(6) as u16,
+                lock_ms: 50 + random.below(100) as i64,
+                max_in_flight: 10 + random.below(60) as i64,
+                may_renew: random.chance(80),
+            },
+            window: 1 + random.below(80) as i64,
+            backoff_ms: [0, 20, 90][random.index(3)],
+            max_backoff_ms: 300,
+            max_delay_ms: 400,
+            has_dead_letters: random.chance(70),
         };
+        let reading = READINGS[random.index(3)];
         Self {
+            changes: random.chance(25),
             random,
-            limits,
-            members: (0..MEMBERS).map(|at| format!("m{at}").into()).collect(),
+            partition: SharePartition::load(0, &[], (reading, &rules), time(0)).unwrap(),
+            rules,
+            reading,
             now_ms: 0,
-            partition: SharePartition::load(0, &[]).unwrap(),
             log: Vec::new(),
             log_start: 0,
-            offsets: BTreeMap::new(),
-            writes: Vec::new(),
-            last_write: 0,
+            appended: BTreeMap::new(),
+            deleted: BTreeSet::new(),
+            locks: BTreeMap::new(),
+            accepted: BTreeSet::new(),
+            letters: BTreeSet::new(),
+            retries: BTreeMap::new(),
+            finished: BTreeSet::new(),
+            writes: VecDeque::new(),
             stored: (0, Vec::new()),
             handed_out: 0,
         }
     }
 
+    fn below(&mut self, bound: i64) -> i64 {
+        self.random.below(bound.cast_unsigned()).cast_signed()
+    }
+
+    fn member(&mut self) -> &'static str {
+        ["a", "b", "c"][self.random.index(3)]
+    }
+
     fn end(&self) -> i64 {
-        self.log.last().map_or(0, |(span, _)| span.last_offset + 1)
+        self.log.last().map_or(0, |it| it.span.last_offset + 1)
     }
 
     fn append(&mut self) {
-        for _ in 0..1 + self.random.below(4) {
-            let hole = if self.random.chance(15) {
-                self.random.below(4)
-            } else {
-                0
-            };
-            let base_offset = self.end() + hole;
-            let last_offset = base_offset + self.random.below(12);
-            let aborted = self.random.chance(10);
-            self.log.push((
-                Span {
-                    base_offset,
-                    last_offset,
-                },
-                aborted,
-            ));
-        }
-    }
-
-    fn is_record(&self, offset: i64) -> bool {
-        self.log.iter().any(|(span, aborted)| {
-            !aborted && (span.base_offset..=span.last_offset).contains(&offset)
-        })
-    }
-
-    fn acquire(&mut self, max_records: i64) -> usize {
-        if self.partition.start_offset() < self.log_start {
-            self.partition.raise_start(self.log_start);
-            self.forget_trimmed();
-        }
-        if !self.partition.can_acquire(&self.limits) {
-            return 0;
-        }
-        let from = self.partition.next_fetch_offset();
-        let visible: Vec<_> = self
-            .log
-            .iter()
-            .filter(|(s, _)| s.last_offset >= from)
-            .collect();
-        let count = visible.len().min(1 + self.random.below(5) as usize);
-        let spans: Vec<Span> = visible[..count].iter().map(|(span, _)| *span).collect();
-        let aborted: Vec<_> = visible[..count]
-            .iter()
-            .filter(|(_, aborted)| *aborted)
-            .map(|(span, _)| (span.base_offset, span.last_offset))
-            .collect();
-        let member = self.random.below(MEMBERS as i64) as usize;
-        let mode = if self.random.chance(50) {
-            AcquireMode::RecordLimit
-        } else {
-            AcquireMode::BatchOptimized
+        let base_offset = self.end() + [0, 0, 0, 0, 3][self.random.index(5)];
+        let last_offset = base_offset + self.below(MAX_BATCH);
+        let kind = match self.below(40) {
+            0 => Kind::Unreadable,
+            1..=5 => Kind::Aborted,
+            _ => Kind::Records,
         };
+        let record = |offset| Scanned {
+            offset,
+            key: Some(self.random.below(9)).filter(|key| *key > 0),
+            delay: match self.below(20) {
+                0 => Delay::Invalid,
+                1..=4 => Delay::Until(time(self.now_ms + self.below(500)).wall_ms),
+                _ => Delay::None,
+            },
+        };
+        let records: Vec<_> = (base_offset..=last_offset).map(record).collect();
+        if kind != Kind::Aborted {
+            self.appended
+                .extend(records.iter().map(|it| (it.offset, (*it, kind))));
+        }
+        let span = Span {
+            base_offset,
+            last_offset,
+        };
+        self.log.push(Batch {
+            span,
+            kind,
+            records,
+        });
+    }
+
+    fn exists(&self, offset: i64) -> bool {
+        self.appended.contains_key(&offset) && !self.deleted.contains(&offset)
+    }
+
+    fn batches_from(&mut self, from: i64) -> Vec<Batch> {
+        let count = 1 + self.random.index(5);
+        let later = self.log.iter().filter(|it| it.span.last_offset >= from);
+        later.take(count).cloned().collect()
+    }
+
+    fn scan(&mut self) {
+        let Some(scan) = self.partition.next_scan(&self.rules) else {
+            return;
+        };
+        let mut from = scan.from;
+        for mut batch in self.batches_from(from) {
+            batch.records.retain(|it| self.exists(it.offset));
+            let content = match batch.kind {
+                Kind::Records => Content::Records(&batch.records),
+                Kind::Aborted => Content::Skipped,
+                Kind::Unreadable => Content::Unreadable,
+            };
+            if !self
+                .partition
+                .admit((from, batch.span), content, &self.rules, time(self.now_ms))
+            {
+                break;
+            }
+            from = batch.span.last_offset + 1;
+        }
+    }
+
+    fn pick(&mut self, member: &Arc<str>, max_records: i64) -> Vec<Acquired> {
+        self.scan();
+        for offset in Vec::from_iter(self.partition.ready(0)) {
+            if !self.exists(offset) {
+                self.partition.drop_deleted(offset, offset);
+            }
+        }
+        let (random, deleted) = (&mut self.random, &self.deleted);
+        let offer = |offset| match random.below(30) {
+            0 => Offer::Stop,
+            1..=3 => Offer::Skip,
+            _ if deleted.contains(&offset) => Offer::Skip,
+            _ => Offer::Take,
+        };
+        self.partition
+            .pick((member, max_records), &self.rules, self.now_ms, offer)
+    }
+
+    fn acquire_batches(&mut self, member: &Arc<str>, max_records: i64) -> Vec<Acquired> {
+        let Some(fetch_offset) = self.partition.next_fetch_offset(&self.rules) else {
+            return Vec::new();
+        };
+        let batches = self.batches_from(fetch_offset);
+        let aborted = batches.iter().filter(|it| it.kind == Kind::Aborted);
+        let mode = [AcquireMode::RecordLimit, AcquireMode::BatchOptimized][self.random.index(2)];
         let request = Acquire {
-            member: &self.members[member],
+            member,
             mode,
             max_records,
-            batch_size: 1 + self.random.below(10),
-            fetch_offset: from,
-            spans: &spans,
-            aborted: &aborted,
+            batch_size: 1 + self.below(10),
+            fetch_offset,
+            spans: &Vec::from_iter(batches.iter().map(|it| it.span)),
+            aborted: &Vec::from_iter(aborted.map(|it| (it.span.base_offset, it.span.last_offset))),
         };
-        let taken = self.partition.acquire(request, &self.limits, self.now_ms);
-        let until_ms = self.now_ms + self.limits.lock_ms;
-        let mut count = 0;
-        let mut before = -1;
-        for range in &taken {
-            assert!(range.first > before, "ranges are ascending: {taken:?}");
-            before = range.last;
+        let taken = self.partition.acquire(request, &self.rules, self.now_ms);
+        let count: i64 = taken.iter().map(|it| it.last - it.first + 1).sum();
+        assert!(mode == AcquireMode::BatchOptimized || count <= max_records);
+        taken
+    }
+
+    fn fetch(&mut self, max_records: i64) {
+        let member = self.member();
+        self.partition.raise_start(self.log_start);
+        let mut taken = self.pick(&member.into(), max_records);
+        if taken.is_empty() {
+            taken = self.acquire_batches(&member.into(), max_records);
+        }
+        assert!(taken.is_sorted_by(|a, b| a.last < b.first), "{taken:?}");
+        for range in taken {
+            assert!(
+                range.delivery_count <= self.rules.limits.max_deliveries,
+                "{range:?}"
+            );
             for offset in range.first..=range.last {
-                count += 1;
-                let in_aborted = aborted.iter().any(|(a, b)| (*a..=*b).contains(&offset));
-                assert!(!in_aborted, "{offset} was aborted");
-                let known = self
-                    .offsets
-                    .entry(offset)
-                    .or_insert_with(ExpectedRecord::new);
+                self.check_delivery(offset);
+                let lock = (member, self.now_ms + self.rules.limits.lock_ms);
                 assert_eq!(
-                    known.state,
-                    RecordState::Available,
-                    "{offset} is handed out twice"
+                    self.locks.insert(offset, lock),
+                    None,
+                    "{offset} has two locks"
                 );
-                assert!(!known.accepted, "{offset} was accepted");
-                known.deliveries += 1;
-                assert_eq!(
-                    known.deliveries, range.delivery_count,
-                    "deliveries of {offset}"
-                );
-                assert!(
-                    known.deliveries <= self.limits.max_deliveries,
-                    "{offset} too often"
-                );
-                known.state = RecordState::Held { member, until_ms };
+                self.handed_out += 1;
             }
         }
-        if mode == AcquireMode::RecordLimit {
-            assert!(count <= max_records as usize, "{count} of {max_records}");
-        }
-        self.handed_out += count;
-        // What was read and is aborted or does not exist is done with, unless it is not reached yet.
-        let (start, reached) = (self.partition.start_offset(), self.reached());
-        for offset in from..reached {
-            let known = self
-                .offsets
-                .entry(offset)
-                .or_insert_with(ExpectedRecord::new);
-            if known.state == RecordState::Available && !self.is_record(offset) && offset < start {
-                self.offsets.get_mut(&offset).unwrap().state = RecordState::Done;
-            }
-        }
-        count
     }
 
-    fn reached(&self) -> i64 {
-        self.partition.start_offset() + self.partition.in_flight()
-    }
-
-    fn forget_trimmed(&mut self) {
-        let start = self.log_start;
-        for (_, known) in self.offsets.range_mut(..start) {
-            known.state = RecordState::Done;
-        }
-    }
-
-    /// Acknowledges a random stretch for a random member; right or wrong.
-    fn acknowledge(&mut self) {
-        let reached = self.reached();
-        if reached == 0 {
+    fn check_delivery(&self, offset: i64) {
+        assert!(!self.finished.contains(&offset), "{offset} is finished");
+        let aborted = self.log.iter().filter(|it| it.kind == Kind::Aborted);
+        assert!(
+            aborted
+                .flat_map(|it| &it.records)
+                .all(|it| it.offset != offset)
+        );
+        assert!(
+            self.retries.get(&offset) <= Some(&self.now_ms),
+            "{offset} has a backoff"
+        );
+        if self.changes || self.reading == Reading::Batches {
             return;
         }
-        let held: Vec<(i64, usize)> = self
-            .offsets
+        let (record, kind) = self.appended[&offset];
+        if let (Delay::Until(at_ms), Kind::Records) = (record.delay, kind) {
+            let left_ms = at_ms - time(self.now_ms).wall_ms;
+            // A distant time is delivered at once, so it may come again when it is no longer distant.
+            assert!(left_ms <= 0 || !self.rules.has_dead_letters && left_ms + self.now_ms > 400);
+        }
+        let same_batch = self
+            .log
             .iter()
-            .filter_map(|(&at, known)| match known.state {
-                RecordState::Held { member, .. } => Some((at, member)),
-                _ => None,
-            })
-            .collect();
-        let (first, member) = if held.is_empty() || self.random.chance(10) {
-            (
-                self.random.below(reached),
-                self.random.below(MEMBERS as i64) as usize,
-            )
-        } else {
-            held[self.random.below(held.len() as i64) as usize]
+            .find(|it| it.span.last_offset >= offset)
+            .unwrap()
+            .span;
+        for (earlier, (other, other_kind)) in self.appended.range(..offset) {
+            let is_barrier = [kind, *other_kind].contains(&Kind::Unreadable)
+                && *earlier < same_batch.base_offset;
+            let is_of_key =
+                kind == Kind::Records && record.key.is_some() && record.key == other.key;
+            if self.reading == Reading::OrderedRecords && (is_barrier || is_of_key) {
+                let is_deleted_batch = *other_kind == Kind::Unreadable && *earlier < self.log_start;
+                assert!(
+                    is_deleted_batch || self.stored_at(*earlier) == Some(Delivered::FINISHED),
+                    "{offset} comes before the end of {earlier}"
+                );
+            }
+        }
+    }
+
+    fn stored_at(&self, offset: i64) -> Option<Delivered> {
+        let (start, batches) = &self.stored;
+        let batch = batches
+            .iter()
+            .find(|it| (it.first..=it.last).contains(&offset));
+        batch
+            .map(|it| it.delivered)
+            .or((offset < *start).then_some(Delivered::FINISHED))
+    }
+
+    /// Acknowledges a range, mostly one that the member holds.
+    fn acknowledge_some(&mut self) {
+        let held = Vec::from_iter(self.locks.iter().map(|(offset, lock)| (*offset, lock.0)));
+        let (first, mut member) = match held.len() {
+            0 => (self.below(self.end() + 1), "a"),
+            count => held[self.random.index(count)],
         };
-        let is_his = |run: &Self, at: i64| matches!(run.offsets.get(&at), Some(ExpectedRecord { state: RecordState::Held { member: m, .. }, .. }) if *m == member);
-        let wanted = 1 + self.random.below(15);
-        let mut last = first;
-        while last - first + 1 < wanted && (is_his(self, last + 1) || self.random.chance(3)) {
+        if self.random.chance(10) {
+            member = self.member();
+        }
+        let (mut last, wanted) = (first, self.below(15));
+        while last - first < wanted && (self.holds(member, last + 1) || self.random.chance(3)) {
             last += 1;
         }
-        let each = self.random.chance(40);
-        let count = if each { last - first + 1 } else { 1 };
-        let kinds: Vec<i8> = (0..count).map(|_| self.random.below(5) as i8).collect();
-        let kind_at = |offset: i64| {
-            kinds[if kinds.len() > 1 {
-                (offset - first) as usize
-            } else {
-                0
-            }]
-        };
-        let start = self.partition.start_offset();
-        self.last_write += 1;
-        let write = self.last_write;
-        let batch = AcknowledgementBatch {
-            first,
-            last,
-            kinds: kinds.clone(),
-        };
-        let result = self.partition.acknowledge(
-            &self.members[member],
-            &[batch],
-            &self.limits,
-            write,
-            self.now_ms,
+        let all = [ACCEPT, ACCEPT, ACCEPT, RELEASE, RELEASE, REJECT, RENEW];
+        let kinds = (first..=last)
+            .map(|_| all[self.random.index(all.len())])
+            .collect();
+        self.acknowledge(member, first, kinds);
+    }
+
+    fn holds(&self, member: &str, offset: i64) -> bool {
+        self.locks.get(&offset).is_some_and(|lock| lock.0 == member)
+    }
+
+    fn acknowledge(&mut self, member: &'static str, first: i64, kinds: Vec<i8>) {
+        let (start, last) = (
+            self.partition.start_offset(),
+            first + kinds.len() as i64 - 1,
         );
-        let renews = (first.max(start)..=last).any(|at| kind_at(at) == 4);
-        let right = last < start
-            || (last < reached
-                && (first.max(start)..=last).all(|at| is_his(self, at))
-                && (self.limits.may_renew || !renews));
+        let each = Vec::from_iter((first..).zip(kinds.clone()).filter(|it| it.0 >= start));
+        let is_allowed = |(offset, kind): &(i64, i8)| {
+            self.holds(member, *offset) && (*kind != RENEW || self.rules.limits.may_renew)
+        };
+        let batch = [AcknowledgementBatch { first, last, kinds }];
+        let is_right = each.iter().all(is_allowed);
+        let result = self
+            .partition
+            .acknowledge(member, &batch, &self.rules, time(self.now_ms));
         assert_eq!(
             result.is_ok(),
-            right,
-            "{first}..={last} of {member} from {start}: {result:?}"
+            is_right,
+            "{batch:?} of {member}: {result:?}"
         );
-        let Ok(to_write) = result else { return };
-        if last < start {
-            assert_eq!(to_write, None);
-            return;
-        }
-        let mut accepts = false;
-        for offset in first.max(start)..=last {
-            let known = self.offsets.get_mut(&offset).unwrap();
-            let kind = kind_at(offset);
-            let RecordState::Held { until_ms, .. } = known.state else {
-                unreachable!()
-            };
-            known.state = match kind {
-                4 => RecordState::Held {
-                    member,
-                    until_ms: self.now_ms + self.limits.lock_ms,
-                },
-                2 if known.deliveries < self.limits.max_deliveries => RecordState::Ending {
-                    write,
-                    done: false,
-                    until_ms,
-                    member,
-                },
-                _ => RecordState::Ending {
-                    write,
-                    done: true,
-                    until_ms,
-                    member,
-                },
-            };
-            accepts |= kind == 1;
-        }
-        if let Some(to_write) = to_write {
-            self.check_write(&to_write, first.max(start), last);
-            self.writes.push((write, to_write, accepts));
-        }
-    }
-
-    fn check_write(&self, write: &StateWrite, first: i64, last: i64) {
-        assert!(
-            write.start_offset <= first,
-            "{write:?} begins behind {first}"
-        );
-        for batch in &write.batches {
-            assert!(
-                batch.first >= first && batch.last <= last,
-                "{batch:?} in {first}..={last}"
-            );
-        }
-    }
-
-    /// The oldest open write ends.
-    fn end_write(&mut self, stored: bool) {
-        if self.writes.is_empty() {
-            return;
-        }
-        let (write, to_write, _) = self.writes.remove(0);
-        if stored {
-            self.store(&to_write);
-        }
-        self.partition
-            .persisted(write, stored, &self.limits, self.now_ms);
-        for (&offset, known) in &mut self.offsets {
-            let RecordState::Ending {
-                write: of,
-                done,
-                until_ms,
-                member,
-            } = known.state
-            else {
-                continue;
-            };
-            if of != write {
+        let Ok(write) = result else { return };
+        let mut locks = Vec::new();
+        for (offset, kind) in each {
+            if kind == RENEW {
+                self.locks
+                    .insert(offset, (member, self.now_ms + self.rules.limits.lock_ms));
                 continue;
             }
-            let gives_up = known.deliveries >= self.limits.max_deliveries;
-            known.state = match (stored, done, until_ms <= self.now_ms) {
-                (true, true, _) => RecordState::Done,
-                (true, false, _) => RecordState::Available,
-                (false, _, false) => RecordState::Held { member, until_ms },
-                (false, _, true) if gives_up => RecordState::Done,
-                (false, _, true) => RecordState::Available,
-            };
-            known.accepted |= stored
-                && to_write.batches.iter().any(|batch| {
-                    (batch.first..=batch.last).contains(&offset)
-                        && batch.delivered.state == DeliveryState::Acknowledged
-                });
+            locks.extend(self.locks.remove_entry(&offset));
+            self.accepted
+                .extend([ACCEPT, GAP].contains(&kind).then_some(offset));
+        }
+        assert_eq!(write.is_some(), !locks.is_empty());
+        self.writes.extend(write.map(|(number, write)| OpenWrite {
+            number,
+            write,
+            locks,
+        }));
+    }
+
+    fn take_writes(&mut self) {
+        while let Some((number, write)) = self.partition.next_write(time(self.now_ms)) {
+            let locks = Vec::new();
+            self.writes.push_back(OpenWrite {
+                number,
+                write,
+                locks,
+            });
+        }
+    }
+
+    /// The oldest open write ends. One that is reported as failed may be stored.
+    fn end_write(&mut self, is_stored: bool) {
+        let Some(open) = self.writes.pop_front() else {
+            return;
+        };
+        if is_stored || self.random.chance(30) {
+            self.store(&open.write);
+        }
+        self.partition
+            .persisted(open.number, is_stored, time(self.now_ms));
+        if !is_stored {
+            return self.locks.extend(open.locks);
+        }
+        for (offset, _) in open.locks {
+            let batch = open
+                .write
+                .batches
+                .iter()
+                .find(|it| (it.first..=it.last).contains(&offset));
+            let delivered = batch.map_or(Delivered::FINISHED, |it| it.delivered);
+            self.finished
+                .extend((delivered == Delivered::FINISHED).then_some(offset));
+            if delivered.state == DeliveryState::Available {
+                assert_eq!(delivered.retry_at_ms.is_some(), self.rules.backoff_ms > 0);
+                let retry_ms = delivered.retry_at_ms.map(|at_ms| at_ms - time(0).wall_ms);
+                self.retries.extend(retry_ms.map(|at_ms| (offset, at_ms)));
+            }
         }
     }
 
     fn store(&mut self, write: &StateWrite) {
         let start = write.start_offset.max(self.stored.0);
         self.stored = (start, combine(&self.stored.1, &write.batches, start));
+        let bound = 2 * (self.rules.window + MAX_BATCH) + 1;
+        assert!(self.stored.1.len() as i64 <= bound, "{:?}", self.stored);
+    }
+
+    fn write_letters(&mut self) {
+        for letters in Vec::from_iter(self.partition.letters().take(3)) {
+            let state = self.stored_at(letters.first).map(|it| it.state);
+            assert!(state.is_some(), "a letter comes before its state is stored");
+            self.letters.extend(letters.first..=letters.last);
+            self.partition.archive(letters.first, letters.last);
+        }
     }
 
     fn release(&mut self) {
-        let member = self.random.below(MEMBERS as i64) as usize;
-        self.last_write += 1;
-        let write = self.last_write;
-        let start = self.partition.start_offset();
-        let to_write = self
-            .partition
-            .release_member(&self.members[member], &self.limits, write);
-        let mut count = 0;
-        for (_, known) in self.offsets.range_mut(start..) {
-            if let RecordState::Held {
-                member: m,
-                until_ms,
-            } = known.state
-                && m == member
-            {
-                let done = known.deliveries >= self.limits.max_deliveries;
-                known.state = RecordState::Ending {
-                    write,
-                    done,
-                    until_ms,
-                    member,
-                };
-                count += 1;
-            }
-        }
-        let named: i64 = to_write
-            .iter()
-            .flat_map(|w| &w.batches)
-            .map(|batch| batch.last - batch.first + 1)
-            .sum();
-        assert_eq!(named, count, "what is released is what the member held");
-        if let Some(to_write) = to_write {
-            self.writes.push((write, to_write, false));
-        }
-    }
-
-    fn pass_time(&mut self) {
-        self.now_ms += self.random.below(80);
-        let start = self.partition.start_offset();
-        let to_write = self.partition.expire(&self.limits, self.now_ms);
-        for (_, known) in self.offsets.range_mut(start..) {
-            if let RecordState::Held { until_ms, .. } = known.state
-                && until_ms <= self.now_ms
-            {
-                let gives_up = known.deliveries >= self.limits.max_deliveries;
-                known.state = if gives_up {
-                    RecordState::Done
-                } else {
-                    RecordState::Available
-                };
-            }
-        }
-        // The write may or may not succeed, because no client waits for it.
-        if let Some(to_write) = to_write
-            && self.random.chance(70)
-        {
-            self.store(&to_write);
-        }
-        let earliest = self.offsets.values().filter_map(|known| match known.state {
-            RecordState::Held { until_ms, .. } => Some(until_ms),
-            _ => None,
-        });
-        if let Some(earliest) = earliest.min() {
-            let told = self.partition.next_deadline_ms();
-            assert!(
-                told.is_some_and(|told| told <= earliest),
-                "a lock is forgotten"
-            );
-        }
-    }
-
-    fn trim(&mut self) {
-        if self.end() > self.log_start {
-            self.log_start += self.random.below(self.end() - self.log_start);
-            let start = self.log_start;
-            self.log.retain(|(span, _)| span.last_offset >= start);
-        }
-    }
-
-    /// The broker is killed: what was not stored is forgotten, open writes may have been stored.
-    fn crash(&mut self) {
-        for (_, to_write, _) in std::mem::take(&mut self.writes) {
-            if self.random.chance(50) {
-                self.store(&to_write);
-            } else {
-                // The log ends here.
-                break;
-            }
-        }
-        let (start, batches) = &self.stored;
-        self.partition = SharePartition::load(*start, batches).unwrap();
-        let mut stored_at = BTreeMap::new();
-        for batch in batches {
-            (batch.first..=batch.last).for_each(|at| {
-                stored_at.insert(at, batch.delivered);
-            });
-        }
-        for (&offset, known) in &mut self.offsets {
-            let stored = stored_at.get(&offset);
-            let is_done = offset < *start
-                || stored.is_some_and(|stored| stored.state != DeliveryState::Available);
-            assert!(
-                !known.accepted || is_done,
-                "the acceptance of {offset} is lost"
-            );
-            known.state = if is_done {
-                RecordState::Done
-            } else {
-                RecordState::Available
-            };
-            known.deliveries = stored.map_or(0, |stored| stored.count);
-        }
-    }
-
-    fn check(&self) {
-        let start = self.partition.start_offset();
-        for (offset, known) in self.offsets.range(..start) {
-            let is_over = known.state == RecordState::Done || !self.is_record(*offset);
-            assert!(
-                is_over || *offset < self.log_start,
-                "{offset} is lost: {known:?}, {start}"
-            );
-        }
-        assert!(
-            self.partition.in_flight() <= self.limits.max_in_flight + 12 + 4,
-            "too many"
+        let (member, lost_at) = (
+            self.member(),
+            self.random.chance(50).then_some(time(self.now_ms)),
         );
+        self.partition.release_member(member, &self.rules, lost_at);
+        self.locks.retain(|_, lock| lock.0 != member);
+    }
+
+    fn pass_time(&mut self, ms: i64) {
+        let (deadline, now_ms) = (
+            self.partition.next_deadline_ms(time(self.now_ms)),
+            self.now_ms + ms,
+        );
+        let earliest = self.locks.values().map(|lock| lock.1).min();
+        assert!(
+            earliest.is_none() || deadline.is_some() && deadline <= earliest,
+            "a lock is forgotten"
+        );
+        self.now_ms = now_ms;
+        if deadline.is_some_and(|at_ms| at_ms <= now_ms) {
+            self.partition.tick(&self.rules, time(now_ms));
+            self.locks.retain(|_, lock| lock.1 > now_ms);
+        }
+    }
+
+    /// Retention deletes the first batch, or compaction one record.
+    fn delete(&mut self) {
+        if self.log.len() > 1 && self.random.chance(50) {
+            self.log_start = self.log.remove(0).span.last_offset + 1;
+            self.deleted.extend(0..self.log_start);
+            return;
+        }
+        let offset = self.below(self.end() + 1);
+        if self
+            .appended
+            .get(&offset)
+            .is_some_and(|it| it.1 == Kind::Records)
+        {
+            self.deleted.insert(offset);
+        }
+    }
+
+    /// The leader is killed. The first open writes may be stored.
+    fn crash(&mut self) {
+        let count = self.random.index(self.writes.len() + 1);
+        for open in std::mem::take(&mut self.writes).into_iter().take(count) {
+            self.store(&open.write);
+        }
+        let ((start, batches), rules) = (&self.stored, (self.reading, &self.rules));
+        self.partition = SharePartition::load(*start, batches, rules, time(self.now_ms)).unwrap();
+        self.locks.clear();
     }
 
     fn step(&mut self) {
-        match self.random.below(100) {
-            0..=14 => self.append(),
-            15..=44 => drop({
-                let most = 1 + self.random.below(30);
-                self.acquire(most)
-            }),
-            45..=69 => self.acknowledge(),
-            70..=84 => {
-                let stored = self.random.chance(85);
-                self.end_write(stored);
+        match self.below(100) {
+            0..=11 => self.append(),
+            12..=36 => {
+                let max_records = 1 + self.below(30);
+                self.fetch(max_records);
             }
-            85..=88 => self.release(),
-            89..=96 => self.pass_time(),
-            97..=98 => self.trim(),
+            37..=58 => self.acknowledge_some(),
+            59..=80 => {
+                let is_stored = self.random.chance(85);
+                self.end_write(is_stored);
+            }
+            81..=84 => self.write_letters(),
+            85..=86 => self.release(),
+            87..=94 => {
+                let ms = self.below(80);
+                self.pass_time(ms);
+            }
+            95..=96 => self.delete(),
+            97..=98 if self.changes => {
+                self.reading = READINGS[self.random.index(3)];
+                self.partition
+                    .configure(self.reading, &self.rules, time(self.now_ms));
+            }
             _ => self.crash(),
         }
-        self.check();
+        self.take_writes();
+        assert!(self.locks.len() as i64 <= self.rules.limits.max_in_flight + MAX_BATCH);
     }
 
-    /// All members process their records without faults. No record may be left.
+    /// All members accept their records without faults. No record may be left.
     fn finish(&mut self) {
+        self.append();
         for _ in 0..20_000 {
+            for (offset, (member, _)) in self.locks.clone() {
+                self.acknowledge(member, offset, vec![ACCEPT]);
+            }
+            self.write_letters();
+            self.take_writes();
             while !self.writes.is_empty() {
                 self.end_write(true);
             }
-            for member in 0..MEMBERS {
-                let held: Vec<i64> = self
-                    .offsets
-                    .iter()
-                    .filter(|(_, known)| matches!(known.state, RecordState::Held { member: m, .. } if m == member))
-                    .map(|(&at, _)| at)
-                    .collect();
-                for offset in held {
-                    self.last_write += 1;
-                    let write = self.last_write;
-                    let batch = AcknowledgementBatch {
-                        first: offset,
-                        last: offset,
-                        kinds: vec![1],
-                    };
-                    let result = self.partition.acknowledge(
-                        &self.members[member],
-                        &[batch],
-                        &self.limits,
-                        write,
-                        self.now_ms,
-                    );
-                    let until_ms = self.now_ms;
-                    if let Some(to_write) = result.unwrap() {
-                        let known = self.offsets.get_mut(&offset).unwrap();
-                        known.state = RecordState::Ending {
-                            write,
-                            done: true,
-                            until_ms,
-                            member,
-                        };
-                        self.writes.push((write, to_write, true));
-                    }
-                }
-            }
-            let taken = self.acquire(1000);
-            if taken == 0 && self.writes.is_empty() && self.partition.start_offset() >= self.end() {
+            if self.partition.start_offset() >= self.end() {
                 break;
             }
+            self.pass_time(10);
+            self.fetch(1_000);
         }
         assert_eq!(
             self.partition.start_offset(),
             self.end(),
-            "not all is done with"
+            "{:?}",
+            self.partition
         );
-        assert_eq!(self.partition.in_flight(), 0);
-        for (span, aborted) in &self.log {
-            for offset in span.base_offset.max(self.log_start)..=span.last_offset {
-                let state = self.offsets.get(&offset).map(|known| &known.state);
-                assert!(
-                    *aborted || state == Some(&RecordState::Done),
-                    "{offset} is lost: {state:?}"
-                );
-            }
+        assert!(!self.partition.has_work());
+        assert_eq!(self.partition.counts(&self.rules), Default::default());
+        for offset in self.appended.keys().filter(|_| self.rules.has_dead_letters) {
+            let ends = [&self.accepted, &self.letters, &self.deleted];
+            assert!(
+                ends.iter().any(|it| it.contains(offset)),
+                "{offset} is lost"
+            );
         }
     }
 }
 
+/// The wall clock is a constant ahead.
+fn time(monotonic_ms: i64) -> Time {
+    let wall_ms = monotonic_ms + 1_700_000_000_000;
+    Time {
+        monotonic_ms,
+        wall_ms,
+        expiry_ms: wall_ms,
+    }
+}
+
 #[test]
-fn nothing_is_handed_out_twice_or_lost() {
+fn no_record_is_lost_early_out_of_order_or_held_twice() {
     let mut handed_out = 0;
     let ran_all = each_seed(0..SEEDS, |seed| {
         let mut run = Run::new(seed);
@@ -616,7 +571,7 @@ fn nothing_is_handed_out_twice_or_lost() {
         handed_out += run.handed_out;
     });
     assert!(
-        !ran_all || handed_out > 20_000,
+        !ran_all || handed_out > 50_000,
         "the test did little: {handed_out}"
     );
 }

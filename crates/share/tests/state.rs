@@ -24,7 +24,7 @@ fn key(partition: i32) -> ShareKey {
 }
 
 fn batch(first: i64, last: i64, state: DeliveryState, count: u16) -> StateBatch {
-    let delivered = Delivered { state, count };
+    let delivered = Delivered::new(state, count);
     StateBatch {
         first,
         last,
@@ -399,4 +399,21 @@ fn run(seed: u64) {
 #[test]
 fn the_state_is_what_was_stored() {
     each_seed(0..1500, run);
+}
+
+#[test]
+fn a_read_waits_for_the_writes_before_it() {
+    let mut shell = Shell::new();
+    shell
+        .ask(|states, time, token, out| states.initialize(time, &key(0), true, (0, 0), token, out));
+    let accepted = write(0, &[batch(0, 0, DeliveryState::Acknowledged, 1)]);
+    shell.ask(|states, time, token, out| {
+        states.write(time, (&key(0), true), (0, 0), &accepted, token, out)
+    });
+    let read =
+        shell.ask(|states, time, token, out| states.read(time, &key(0), true, 0, token, out));
+    assert!(
+        !shell.replies.contains_key(&read),
+        "the acceptance is not committed"
+    );
 }

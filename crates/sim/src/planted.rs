@@ -58,6 +58,16 @@ pub const SEARCHES: &[Search] = &[
     (Fault::ControllerNeverResigns,  "--nodes 3 --work 1 --plain --with sick-nodes", 1..=200),
     (Fault::SlowDiskIgnored,         "--nodes 3 --work 1 --plain --with sick-nodes", 1..=200),
     (Fault::FrozenNodeKeepsClients,  "--nodes 3 --work 1 --plain --with sick-nodes", 1..=200),
+    (Fault::UnblockBeforeCommit,       "--nodes 3 --work 10 --queues", 1..=500),
+    (Fault::UnstoredExpiry,            "--nodes 1 --work 10 --queues", 1..=500),
+    (Fault::ScanFromEnd,               "--nodes 1 --work 10 --queues", 1..=500),
+    (Fault::ZombieAcknowledgement,     "--nodes 1 --work 10 --queues", 1..=500),
+    (Fault::SnapshotWithoutRetryTimes, "--nodes 1 --work 10 --queues", 1..=500),
+    (Fault::ArchiveBeforeLetter,       "--nodes 3 --work 10 --queues", 1..=500),
+    (Fault::ArchivingLoadedAsArchived, "--nodes 3 --work 10 --queues", 1..=500),
+    (Fault::ScanPastStableOffset,      "--nodes 1 --work 5 --queues",  1..=500),
+    (Fault::UnstoredGaps,              "--nodes 1 --work 5 --queues",  1..=500),
+    (Fault::MissedDeadline,            "--nodes 1 --work 1 --queues",  1..=500),
 ];
 
 /// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a

@@ -86,11 +86,31 @@ pub enum Fault {
     SlowDiskIgnored,
     /// A node with outdated metadata or blocked workers keeps the connections of its clients open.
     FrozenNodeKeepsClients,
+    /// The next record of a key is ready before the acceptance of the earlier one is committed.
+    UnblockBeforeCommit,
+    /// A record whose last lock expires is finished without a write.
+    UnstoredExpiry,
+    /// A new leader scans the keys from the end of the window, and not from its start.
+    ScanFromEnd,
+    /// A member can acknowledge a record that another one holds.
+    ZombieAcknowledgement,
+    /// The snapshot of a share-partition lacks the ends of backoffs.
+    SnapshotWithoutRetryTimes,
+    /// A record is archived before its dead letter is written.
+    ArchiveBeforeLetter,
+    /// A new leader takes the records that wait for a dead letter for finished.
+    ArchivingLoadedAsArchived,
+    /// A queue of committed records scans those of open transactions.
+    ScanPastStableOffset,
+    /// The stored state of a share-partition lacks the gaps between finished records.
+    UnstoredGaps,
+    /// The timer of a share-partition keeps sleeping when an earlier deadline appears.
+    MissedDeadline,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 50] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -131,6 +151,16 @@ impl Fault {
         Self::ControllerNeverResigns,
         Self::SlowDiskIgnored,
         Self::FrozenNodeKeepsClients,
+        Self::UnblockBeforeCommit,
+        Self::UnstoredExpiry,
+        Self::ScanFromEnd,
+        Self::ZombieAcknowledgement,
+        Self::SnapshotWithoutRetryTimes,
+        Self::ArchiveBeforeLetter,
+        Self::ArchivingLoadedAsArchived,
+        Self::ScanPastStableOffset,
+        Self::UnstoredGaps,
+        Self::MissedDeadline,
     ];
 }
 

@@ -1,17 +1,14 @@
 //! AlterConfigs (key 33): replaces all settings of a resource (KIP-133; superseded by
 //! IncrementalAlterConfigs, but old tools send it).
 
-use std::sync::Arc;
-
 use dlog_security::acl::Operation;
 use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::configs::{check, check_named_once, null_value, once_each, resource};
+use super::configs::{check, check_named_once, dead_letters, null_value, once_each, resource};
 use super::parts::text;
 use crate::context::Context;
-use crate::state::BrokerState;
 use crate::topics::TopicError;
 
 /// Answers AlterConfigs.
@@ -28,7 +25,7 @@ pub async fn handle(ctx: &Context, request: AlterConfigsRequest) -> AlterConfigs
         let (kind, name) = named(asked);
         let allowed = allowed.and_then(|()| check(&rights, Operation::AlterConfigs, kind, &name));
         let changed = match allowed {
-            Ok(()) => replace(&ctx.state, asked, validate_only).await,
+            Ok(()) => replace(ctx, asked, validate_only).await,
             refused => refused,
         };
         responses.push(answer(asked, changed));
@@ -52,12 +49,13 @@ fn answer(
 }
 
 async fn replace(
-    state: &Arc<BrokerState>,
+    ctx: &Context,
     asked: &AlterConfigsResource,
     validate_only: bool,
 ) -> Result<(), TopicError> {
     let resource = resource(asked.resource_type, &asked.resource_name)?;
     check_named_once(asked.configs.iter().map(|config| &*config.name))?;
+    let state = &ctx.state;
     let image = state.image();
     let set = image.configs(&resource).into_iter().flatten();
     let mut changes: Vec<(String, Option<String>)> = set
@@ -69,6 +67,7 @@ async fn replace(
         let value = value.ok_or_else(|| null_value(&config.name))?;
         changes.push((config.name.to_string(), Some(value.to_string())));
     }
+    dead_letters::sign(ctx, &resource, &mut changes)?;
     state
         .change_configs(&resource, &changes, validate_only)
         .await

@@ -1,5 +1,6 @@
 //! The resources that requests name, for DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources.
 
+pub(super) mod dead_letters;
 pub(super) mod in_force;
 
 use std::collections::{HashMap, HashSet};

@@ -12,7 +12,7 @@ use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsRe
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::configs::{
-    BROKER_LOGGER, check, check_named_once, loggers, null_value, once_each, resource,
+    BROKER_LOGGER, check, check_named_once, dead_letters, loggers, null_value, once_each, resource,
 };
 use super::parts::text;
 use crate::cluster::audit::Subject;
@@ -85,6 +85,7 @@ async fn alter(
             new_value(state, &image, &resource, config)?,
         ));
     }
+    dead_letters::sign(ctx, &resource, &mut changes)?;
     state
         .change_configs(&resource, &changes, validate_only)
         .await

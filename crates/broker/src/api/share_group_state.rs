@@ -138,7 +138,10 @@ pub async fn read(
 }
 
 fn batch(batch: &dlog_share::StateBatch) -> found::StateBatch {
+    let tag = batch.delivered.tag().into_iter();
+    let tag = tag.map(|(tag, bytes)| (tag.cast_signed(), bytes.to_vec().into()));
     found::StateBatch::default()
+        .with_unknown_tagged_fields(tag.collect())
         .with_first_offset(batch.first)
         .with_last_offset(batch.last)
         .with_delivery_state(batch.delivered.state.id())
@@ -152,7 +155,10 @@ fn change_of(partition: &PartitionWrite) -> Change {
         .map(|batch| dlog_share::StateBatch {
             first: batch.first,
             last: batch.last,
-            delivered: delivered(batch.state, batch.count),
+            delivered: {
+                let tags = batch.tag.iter().map(|(tag, bytes)| (*tag, &bytes[..]));
+                delivered(batch.state, batch.count, tags)
+            },
         });
     let write = StateWrite {
         start_offset: partition.start_offset,

@@ -34,11 +34,6 @@ static MISSING: &[(&str, i16, &str)] = &[
         "nodes join and leave the quorum by themselves",
     ),
     (
-        "share.version",
-        2,
-        "share groups have no dead letter topics",
-    ),
-    (
         "streams.version",
         1,
         "groups of Kafka Streams that the server assigns are not served",

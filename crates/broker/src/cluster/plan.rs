@@ -3,6 +3,7 @@
 //! *The returned records fit the image. An error changes nothing.*
 
 mod capacity;
+mod queue_settings;
 mod readers;
 mod request;
 mod security;
@@ -26,6 +27,7 @@ use super::room::{Budget, Disks};
 use crate::guard::FillLimit;
 use crate::partitions::TopicSettings;
 use crate::settings::CurrentSettings;
+pub(crate) use queue_settings::{Author, check_queue_readers};
 pub(crate) use readers::{check_reader, check_readers};
 pub use request::{NewTopic, TopicError, check_name};
 pub use security::{CredentialChange, QuotaChange, SecurityChange};
@@ -430,9 +432,19 @@ impl Planner<'_> {
                 ));
             }
             ConfigResource::Broker(_) => configs::check_broker_config,
-            ConfigResource::Group(_) => configs::check_group_config,
+            ConfigResource::Group(id) => return self.configure_group(id, changes),
             ConfigResource::ClientMetrics(_) => configs::check_client_metrics_config,
         };
+        self.configure_with(check, resource, changes)
+    }
+
+    /// As [`Planner::configure`], with the function that checks each setting.
+    fn configure_with(
+        &self,
+        check: fn(&str, Option<&str>) -> Result<&'static configs::ConfigDef, ConfigError>,
+        resource: &ConfigResource,
+        changes: &[(String, Option<String>)],
+    ) -> Result<Vec<MetadataRecord>, TopicError> {
         let set = self.image.configs(resource);
         let mut records = Vec::with_capacity(changes.len());
         for (name, value) in changes {

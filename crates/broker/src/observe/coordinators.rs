@@ -19,7 +19,7 @@ use crate::observe::lag::{GroupLag, LagSnapshot, PartitionLag};
 use crate::state::BrokerState;
 
 /// Maximum number of groups in `/metrics`: those that are furthest behind.
-const MAX_GROUPS: usize = 100;
+pub(super) const MAX_GROUPS: usize = 100;
 
 const STATES: [GroupState; 6] = [
     GroupState::Empty,
@@ -36,8 +36,15 @@ struct StateLabel {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct GroupLabel {
+pub(super) struct GroupLabel {
     group: Arc<str>,
+}
+
+impl GroupLabel {
+    pub(super) fn of(group: &Arc<str>) -> Self {
+        let group = group.clone();
+        Self { group }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -164,7 +171,7 @@ fn encode_states(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fm
 }
 
 /// The groups with committed offsets, those that are furthest behind first.
-fn sorted(known: &LagSnapshot) -> Vec<&GroupLag> {
+pub(super) fn sorted(known: &LagSnapshot) -> Vec<&GroupLag> {
     let with_offsets = known.groups.iter().filter(|one| !one.partitions.is_empty());
     let mut groups: Vec<_> = with_offsets.collect();
     // The sort is stable, so groups that are equally far behind keep their order.
@@ -177,9 +184,7 @@ fn encode_groups(
     groups: &[&GroupLag],
     now_ms: i64,
 ) -> fmt::Result {
-    let label = |one: &GroupLag| GroupLabel {
-        group: one.group_id.clone(),
-    };
+    let label = |one: &GroupLag| GroupLabel::of(&one.group_id);
     encode::gauges(
         encoder,
         "group_lag_records",
@@ -213,7 +218,7 @@ fn encode_groups(
 }
 
 /// Seconds since a time; 0 if there is nothing to read.
-fn age_s(since_ms: Option<i64>, now_ms: i64) -> f64 {
+pub(super) fn age_s(since_ms: Option<i64>, now_ms: i64) -> f64 {
     let age_ms = since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms).max(0));
     age_ms as f64 / 1000.0
 }

@@ -25,6 +25,7 @@ mod node;
 pub mod offline;
 mod partitions;
 pub mod probe;
+mod queues;
 mod quorum;
 pub mod registry;
 pub mod status;

@@ -198,6 +198,7 @@ impl Collector for NodeCollector {
         crate::compaction::encode_metrics(&state.compaction, encoder)?;
         encode_clients(encoder, &state)?;
         self.coordinators.encode(encoder, &state)?;
+        super::queues::encode(encoder, &state)?;
         encode_disk(encoder, &state)?;
         super::journal::encode(encoder, &state.journal.figures())?;
         super::copies::encode(encoder, &state)?;

@@ -372,6 +372,13 @@ impl PeerPort {
                     PeerAnswer::Unavailable("this node does not lead partitions yet".to_owned())
                 }
             },
+            (PeerRequest::ResumeLetters(parts), Some(_)) => match self.state.get() {
+                Some(state) => {
+                    crate::share::letters::resume_here(state, parts);
+                    PeerAnswer::Ack
+                }
+                None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
+            },
             (PeerRequest::Clients, Some(_)) => match self.state.get() {
                 Some(state) => PeerAnswer::Clients(clients::connected_here(state).await),
                 None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),

@@ -1,20 +1,17 @@
 //! Acquires records of a share-partition: reads the next batches, and acquires the available records in them.
 //!
-//! Records are not decoded: the headers of their batches have the offsets.
+//! Records are not decoded: the headers of their batches have the offsets. Queues with order or delays are the exception; `pick`
+//! serves them.
 
 use std::sync::Arc;
 
 use dlog_share::{Acquire, AcquireMode, Acquired, Span};
-use dlog_storage::{
-    AbortedTransaction, BatchSpan, Log, LogSlice, ReadLimit, SliceBytes, StorageError,
-};
-use kafka_protocol::ResponseError;
+use dlog_storage::{Log, SliceBytes};
 
+use super::read::{ReadBatches, ReadLimits, read, span_of};
 use super::{SharePart, ShareRefusal};
 use crate::coordinator::CoordinatorState;
 use crate::error::storage_error_code;
-use crate::partitions::Partition;
-use crate::remote::{ReadRequest, RecordRead, Remote, read_records};
 
 /// Maximum number of consecutive reads that find only finished records, before other tasks get their turn.
 const MAX_TRIES: usize = 32;
@@ -59,19 +56,12 @@ pub enum AcquireResult {
     Again,
 }
 
-/// Batches that were read, and the aborted or empty ones among them.
-struct ReadBatches {
-    slice: LogSlice,
-    spans: Vec<BatchSpan>,
-    aborted: Vec<(i64, i64)>,
-}
-
 impl SharePart {
     /// Whether the next read may have to wait for a disk.
     pub fn is_far_behind(self: &Arc<Self>, state: &Arc<CoordinatorState>) -> bool {
-        let next = self.step(state, |core, _, _| core.next_fetch_offset());
+        let next = self.step(state, |core, now| core.next_fetch_offset(&now.rules));
         let end = self.partition().log().ok().map(|log| log.high_watermark());
-        matches!((next, end), (Some(next), Some(end)) if end - next > FAR_BEHIND)
+        matches!((next, end), (Some(Some(next)), Some(end)) if end - next > FAR_BEHIND)
     }
 
     /// Bytes that could be read now, up to `max_bytes`.
@@ -84,10 +74,14 @@ impl SharePart {
         take: &RecordRequest,
     ) -> Result<usize, ShareRefusal> {
         let log = self.partition().log()?;
+        // More bytes may depend on the end of these records.
+        if self.step(state, |core, _| core.ready(0).next().is_some()) == Some(true) {
+            return Ok(take.max_bytes);
+        }
         let Some(from) = self.next_offset(state, log) else {
             return Ok(0);
         };
-        match log.read_range(from, take.max_bytes, limit_of(take)) {
+        match log.read_range(from, take.max_bytes, limits_of(take).end) {
             Ok(slice) => Ok(slice.len()),
             Err(error) if error.is_offloaded() => Ok(take.max_bytes),
             Err(error) => Err(storage_error_code(&error).into()),
@@ -104,15 +98,18 @@ impl SharePart {
         take: &RecordRequest,
     ) -> Result<AcquireResult, ShareRefusal> {
         let log = self.partition().log()?;
+        if let Some(picked) = self.pick(state, take)? {
+            return Ok(AcquireResult::Records(picked));
+        }
         for _ in 0..MAX_TRIES {
             let Some(from) = self.next_offset(state, log) else {
                 return Ok(AcquireResult::Nothing);
             };
-            let Some(read) = read(&state.remote, self.partition(), from, take)? else {
+            let Some(read) = read(&state.remote, self.partition(), from, limits_of(take))? else {
                 return Ok(AcquireResult::Nothing);
             };
             let spans: Vec<Span> = read.spans.iter().map(span_of).collect();
-            let acquired = self.step(state, |core, limits, now_ms| {
+            let acquired = self.step(state, |core, now| {
                 let request = Acquire {
                     member: &take.member,
                     mode: take.mode,
@@ -122,7 +119,7 @@ impl SharePart {
                     spans: &spans,
                     aborted: &read.aborted,
                 };
-                core.acquire(request, limits, now_ms)
+                core.acquire(request, &now.rules, now.time.monotonic_ms)
             });
             let Some(acquired) = acquired else {
                 return Ok(AcquireResult::Again);
@@ -144,112 +141,16 @@ impl SharePart {
     /// The offset to read from; `None` when no record may be acquired now.
     fn next_offset(self: &Arc<Self>, state: &Arc<CoordinatorState>, log: &Log) -> Option<i64> {
         let log_start = log.log_start_offset();
-        let next = self.step(state, |core, limits, _| {
+        let next = self.step(state, |core, now| {
             core.raise_start(log_start);
-            core.can_acquire(limits).then(|| core.next_fetch_offset())
+            core.next_fetch_offset(&now.rules)
         });
         next.flatten()
     }
 }
 
-fn limit_of(take: &RecordRequest) -> ReadLimit {
-    if take.committed_only {
-        ReadLimit::Stable
-    } else {
-        ReadLimit::Acknowledged
-    }
-}
-
-fn read(
-    remote: &Remote,
-    partition: &Arc<Partition>,
-    from: i64,
-    take: &RecordRequest,
-) -> Result<Option<ReadBatches>, ShareRefusal> {
-    let log = partition.log()?;
-    let last_wanted = |from: i64| from.saturating_add(take.max_records.max(1) - 1);
-    let request = ReadRequest {
-        offset: from,
-        last_offset: last_wanted(from),
-        max_bytes: take.max_bytes,
-        is_first: true,
-    };
-    let from_disk = |from| log.read_range(from, take.max_bytes, limit_of(take));
-    let (from, slice, aborted) = match read_records(Some(remote), partition, request, from_disk)? {
-        RecordRead::Disk(from, Ok(slice)) => (from, slice, None),
-        RecordRead::Store(read) => (from, read.records, Some(read.aborted)),
-        RecordRead::Loading => return Ok(None),
-        // Further records have left the disk meanwhile.
-        RecordRead::Disk(from, Err(error)) if error.is_offloaded() => {
-            return read(remote, partition, from, take);
-        }
-        // The log was cut meanwhile. The next attempt takes that into account.
-        RecordRead::Disk(_, Err(StorageError::OffsetOutOfRange { .. })) => return Ok(None),
-        RecordRead::Disk(_, Err(error)) => return Err(storage_error_code(&error).into()),
-    };
-    if slice.is_empty() {
-        return Ok(None);
-    }
-    let spans = slice.batches(|span| span.header.last_offset() >= last_wanted(from));
-    let spans = spans.map_err(|error| {
-        tracing::error!(event = "fetch_failed", dir = %log.dir().display(), from, %error, "batches cannot be read");
-        ShareRefusal::from(ResponseError::KafkaStorageError)
-    })?;
-    let Some(last) = spans.last() else {
-        return Ok(None);
-    };
-    let ended = match (take.committed_only, aborted) {
-        (false, _) => Vec::new(),
-        (true, Some(ended)) => ended,
-        (true, None) => {
-            let ended = log.aborted_transactions(from, last.header.next_offset());
-            // Records that were offloaded meanwhile have left that list.
-            if from < log.local_start_offset() {
-                return Ok(None);
-            }
-            ended.map_err(|error| ShareRefusal::from(storage_error_code(&error)))?
-        }
-    };
-    let aborted = undelivered_spans(&spans, &ended);
-    Ok(Some(ReadBatches {
-        slice,
-        spans,
-        aborted,
-    }))
-}
-
-/// An empty batch stands for its last offset only. After a recovery it spans a billion, which members would acquire one by one.
-fn span_of(span: &BatchSpan) -> Span {
-    let last_offset = span.header.last_offset();
-    let base_offset = if span.header.record_count == 0 {
-        last_offset
-    } else {
-        span.header.base_offset
-    };
-    Span {
-        base_offset,
-        last_offset,
-    }
-}
-
-/// The batches that are empty, or belong to an aborted transaction.
-fn undelivered_spans(spans: &[BatchSpan], ended: &[AbortedTransaction]) -> Vec<(i64, i64)> {
-    let is_aborted = |span: &&BatchSpan| {
-        let header = &span.header;
-        header.is_transactional()
-            && !header.is_control()
-            && ended.iter().any(|ended| {
-                ended.producer_id == header.producer_id
-                    && (ended.first_offset..=ended.last_offset).contains(&header.base_offset)
-            })
-    };
-    let undelivered = spans
-        .iter()
-        .filter(|span| span.header.record_count == 0 || is_aborted(span));
-    undelivered
-        .map(span_of)
-        .map(|span| (span.base_offset, span.last_offset))
-        .collect()
+fn limits_of(take: &RecordRequest) -> ReadLimits {
+    ReadLimits::new(take.max_records, take.max_bytes, take.committed_only)
 }
 
 /// The part of the read bytes that holds the acquired records.

@@ -1,33 +1,55 @@
 //! Share groups in the server (KIP-932): sessions, the share-partitions that members fetch from, and their durable state.
 //!
-//! [`ShareGroups`] finds a [`SharePart`], which has the pure core behind a lock of its own. `look` reads records for it. `store`
-//! keeps the durable state, and `persister` finds the node that keeps it. *A session that is lost releases the records of its
+//! [`ShareGroups`] finds a [`SharePart`], which has the pure core behind a lock of its own. `store` keeps the durable
+//! state, and `persister` finds the node that keeps it.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `read`, `look` | read whole batches, and acquire them |
+//! | `load`, `decode`, `memory`, `pick` | the same for single records, in queues with order or delays |
+//! | `letters` | write dead letters |
+//! | `settings`, `status` | the settings of a group, and its figures |
+//!
+//! *A session that is lost releases the records of its
 //! member. A share-partition is served by one [`SharePart`] at a time: a retired one hands out and stores nothing any more.*
 
+mod decode;
+pub(crate) mod letters;
+mod load;
 mod look;
+mod memory;
 mod part;
 pub mod persister;
+mod pick;
+mod read;
 mod remote;
+pub(crate) mod settings;
 pub mod setup;
+pub(crate) mod status;
 pub mod store;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use dlog_share::{
-    AcknowledgeError, FetchStep, ReleasedSession, SessionError, SessionKey, ShareKey, ShareLimits,
+    AcknowledgeError, FetchStep, ReleasedSession, SessionError, SessionKey, ShareKey,
     ShareSessions, StateError,
 };
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use self::letters::LetterWriters;
+use self::memory::{PartMemory, QueueMemory};
+use self::settings::QueueSettings;
+use self::status::QueueCounters;
 use crate::coordinator::CoordinatorState;
 use crate::partitions::Partition;
 pub use look::{AcquireResult, AcquiredRecords, RecordRequest};
 pub(crate) use part::Acknowledging;
 pub use part::SharePart;
 pub(crate) use remote::delivered;
+pub use settings::limits;
 
 /// A topic's id and a partition of it.
 pub type TopicPartition = (Uuid, i32);
@@ -99,17 +121,10 @@ type Parts = HashMap<TopicPartition, Arc<SharePart>>;
 pub struct ShareGroups {
     sessions: Mutex<ShareSessions>,
     groups: Mutex<HashMap<Arc<str>, Parts>>,
-}
-
-/// The settings of a group.
-pub fn limits(state: &CoordinatorState, group: &str) -> ShareLimits {
-    let settings = state.group_settings(group);
-    ShareLimits {
-        max_deliveries: u16::try_from(settings.share_delivery_count_limit).unwrap_or(u16::MAX),
-        lock_ms: i64::from(settings.share_record_lock_duration_ms),
-        max_in_flight: i64::from(settings.share_partition_max_record_locks),
-        may_renew: settings.share_renew_acknowledge_enable,
-    }
+    /// Created for the first queue.
+    memory: OnceLock<Arc<QueueMemory>>,
+    letters: LetterWriters,
+    pub(crate) counters: QueueCounters,
 }
 
 impl ShareGroups {
@@ -118,6 +133,35 @@ impl ShareGroups {
         Self {
             sessions: Mutex::new(ShareSessions::new(max_sessions)),
             groups: Mutex::default(),
+            memory: OnceLock::new(),
+            letters: LetterWriters::default(),
+            counters: QueueCounters::default(),
+        }
+    }
+
+    /// Gives a share-partition its part of the memory, if its group is a queue.
+    fn memory_for(
+        &self,
+        state: &CoordinatorState,
+        settings: &QueueSettings,
+    ) -> Option<Arc<PartMemory>> {
+        let new = || QueueMemory::new(&state.settings().budgets);
+        settings
+            .is_queue()
+            .then(|| self.memory.get_or_init(new).join())
+    }
+
+    /// The share-partitions of a group, or of all groups.
+    fn parts(&self, group: Option<&str>) -> Vec<Arc<SharePart>> {
+        let groups = self.groups.lock();
+        match group {
+            Some(group) => groups
+                .get(group)
+                .into_iter()
+                .flat_map(Parts::values)
+                .cloned()
+                .collect(),
+            None => groups.values().flat_map(Parts::values).cloned().collect(),
         }
     }
 
@@ -157,12 +201,12 @@ impl ShareGroups {
 
     /// Ends a session, and releases the records of its member.
     pub fn end_session(&self, state: &Arc<CoordinatorState>, key: &SessionKey) {
-        self.end_and_release(state, |sessions| sessions.end(key));
+        self.end_and_release(state, false, |sessions| sessions.end(key));
     }
 
     /// A connection is closed, and with it its session.
     pub fn disconnected(&self, state: &Arc<CoordinatorState>, connection: u64) {
-        self.end_and_release(state, |sessions| sessions.disconnected(connection));
+        self.end_and_release(state, true, |sessions| sessions.disconnected(connection));
     }
 
     /// The session counts until the records of its member are released. If the group had no members before that, the end of an
@@ -170,13 +214,16 @@ impl ShareGroups {
     fn end_and_release(
         &self,
         state: &Arc<CoordinatorState>,
+        is_lost: bool,
         end: impl FnOnce(&mut ShareSessions) -> Option<ReleasedSession>,
     ) {
         let mut sessions = self.sessions.lock();
         let Some(ended) = end(&mut sessions) else {
             return;
         };
-        self.release_member(state, &ended.key.group, &ended.key.member);
+        for part in self.parts(Some(&ended.key.group)) {
+            part.release(state, &ended.key.member, is_lost);
+        }
         drop(sessions);
         if ended.group_is_empty {
             self.retire_unused(&ended.key.group);
@@ -185,16 +232,8 @@ impl ShareGroups {
 
     /// Releases all records that a member holds, so that others can acquire them.
     pub fn release_member(&self, state: &Arc<CoordinatorState>, group: &str, member: &str) {
-        let parts: Vec<_> = {
-            let groups = self.groups.lock();
-            groups
-                .get(group)
-                .into_iter()
-                .flat_map(|p| p.values().cloned())
-                .collect()
-        };
-        for part in parts {
-            part.release(state, member);
+        for part in self.parts(Some(group)) {
+            part.release(state, member, false);
         }
     }
 

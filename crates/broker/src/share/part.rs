@@ -1,21 +1,26 @@
-//! A share-partition in the server: the pure core behind a lock, its writes, its record locks that expire, and the fetches that
-//! wait for it. Appends, released records and expired locks wake these fetches; nothing polls.
+//! A share-partition in the server: the pure core behind a lock, and the work that follows from its steps: writes, timers and dead
+//! letters. Appends, committed writes and timers wake the fetches that wait for it; nothing polls.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use dlog_coordination::Time;
 use dlog_metadata::configs::group::ShareStart;
 use dlog_share::{
-    AcknowledgementBatch, PartitionState, ShareKey, ShareLimits, SharePartition, StateError,
+    AcknowledgementBatch, Delivered, PartitionState, Rules, ShareKey, SharePartition, StateError,
     StateWrite,
 };
+use dlog_storage::planted::{Fault, is_planted};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
-use tokio::sync::{OnceCell, oneshot};
+use tokio::sync::{Notify, OnceCell, oneshot};
 
+use super::decode::Chunk;
+use super::memory::PartMemory;
+use super::settings::QueueSettings;
 use super::store::Change;
-use super::{ShareRefusal, TopicPartition, limits, persister};
+use super::{ShareRefusal, TopicPartition, persister};
 use crate::coordinator::CoordinatorState;
 use crate::partitions::{Partition, WaitList};
 
@@ -27,38 +32,64 @@ pub struct SharePart {
     /// Fetches that wait until something is released.
     waiters: WaitList,
     loaded: OnceCell<()>,
+    /// Held while records are decoded.
+    loading: Arc<tokio::sync::Mutex<()>>,
+    /// Wakes the timer for an earlier deadline.
+    sooner: Arc<Notify>,
     inner: Mutex<Inner>,
 }
 
 struct Inner {
     life: Life,
-    last_write: u64,
     /// Writes in the order of the decisions. They are stored in this order, because a later one may be about the same records.
     writes: VecDeque<Write>,
     /// A task takes writes from the queue.
     is_writing: bool,
-    /// Number of writes in the queue, and of those whose outcome is not known.
-    open_writes: usize,
-    /// A task waits for the next lock to expire.
-    has_timer: bool,
+    /// The time at which the timer wakes, by the monotonic clock; `None` without a timer.
+    timer_at_ms: Option<i64>,
+    /// A task writes the dead letters.
+    has_letter_writer: bool,
+    /// The reason why its last attempt has failed.
+    letter_error: Option<String>,
 }
 
 enum Life {
     /// Its state is not read yet.
     New,
-    Active {
-        core: SharePartition,
-        state_epoch: i32,
-    },
+    Active(Box<Active>),
     /// It serves no more. Another one may have taken its place.
     Retired,
+}
+
+struct Active {
+    core: SharePartition,
+    state_epoch: i32,
+    settings: Arc<QueueSettings>,
+    /// Only a queue has a part of the node's memory.
+    memory: Option<Arc<PartMemory>>,
+}
+
+/// The inputs of a step besides the core.
+pub(super) struct Now<'a> {
+    pub(super) rules: Rules,
+    pub(super) time: Time,
+    pub(super) settings: &'a Arc<QueueSettings>,
+    pub(super) memory: Option<&'a Arc<PartMemory>>,
 }
 
 /// A change to store.
 struct Write {
     change: Change,
-    /// The core's number of the write, and its waiting caller, if the outcome matters.
-    outcome: Option<(u64, oneshot::Sender<Result<(), ShareRefusal>>)>,
+    pending: PendingResult,
+}
+
+/// The receivers of a write's result.
+struct PendingResult {
+    /// The core's number of the write.
+    number: u64,
+    /// The ranges that it finishes. Their records may leave the cache.
+    finished: Vec<(i64, i64)>,
+    caller: Option<oneshot::Sender<Result<(), ShareRefusal>>>,
 }
 
 /// Receives the result of acknowledgements.
@@ -73,15 +104,25 @@ impl SharePart {
             leader_epoch: partition.leader_epoch(),
             waiters: WaitList::default(),
             loaded: OnceCell::new(),
+            loading: Arc::default(),
+            sooner: Arc::default(),
             inner: Mutex::new(Inner {
                 life: Life::New,
-                last_write: 0,
                 writes: VecDeque::new(),
                 is_writing: false,
-                open_writes: 0,
-                has_timer: false,
+                timer_at_ms: None,
+                has_letter_writer: false,
+                letter_error: None,
             }),
         })
+    }
+
+    pub(super) fn key(&self) -> &ShareKey {
+        &self.key
+    }
+
+    pub(super) fn loading(&self) -> &Arc<tokio::sync::Mutex<()>> {
+        &self.loading
     }
 
     /// Whether this node still leads the partition in the epoch of this share-partition.
@@ -115,16 +156,20 @@ impl SharePart {
                 start if start >= 0 => start,
                 _ => self.choose_start(state, &stored).await?,
             };
-            let core = SharePartition::load(start, &stored.batches).map_err(|error| {
+            let settings = state.queue_settings(&self.key.group);
+            let rules = (settings.reading(), &settings.rules(&self.partition.topic));
+            let core = SharePartition::load(start, &stored.batches, rules, state.time()).map_err(|error| {
                 tracing::error!(event = "share_state_failed", share_partition = %self.key, %error, "the stored state is damaged");
                 ShareRefusal::from(ResponseError::UnknownServerError)
             })?;
             let mut inner = self.inner.lock();
             if matches!(inner.life, Life::New) {
-                inner.life = Life::Active {
+                inner.life = Life::Active(Box::new(Active {
                     core,
                     state_epoch: stored.state_epoch,
-                };
+                    memory: state.share.memory_for(state, &settings),
+                    settings,
+                }));
             }
             Ok(())
         };
@@ -172,24 +217,61 @@ impl SharePart {
         self.waiters.wake();
     }
 
-    /// Runs a step of the core. `None` when it is not active.
+    /// Runs a step of the core, and begins the work that follows from it. `None` when the share-partition is not active.
     pub(super) fn step<T>(
         self: &Arc<Self>,
         state: &Arc<CoordinatorState>,
-        f: impl FnOnce(&mut SharePartition, &ShareLimits, i64) -> T,
+        f: impl FnOnce(&mut SharePartition, &Now<'_>) -> T,
     ) -> Option<T> {
-        let limits = limits(state, &self.key.group);
-        let mut inner = self.inner.lock();
-        let Life::Active { core, .. } = &mut inner.life else {
+        self.step_locked(state, &mut self.inner.lock(), f)
+    }
+
+    fn step_locked<T>(
+        self: &Arc<Self>,
+        state: &Arc<CoordinatorState>,
+        inner: &mut Inner,
+        f: impl FnOnce(&mut SharePartition, &Now<'_>) -> T,
+    ) -> Option<T> {
+        let Life::Active(active) = &mut inner.life else {
             return None;
         };
-        let result = f(core, &limits, state.monotonic_ms());
-        let is_due = core.next_deadline_ms().is_some();
-        if is_due && !inner.has_timer {
-            inner.has_timer = true;
-            tokio::spawn(watch_locks(Arc::downgrade(self), state.clone()));
+        let time = state.time();
+        self.follow_settings(state, active, time);
+        let mut now = Now {
+            rules: active.settings.rules(&self.partition.topic),
+            time,
+            settings: &active.settings,
+            memory: active.memory.as_ref(),
+        };
+        if let Some(memory) = now.memory {
+            now.rules.window = now.rules.window.min(memory.max_window());
+        }
+        let core = &mut active.core;
+        let result = f(core, &now);
+        state.share.counters.note_deleted(core.take_deleted());
+        let writes = Vec::from_iter(std::iter::from_fn(|| core.next_write(time)));
+        let (due_ms, has_letters) = (core.next_deadline_ms(time), core.has_letters());
+        for write in writes {
+            self.persist(state, inner, write, None);
+        }
+        self.set_timer(state, inner, due_ms);
+        if has_letters && !std::mem::replace(&mut inner.has_letter_writer, true) {
+            state.share.letters.begin(self.clone());
         }
         Some(result)
+    }
+
+    /// Applies changed settings of the group. The members keep their locks.
+    fn follow_settings(&self, state: &CoordinatorState, active: &mut Active, time: Time) {
+        if active.settings.is_current(&state.image(), &self.key.group) {
+            return;
+        }
+        let settings = state.queue_settings(&self.key.group);
+        let rules = settings.rules(&self.partition.topic);
+        active.core.configure(settings.reading(), &rules, time);
+        active.memory = state.share.memory_for(state, &settings);
+        active.settings = settings;
+        self.waiters.wake();
     }
 
     /// Applies the acknowledgements of a member. The result is known when they are stored.
@@ -202,62 +284,61 @@ impl SharePart {
         member: &str,
         batches: &[AcknowledgementBatch],
     ) -> Result<Option<Acknowledging>, ShareRefusal> {
-        let limits = limits(state, &self.key.group);
-        let now_ms = state.monotonic_ms();
         let mut inner = self.inner.lock();
-        inner.last_write += 1;
-        let number = inner.last_write;
-        let Life::Active { core, state_epoch } = &mut inner.life else {
-            return Err(ResponseError::NotLeaderOrFollower.into());
-        };
-        let write = core.acknowledge(member, batches, &limits, number, now_ms)?;
-        let state_epoch = *state_epoch;
+        let write = self.step_locked(state, &mut inner, |core, now| {
+            core.acknowledge(member, batches, &now.rules, now.time)
+        });
+        let write = write.ok_or(ResponseError::NotLeaderOrFollower)??;
         Ok(write.map(|write| {
             let (sender, receiver) = oneshot::channel();
-            let outcome = Some((number, sender));
-            self.persist(
-                state,
-                &mut inner,
-                Write {
-                    change: Change { state_epoch, write },
-                    outcome,
-                },
-            );
+            self.persist(state, &mut inner, write, Some(sender));
             receiver
         }))
     }
 
-    /// Releases all records that a member holds, so that others can acquire them.
-    pub(super) fn release(self: &Arc<Self>, state: &Arc<CoordinatorState>, member: &str) {
-        let limits = limits(state, &self.key.group);
-        let mut inner = self.inner.lock();
-        inner.last_write += 1;
-        let number = inner.last_write;
-        let Life::Active { core, state_epoch } = &mut inner.life else {
-            return;
-        };
-        let write = core.release_member(member, &limits, number);
-        let state_epoch = *state_epoch;
-        if let Some(write) = write {
-            let outcome = Some((number, oneshot::channel().0));
-            self.persist(
-                state,
-                &mut inner,
-                Write {
-                    change: Change { state_epoch, write },
-                    outcome,
-                },
-            );
-        }
+    /// Releases all records that a member holds, so that others can acquire them. After a lost connection they get their backoff.
+    pub(super) fn release(
+        self: &Arc<Self>,
+        state: &Arc<CoordinatorState>,
+        member: &str,
+        is_lost: bool,
+    ) {
+        self.step(state, |core, now| {
+            core.release_member(member, &now.rules, is_lost.then_some(now.time));
+        });
     }
 
     /// Stores the change of a step, after those of earlier steps. The write goes on even if no caller waits for the result.
-    fn persist(self: &Arc<Self>, state: &Arc<CoordinatorState>, inner: &mut Inner, write: Write) {
-        inner.writes.push_back(write);
-        inner.open_writes += 1;
-        if !inner.is_writing {
-            inner.is_writing = true;
-            tokio::spawn(self.clone().write_all(state.clone()));
+    fn persist(
+        self: &Arc<Self>,
+        state: &Arc<CoordinatorState>,
+        inner: &mut Inner,
+        (number, write): (u64, StateWrite),
+        caller: Option<oneshot::Sender<Result<(), ShareRefusal>>>,
+    ) {
+        let Life::Active(active) = &inner.life else {
+            return;
+        };
+        let mut finished = Vec::new();
+        if active.memory.is_some() {
+            let batches = write
+                .batches
+                .iter()
+                .filter(|it| it.delivered == Delivered::FINISHED);
+            finished.extend(batches.map(|it| (it.first, it.last)));
+            finished.push((0, write.start_offset - 1));
+        }
+        let state_epoch = active.state_epoch;
+        inner.writes.push_back(Write {
+            change: Change { state_epoch, write },
+            pending: PendingResult {
+                number,
+                finished,
+                caller,
+            },
+        });
+        if !std::mem::replace(&mut inner.is_writing, true) {
+            state.runtime.spawn(self.clone().write_all(state.clone()));
         }
     }
 
@@ -273,16 +354,16 @@ impl SharePart {
             if next.is_empty() {
                 return;
             }
-            let (changes, outcomes): (Vec<_>, Vec<_>) = next
+            let (changes, pending): (Vec<_>, Vec<_>) = next
                 .into_iter()
-                .map(|next| (next.change, next.outcome))
+                .map(|next| (next.change, next.pending))
                 .unzip();
             let written = persister::write(&state, &self.key, self.leader_epoch, &changes).await;
-            for (writing, outcome) in written.into_iter().zip(outcomes) {
+            for (writing, pending) in written.into_iter().zip(pending) {
                 let (part, state) = (self.clone(), state.clone());
                 tokio::spawn(async move {
                     let result = writing.outcome(&state).await;
-                    part.written(&state, outcome, result);
+                    part.written(&state, pending, result);
                 });
             }
         }
@@ -291,7 +372,7 @@ impl SharePart {
     fn written(
         self: &Arc<Self>,
         state: &Arc<CoordinatorState>,
-        outcome: Option<(u64, oneshot::Sender<Result<(), ShareRefusal>>)>,
+        pending: PendingResult,
         result: Result<(), StateError>,
     ) {
         if let Err(error) = result {
@@ -307,87 +388,120 @@ impl SharePart {
                 state.share.retire(self);
             }
         }
-        if let Some((number, sender)) = outcome {
-            let is_news = self.step(state, |core, limits, now_ms| {
-                core.persisted(number, result.is_ok(), limits, now_ms)
-            });
-            if is_news == Some(true) {
-                self.waiters.wake();
+        let has_work = self.step(state, |core, now| {
+            core.persisted(pending.number, result.is_ok(), now.time);
+            let is_needed =
+                |it: &Chunk| core.has_unfinished(it.span.base_offset, it.span.last_offset);
+            if let Some(memory) = now.memory {
+                for &(first, last) in &pending.finished {
+                    memory.free(first, last, is_needed);
+                }
             }
-            // A client that went away needs no answer.
-            let _ = sender.send(result.map_err(ShareRefusal::from));
+            core.has_work()
+        });
+        if result.is_ok() {
+            self.waiters.wake();
         }
-        let is_last = {
-            let mut inner = self.inner.lock();
-            inner.open_writes -= 1;
-            inner.open_writes == 0
-        };
-        if is_last {
+        if let Some(caller) = pending.caller {
+            // A client that went away needs no answer.
+            let _ = caller.send(result.map_err(ShareRefusal::from));
+        }
+        if has_work != Some(true) {
             state.share.retire_unused(&self.key.group);
         }
     }
 
-    /// Retires the share-partition unless writes are pending: its successor would read a state without them. Returns whether it
-    /// is retired.
+    /// Retires the share-partition unless writes or dead letters are pending: its successor would read a state without them.
+    /// Returns whether it is retired.
     pub(super) fn retire_when_idle(&self) -> bool {
         let mut inner = self.inner.lock();
-        let is_idle = inner.open_writes == 0;
-        if is_idle {
-            inner.life = Life::Retired;
+        if matches!(&inner.life, Life::Active(active) if active.core.has_work()) {
+            return false;
         }
+        inner.life = Life::Retired;
         drop(inner);
-        if is_idle {
-            self.waiters.wake();
-        }
-        is_idle
+        self.waiters.wake();
+        true
     }
 
-    /// Ends expired locks. Returns the next deadline by the monotonic clock.
-    fn expire(self: &Arc<Self>, state: &Arc<CoordinatorState>) -> Option<i64> {
-        let limits = limits(state, &self.key.group);
-        let now_ms = state.monotonic_ms();
-        let mut inner = self.inner.lock();
-        let Life::Active { core, state_epoch } = &mut inner.life else {
-            inner.has_timer = false;
-            return None;
+    /// Retires the share-partition if an operator has deleted or reset its stored state. Otherwise only a write would notice that.
+    pub(super) async fn retire_if_replaced(self: &Arc<Self>, state: &Arc<CoordinatorState>) {
+        let Ok(stored) = persister::summary(state, &self.key).await else {
+            return;
         };
-        let write = core.expire(&limits, now_ms);
-        let (state_epoch, due_ms) = (*state_epoch, core.next_deadline_ms());
-        inner.has_timer = due_ms.is_some();
-        if let Some(write) = write {
-            tracing::debug!(share_partition = %self.key, ?write, "locks have run out");
-            // The locks have ended, whatever the outcome of the write.
-            let outcome = None;
-            self.persist(
-                state,
-                &mut inner,
-                Write {
-                    change: Change { state_epoch, write },
-                    outcome,
-                },
-            );
-            drop(inner);
+        let is_replaced = matches!(&self.inner.lock().life, Life::Active(active)
+            if stored.start_offset < 0 || stored.state_epoch != active.state_epoch);
+        if is_replaced {
+            state.share.retire(self);
+        }
+    }
+
+    /// Notes the result of an attempt to write dead letters. Returns whether the writer must go on.
+    pub(super) fn note_letters(&self, error: Option<String>) -> bool {
+        let mut inner = self.inner.lock();
+        inner.has_letter_writer = matches!(&inner.life, Life::Active(it) if it.core.has_letters());
+        inner.letter_error = error.filter(|_| inner.has_letter_writer);
+        inner.has_letter_writer
+    }
+
+    /// The reason why the last attempt to write dead letters has failed.
+    pub(super) fn letter_error(&self) -> Option<String> {
+        self.inner.lock().letter_error.clone()
+    }
+
+    /// Starts the timer, or wakes it for an earlier deadline.
+    fn set_timer(
+        self: &Arc<Self>,
+        state: &Arc<CoordinatorState>,
+        inner: &mut Inner,
+        due_ms: Option<i64>,
+    ) {
+        match (due_ms, inner.timer_at_ms) {
+            (Some(_), None) => {
+                let timer = run_timer(Arc::downgrade(self), self.sooner.clone(), state.clone());
+                state.runtime.spawn(timer);
+            }
+            (Some(due_ms), Some(at_ms)) if due_ms < at_ms && !is_planted(Fault::MissedDeadline) => {
+                self.sooner.notify_one();
+            }
+            _ => return,
+        }
+        inner.timer_at_ms = due_ms;
+    }
+
+    /// Ends the locks, backoffs and delays whose time is over. Returns the next deadline by the monotonic clock.
+    fn tick(self: &Arc<Self>, state: &Arc<CoordinatorState>) -> Option<i64> {
+        let mut inner = self.inner.lock();
+        let is_news = self.step_locked(state, &mut inner, |core, now| {
+            core.tick(&now.rules, now.time)
+        });
+        inner.timer_at_ms = match &inner.life {
+            Life::Active(active) => active.core.next_deadline_ms(state.time()),
+            Life::New | Life::Retired => None,
+        };
+        if is_news == Some(true) {
             self.waiters.wake();
         }
-        due_ms
+        inner.timer_at_ms
     }
 }
 
-/// Ends locks when they expire, for as long as there are any.
-async fn watch_locks(part: Weak<SharePart>, state: Arc<CoordinatorState>) {
-    loop {
-        let due_ms = match part.upgrade() {
-            Some(part) => part.expire(&state),
-            None => return,
-        };
-        let Some(due_ms) = due_ms else { return };
-        let wait_ms = u64::try_from(due_ms - state.monotonic_ms())
-            .unwrap_or(0)
-            .max(1);
+impl Drop for SharePart {
+    /// Ends the timer. A backoff would keep it for hours.
+    fn drop(&mut self) {
+        self.sooner.notify_one();
+    }
+}
+
+/// Ticks a share-partition at its deadlines, for as long as it has any.
+async fn run_timer(part: Weak<SharePart>, sooner: Arc<Notify>, state: Arc<CoordinatorState>) {
+    while let Some(due_ms) = part.upgrade().and_then(|part| part.tick(&state)) {
+        let wait_ms = u64::try_from(due_ms - state.monotonic_ms()).unwrap_or(0);
         tokio::select! {
             biased;
-            () = tokio::time::sleep(Duration::from_millis(wait_ms)) => {}
             () = state.stopping.cancelled() => return,
+            () = tokio::time::sleep(Duration::from_millis(wait_ms.max(1))) => {}
+            () = sooner.notified() => {}
         }
     }
 }

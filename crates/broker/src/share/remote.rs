@@ -121,7 +121,11 @@ pub(super) async fn read(
     let batches = found.state_batches.iter().map(|batch| StateBatch {
         first: batch.first_offset,
         last: batch.last_offset,
-        delivered: delivered(batch.delivery_state, batch.delivery_count),
+        delivered: {
+            let tags = batch.unknown_tagged_fields.iter();
+            let tags = tags.map(|(tag, bytes)| (tag.cast_unsigned(), &bytes[..]));
+            delivered(batch.delivery_state, batch.delivery_count, tags)
+        },
     });
     Ok(PartitionState {
         state_epoch: found.state_epoch,
@@ -134,12 +138,16 @@ pub(super) async fn read(
 }
 
 /// The delivery state and count of records, from the values that brokers exchange.
-pub(crate) fn delivered(state: i8, count: i16) -> Delivered {
-    Delivered {
-        // Offsets in a state that this server does not know are delivered again.
-        state: DeliveryState::from_id(state).unwrap_or(DeliveryState::Available),
-        count: u16::try_from(count).unwrap_or(0),
-    }
+pub(crate) fn delivered<'a>(
+    state: i8,
+    count: i16,
+    tags: impl Iterator<Item = (u32, &'a [u8])>,
+) -> Delivered {
+    // Offsets in a state that this server does not know are delivered again.
+    let state = DeliveryState::from_id(state).unwrap_or(DeliveryState::Available);
+    let mut delivered = Delivered::new(state, u16::try_from(count).unwrap_or(0));
+    tags.for_each(|(tag, bytes)| delivered.read_tag(tag, bytes));
+    delivered
 }
 
 /// See [`super::persister::write`]. Returns the result of each change; an error applies to all of them.
@@ -187,6 +195,7 @@ fn batch(batch: &StateBatch) -> share::StateBatch {
         last: batch.last,
         state: batch.delivered.state.id(),
         count: i16::try_from(batch.delivered.count).unwrap_or(i16::MAX),
+        tag: batch.delivered.tag(),
     }
 }
 

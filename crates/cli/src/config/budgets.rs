@@ -9,7 +9,9 @@ use dlog_metadata::configs::{ConfigDef, StaticConfigs};
 use super::sources::{Given, Origin};
 
 /// The settings of the buffers, each with the divisor of its share of the limit.
-const SHARES: [(&ConfigDef, u64); 5] = [
+const SHARES: [(&ConfigDef, u64); 7] = [
+    (&BudgetValues::dlog_share_cache_bytes, 32),
+    (&BudgetValues::dlog_share_windows_bytes, 16),
     (&BudgetValues::dlog_write_buffer_bytes, 16),
     (&UpkeepValues::log_cleaner_dedupe_buffer_size, 8),
     (&RemoteValues::dlog_remote_copy_buffer_bytes, 16),
@@ -57,8 +59,10 @@ pub fn total_bytes(settings: &StaticConfigs) -> u64 {
     let restore = u64::from(values.remote.dlog_remote_restore_buffer_bytes);
     let read = u64::from(values.remote.dlog_remote_read_buffer_bytes);
     let cleaner = values.upkeep.log_cleaner_dedupe_buffer_size;
-    let write = BudgetValues::given(settings).dlog_write_buffer_bytes;
-    cleaner.saturating_add(write + copy / 8 * 11 + read + restore / 2 * 3)
+    let budgets = BudgetValues::given(settings);
+    let write = budgets.dlog_write_buffer_bytes;
+    let queues = budgets.dlog_share_cache_bytes + budgets.dlog_share_windows_bytes;
+    cleaner.saturating_add(write + queues + copy / 8 * 11 + read + restore / 2 * 3)
 }
 
 #[cfg(test)]

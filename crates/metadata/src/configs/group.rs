@@ -4,12 +4,13 @@
 //! and again when it is used. If a bound has changed since then, [`GroupValues::resolve`] clamps the value to it.
 
 mod check;
+pub mod queue;
 mod share_start;
 
 use std::sync::LazyLock;
 
 use super::Check::{Any, AtLeast, By, OneOf};
-use super::ConfigKind::{Boolean, Int, List, String as Text};
+use super::ConfigKind::{Int, List, String as Text};
 use super::typed::settings;
 use super::{Check, ConfigDef, ConfigKind, Section, Served, Update};
 
@@ -59,7 +60,7 @@ pub fn find(name: &str) -> Option<&'static ConfigDef> {
 
 /// All group settings, by name.
 pub static GROUP_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
-    let mut all = [GroupValues::DEFS, UNSERVED].concat();
+    let mut all = [GroupValues::DEFS, queue::QueueValues::DEFS, UNSERVED].concat();
     all.sort_unstable_by_key(|def| def.name);
     all
 });
@@ -110,26 +111,6 @@ const NO_STREAMS_GROUPS: &str = "groups of Kafka Streams that the server assigns
 
 /// Settings that can be set and have no effect in this server.
 static UNSERVED: &[ConfigDef] = &[
-    unserved(
-        ("errors.deadletterqueue.copy.record.enable", Boolean),
-        "false",
-        Any,
-        None,
-        (
-            "Whether a record that a share group gives up is copied to the dead letter topic, or only named there.",
-            "share groups give records up without a copy",
-        ),
-    ),
-    unserved(
-        ("errors.deadletterqueue.topic.name", Text),
-        "",
-        Any,
-        None,
-        (
-            "Topic for records that a share group gives up; empty for none.",
-            "share groups give records up without a copy",
-        ),
-    ),
     unserved(
         ("streams.assignment.interval.ms", Int),
         "1000",

@@ -135,7 +135,8 @@ pub fn check_group_config(
 ) -> Result<&'static ConfigDef, ConfigError> {
     let def = group::find(name).ok_or_else(|| ConfigError::UnknownGroupConfig(name.to_owned()))?;
     if let Some(value) = value {
-        def.validate(value)?;
+        let checked = def.validate(value);
+        checked.map_err(|error| group::queue::with_range(def, error))?;
     }
     Ok(def)
 }

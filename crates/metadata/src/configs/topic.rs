@@ -55,10 +55,26 @@ pub fn find(name: &str) -> Option<&'static ConfigDef> {
 
 /// All topic settings, by name.
 pub static TOPIC_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
-    let mut all = [TopicValues::DEFS, UNSERVED].concat();
+    let mut all = [TopicValues::DEFS, &[TAKES_DEAD_LETTERS], UNSERVED].concat();
     all.sort_unstable_by_key(|def| def.name);
     all
 });
+
+/// The setting that opens a topic for dead letters. It is no part of [`TopicValues`], because a new field there would break programs.
+pub const TAKES_DEAD_LETTERS: ConfigDef = setting(
+    Section::Topics,
+    ("errors.deadletterqueue.group.enable", Boolean),
+    Some("false"),
+    Any,
+    None,
+    "Whether share groups may write dead letters to this topic.",
+);
+
+/// Whether a topic with these settings of its own takes dead letters.
+pub fn takes_dead_letters(own: &Configs) -> bool {
+    let value = own.get(TAKES_DEAD_LETTERS.name);
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
 
 /// Whether this setting of a topic makes its leaders check the conditions of appends.
 pub fn asks_for_conditions(name: &str, value: &str) -> bool {
@@ -238,16 +254,6 @@ settings! {
 /// Settings that can be set and have no effect in this server.
 static UNSERVED: &[ConfigDef] = &[
     unserved(
-        ("errors.deadletterqueue.group.enable", Boolean),
-        "false",
-        By(no_share_groups),
-        None,
-        (
-            "Whether share groups may put records that they cannot handle into this topic.",
-            "share groups give records up without a copy",
-        ),
-    ),
-    unserved(
         ("preallocate", Boolean),
         "false",
         Any,
@@ -301,13 +307,6 @@ fn flush_policy(value: &str) -> Result<(), String> {
         return Ok(());
     }
     value.parse::<dlog_storage::FlushPolicy>().map(|_| ())
-}
-
-fn no_share_groups(value: &str) -> Result<(), String> {
-    match value {
-        "false" => Ok(()),
-        _ => Err("This server has no dead letter queues".to_owned()),
-    }
 }
 
 fn throttled_replicas(value: &str) -> Result<(), String> {

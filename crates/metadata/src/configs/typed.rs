@@ -185,6 +185,8 @@ mod tests {
             RemoteValues::rows(),
             TopicValues::rows(),
             GroupValues::rows(),
+            crate::configs::group::queue::QueueValues::rows(),
+            DeadLetterValues::rows(),
         ];
         for (field, def, reads_default) in tables.into_iter().flatten() {
             assert_eq!(field, def.name.replace('.', "_"));

@@ -102,6 +102,8 @@ pub struct StateBatch {
     pub state: i8,
     /// Number of deliveries.
     pub count: i16,
+    /// A tagged field of this server.
+    pub tag: Option<(u32, [u8; 8])>,
 }
 
 /// The state of one share-partition as it is to be written.
@@ -235,12 +237,17 @@ pub fn write_state(
                 out.i32(partition.leader_epoch);
                 out.i64(partition.start_offset);
                 out.i32(partition.delivery_complete_count);
-                out.structs(partition.batches.iter(), "state batches", |out, batch| {
+                out.count(Some(partition.batches.len()), "state batches");
+                for batch in &partition.batches {
                     out.i64(batch.first);
                     out.i64(batch.last);
                     out.i8(batch.state);
                     out.i16(batch.count);
-                });
+                    match &batch.tag {
+                        Some((tag, bytes)) => out.tagged(&[(*tag, bytes)]),
+                        None => out.end(),
+                    }
+                }
             });
         });
     })
@@ -257,15 +264,27 @@ fn partition_write(r: &mut FieldReader<'_>, version: i16) -> Result<PartitionWri
         } else {
             UNKNOWN_COUNT
         },
-        batches: r.structs("state batches", |r| {
-            Ok(StateBatch {
-                first: r.i64("first offset")?,
-                last: r.i64("last offset")?,
-                state: r.i8("delivery state")?,
-                count: r.i16("delivery count")?,
-            })
-        })?,
+        batches: r.values("state batches", |r, _| state_batch(r))?,
     })
+}
+
+fn state_batch(r: &mut FieldReader<'_>) -> Result<StateBatch, FieldError> {
+    let mut batch = StateBatch {
+        first: r.i64("first offset")?,
+        last: r.i64("last offset")?,
+        state: r.i8("delivery state")?,
+        count: r.i16("delivery count")?,
+        tag: None,
+    };
+    r.tagged(|tag, bytes| {
+        batch.tag = bytes
+            .try_into()
+            .ok()
+            .map(|bytes| (tag, bytes))
+            .or(batch.tag);
+        Ok(())
+    })?;
+    Ok(batch)
 }
 
 /// The answer to ShareAcknowledge.

@@ -3,12 +3,15 @@
 //! All acknowledgements of one request for a partition take effect, or none of them. While their result is being
 //! stored, the records are delivered to no member.
 
+use dlog_coordination::Time;
+use dlog_storage::planted::{Fault, is_planted};
 use thiserror::Error;
 
-use super::release::after_release;
-use super::runs::{FinalState, Lock, Run, RunState};
-use super::{ShareLimits, SharePartition, StateWrite, note};
-use crate::state::{Delivered, DeliveryState, StateBatch};
+use super::release::{after_release, given_up};
+use super::rules::{Rules, ShareLimits};
+use super::runs::{Outcome, Run, RunState};
+use super::{SharePartition, StateWrite};
+use crate::state::Cause;
 
 /// The acknowledge type of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,9 +123,8 @@ struct AcknowledgedRange {
 }
 
 impl SharePartition {
-    /// Handles the acknowledgements of `member`. Returns the state that must be stored, if any. The caller
-    /// reports the result of that write with [`persisted`](Self::persisted), and only then the records
-    /// change their state.
+    /// Handles the acknowledgements of `member`. Returns the write with its number, if there is a change to store. The records
+    /// change their state when the caller reports its result to [`persisted`](Self::persisted).
     ///
     /// # Errors
     /// [`AcknowledgeError`], with nothing changed.
@@ -130,27 +132,23 @@ impl SharePartition {
         &mut self,
         member: &str,
         batches: &[AcknowledgementBatch],
-        limits: &ShareLimits,
-        write: u64,
-        now_ms: i64,
-    ) -> Result<Option<StateWrite>, AcknowledgeError> {
+        rules: &Rules,
+        time: Time,
+    ) -> Result<Option<(u64, StateWrite)>, AcknowledgeError> {
         let mut ranges = Vec::new();
         for batch in batches {
-            self.check(member, batch, limits, &mut ranges)?;
+            self.check(member, batch, &rules.limits, &mut ranges)?;
         }
         // Two batches may share an offset, which would be acknowledged twice.
         if ranges.windows(2).any(|pair| pair[1].first <= pair[0].last) {
             return Err(AcknowledgeError::InvalidRecordState(NOT_ACQUIRED));
         }
-        let mut changed = Vec::new();
-        for range in ranges {
-            self.apply(range, limits, write, now_ms, &mut changed);
+        for range in &ranges {
+            self.change(range.first, range.last, |run| {
+                apply(range.kind, run, rules, time);
+            });
         }
-        let ranges: Vec<_> = changed.iter().map(|b| (b.first, b.last)).collect();
-        if !ranges.is_empty() {
-            self.open.insert(write, ranges);
-        }
-        Ok(self.state_write(changed))
+        Ok(self.begin_write(ranges.iter().map(|it| (it.first, it.last)).collect()))
     }
 
     /// Checks that the member has a lock on all offsets of a batch, and splits it by type.
@@ -163,7 +161,7 @@ impl SharePartition {
     ) -> Result<(), AcknowledgeError> {
         use AcknowledgeError::{InvalidRecordState, InvalidRequest};
         if batch.last < self.start {
-            // The records are deleted, or all are acknowledged or archived already.
+            // All are finished already.
             return Ok(());
         }
         if self.runs.is_empty() {
@@ -179,11 +177,10 @@ impl SharePartition {
         for (_, run) in self.runs.touching(first, batch.last) {
             match &run.state {
                 RunState::Acquired(lock) if *lock.member == *member => {}
+                RunState::Acquired(_) if is_planted(Fault::ZombieAcknowledgement) => {}
                 RunState::Acquired(_) => return Err(InvalidRecordState(NOT_OWNER)),
-                RunState::Ending { .. } => return Err(InvalidRecordState(UNDER_WAY)),
-                RunState::Available | RunState::Done => {
-                    return Err(InvalidRecordState(NOT_ACQUIRED));
-                }
+                RunState::Changing(_) => return Err(InvalidRecordState(UNDER_WAY)),
+                _ => return Err(InvalidRecordState(NOT_ACQUIRED)),
             }
         }
         let known = ranges.len();
@@ -194,59 +191,24 @@ impl SharePartition {
         }
         Ok(())
     }
-
-    fn apply(
-        &mut self,
-        range: AcknowledgedRange,
-        limits: &ShareLimits,
-        write: u64,
-        now_ms: i64,
-        changed: &mut Vec<StateBatch>,
-    ) {
-        let AcknowledgedRange { first, last, kind } = range;
-        let mut renewed = false;
-        self.runs.update(first, last, |at, run| {
-            let RunState::Acquired(lock) = &mut run.state else {
-                return;
-            };
-            if kind == AcknowledgeKind::Renew {
-                lock.until_ms = now_ms.saturating_add(limits.lock_ms);
-                renewed = true;
-                return;
-            }
-            let lock = lock.clone();
-            let state = state_after(kind, run, limits);
-            let delivered = Delivered {
-                state,
-                count: run.deliveries,
-            };
-            note(changed, at, run.last, delivered);
-            end(run, lock, state, write);
-        });
-        if renewed {
-            let until_ms = now_ms.saturating_add(limits.lock_ms);
-            self.earliest_lock_ms = self.earliest_lock_ms.min(until_ms);
-        }
-    }
 }
 
-/// Notes that the new state of a run is being stored.
-pub(super) fn end(run: &mut Run, lock: Lock, state: DeliveryState, write: u64) {
-    let end = match state {
-        DeliveryState::Available => FinalState::Available,
-        DeliveryState::Acknowledged | DeliveryState::Archived => FinalState::Done,
+fn apply(kind: AcknowledgeKind, run: &mut Run, rules: &Rules, time: Time) {
+    let RunState::Acquired(lock) = &run.state else {
+        return;
     };
-    run.state = RunState::Ending { lock, end, write };
-}
-
-fn state_after(kind: AcknowledgeKind, run: &Run, limits: &ShareLimits) -> DeliveryState {
-    match kind {
-        AcknowledgeKind::Accept => DeliveryState::Acknowledged,
-        AcknowledgeKind::Release => after_release(run, limits),
-        AcknowledgeKind::Gap | AcknowledgeKind::Reject | AcknowledgeKind::Renew => {
-            DeliveryState::Archived
+    let mut lock = lock.clone();
+    let outcome = match kind {
+        AcknowledgeKind::Accept | AcknowledgeKind::Gap => Outcome::Done,
+        AcknowledgeKind::Release => after_release(run, rules, Some(time)),
+        AcknowledgeKind::Reject => given_up(Cause::Rejected, rules),
+        AcknowledgeKind::Renew => {
+            lock.until_ms = time.monotonic_ms.saturating_add(rules.limits.lock_ms);
+            run.state = RunState::Acquired(lock);
+            return;
         }
-    }
+    };
+    run.state = RunState::changing(outcome, Some(lock));
 }
 
 /// Splits a batch by type, from offset `from` on.

@@ -1,9 +1,10 @@
-//! Acquiring records: a member gets a lock on them and they are delivered to it.
+//! Delivers whole batches: a member gets a lock on their available offsets.
 
 use std::sync::Arc;
 
+use super::SharePartition;
+use super::rules::{Rules, ShareLimits};
 use super::runs::{Lock, Run, RunState};
-use super::{ShareLimits, SharePartition};
 
 /// The offsets of a record batch that was read from the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +39,7 @@ pub struct Acquire<'a> {
     pub fetch_offset: i64,
     /// The batches that were read from there on, ascending and complete: offsets between them do not exist.
     pub spans: &'a [Span],
-    /// Offset ranges of aborted transactions among them, inclusive, ascending. They are archived, not
+    /// Offset ranges of aborted transactions among them, inclusive, ascending. They are finished, not
     /// delivered.
     pub aborted: &'a [(i64, i64)],
 }
@@ -65,16 +66,7 @@ struct Acquisition<'a> {
 impl Acquisition<'_> {
     fn add(&mut self, first: i64, last: i64, delivery_count: u16) {
         self.left -= last - first + 1;
-        match self.taken.last_mut() {
-            Some(before) if before.last + 1 == first && before.delivery_count == delivery_count => {
-                before.last = last;
-            }
-            _ => self.taken.push(Acquired {
-                first,
-                last,
-                delivery_count,
-            }),
-        }
+        add_range(&mut self.taken, first, last, delivery_count);
     }
 
     /// Last offset to acquire, for about `count` records from `first` on, at most `last`.
@@ -90,6 +82,20 @@ impl Acquisition<'_> {
     }
 }
 
+/// Appends a range. It is joined with the previous one if that is adjacent and has the same count.
+pub(super) fn add_range(taken: &mut Vec<Acquired>, first: i64, last: i64, delivery_count: u16) {
+    match taken.last_mut() {
+        Some(before) if before.last + 1 == first && before.delivery_count == delivery_count => {
+            before.last = last;
+        }
+        _ => taken.push(Acquired {
+            first,
+            last,
+            delivery_count,
+        }),
+    }
+}
+
 /// Last offset of the batch that contains `offset`, or `offset` if no batch does.
 fn end_of_batch(spans: &[Span], offset: i64) -> i64 {
     let at = spans.partition_point(|span| span.base_offset <= offset);
@@ -97,66 +103,96 @@ fn end_of_batch(spans: &[Span], offset: i64) -> i64 {
     before.map_or(offset, |span| span.last_offset.max(offset))
 }
 
-/// From this delivery count on, records are delivered in ever smaller groups, and not together with others.
-/// So a record that no consumer can process reaches the delivery limit alone, and its neighbours are not
-/// archived with it.
-fn careful_from(limits: &ShareLimits) -> u16 {
-    limits.max_deliveries.div_ceil(2).max(2)
+/// The most records in the next delivery of a run, if it has failed often. Such records are delivered in ever smaller groups, and not
+/// together with others. So a record that no consumer can process reaches the delivery limit alone.
+pub(super) fn careful_group(run: &Run, limits: &ShareLimits) -> Option<i64> {
+    if run.deliveries < limits.max_deliveries.div_ceil(2).max(2) {
+        return None;
+    }
+    let is_last_try =
+        limits.max_deliveries > 2 && run.deliveries.saturating_add(1) >= limits.max_deliveries;
+    Some(if is_last_try {
+        1
+    } else {
+        i64::from(run.cohort / 2).max(1)
+    })
 }
 
 impl SharePartition {
+    /// The offset from which to read batches; `None` while no batch can be acquired. With an index, only an unreadable batch is
+    /// delivered whole.
+    pub fn next_fetch_offset(&mut self, rules: &Rules) -> Option<i64> {
+        if self.free_locks(rules) <= 0 {
+            return None;
+        }
+        let last = self.last_in_batches()?;
+        let available = self.first_available();
+        if self.index.is_some() {
+            return available.filter(|offset| *offset <= last);
+        }
+        available.or((self.unfinished() < rules.window).then_some(self.next))
+    }
+
+    /// The last offset that may be delivered in a whole batch, if any may.
+    fn last_in_batches(&self) -> Option<i64> {
+        let Some(index) = &self.index else {
+            return Some(i64::MAX);
+        };
+        let (first, last) = index.unreadable?;
+        (self.start >= first).then_some(last)
+    }
+
+    fn first_available(&mut self) -> Option<i64> {
+        if self.runs.tally().available == 0 {
+            self.search_from = self.next;
+            return None;
+        }
+        let from = self.search_from.max(self.start);
+        let mut runs = self.runs.touching(from, self.next - 1);
+        let (first, _) = runs.find(|(_, run)| run.state == RunState::Available)?;
+        self.search_from = first.max(from);
+        Some(self.search_from)
+    }
+
     /// Acquires available records among those that were read. If the result is empty although records were
     /// read, compare [`Self::next_fetch_offset`] with the request: other records may be available.
-    pub fn acquire(
-        &mut self,
-        request: Acquire<'_>,
-        limits: &ShareLimits,
-        now_ms: i64,
-    ) -> Vec<Acquired> {
-        let (Some(first), Some(last)) = (request.spans.first(), request.spans.last()) else {
+    pub fn acquire(&mut self, request: Acquire<'_>, rules: &Rules, now_ms: i64) -> Vec<Acquired> {
+        let (Some(first), Some(last), Some(limit)) = (
+            request.spans.first(),
+            request.spans.last(),
+            self.last_in_batches(),
+        ) else {
             return Vec::new();
         };
         // The state was reset since the read began if the read is behind `next`, or completely before
         // `start`.
         let is_of_now = request.fetch_offset <= self.next && last.last_offset >= self.start;
-        if request.max_records <= 0 || !is_of_now || last.last_offset == i64::MAX {
+        let left = request.max_records.min(self.free_locks(rules));
+        if left <= 0 || !is_of_now || last.last_offset == i64::MAX {
             return Vec::new();
         }
-        self.drop_missing(request.fetch_offset, first.base_offset);
+        let (base, end) = (first.base_offset, last.last_offset.min(limit));
+        self.drop_deleted(request.fetch_offset, base.min(self.next) - 1);
         let lock = Lock {
             member: request.member.clone(),
-            until_ms: now_ms.saturating_add(limits.lock_ms),
+            until_ms: now_ms.saturating_add(rules.limits.lock_ms),
         };
         let mut acquisition = Acquisition {
             request,
             lock,
-            left: request.max_records,
+            left,
             taken: Vec::new(),
         };
-        let (base, end) = (first.base_offset, last.last_offset);
-        let goes_on = self.take_available(&mut acquisition, base, end, limits);
-        if goes_on && acquisition.left > 0 {
-            self.take_new(&mut acquisition, base, end, limits);
+        let goes_on = self.take_available(&mut acquisition, base, end, &rules.limits);
+        if goes_on && acquisition.left > 0 && self.index.is_none() {
+            self.take_new(&mut acquisition, base, end, rules);
         }
-        let (aborted, until_ms) = (request.aborted, acquisition.lock.until_ms);
-        let taken = self.leave_out(acquisition.taken, aborted);
-        if !taken.is_empty() {
-            self.earliest_lock_ms = self.earliest_lock_ms.min(until_ms);
-        }
+        let taken = self.leave_out(acquisition.taken, request.aborted);
         self.advance();
         cut_at_batches(taken, request.spans, request.batch_size)
     }
 
-    /// Archives offsets that do not exist: a read from `from` on found its first batch at `base`.
-    fn drop_missing(&mut self, from: i64, base: i64) {
-        self.runs.update(from, base - 1, |_, run| {
-            if run.state == RunState::Available {
-                run.finish();
-            }
-        });
-    }
-
-    /// Acquires records that are in flight and available: released ones, or ones whose state was lost.
+    /// Acquires available records of the window: released ones, or ones whose state was lost.
     /// Returns whether new records may be acquired with them.
     fn take_available(
         &mut self,
@@ -174,25 +210,17 @@ impl SharePartition {
                 .find(|(_, run)| run.state == RunState::Available);
             let Some((first, run)) = found else { break };
             let (first, end) = (first.max(from), run.last.min(last));
-            let is_careful = run.deliveries >= careful_from(limits);
-            if is_careful && !acquisition.taken.is_empty() {
+            let careful = careful_group(run, limits);
+            if careful.is_some() && !acquisition.taken.is_empty() {
                 return false;
             }
-            let stop = if is_careful {
-                let is_last_try = limits.max_deliveries > 2
-                    && run.deliveries.saturating_add(1) >= limits.max_deliveries;
-                let group = if is_last_try {
-                    1
-                } else {
-                    i64::from(run.cohort / 2).max(1)
-                };
-                first + group.min(acquisition.left).min(end - first + 1) - 1
-            } else {
-                acquisition.stop(first, end, acquisition.left)
+            let stop = match careful {
+                Some(group) => first + group.min(acquisition.left).min(end - first + 1) - 1,
+                None => acquisition.stop(first, end, acquisition.left),
             };
             let deliveries = run.deliveries.saturating_add(1);
             self.hand_out(acquisition, first, stop, deliveries);
-            if is_careful {
+            if careful.is_some() {
                 return false;
             }
             from = stop + 1;
@@ -201,31 +229,15 @@ impl SharePartition {
     }
 
     /// Acquires records that were never delivered.
-    fn take_new(
-        &mut self,
-        acquisition: &mut Acquisition<'_>,
-        base: i64,
-        last: i64,
-        limits: &ShareLimits,
-    ) {
-        if self.next < base {
-            self.push(base - 1, Run::done(base - 1));
-        }
-        // Drop archived offsets at the start first, or they count as in flight.
-        self.advance();
-        let room = limits.max_in_flight - self.in_flight();
+    fn take_new(&mut self, acquisition: &mut Acquisition<'_>, base: i64, last: i64, rules: &Rules) {
+        self.extend(base - 1, RunState::Done);
+        let room = rules.window - self.unfinished();
         let (first, count) = (self.next, acquisition.left.min(room));
         if first > last || count <= 0 {
             return;
         }
         let stop = acquisition.stop(first, last, count);
-        let run = Run {
-            last: stop,
-            state: RunState::Available,
-            deliveries: 0,
-            cohort: 0,
-        };
-        self.push(stop, run);
+        self.extend(stop, RunState::Available);
         self.hand_out(acquisition, first, stop, 1);
     }
 
@@ -237,7 +249,7 @@ impl SharePartition {
         deliveries: u16,
     ) {
         let cohort = u32::try_from(last - first + 1).unwrap_or(u32::MAX);
-        self.runs.update(first, last, |_, run| {
+        self.change(first, last, |run| {
             run.state = RunState::Acquired(acquisition.lock.clone());
             run.deliveries = deliveries;
             run.cohort = cohort;
@@ -245,7 +257,7 @@ impl SharePartition {
         acquisition.add(first, last, deliveries);
     }
 
-    /// Archives records of aborted transactions, and removes them from the acquired ranges.
+    /// Finishes records of aborted transactions, and removes them from the acquired ranges.
     fn leave_out(&mut self, taken: Vec<Acquired>, aborted: &[(i64, i64)]) -> Vec<Acquired> {
         if aborted.is_empty() {
             return taken;
@@ -258,7 +270,7 @@ impl SharePartition {
                 if first > last {
                     continue;
                 }
-                self.runs.update(first, last, |_, run| run.finish());
+                self.change(first, last, Run::finish);
                 if from < first {
                     kept.push(Acquired {
                         first: from,

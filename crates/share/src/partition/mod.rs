@@ -1,20 +1,37 @@
 //! A share-partition (KIP-932): the delivery states of one partition's records in one share group.
 //!
-//! Offsets from `start` (Kafka's SPSO) up to but not including `next` (behind Kafka's SPEO) are in flight,
-//! and kept in [`runs`]. Before `start` all records are acknowledged or archived; from `next` on none was
-//! delivered yet. `acquire` delivers records, `acknowledge` handles the consumers' acknowledgements,
-//! `release` expired locks and lost sessions.
+//! The *window* has the offsets from `start` (Kafka's SPSO) up to but not including `next`. Before `start` all records are finished;
+//! from `next` on none was delivered yet. A record is *finished* when its acceptance or its state archived is committed.
 //!
-//! *Offsets without a record for consumers (removed by compaction, an end marker, part of an aborted
-//! transaction) are tracked like records until they are archived, so that no record is skipped by mistake.*
+//! | module | job |
+//! |---|---|
+//! | `runs` | the states of the offsets in the window |
+//! | `acquire` | delivers whole batches |
+//! | `scan`, `index`, `pick` | learn single records, order them by key, and deliver them |
+//! | `acknowledge`, `release` | end a delivery |
+//! | `timers` | backoffs and delays |
+//! | `letters` | records that wait for a dead letter |
+//! | `store` | the writes that commit all changes |
+//! | `status` | figures for operators |
+//!
+//! *No record leaves a lock before its new state is committed.* *Offsets without a record for consumers (removed by compaction, an
+//! end marker, part of an aborted transaction) are tracked like records until they are finished, so that no record is skipped.*
 
 mod acknowledge;
 mod acquire;
+mod index;
+mod letters;
+mod pick;
 mod release;
+mod rules;
 mod runs;
+mod scan;
+mod status;
+mod store;
+mod timers;
 
-use std::collections::HashMap;
-
+use dlog_coordination::Time;
+use dlog_storage::planted::{Fault, is_planted};
 use thiserror::Error;
 
 use crate::state::{Delivered, DeliveryState, StateBatch};
@@ -22,28 +39,22 @@ pub use acknowledge::{
     AcknowledgeError, AcknowledgeKind, AcknowledgementBatch, check_acknowledgements,
 };
 pub use acquire::{Acquire, AcquireMode, Acquired, Span};
-use runs::{Run, RunState, Runs};
-
-/// The settings of a share group (`group.share.*`, `share.*`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ShareLimits {
-    /// `share.delivery.count.limit`: a record that was delivered this often is archived instead of
-    /// delivered again.
-    pub max_deliveries: u16,
-    /// `share.record.lock.duration.ms`: duration of an acquisition lock.
-    pub lock_ms: i64,
-    /// `share.partition.max.record.locks`: largest number of offsets in flight.
-    pub max_in_flight: i64,
-    /// `share.renew.acknowledge.enable` (KIP-1222).
-    pub may_renew: bool,
-}
+use index::Index;
+pub use letters::Letters;
+pub use pick::Offer;
+pub use rules::{Reading, Rules, ShareLimits};
+use runs::{Due, Outcome, Run, RunState, Runs};
+pub use scan::{Content, Delay, Scan, Scanned};
+pub use status::{Hold, Unfinished, WindowCounts};
+use store::Writes;
+use timers::Timers;
 
 /// A change of the state that must be stored by the share coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateWrite {
     /// The new start offset.
     pub start_offset: i64,
-    /// Number of offsets from the start offset on that are acknowledged or archived (KIP-1226).
+    /// Number of offsets from the start offset on that are finished (KIP-1226).
     pub delivery_complete_count: i32,
     /// Changed delivery states, ascending.
     pub batches: Vec<StateBatch>,
@@ -76,15 +87,19 @@ pub enum LoadError {
 #[derive(Debug, Clone)]
 pub struct SharePartition {
     start: i64,
-    /// The offset behind the last one in flight.
+    /// The offset behind the window.
     next: i64,
     runs: Runs,
+    /// `None` with [`Reading::Batches`].
+    index: Option<Index>,
+    timers: Timers,
+    writes: Writes,
     /// No offset below this is available, so searches start here.
     search_from: i64,
     /// No acquisition lock expires before this, by the monotonic clock.
     earliest_lock_ms: i64,
-    /// By write, the ranges whose new state is being stored.
-    open: HashMap<u64, Vec<(i64, i64)>>,
+    /// Unfinished records that retention or compaction has deleted, and that the caller has not taken yet.
+    deleted: i64,
 }
 
 impl SharePartition {
@@ -93,145 +108,190 @@ impl SharePartition {
     ///
     /// # Errors
     /// [`LoadError`].
-    pub fn load(start_offset: i64, batches: &[StateBatch]) -> Result<Self, LoadError> {
+    pub fn load(
+        start_offset: i64,
+        batches: &[StateBatch],
+        (reading, rules): (Reading, &Rules),
+        time: Time,
+    ) -> Result<Self, LoadError> {
         let start = start_offset.max(0);
         let mut partition = Self {
             start,
             next: start,
             runs: Runs::default(),
+            index: None,
+            timers: Timers::default(),
+            writes: Writes::default(),
             search_from: start,
             earliest_lock_ms: i64::MAX,
-            open: HashMap::new(),
+            deleted: 0,
         };
         for batch in batches {
-            let (first, last) = (batch.first, batch.last);
+            let (first, last, expected) = (batch.first, batch.last, partition.next);
             if last < first || last == i64::MAX {
                 return Err(LoadError::Empty { first, last });
             }
-            if first < partition.next {
-                let expected = partition.next;
+            if first < expected {
                 return Err(LoadError::Overlaps {
                     first,
                     last,
                     expected,
                 });
             }
-            partition.push(first - 1, available(first - 1, 0, first - partition.next));
-            let run = match batch.delivered.state {
-                DeliveryState::Available => {
-                    available(last, batch.delivered.count, last - first + 1)
-                }
-                DeliveryState::Acknowledged | DeliveryState::Archived => Run::done(last),
-            };
-            partition.push(last, run);
+            partition.extend(first - 1, RunState::Available);
+            partition.runs.push(first, loaded(batch, time));
+            partition.next = last + 1;
         }
         partition.advance();
+        partition.configure(reading, rules, time);
+        if let Some(index) = &mut partition.index
+            && is_planted(Fault::ScanFromEnd)
+        {
+            index.scanned = partition.next;
+        }
         Ok(partition)
     }
 
-    /// The share-partition start offset (SPSO): all records before it are acknowledged or archived.
+    /// Applies new settings. Locks stay, the records are scanned again, and no backoff stays longer than a new one.
+    pub fn configure(&mut self, reading: Reading, rules: &Rules, time: Time) {
+        self.index = Index::new(reading, self.start);
+        self.timers = Timers::default();
+        let is_waiting = |state: &RunState| matches!(state, RunState::Waiting(_));
+        for (first, last) in self.runs.find(self.start, self.next - 1, is_waiting) {
+            self.change(first, last, |run| {
+                let pause_ms = rules.backoff_after(run.deliveries);
+                run.state = match run.state {
+                    RunState::Waiting(Due::Backoff(at_ms)) if pause_ms > 0 => {
+                        let latest_ms = time.monotonic_ms.saturating_add(pause_ms);
+                        RunState::Waiting(Due::Backoff(at_ms.min(latest_ms)))
+                    }
+                    _ => RunState::Available,
+                };
+            });
+        }
+    }
+
+    /// The share-partition start offset (SPSO): all records before it are finished.
     pub fn start_offset(&self) -> i64 {
         self.start
     }
 
-    /// Number of offsets in flight, including those that are acknowledged or archived but behind one that
-    /// is not.
+    /// Number of offsets in the window, including finished ones behind an unfinished one.
     pub fn in_flight(&self) -> i64 {
         self.next - self.start
     }
 
-    /// The offset from which to read next: the first one that can be acquired.
-    pub fn next_fetch_offset(&mut self) -> i64 {
-        let from = self.search_from.max(self.start);
-        let found = self
-            .runs
-            .touching(from, self.next - 1)
-            .find(|(_, run)| run.state == RunState::Available);
-        self.search_from = found.map_or(self.next, |(first, _)| first.max(from));
-        self.search_from
+    /// Whether an offset in `first..=last` is not finished.
+    pub fn has_unfinished(&self, first: i64, last: i64) -> bool {
+        let mut runs = self.runs.touching(first, last);
+        last >= self.next || runs.any(|(_, run)| run.state != RunState::Done)
     }
 
-    /// Whether records could be acquired now, as far as locks and limits are concerned.
-    pub fn can_acquire(&mut self, limits: &ShareLimits) -> bool {
-        self.next_fetch_offset() < self.next || self.in_flight() < limits.max_in_flight
-    }
-
-    /// When [`expire`](Self::expire) should be called next, by the monotonic clock.
-    pub fn next_deadline_ms(&self) -> Option<i64> {
-        (self.earliest_lock_ms != i64::MAX).then_some(self.earliest_lock_ms)
-    }
-
-    /// Forgets all offsets below the log start offset, also acquired ones, because their records are
-    /// deleted.
+    /// Finishes the offsets below the log start offset, because their records are deleted. Locks and dead letters take their course.
     pub fn raise_start(&mut self, log_start: i64) {
         if log_start <= self.start {
             return;
         }
-        self.runs.cut_below(log_start);
-        self.start = log_start;
-        self.next = self.next.max(log_start);
-        self.advance();
+        let scanned = self.index.as_ref().map_or(log_start, |it| it.scanned);
+        self.drop_deleted(self.start, log_start - 1);
+        if let Some(index) = &mut self.index {
+            index.pass_hole(scanned, log_start - 1);
+        }
     }
 
-    /// Appends a run from `next` to `last`.
-    fn push(&mut self, last: i64, run: Run) {
+    /// Finishes the offsets in `first..=last` that wait for a delivery, because the log has no records there. Another replica may
+    /// still have the records, so the change is stored.
+    pub fn drop_deleted(&mut self, first: i64, last: i64) {
+        self.extend(last, RunState::Available);
+        for (first, last) in self.runs.find(first, last, RunState::is_idle) {
+            let is_delivered = self.runs.at(first).is_some_and(|it| it.1.deliveries > 0);
+            self.deleted += match &self.index {
+                _ if is_delivered => last - first + 1,
+                Some(index) => index.count_in(first, last),
+                None => 0,
+            };
+            self.begin_change(first, last, |_| Outcome::Done);
+        }
+    }
+
+    /// Returns the number of records in the window that were deleted since the last call.
+    pub fn take_deleted(&mut self) -> i64 {
+        std::mem::take(&mut self.deleted)
+    }
+
+    /// Extends the window up to `last`, if it ends before that.
+    fn extend(&mut self, last: i64, state: RunState) {
         if last >= self.next {
-            self.runs.push(self.next, run);
+            self.search_from = self.search_from.min(self.next);
+            self.runs.push(self.next, Run::new(last, state));
             self.next = last + 1;
         }
     }
 
-    /// Moves the start offset behind acknowledged and archived offsets.
+    /// Changes the runs in `first..=last`. *All changes of a state pass here*, so that the timers and the index follow them.
+    fn change(&mut self, first: i64, last: i64, mut change: impl FnMut(&mut Run)) {
+        self.runs.update(first, last, |at, run| {
+            change(run);
+            match &run.state {
+                RunState::Available => self.search_from = self.search_from.min(at),
+                RunState::Waiting(due) => self.timers.insert(*due, at, run.last),
+                RunState::Acquired(lock) => {
+                    self.earliest_lock_ms = self.earliest_lock_ms.min(lock.until_ms);
+                }
+                RunState::Changing(_) | RunState::Archiving(_) | RunState::Done => {}
+            }
+        });
+        if let Some(index) = &mut self.index {
+            index.refresh(&self.runs, first, last);
+        }
+    }
+
+    /// Moves the start offset behind finished offsets.
     fn advance(&mut self) {
         while let Some(behind) = self.runs.pop_done() {
             self.start = behind;
         }
         if self.runs.is_empty() {
-            self.start = self.next;
+            self.timers = Timers::default();
         }
     }
 
-    /// Number of offsets from the start offset on that are acknowledged or archived, or will be when their
-    /// write succeeds.
-    fn complete_count(&self) -> i32 {
-        let complete = self.runs.iter().filter_map(|(first, run)| {
-            let done = match run.state {
-                RunState::Done => true,
-                RunState::Ending { end, .. } => end == runs::FinalState::Done,
-                RunState::Available | RunState::Acquired(_) => false,
-            };
-            done.then_some(run.last - first + 1)
-        });
-        i32::try_from(complete.sum::<i64>()).unwrap_or(i32::MAX)
+    /// Number of further offsets that may be locked.
+    fn free_locks(&self, rules: &Rules) -> i64 {
+        rules.limits.max_in_flight - self.runs.tally().locked
     }
 
-    fn state_write(&self, batches: Vec<StateBatch>) -> Option<StateWrite> {
-        (!batches.is_empty()).then(|| StateWrite {
-            start_offset: self.start,
-            delivery_complete_count: self.complete_count(),
-            batches,
-        })
+    /// Number of unfinished records in the window.
+    fn unfinished(&self) -> i64 {
+        match &self.index {
+            Some(index) => index.len(),
+            None => self.in_flight() - self.runs.tally().complete,
+        }
     }
 }
 
-fn available(last: i64, deliveries: u16, count: i64) -> Run {
+/// The run of a stored batch.
+fn loaded(batch: &StateBatch, time: Time) -> Run {
+    let Delivered {
+        count,
+        state,
+        retry_at_ms,
+    } = batch.delivered;
+    let left_ms = retry_at_ms.map_or(0, |at_ms| at_ms.saturating_sub(time.wall_ms));
+    let state = match state {
+        DeliveryState::Available if left_ms > 0 => {
+            RunState::Waiting(Due::Backoff(time.monotonic_ms.saturating_add(left_ms)))
+        }
+        DeliveryState::Available => RunState::Available,
+        DeliveryState::Archiving(cause) if !is_planted(Fault::ArchivingLoadedAsArchived) => {
+            RunState::Archiving(cause)
+        }
+        _ => return Run::new(batch.last, RunState::Done),
+    };
     Run {
-        last,
-        state: RunState::Available,
-        deliveries,
-        cohort: u32::try_from(count).unwrap_or(u32::MAX),
-    }
-}
-
-/// Adds a changed range to the list. It is joined with the previous range if that is adjacent and has the
-/// same state.
-fn note(batches: &mut Vec<StateBatch>, first: i64, last: i64, delivered: Delivered) {
-    match batches.last_mut() {
-        Some(batch) if batch.last + 1 == first && batch.delivered == delivered => batch.last = last,
-        _ => batches.push(StateBatch {
-            first,
-            last,
-            delivered,
-        }),
+        last: batch.last,
+        state,
+        deliveries: count,
+        cohort: u32::try_from(batch.last - batch.first + 1).unwrap_or(u32::MAX),
     }
 }

@@ -1,149 +1,77 @@
-//! Changes of acquired records without an acknowledgement: expired locks, lost sessions, and results of
-//! state writes.
+//! The ends of deliveries without an acceptance: releases, expired locks and lost sessions.
 
-use super::acknowledge::end;
-use super::runs::{FinalState, Run, RunState};
-use super::{ShareLimits, SharePartition, StateWrite, note};
-use crate::state::{Delivered, DeliveryState};
+use dlog_coordination::Time;
+use dlog_storage::planted::{Fault, is_planted};
 
-/// The state of a record that was released without being processed: archived when it has reached the
-/// delivery limit, else available.
-pub(super) fn after_release(run: &Run, limits: &ShareLimits) -> DeliveryState {
-    if run.deliveries >= limits.max_deliveries {
-        DeliveryState::Archived
+use super::SharePartition;
+use super::rules::Rules;
+use super::runs::{Outcome, Retry, Run, RunState};
+use crate::state::Cause;
+
+/// The outcome of a record that the group gives up.
+pub(super) fn given_up(cause: Cause, rules: &Rules) -> Outcome {
+    if rules.has_dead_letters {
+        Outcome::Archiving(cause)
     } else {
-        DeliveryState::Available
+        Outcome::Done
     }
 }
 
+/// The outcome of a record that was not processed. A backoff begins at `failed_at`, if that is given.
+pub(super) fn after_release(run: &Run, rules: &Rules, failed_at: Option<Time>) -> Outcome {
+    if run.deliveries >= rules.limits.max_deliveries {
+        return given_up(Cause::DeliveryLimit, rules);
+    }
+    let pause_ms = rules.backoff_after(run.deliveries);
+    let retry = |time: Time| Retry {
+        monotonic_ms: time.monotonic_ms.saturating_add(pause_ms),
+        wall_ms: time.wall_ms.saturating_add(pause_ms),
+    };
+    Outcome::Available(failed_at.filter(|_| pause_ms > 0).map(retry))
+}
+
 impl SharePartition {
-    /// Releases all records that `member` has acquired. They are available when the returned state is
-    /// stored, as in [`acknowledge`](Self::acknowledge).
-    pub fn release_member(
-        &mut self,
-        member: &str,
-        limits: &ShareLimits,
-        write: u64,
-    ) -> Option<StateWrite> {
-        let mut changed = Vec::new();
-        self.runs.update_all(|first, run| {
-            let RunState::Acquired(lock) = &run.state else {
-                return;
-            };
-            if *lock.member != *member {
-                return;
+    /// Releases all records that `member` has acquired. `lost_at` is the time at which its connection was lost. After an orderly
+    /// close it is `None`, and the records get no backoff.
+    pub fn release_member(&mut self, member: &str, rules: &Rules, lost_at: Option<Time>) {
+        if let Some(index) = &mut self.index {
+            index.members.remove(member);
+        }
+        if self.runs.tally().locked == 0 {
+            return;
+        }
+        let is_held =
+            |state: &RunState| matches!(state, RunState::Acquired(it) if *it.member == *member);
+        for (first, last) in self.runs.find(self.start, self.next - 1, is_held) {
+            self.begin_change(first, last, |run| after_release(run, rules, lost_at));
+        }
+    }
+
+    /// Releases the records whose acquisition lock has expired.
+    pub(super) fn expire(&mut self, rules: &Rules, time: Time) {
+        if self.earliest_lock_ms > time.monotonic_ms {
+            return;
+        }
+        let mut expired = Vec::new();
+        self.earliest_lock_ms = i64::MAX;
+        for (first, run) in self.runs.iter() {
+            match &run.state {
+                RunState::Acquired(lock) if lock.until_ms <= time.monotonic_ms => {
+                    let outcome = after_release(run, rules, Some(time));
+                    expired.push((first, run.last, outcome));
+                }
+                RunState::Acquired(lock) => {
+                    self.earliest_lock_ms = self.earliest_lock_ms.min(lock.until_ms);
+                }
+                _ => {}
             }
-            let lock = lock.clone();
-            let state = after_release(run, limits);
-            let delivered = Delivered {
-                state,
-                count: run.deliveries,
-            };
-            note(&mut changed, first, run.last, delivered);
-            end(run, lock, state, write);
-        });
-        let ranges: Vec<_> = changed.iter().map(|b| (b.first, b.last)).collect();
-        if !ranges.is_empty() {
-            self.open.insert(write, ranges);
         }
-        self.state_write(changed)
-    }
-
-    /// Releases records whose acquisition lock has expired. They are available at once. The returned state
-    /// should be stored, but it does not matter if that fails: after a restart they would be available,
-    /// too.
-    pub fn expire(&mut self, limits: &ShareLimits, now_ms: i64) -> Option<StateWrite> {
-        if self.earliest_lock_ms > now_ms {
-            return None;
-        }
-        let mut changed = Vec::new();
-        let mut earliest_ms = i64::MAX;
-        self.runs.update_all(|first, run| match &run.state {
-            RunState::Acquired(lock) if lock.until_ms <= now_ms => {
-                let delivered = Delivered {
-                    state: after_release(run, limits),
-                    count: run.deliveries,
-                };
-                note(&mut changed, first, run.last, delivered);
-                match delivered.state {
-                    DeliveryState::Available => run.state = RunState::Available,
-                    DeliveryState::Acknowledged | DeliveryState::Archived => run.finish(),
-                }
+        for (first, last, outcome) in expired {
+            if is_planted(Fault::UnstoredExpiry) && !matches!(outcome, Outcome::Available(_)) {
+                self.change(first, last, Run::finish);
+            } else {
+                self.begin_change(first, last, |_| outcome);
             }
-            RunState::Acquired(lock) => earliest_ms = earliest_ms.min(lock.until_ms),
-            // The lock of a run under `Ending` only matters again if its write fails; see `persisted`.
-            RunState::Ending { .. } | RunState::Available | RunState::Done => {}
-        });
-        self.earliest_lock_ms = earliest_ms;
-        self.settle(changed.first().map(|batch| batch.first));
-        for batch in &changed {
-            self.runs.update(batch.first, batch.last, |_, _| {});
-        }
-        // Create the write before the start offset moves: its batches must not be below its start offset.
-        let write = self.state_write(changed);
-        self.advance();
-        write
-    }
-
-    /// Handles the result of a state write. Returns whether more records may be available than before.
-    pub fn persisted(
-        &mut self,
-        write: u64,
-        stored: bool,
-        limits: &ShareLimits,
-        now_ms: i64,
-    ) -> bool {
-        let Some(ranges) = self.open.remove(&write) else {
-            return false;
-        };
-        let mut lowest_available = None;
-        let mut earliest_ms = self.earliest_lock_ms;
-        for (first, last) in ranges {
-            self.runs.update(first, last, |at, run| {
-                let RunState::Ending {
-                    lock,
-                    end,
-                    write: of,
-                } = &run.state
-                else {
-                    return;
-                };
-                if *of != write {
-                    return;
-                }
-                let end = match (stored, lock.until_ms <= now_ms) {
-                    (true, _) => *end,
-                    (false, false) => {
-                        earliest_ms = earliest_ms.min(lock.until_ms);
-                        run.state = RunState::Acquired(lock.clone());
-                        return;
-                    }
-                    (false, true) => match after_release(run, limits) {
-                        DeliveryState::Available => FinalState::Available,
-                        DeliveryState::Acknowledged | DeliveryState::Archived => FinalState::Done,
-                    },
-                };
-                match end {
-                    FinalState::Available => {
-                        lowest_available =
-                            Some(lowest_available.map_or(at, |low: i64| low.min(at)));
-                        run.state = RunState::Available;
-                    }
-                    FinalState::Done => run.finish(),
-                }
-            });
-        }
-        self.earliest_lock_ms = earliest_ms;
-        self.settle(lowest_available);
-        let start = self.start;
-        self.advance();
-        lowest_available.is_some() || self.start != start
-    }
-
-    /// Lets the next search start at this offset, because records there may be available again.
-    fn settle(&mut self, available_from: Option<i64>) {
-        if let Some(from) = available_from {
-            self.search_from = self.search_from.min(from);
         }
     }
 }

@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::state::Cause;
+
 /// An acquisition lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Lock {
@@ -15,30 +17,109 @@ pub(super) struct Lock {
     pub(super) until_ms: i64,
 }
 
+/// The end of a backoff by both clocks. The monotonic one decides, and the wall clock is for the next leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Retry {
+    pub(super) monotonic_ms: i64,
+    pub(super) wall_ms: i64,
+}
+
 /// The state that records get when it is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FinalState {
-    /// They can be acquired again.
-    Available,
-    /// They are acknowledged or archived, and never delivered again.
+pub(super) enum Outcome {
+    /// They can be acquired again, after the backoff if there is one.
+    Available(Option<Retry>),
+    /// They wait for their dead letters.
+    Archiving(Cause),
+    /// They are finished.
     Done,
+}
+
+/// A change that takes effect when it is stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Change {
+    pub(super) to: Outcome,
+    /// The write that stores it; `None` until one begins.
+    pub(super) write: Option<u64>,
+    /// The lock of the member that asked for it. That lock holds again if the write fails. Other changes are written again.
+    pub(super) lock: Option<Lock>,
+}
+
+/// The time at which a waiting record becomes available.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Due {
+    /// The end of a backoff, by the monotonic clock.
+    Backoff(i64),
+    /// The time in the delay header, by the wall clock.
+    Delay(i64),
 }
 
 /// The state of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RunState {
-    /// It can be acquired.
+    /// It can be acquired, unless an earlier record of its key is unfinished.
     Available,
+    /// It is not due yet.
+    Waiting(Due),
     /// A member has acquired it.
     Acquired(Lock),
-    /// Its new state is being stored. If that fails, it is acquired again, by the same lock.
-    Ending {
-        lock: Lock,
-        end: FinalState,
-        write: u64,
-    },
-    /// Acknowledged or archived.
+    /// Its new state is not stored yet.
+    Changing(Box<Change>),
+    /// It waits for its dead letter.
+    Archiving(Cause),
+    /// It is finished.
     Done,
+}
+
+impl RunState {
+    /// A change without a write yet.
+    pub(super) fn changing(to: Outcome, lock: Option<Lock>) -> Self {
+        let write = None;
+        Self::Changing(Box::new(Change { to, write, lock }))
+    }
+
+    /// Whether it is finished as soon as its write succeeds.
+    pub(super) fn is_finishing(&self) -> bool {
+        matches!(self, Self::Changing(change) if change.to == Outcome::Done)
+    }
+
+    /// Whether it is finished or finishing.
+    pub(super) fn is_complete(&self) -> bool {
+        *self == Self::Done || self.is_finishing()
+    }
+
+    /// Whether it waits for its next delivery.
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self, Self::Available | Self::Waiting(_))
+    }
+}
+
+/// The numbers of offsets in some states.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Tally {
+    pub(super) available: i64,
+    pub(super) waiting: i64,
+    /// Includes acknowledged offsets until their write ends.
+    pub(super) locked: i64,
+    pub(super) archiving: i64,
+    /// See [`RunState::is_complete`].
+    pub(super) complete: i64,
+}
+
+impl Tally {
+    fn add(&mut self, state: &RunState, offsets: i64) {
+        match state {
+            RunState::Available => self.available += offsets,
+            RunState::Waiting(_) => self.waiting += offsets,
+            RunState::Acquired(_) => self.locked += offsets,
+            RunState::Changing(change) if change.lock.is_some() => self.locked += offsets,
+            RunState::Archiving(_) => self.archiving += offsets,
+            RunState::Changing(_) | RunState::Done => {}
+        }
+        if state.is_complete() {
+            self.complete += offsets;
+        }
+    }
 }
 
 /// A run without its first offset, which is its key.
@@ -47,17 +128,18 @@ pub(super) struct Run {
     /// Last offset, inclusive.
     pub(super) last: i64,
     pub(super) state: RunState,
-    /// Delivery count; 0 if acknowledged or archived.
+    /// Delivery count; 0 if it is finished.
     pub(super) deliveries: u16,
     /// How many records were acquired together in the last delivery.
     pub(super) cohort: u32,
 }
 
 impl Run {
-    pub(super) fn done(last: i64) -> Self {
+    /// A run that was never delivered.
+    pub(super) fn new(last: i64, state: RunState) -> Self {
         Self {
             last,
-            state: RunState::Done,
+            state,
             deliveries: 0,
             cohort: 0,
         }
@@ -69,8 +151,7 @@ impl Run {
             && self.state == other.state
     }
 
-    /// Marks it as acknowledged or archived. Clears the other fields, so that it can be joined with its
-    /// neighbours.
+    /// Marks it as finished. Clears the other fields, so that it can be joined with its neighbours.
     pub(super) fn finish(&mut self) {
         self.state = RunState::Done;
         self.deliveries = 0;
@@ -82,6 +163,7 @@ impl Run {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Runs {
     map: BTreeMap<i64, Run>,
+    tally: Tally,
 }
 
 impl Runs {
@@ -93,20 +175,42 @@ impl Runs {
         self.map.iter().map(|(&first, run)| (first, run))
     }
 
-    /// First offset of the run that contains `offset`, if there is one.
-    fn holder(&self, offset: i64) -> Option<i64> {
+    pub(super) fn tally(&self) -> Tally {
+        self.tally
+    }
+
+    /// The run that contains `offset`, with its first offset.
+    pub(super) fn at(&self, offset: i64) -> Option<(i64, &Run)> {
         let (&first, run) = self.map.range(..=offset).next_back()?;
-        (run.last >= offset).then_some(first)
+        (run.last >= offset).then_some((first, run))
+    }
+
+    fn holder(&self, offset: i64) -> Option<i64> {
+        self.at(offset).map(|(first, _)| first)
     }
 
     /// All runs that overlap `first..=last`, unsplit.
     pub(super) fn touching(&self, first: i64, last: i64) -> impl Iterator<Item = (i64, &Run)> {
         let from = self.holder(first).unwrap_or(first);
-        let range = (from <= last).then(|| self.map.range(from..=last));
+        let range = (first <= last).then(|| self.map.range(from..=last));
         range
             .into_iter()
             .flatten()
             .map(|(&first, run)| (first, run))
+    }
+
+    /// The parts of `first..=last` whose state is wanted.
+    pub(super) fn find(
+        &self,
+        first: i64,
+        last: i64,
+        is_wanted: impl Fn(&RunState) -> bool,
+    ) -> Vec<(i64, i64)> {
+        let all = self.touching(first, last);
+        let found = all.filter(|(_, run)| is_wanted(&run.state));
+        found
+            .map(|(at, run)| (at.max(first), run.last.min(last)))
+            .collect()
     }
 
     /// Appends a run. One without offsets is ignored.
@@ -115,6 +219,7 @@ impl Runs {
             return;
         }
         let last = run.last;
+        self.tally.add(&run.state, last - first + 1);
         self.map.insert(first, run);
         self.join(first, last);
     }
@@ -129,16 +234,12 @@ impl Runs {
             self.split(next);
         }
         for (&at, run) in self.map.range_mut(first..=last) {
+            let offsets = run.last - at + 1;
+            self.tally.add(&run.state, -offsets);
             change(at, run);
+            self.tally.add(&run.state, offsets);
         }
         self.join(first, last);
-    }
-
-    /// Changes all runs without joining them.
-    pub(super) fn update_all(&mut self, mut change: impl FnMut(i64, &mut Run)) {
-        for (&first, run) in &mut self.map {
-            change(first, run);
-        }
     }
 
     /// Splits the run that contains `offset`, so that one begins there.
@@ -173,18 +274,14 @@ impl Runs {
         }
     }
 
-    /// Removes all offsets below `offset`.
-    pub(super) fn cut_below(&mut self, offset: i64) {
-        self.split(offset);
-        self.map = self.map.split_off(&offset);
-    }
-
-    /// Removes the first run if it is acknowledged or archived, and returns the offset behind it.
+    /// Removes the first run if it is finished, and returns the offset behind it.
     pub(super) fn pop_done(&mut self) -> Option<i64> {
         let entry = self.map.first_entry()?;
         if entry.get().state != RunState::Done {
             return None;
         }
-        Some(entry.remove().last + 1)
+        let (first, run) = entry.remove_entry();
+        self.tally.add(&run.state, first - run.last - 1);
+        Some(run.last + 1)
     }
 }

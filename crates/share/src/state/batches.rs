@@ -1,58 +1,12 @@
 //! Stored delivery states, and how an update is merged into them.
 //!
 //! If two batches contain the same offset, the one with the higher delivery count wins, and with equal
-//! counts the later state in the order available, acknowledged, archived (the same as in Kafka). So it does
+//! counts the later state in the order available, archiving, acknowledged, archived. So it does
 //! no harm if an update is applied twice, or after a later one.
 
 use std::collections::BTreeMap;
 
-/// The delivery state of an offset, as stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DeliveryState {
-    /// It can be acquired.
-    Available,
-    /// It was processed.
-    Acknowledged,
-    /// It will not be delivered (again), or does not exist.
-    Archived,
-}
-
-impl DeliveryState {
-    /// Its number in records and requests.
-    pub fn id(self) -> i8 {
-        match self {
-            Self::Available => 0,
-            Self::Acknowledged => 2,
-            Self::Archived => 4,
-        }
-    }
-
-    /// The state with this number. 3 is a record that is being written to a dead-letter queue (KIP-1191),
-    /// and is not delivered any more.
-    pub fn from_id(id: i8) -> Option<Self> {
-        match id {
-            0 => Some(Self::Available),
-            2 => Some(Self::Acknowledged),
-            3 | 4 => Some(Self::Archived),
-            _ => None,
-        }
-    }
-}
-
-/// Delivery state and delivery count of an offset.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Delivered {
-    /// Delivery state.
-    pub state: DeliveryState,
-    /// Delivery count.
-    pub count: u16,
-}
-
-impl Delivered {
-    fn wins_over(self, other: Self) -> bool {
-        (self.count, self.state) > (other.count, other.state)
-    }
-}
+use super::{Delivered, DeliveryState};
 
 /// Consecutive offsets with the same delivery state and count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,6 +33,23 @@ impl Batches {
             delivered,
         };
         self.map.iter().map(batch).collect()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.map.len()
+    }
+
+    /// Whether a record waits for its dead letter.
+    pub(crate) fn has_letters(&self) -> bool {
+        let mut states = self.map.values().map(|(_, delivered)| delivered.state);
+        states.any(|state| matches!(state, DeliveryState::Archiving(_)))
+    }
+
+    /// Removes all ends of backoffs, for a planted fault.
+    pub(crate) fn drop_retry_times(&mut self) {
+        for (_, delivered) in self.map.values_mut() {
+            delivered.retry_at_ms = None;
+        }
     }
 
     /// Removes all offsets below `start`.
@@ -108,13 +79,13 @@ impl Batches {
         let stronger: Vec<(i64, i64)> = self
             .map
             .range(first..=last)
-            .filter(|(_, (_, known))| !delivered.wins_over(*known))
+            .filter(|(_, (_, known))| delivered <= *known)
             .map(|(&at, &(end, _))| (at, end))
             .collect();
         let weaker: Vec<i64> = self
             .map
             .range(first..=last)
-            .filter(|(_, (_, known))| delivered.wins_over(*known))
+            .filter(|(_, (_, known))| delivered > *known)
             .map(|(&at, _)| at)
             .collect();
         for at in weaker {

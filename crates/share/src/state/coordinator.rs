@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dlog_coordination::{
     Action, LogEntry, PersistError, Phase, Record, StateMachine, Time, Token, WriteId,
 };
+use dlog_storage::planted::{Fault, is_planted};
 use uuid::Uuid;
 
 use super::entry::{Change, Entry, NO_START, Stored, tidy};
@@ -14,6 +15,9 @@ use crate::partition::StateWrite;
 
 /// Longest group id that a key holds.
 const MAX_GROUP_BYTES: usize = i16::MAX as usize;
+
+/// A snapshot follows at least one update for each such number of its batches. So a large state costs little for each update.
+const BATCHES_PER_UPDATE: usize = 20;
 
 /// The request that waits for a write, with its answer if the write succeeds.
 #[derive(Debug)]
@@ -150,7 +154,8 @@ impl StateCoordinator {
         );
     }
 
-    /// Reads the state for a partition leader. Its epoch fences older leaders.
+    /// Reads the state for a partition leader. Its epoch fences older leaders. *The answer has only committed changes*: if some are
+    /// pending, it waits for a write behind them.
     pub fn read(
         &mut self,
         time: Time,
@@ -182,7 +187,8 @@ impl StateCoordinator {
         let Some(stored) = self.entries.get(key).and_then(Entry::ahead) else {
             return reply(out, token, Reply::State(Err(StateError::Unknown)));
         };
-        if head.leader_epoch == leader_epoch {
+        let is_settled = self.entries.get(key).is_some_and(Entry::is_settled);
+        if head.leader_epoch == leader_epoch && is_settled {
             return reply(out, token, Reply::State(Ok(stored.state())));
         }
         let mut state = stored.state();
@@ -282,6 +288,14 @@ impl StateCoordinator {
             .collect()
     }
 
+    /// The share-partitions in which records wait for their dead letters, among those of the groups that `is_wanted` selects.
+    pub fn with_letters(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<ShareKey> {
+        let has_letters = |entry: &Entry| entry.stored().is_some_and(|it| it.batches.has_letters());
+        let all = self.entries.iter();
+        let found = all.filter(|(key, entry)| is_wanted(&key.group) && has_letters(entry));
+        found.map(|(key, _)| key.clone()).collect()
+    }
+
     /// Deletes the state of topics for which `is_gone` is true.
     pub fn topics_deleted(&mut self, is_gone: impl Fn(Uuid) -> bool, out: &mut Vec<Effect>) {
         if self.phase != Phase::Active {
@@ -372,10 +386,17 @@ impl StateCoordinator {
             batches: tidy(&write.batches, start_offset),
             delivery_complete_count,
         };
-        let is_due = entry.is_some_and(|e| e.updates >= self.config.updates_per_snapshot);
-        match entry.and_then(Entry::ahead).filter(|_| is_due) {
+        let is_due = |entry: &&Entry| {
+            let batches = entry.stored().map_or(0, |stored| stored.batches.len());
+            entry.updates >= self.config.updates_per_snapshot
+                && entry.updates as usize >= batches / BATCHES_PER_UPDATE
+        };
+        match entry.filter(is_due).and_then(Entry::ahead) {
             Some(mut stored) => {
                 stored.apply(&update);
+                if is_planted(Fault::SnapshotWithoutRetryTimes) {
+                    stored.batches.drop_retry_times();
+                }
                 stored.snapshot_epoch = snapshot_epoch.saturating_add(1);
                 stored.create_timestamp_ms = time.wall_ms;
                 stored.write_timestamp_ms = time.wall_ms;

@@ -10,6 +10,7 @@
 
 mod batches;
 mod coordinator;
+mod delivered;
 mod entry;
 mod load;
 
@@ -21,8 +22,9 @@ use thiserror::Error;
 use uuid::Uuid;
 
 pub(crate) use batches::Batches;
-pub use batches::{Delivered, DeliveryState, StateBatch, combine};
+pub use batches::{StateBatch, combine};
 pub use coordinator::StateCoordinator;
+pub use delivered::{Cause, Delivered, DeliveryState};
 pub use load::Applied;
 
 /// Identifies a share-partition.

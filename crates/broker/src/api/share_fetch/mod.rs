@@ -249,6 +249,13 @@ async fn look(
             Err(refusal) => found.push(Found::refused(target.of, refusal)),
         }
     }
+    let (mut has_loaded, mut unread) = (false, Vec::new());
+    for (of, part) in &parts {
+        match part.fill(&ctx.state, i64::from(request.max_records)).await {
+            Ok(loaded) => has_loaded |= loaded,
+            Err(refusal) => unread.push(Found::refused(*of, refusal)),
+        }
+    }
     let is_urgent = is_late || !found.is_empty();
     let (state, member) = (ctx.state.clone(), key.member.clone());
     let asked = RequestLimits::new(ctx, key, request);
@@ -262,8 +269,10 @@ async fn look(
     let is_empty = taken
         .iter()
         .all(|f| f.acquired.is_empty() && f.error.is_none());
-    found.extend(taken);
-    (found, again && is_empty && !is_urgent)
+    // A queue that cannot read further records still delivers those in its window.
+    unread.retain(|it| taken.iter().all(|found| found.of != it.of));
+    found.extend(taken.into_iter().chain(unread));
+    (found, (again || has_loaded) && is_empty && !is_urgent)
 }
 
 async fn part_of(

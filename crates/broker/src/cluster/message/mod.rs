@@ -113,6 +113,8 @@ pub enum PeerRequest {
     Mirror(mirror::MirrorRequest),
     /// Take the report of a watchdog, and return that of the asked node.
     Vitals(Box<vitals::Vitals>),
+    /// Write the dead letters of these share-partitions: group, topic and partition.
+    ResumeLetters(Vec<(String, Uuid, i32)>),
 }
 
 /// The identity of the node that answers.

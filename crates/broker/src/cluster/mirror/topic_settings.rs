@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dlog_metadata::configs::topic::TopicValues;
+use dlog_metadata::configs::topic::{TAKES_DEAD_LETTERS, TopicValues};
 use dlog_metadata::mirror::Mirrored;
 use dlog_metadata::{MetadataRecord, TopicImage};
 
@@ -10,7 +10,8 @@ use super::{Planning, SourceTopic, TopicError};
 use crate::tiering;
 
 /// The settings that a mirrored topic takes only while its source sets them. Otherwise an operator may set them here.
-pub(crate) const OPTIONAL_SETTINGS: [&str; 7] = [
+pub(crate) const OPTIONAL_SETTINGS: [&str; 8] = [
+    TAKES_DEAD_LETTERS.name,
     TopicValues::compression_gzip_level.name,
     TopicValues::compression_lz4_level.name,
     TopicValues::compression_zstd_level.name,

@@ -1,7 +1,10 @@
 //! Keeps features of newer releases away from nodes that would misread or ignore them.
 
+use dlog_metadata::configs::group::queue::needs_queue_version;
 use dlog_metadata::configs::topic::needed_version;
-use dlog_metadata::record::{ACL_RANGE_VERSION, MIRROR_VERSION, RESTORE_VERSION, SECURITY_VERSION};
+use dlog_metadata::record::{
+    ACL_RANGE_VERSION, MIRROR_VERSION, QUEUE_VERSION, RESTORE_VERSION, SECURITY_VERSION,
+};
 use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataImage, TopicImage};
 use kafka_protocol::ResponseError;
@@ -47,6 +50,19 @@ pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), Topi
     }
     if reads < ACL_RANGE_VERSION && image.security().acls.iter().any(|acl| acl.has_range()) {
         let message = "the cluster has ACLs for address ranges, which this release cannot read: start the release of the other nodes";
+        return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
+    }
+    let is_queue = |id: &&str| {
+        let mut names = image
+            .group_config(id)
+            .into_iter()
+            .flat_map(|own| own.keys());
+        reads < QUEUE_VERSION && names.any(|name| needs_queue_version(name))
+    };
+    if let Some(group) = image.configured_groups().find(is_queue) {
+        let message = format!(
+            "the group {group} has settings of a queue, which this release would ignore: start the release of the other nodes"
+        );
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
     let ignored = |topic: &TopicImage| Some((topic.name.clone(), ignored_setting(topic, reads)?));

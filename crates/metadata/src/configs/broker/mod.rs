@@ -5,6 +5,7 @@
 
 mod budgets;
 mod clients;
+mod dead_letters;
 mod development;
 mod disk;
 mod groups;
@@ -28,6 +29,7 @@ use crate::image::MetadataImage;
 
 pub use budgets::BudgetValues;
 pub use clients::ClientValues;
+pub use dead_letters::DeadLetterValues;
 pub use development::DevelopmentValues;
 pub use disk::DiskValues;
 pub use groups::CoordinatorValues;
@@ -127,6 +129,7 @@ pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
         DevelopmentValues::DEFS,
         CoordinatorValues::DEFS,
         groups::BOUNDS,
+        DeadLetterValues::DEFS,
         TransactionValues::DEFS,
         UpkeepValues::DEFS,
         BudgetValues::DEFS,

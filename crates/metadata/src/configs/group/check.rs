@@ -1,6 +1,7 @@
 //! The effective settings of a group, and the bounds for its own settings.
 
 use super::find;
+use super::queue::QueueValues;
 use crate::configs::{
     ConfigDef, ConfigError, ConfigSource, Resolved, StaticConfigs, broker, resolve_broker,
     resolve_set, split_list,
@@ -200,6 +201,7 @@ impl<'a> GroupSettings<'a> {
             node_id: self.node_id,
             statics: self.statics,
         };
+        QueueValues::resolve(&changed).check()?;
         for (session, heartbeat) in SESSIONS {
             let touched = after.contains_key(*session) || after.contains_key(*heartbeat);
             if touched && changed.number(session) <= changed.number(heartbeat) {

@@ -1,0 +1,55 @@
+//! The rights for a change of a group's dead letters.
+//!
+//! The server writes letters with its own rights. So the caller needs WRITE on their topic, and becomes their author: a letter copies
+//! only records that the author may read.
+
+use dlog_metadata::ConfigResource;
+use dlog_metadata::configs::ConfigError;
+use dlog_metadata::configs::group::queue::{AUTHOR, is_about_letters, named_target};
+use dlog_security::acl::{Operation, Resource};
+
+use crate::cluster::plan::{Author, check_queue_readers};
+use crate::context::Context;
+use crate::topics::TopicError;
+
+/// Checks the caller's changes of a resource, and adds the author if they concern dead letters.
+///
+/// # Errors
+/// `TOPIC_AUTHORIZATION_FAILED`; `UNSUPPORTED_VERSION` while a node has an older release.
+pub(in crate::api) fn sign(
+    ctx: &Context,
+    resource: &ConfigResource,
+    changes: &mut Vec<(String, Option<String>)>,
+) -> Result<(), TopicError> {
+    let ConfigResource::Group(id) = resource else {
+        return Ok(());
+    };
+    if changes
+        .iter()
+        .any(|(name, value)| name == AUTHOR && value.is_some())
+    {
+        return Err(ConfigError::UnknownGroupConfig(AUTHOR.to_owned()).into());
+    }
+    changes.retain(|(name, _)| name != AUTHOR);
+    let rights = ctx.rights();
+    if changes.iter().any(|(name, _)| is_about_letters(name)) {
+        let mut own = rights.image().group_config(id).cloned().unwrap_or_default();
+        let is_active = own.contains_key(AUTHOR);
+        let old = named_target(&own).filter(|_| is_active).map(str::to_owned);
+        own.retain(|name, _| is_active && is_about_letters(name));
+        own.retain(|name, _| changes.iter().all(|(changed, _)| changed != name));
+        // The change repeats the other setting. Otherwise a concurrent change could put another topic under this author.
+        changes.extend(own.into_iter().map(|(name, value)| (name, Some(value))));
+        let set = changes
+            .iter()
+            .filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+        let new = named_target(&set.collect()).map(str::to_owned);
+        if let Some(topic) = new.as_ref().or(old.as_ref()) {
+            rights.check(Operation::Write, Resource::topic(topic))?;
+        }
+        let author = new.map(|_| Author(ctx.caller().clone()).to_string());
+        changes.extend(author.map(|author| (AUTHOR.to_owned(), Some(author))));
+    }
+    // An older controller would only answer that it does not know the setting.
+    check_queue_readers(rights.image(), changes)
+}

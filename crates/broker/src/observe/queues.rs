@@ -1,0 +1,88 @@
+//! Metrics of share groups: their windows on this node, their dead letters, and their oldest records.
+
+use std::cmp::Reverse;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use dlog_sort::ColdSort;
+use prometheus_client::encoding::DescriptorEncoder;
+
+use super::coordinators::{GroupLabel, MAX_GROUPS, age_s, sorted};
+use crate::metrics::encode;
+use crate::share::status::GroupSums;
+use crate::state::BrokerState;
+
+/// A gauge of each group: its name, its help, and its value.
+type Gauge = (&'static str, &'static str, fn(&GroupSums) -> i64);
+
+const GAUGES: [Gauge; 5] = [
+    (
+        "queue_unfinished_records",
+        "Unfinished records in the windows of a share group, for at most 100 groups",
+        |it| it.unfinished,
+    ),
+    (
+        "queue_locked_records",
+        "Records that the members of a share group hold",
+        |it| it.locked,
+    ),
+    (
+        "queue_not_due_records",
+        "Records of a share group whose backoff or delay has not ended",
+        |it| it.not_due,
+    ),
+    (
+        "queue_full_windows",
+        "Partitions in which the window of a share group has no room for later records",
+        |it| it.full_windows,
+    ),
+    (
+        "queue_failing_letters",
+        "Dead letters of a share group that cannot be written",
+        |it| it.failing_letters,
+    ),
+];
+
+pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fmt::Result {
+    let mut groups = Vec::from_iter(state.share.sums(&state.coordinators));
+    groups
+        .cold_sort_by_key(|(_, it)| Reverse((it.failing_letters, it.full_windows, it.unfinished)));
+    groups.truncate(MAX_GROUPS);
+    for (name, help, value) in GAUGES {
+        let values = groups
+            .iter()
+            .map(|(group, sums)| (GroupLabel::of(group), value(sums)));
+        encode::gauges(encoder, name, help, values)?;
+    }
+    let (lag, now_ms) = (state.lag.known(), state.now_ms());
+    let shared = sorted(&lag)
+        .into_iter()
+        .filter(|it| it.membership.is_none());
+    let ages = shared
+        .take(MAX_GROUPS)
+        .map(|it| (GroupLabel::of(&it.group_id), age_s(it.since_ms(), now_ms)));
+    let help = "Age of the oldest unfinished record of a share group by its timestamp, for at most 100 groups";
+    encode::gauges(encoder, "queue_oldest_unfinished_seconds", help, ages)?;
+    let help = "Decoded records of share groups in memory";
+    encode::gauge(
+        encoder,
+        "queue_cache_bytes",
+        help,
+        state.share.cached_bytes(),
+    )?;
+    let counters = &state.share.counters;
+    let mut counter = |name, help, value: &AtomicU64| {
+        encode::counter(encoder, name, help, value.load(Ordering::Relaxed))
+    };
+    counter("queue_letters", "Written dead letters", &counters.letters)?;
+    let help = "Dead letters without the copy that their group asks for: it is too large, refused, deleted, or not allowed";
+    counter(
+        "queue_letters_without_copy",
+        help,
+        &counters.letters_without_copy,
+    )?;
+    let help = "Records that got no dead letter, because their group lost its topic for them";
+    counter("queue_letters_given_up", help, &counters.letters_given_up)?;
+    let help = "Unfinished records in the windows of share groups that retention or compaction has deleted";
+    counter("queue_deleted_records", help, &counters.deleted_records)
+}

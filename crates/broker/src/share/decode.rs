@@ -1,0 +1,171 @@
+//! Decodes a batch for a queue with order or delays. Pure.
+
+use std::hash::{DefaultHasher, Hasher};
+
+use dlog_share::{Delay, Scanned, Span};
+use dlog_storage::record::{
+    Batch, BatchHeader, LooseRecord, RecordError, RecordRef, RecordSection,
+};
+
+/// The most offsets in one chunk. A compressed batch can have millions of records.
+const CHUNK_OFFSETS: i64 = 100_000;
+
+/// The memory of a chunk besides its records.
+const CHUNK_BYTES: usize = 400;
+
+/// The decoded records of a batch, or of a part of a very long one.
+#[derive(Debug)]
+pub(super) struct Chunk {
+    pub(super) header: BatchHeader,
+    /// The offsets that it covers.
+    pub(super) span: Span,
+    pub(super) facts: Vec<Scanned>,
+    /// In the order of `facts`.
+    records: Vec<LooseRecord>,
+    pub(super) size_bytes: usize,
+}
+
+impl Chunk {
+    /// Decodes the part of a batch that covers `offset`, or its first part if it begins later.
+    ///
+    /// # Errors
+    /// As [`open`].
+    pub(super) fn decode(
+        batch: &Batch,
+        offset: i64,
+        delay_header: Option<&[u8]>,
+        max_bytes: usize,
+    ) -> Result<Self, RecordError> {
+        let header = *batch.header();
+        let mut chunk = Self {
+            header,
+            span: Span {
+                base_offset: header.base_offset,
+                last_offset: header.last_offset(),
+            },
+            facts: Vec::new(),
+            records: Vec::new(),
+            size_bytes: CHUNK_BYTES,
+        };
+        if header.record_count == 0 {
+            return Ok(chunk);
+        }
+        let skipped = (offset - header.base_offset).max(0) / CHUNK_OFFSETS * CHUNK_OFFSETS;
+        let first = header.base_offset + skipped;
+        let last = header
+            .last_offset()
+            .min(first.saturating_add(CHUNK_OFFSETS - 1));
+        let section = open(batch, max_bytes)?;
+        let count = i64::from(header.record_count).min(last - first + 1) as usize;
+        chunk.facts.reserve_exact(count);
+        chunk.records.reserve_exact(count);
+        section.loosen(first, |record, loose| {
+            if record.offset <= last {
+                chunk.facts.push(facts_of(record, delay_header));
+                chunk.records.push(loose);
+            }
+            record.offset < last
+        })?;
+        (chunk.span.base_offset, chunk.span.last_offset) = (first, last);
+        chunk.size_bytes += section.bytes().len() + count * size_of::<(Scanned, LooseRecord)>();
+        Ok(chunk)
+    }
+
+    pub(super) fn covers(&self, offset: i64) -> bool {
+        (self.span.base_offset..=self.span.last_offset).contains(&offset)
+    }
+
+    pub(super) fn record(&self, offset: i64) -> Option<&LooseRecord> {
+        let at = self
+            .records
+            .binary_search_by_key(&offset, LooseRecord::offset);
+        self.records.get(at.ok()?)
+    }
+}
+
+/// Returns the uncompressed records of a batch, if all of them can be read.
+///
+/// # Errors
+/// For a damaged or invalid batch, and for one with more than `max_bytes` of records.
+pub(super) fn open(batch: &Batch, max_bytes: usize) -> Result<RecordSection, RecordError> {
+    // The records get a new checksum, which would hide damage.
+    batch.verify_crc()?;
+    let section = batch.section(max_bytes)?;
+    section.refs().try_for_each(|record| record.map(drop))?;
+    Ok(section)
+}
+
+fn facts_of(record: &RecordRef<'_>, delay_header: Option<&[u8]>) -> Scanned {
+    let hash = |key: &[u8]| {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(key);
+        hasher.finish()
+    };
+    let header = |name| record.headers().filter(|(key, _)| *key == name).last();
+    Scanned {
+        offset: record.offset,
+        key: record.key.map(hash),
+        delay: delay_header
+            .and_then(header)
+            .map_or(Delay::None, |(_, value)| delay_of(value)),
+    }
+}
+
+fn delay_of(value: Option<&[u8]>) -> Delay {
+    let text = value.and_then(|value| str::from_utf8(value).ok());
+    let at_ms = text.and_then(|text| text.trim().parse().ok());
+    at_ms.map_or(Delay::Invalid, Delay::Until)
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_storage::record::{BatchBuilder, Compression, Header};
+
+    use super::*;
+
+    #[test]
+    fn a_delay_is_a_decimal_number() {
+        assert_eq!(
+            delay_of(Some(b" 1700000000000\n")),
+            Delay::Until(1_700_000_000_000)
+        );
+        assert_eq!(delay_of(Some(b"-5")), Delay::Until(-5));
+        let binary = 1_700_000_000_000_i64.to_be_bytes();
+        for wrong in [&b""[..], b"soon", b"1.5", b"99999999999999999999", &binary] {
+            assert_eq!(delay_of(Some(wrong)), Delay::Invalid, "{wrong:?}");
+        }
+        assert_eq!(delay_of(None), Delay::Invalid);
+    }
+
+    #[test]
+    fn a_long_batch_has_several_chunks_and_the_last_header_counts() {
+        let due = |value: &'static str| Header {
+            key: "due".into(),
+            value: Some(value.into()),
+        };
+        let mut builder = BatchBuilder::new()
+            .base_offset(7)
+            .compression(Compression::Lz4, None);
+        for delta in [0, 99_999, 100_000, 250_000] {
+            let headers = [due("1"), due("2")];
+            builder
+                .push_at(delta, 0, Some(b"k"), None, &headers)
+                .unwrap();
+        }
+        let batch = Batch::from_bytes(builder.build().unwrap()).unwrap();
+        for (offset, span, offsets) in [
+            (0, (7, 100_006), vec![7, 100_006]),
+            (100_007, (100_007, 200_006), vec![100_007]),
+            (250_007, (200_007, 250_007), vec![250_007]),
+        ] {
+            let chunk = Chunk::decode(&batch, offset, Some(b"due"), 1 << 20).unwrap();
+            assert_eq!((chunk.span.base_offset, chunk.span.last_offset), span);
+            assert_eq!(
+                Vec::from_iter(chunk.facts.iter().map(|it| it.offset)),
+                offsets
+            );
+            assert!(chunk.facts.iter().all(|it| it.delay == Delay::Until(2)));
+        }
+        assert!(Chunk::decode(&batch, 0, None, 10).is_err());
+    }
+}

@@ -1,0 +1,93 @@
+//! Reads single records of a share-partition. All of it waits for the disk.
+
+use std::iter::Peekable;
+
+use dlog_storage::record::{Record, Records};
+
+use crate::coordinator::CoordinatorState;
+use crate::share::read::{ReadLimits, read};
+use crate::share::{SharePart, ShareRefusal, decode};
+
+/// The content of the log at an offset. The numbers are the last offsets with the same content.
+#[derive(Debug)]
+pub(in crate::share) enum Original {
+    Record(Record),
+    /// A marker, or a record of an aborted transaction that the group leaves out.
+    Skipped(i64),
+    /// No record: compaction has removed it, or the offset is in a gap.
+    Missing(i64),
+    /// The offset is before the start of the log, or in a batch that cannot be decoded.
+    Unknown(i64),
+}
+
+/// A reader for ascending offsets.
+pub(in crate::share) struct Originals<'a> {
+    state: &'a CoordinatorState,
+    part: &'a SharePart,
+    is_committed_only: bool,
+    /// The last offset and the remaining records of the batch that was read last.
+    open: Option<(i64, Peekable<Records>)>,
+    /// The size of all decoded batches. The returned records keep them in memory.
+    pub(in crate::share) decoded_bytes: usize,
+}
+
+impl<'a> Originals<'a> {
+    pub(in crate::share) fn new(
+        state: &'a CoordinatorState,
+        part: &'a SharePart,
+        is_committed_only: bool,
+    ) -> Self {
+        Self {
+            state,
+            part,
+            is_committed_only,
+            open: None,
+            decoded_bytes: 0,
+        }
+    }
+
+    /// The content at an offset; `None` while it is downloaded.
+    pub(in crate::share) fn at(&mut self, offset: i64) -> Result<Option<Original>, ShareRefusal> {
+        if let Some((last, records)) = self.open.as_mut().filter(|(last, _)| offset <= *last) {
+            let offset_of = |it: &Result<Record, _>| it.as_ref().map_or(i64::MIN, |it| it.offset);
+            while records.next_if(|it| offset_of(it) < offset).is_some() {}
+            return Ok(Some(match records.next_if(|it| offset_of(it) == offset) {
+                Some(Ok(record)) => Original::Record(record),
+                _ => Original::Missing(
+                    records
+                        .peek()
+                        .map_or(*last, |it| offset_of(it).max(offset + 1) - 1),
+                ),
+            }));
+        }
+        let partition = self.part.partition();
+        let log_start = partition.log()?.log_start_offset();
+        if offset < log_start {
+            return Ok(Some(Original::Unknown(log_start - 1)));
+        }
+        let limits = ReadLimits::new(1, 1, self.is_committed_only);
+        let Some(mut read) = read(&self.state.remote, partition, offset, limits)? else {
+            return Ok(None);
+        };
+        let Some(batch) = read.load()?.into_iter().next() else {
+            return Ok(None);
+        };
+        let (header, last) = (batch.header(), batch.header().last_offset());
+        if header.base_offset > offset {
+            return Ok(Some(Original::Missing(header.base_offset - 1)));
+        }
+        if header.record_count == 0 {
+            return Ok(Some(Original::Missing(last)));
+        }
+        if read.is_skipped(&batch) {
+            return Ok(Some(Original::Skipped(last)));
+        }
+        let Ok(section) = decode::open(&batch, self.part.max_decompressed_bytes(self.state)) else {
+            self.decoded_bytes += batch.bytes().len();
+            return Ok(Some(Original::Unknown(last)));
+        };
+        self.decoded_bytes += section.bytes().len();
+        self.open = Some((last.max(offset), section.into_records().peekable()));
+        self.at(offset)
+    }
+}

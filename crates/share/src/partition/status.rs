@@ -1,0 +1,99 @@
+//! The figures of a share-partition, for metrics and operators.
+
+use std::sync::Arc;
+
+use dlog_coordination::Time;
+
+use super::SharePartition;
+use super::rules::Rules;
+use super::runs::{Due, RunState};
+
+/// The unfinished records in the window, by their state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct WindowCounts {
+    /// All of them.
+    pub unfinished: i64,
+    /// Members hold them.
+    pub locked: i64,
+    /// Their backoff or delay has not ended.
+    pub not_due: i64,
+    /// They wait for an earlier record of their key.
+    pub behind_key: i64,
+    /// They wait for their dead letters.
+    pub letters: i64,
+    /// Whether the window has no room for a later record.
+    pub is_full: bool,
+}
+
+/// The reason why a record is not finished.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Hold {
+    /// No member has fetched it.
+    Ready,
+    /// This member holds it.
+    Locked(Arc<str>),
+    /// Its backoff ends in this time, in ms.
+    Backoff(i64),
+    /// Its delay ends in this time, in ms.
+    Delay(i64),
+    /// Its new state is not committed.
+    Storing,
+    /// Its dead letter is not written.
+    Letter,
+}
+
+/// An unfinished record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unfinished {
+    /// Its offset.
+    pub offset: i64,
+    /// Its delivery count.
+    pub deliveries: u16,
+    /// The reason why it is not finished.
+    pub hold: Hold,
+    /// Number of records of its key that wait for it.
+    pub behind: i64,
+}
+
+impl SharePartition {
+    /// Counts the records in the window, in constant time.
+    pub fn counts(&self, rules: &Rules) -> WindowCounts {
+        let (tally, unfinished) = (self.runs.tally(), self.unfinished());
+        let ordered = self.index.as_ref().filter(|index| index.is_ordered);
+        // Available offsets that the scan has not reached are no records yet.
+        let others = tally.locked + tally.waiting + tally.archiving;
+        let available = tally.available.min(unfinished - others);
+        WindowCounts {
+            unfinished,
+            locked: tally.locked,
+            not_due: tally.waiting,
+            behind_key: ordered.map_or(0, |index| (available - index.ready_count()).max(0)),
+            letters: tally.archiving,
+            is_full: unfinished >= rules.window,
+        }
+    }
+
+    /// The record for which most others wait, or else the oldest one.
+    pub fn blocker(&self, time: Time) -> Option<Unfinished> {
+        let longest = self.index.as_ref().and_then(|index| index.longest_queue());
+        let offset = longest.unwrap_or(self.start);
+        let (_, run) = self.runs.at(offset)?;
+        let left = |at_ms: i64, now_ms: i64| at_ms.saturating_sub(now_ms).max(0);
+        let hold = match &run.state {
+            RunState::Available => Hold::Ready,
+            RunState::Waiting(Due::Backoff(at_ms)) => {
+                Hold::Backoff(left(*at_ms, time.monotonic_ms))
+            }
+            RunState::Waiting(Due::Delay(at_ms)) => Hold::Delay(left(*at_ms, time.wall_ms)),
+            RunState::Acquired(lock) => Hold::Locked(lock.member.clone()),
+            RunState::Archiving(_) => Hold::Letter,
+            RunState::Changing(_) | RunState::Done => Hold::Storing,
+        };
+        Some(Unfinished {
+            offset,
+            deliveries: run.deliveries,
+            hold,
+            behind: self.index.as_ref().map_or(0, |it| it.behind(offset)),
+        })
+    }
+}
