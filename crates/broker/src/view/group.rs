@@ -39,6 +39,7 @@ pub(super) fn report(state: &BrokerState, id: &str) -> GroupReport {
             .chain(start_offsets(state, id))
             .take(MAX_PARTITIONS + 1)
             .collect(),
+        windows: super::queue::windows(state, id),
         group: progress.map(|it| coordinated(it, &image, state.monotonic_ms())),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use dlog_storage::record::Batch;
 use dlog_storage::{Log, ReadLimit};
-use dlog_view::why::KeySample;
+use dlog_view::why::{KeySample, NamedKey};
 use uuid::Uuid;
 
 use crate::state::BrokerState;
@@ -17,9 +17,6 @@ const MAX_BYTES: usize = 16 << 20;
 
 /// Size of one read.
 const READ_BYTES: usize = 256 << 10;
-
-/// A longer key is not named.
-const MAX_NAMED_BYTES: usize = 200;
 
 /// A sample from an offset on. `None` if this node cannot read there.
 pub(super) fn sample(
@@ -35,7 +32,7 @@ pub(super) fn sample(
     let (key, matches) = counts.keys.into_iter().max_by_key(|it| it.1)?;
     let key = String::from_utf8(key)
         .ok()
-        .filter(|it| it.len() <= MAX_NAMED_BYTES);
+        .filter(|it| it.len() <= NamedKey::MAX_BYTES);
     Some(KeySample {
         records: counts.records,
         matches,

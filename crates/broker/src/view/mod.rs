@@ -14,6 +14,7 @@ mod group;
 mod history;
 mod keys;
 mod questions;
+mod queue;
 pub(crate) mod shared;
 mod timeline;
 mod transactions;

@@ -1,6 +1,6 @@
 //! Collects the facts about a group from all nodes, and finds the causes of its lag.
 //!
-//! *The facts cover only the topics that the caller sees.* Keys are sampled only with READ.
+//! *The facts cover only the topics that the caller sees.* Keys are sampled and named only with READ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,13 +12,14 @@ use dlog_view::answers::{Ahead, Position};
 use dlog_view::questions::{ViewAnswer, ViewRequest};
 use dlog_view::why::{
     Blocker, CoordinatedGroup, Explanation, Facts, Fetcher, KeySample, Member, Partition,
-    ReportedOffset, hot_partition, why,
+    ReportedOffset, ReportedWindow, hot_partition, why,
 };
 use kafka_protocol::ResponseError;
 use tokio::time::timeout;
 
 use super::group::MAX_PARTITIONS;
 use super::questions::{ask, ask_all, of_serving};
+use super::queue;
 use super::transactions::transactions;
 use crate::access::Rights;
 use crate::groups::OFFSETS_TOPIC;
@@ -27,7 +28,7 @@ use crate::state::BrokerState;
 use crate::topics::TopicError;
 
 /// Time limit of the leaders for the offsets of their partitions.
-const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// How long a further one waits before it is refused.
 const MAX_WAIT: Duration = Duration::from_secs(2);
@@ -47,8 +48,9 @@ pub(crate) async fn explain(
     let _place = timeout(MAX_WAIT, state.view.explanations.0.acquire())
         .await
         .map_err(|_| busy())?;
-    let (group, offsets) = ask_for_group(state, id).await?;
+    let (group, offsets, windows) = ask_for_group(state, id).await?;
     let mut facts = facts_of(state, &group, &offsets);
+    queue::add_windows(state, rights, id, &mut facts, windows);
     let positions = facts.partitions.iter().map(|it| Position {
         topic: it.topic_id,
         partition: it.index,
@@ -81,13 +83,17 @@ pub(crate) async fn explain(
     {
         hot.keys = ask_for_keys(state, hot).await;
     }
-    Ok(why(&facts))
+    let mut found = why(&facts);
+    if let Some(summary) = &mut found.queue {
+        queue::complete(state, rights, id, summary).await;
+    }
+    Ok(found)
 }
 
 async fn ask_for_group(
     state: &Arc<BrokerState>,
     id: &str,
-) -> Result<(CoordinatedGroup, Vec<ReportedOffset>), TopicError> {
+) -> Result<(CoordinatedGroup, Vec<ReportedOffset>, Vec<ReportedWindow>), TopicError> {
     let read = |answer| match answer {
         ViewAnswer::Group(report) => Some(report),
         _ => None,
@@ -105,10 +111,11 @@ async fn ask_for_group(
             .iter()
             .any(|it| Some(it.0) == node && it.1.is_some())
     });
-    let (mut group, mut offsets) = (None, Vec::new());
+    let (mut group, mut offsets, mut windows) = (None, Vec::new(), Vec::new());
     for report in answers.into_iter().filter_map(|it| it.1) {
         group = group.or(report.group);
         offsets.extend(report.offsets);
+        windows.extend(report.windows);
     }
     let missing = || match is_answered {
         true => TopicError::new(
@@ -120,7 +127,7 @@ async fn ask_for_group(
             "the coordinator of the group is down, does not answer, or has an older release",
         ),
     };
-    Ok((group.ok_or_else(missing)?, offsets))
+    Ok((group.ok_or_else(missing)?, offsets, windows))
 }
 
 /// The facts that the metadata and the coordinators have.

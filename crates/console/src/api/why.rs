@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Json;
-use dlog_view::why::{Cause, Verdict};
+use dlog_view::why::{Cause, Queue, Verdict};
 use serde::Serialize;
 
 use super::caller::Caller;
@@ -23,6 +23,56 @@ pub(super) struct Causes {
     facts: Vec<String>,
     /// Whether further causes may follow. Repeat the request to the same node every few seconds.
     is_measuring: bool,
+    /// Only for a share group.
+    queue: Option<QueueSummary>,
+}
+
+/// The unfinished records of a share group.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct QueueSummary {
+    /// Records that wait for a delivery.
+    waiting: Long,
+    /// The part of `waiting` whose backoff or delay has not ended.
+    not_due: Long,
+    /// The part of `waiting` that is behind an earlier record of its key.
+    behind_key: Long,
+    locked: Long,
+    /// Records whose dead letters are not written yet.
+    letters: Long,
+    /// Partitions that these numbers may leave out.
+    unknown_partitions: usize,
+    blocker: Option<BlockingRecord>,
+    /// The topic for dead letters, if the caller sees it.
+    letter_topic: Option<String>,
+    /// Its records, including those of other groups.
+    letter_topic_records: Option<Long>,
+    /// A topic for dead letters that an older release has stored. It has no effect until it is set again.
+    inactive_letter_topic: Option<String>,
+    /// Empty without DESCRIBE_CONFIGS on the group.
+    settings: Vec<QueueSetting>,
+}
+
+/// The record for which most others wait, or else the oldest one.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct BlockingRecord {
+    topic: Arc<str>,
+    partition: i32,
+    offset: Long,
+    /// Only with READ on the topic, and up to 200 bytes.
+    key: Option<String>,
+    is_key_hex: bool,
+    /// Records of its key that wait for it.
+    behind: Long,
+    detail: String,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct QueueSetting {
+    name: String,
+    value: String,
 }
 
 #[derive(Serialize)]
@@ -68,7 +118,36 @@ pub(super) async fn read(caller: Caller, Params(group): Params<GroupId>) -> Resu
         causes: found.causes.into_iter().map(shown).collect(),
         facts: found.facts,
         is_measuring: found.is_measuring,
+        queue: found.queue.map(|queue| summary(*queue)),
     }))
+}
+
+fn summary(queue: Queue) -> QueueSummary {
+    let settings = queue.settings.into_iter();
+    let (letter_topic, records) = queue.dead_letters.map(|it| (it.topic, it.records)).unzip();
+    QueueSummary {
+        waiting: Long(queue.waiting),
+        not_due: Long(queue.not_due),
+        behind_key: Long(queue.behind_key),
+        locked: Long(queue.locked),
+        letters: Long(queue.letters),
+        unknown_partitions: queue.unknown_partitions,
+        blocker: queue.blocker.map(|it| BlockingRecord {
+            topic: it.topic,
+            partition: it.partition,
+            offset: Long(it.offset),
+            is_key_hex: it.key.as_ref().is_some_and(|key| key.is_hex),
+            key: it.key.map(|key| key.text),
+            behind: Long(it.behind),
+            detail: it.detail,
+        }),
+        letter_topic,
+        letter_topic_records: records.flatten().map(Long),
+        inactive_letter_topic: queue.inactive_target,
+        settings: settings
+            .map(|(name, value)| QueueSetting { name, value })
+            .collect(),
+    }
 }
 
 fn shown(cause: Cause) -> LagCause {

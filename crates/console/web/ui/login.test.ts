@@ -3,7 +3,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
-import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import description from "../../openapi.json";
 import type { History, NodeList, Overview, Produced, TopicDetails } from "../src/api/types";
 import { button, check, go, open, proxy, rows, shows } from "./browser";
@@ -328,4 +328,24 @@ test("each request needs exactly its rights", async () => {
     expect(REFUSED.test(line) ? [400, 404, 409] : [200, 204], line).toContain(await status(as("probe")));
     for (const right of rights) await change("remove", right);
   }
+});
+
+test("the key that blocks a queue needs READ, and its settings need DESCRIBE_CONFIGS", async () => {
+  const secured = new Cluster();
+  onTestFinished(() => secured.stop());
+  const node = await secured.add(secure(secured), { listener: LISTENER });
+  const run = (command: string, input?: string) => secured.run(command.split(" "), input);
+  await run("acl mode on --yes");
+  await run("user add guest --password-file -", PASSWORD);
+  await run("acl add --allow guest --operation describe --topic jobs --group workers");
+  await run("topic create dlq.jobs --config errors.deadletterqueue.group.enable=true");
+  await run("group config workers --set dlog.share.order=key --set dlog.share.retry.backoff.ms=10m");
+  await run("group config workers --set errors.deadletterqueue.topic.name=dlq.jobs");
+  await run("produce jobs -k :", "secret:1\nsecret:2\n");
+  secured.begin("consume jobs --share-group workers --from beginning --acknowledge release".split(" "));
+  const why = async (user: string) => JSON.stringify(await api(node, "group/why?id=workers", undefined, as(user)));
+  await vi.waitFor(async () => expect(await why("admin")).toMatch(/key secret.*dlq\.jobs.*dlog\.share\.order/), 60_000);
+  const limited = await why("guest");
+  expect(limited).toContain("1 record of its key waits for it.");
+  expect(limited).not.toMatch(/secret|dlq\.jobs|dlog\.share\.order/);
 });

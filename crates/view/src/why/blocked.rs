@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Cause;
 use super::facts::{Facts, Partition};
+use super::queue;
 use super::words::{agree, count, duration, names, partition_names, unread_bars};
 
 /// Consumers that assign partitions themselves commit without being members. A group counts as stopped after this time without a
@@ -35,7 +36,7 @@ pub(super) fn no_members(facts: &Facts) -> Option<Cause> {
     let unread: Vec<_> = facts
         .partitions
         .iter()
-        .filter(|it| it.unread() > 0)
+        .filter(|it| it.unread() > 0 && queue::obstacle(facts, it).is_none())
         .collect();
     let committed = facts.partitions.iter().filter(|it| it.committed.is_some());
     let still_ms = committed.map(|it| it.still_ms).min()?;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::BEHIND_AFTER_MS;
-use super::reports::{Fetcher, KeySample};
+use super::queue;
+use super::reports::{Fetcher, KeySample, ReportedWindow};
 use crate::answers::Ahead;
 
 /// A partition lags if its unread records were there at the start of a window of this length, whatever their timestamps say.
@@ -87,6 +88,8 @@ pub struct Partition {
     pub blocker: Option<Blocker>,
     /// A sample of its unread records; see [`hot_partition`](super::hot_partition).
     pub keys: Option<KeySample>,
+    /// The window of a share group, if the leader has loaded it.
+    pub window: Option<ReportedWindow>,
 }
 
 /// The log of a partition.
@@ -224,7 +227,7 @@ impl Partition {
 pub(super) struct Reader<'a> {
     pub(super) members: Vec<&'a Member>,
     pub(super) partitions: Vec<&'a Partition>,
-    /// Those that lag, and not because of a transaction.
+    /// Those that lag, and not because of a transaction or the rules of a queue.
     pub(super) lagging: Vec<&'a Partition>,
     /// Records per second in its partitions.
     pub(super) produced: f64,
@@ -313,6 +316,7 @@ impl Facts {
         Reader {
             lagging: all()
                 .filter(|it| self.lags(it) && it.blocker.is_none())
+                .filter(|it| queue::obstacle(self, it).is_none())
                 .collect(),
             produced: per_second(sum(|it| it.progress().0), self.window_ms),
             consumed: per_second(sum(|it| it.progress().1), between_ms),

@@ -2,6 +2,7 @@
 //!
 //! * `reports`: the answers of nodes. `facts`: the facts made of them. `watch`: earlier positions of a group, for rates.
 //! * `blocked`: causes that show at once. `stalled`: members that do not move. `capacity`: members that move too slowly.
+//! * `queue`: the causes that only share groups have. `summary`: their records by state.
 //! * `connections`: matches members with their fetches. `words`: numbers and names in sentences.
 //!
 //! *A wrong cause is worse than none.* Each cause explains some partitions, and later checks see only the rest. So a hanging member is
@@ -11,8 +12,10 @@ mod blocked;
 mod capacity;
 mod connections;
 mod facts;
+mod queue;
 mod reports;
 mod stalled;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -26,9 +29,10 @@ pub use capacity::hot_partition;
 pub use facts::{Blocker, Facts, Log, Mark, Member, Partition};
 use facts::{MAX_COMMIT_PAUSE_MS, Reader};
 pub use reports::{
-    CoordinatedGroup, FetchPosition, Fetcher, GroupReport, KeySample, ReportedMember,
-    ReportedOffset, client_key,
+    CoordinatedGroup, FetchPosition, Fetcher, GroupReport, HeldRecord, Hold, KeySample, NamedKey,
+    ReportedMember, ReportedOffset, ReportedWindow, client_key,
 };
+pub use summary::{DeadLetters, Queue, QueueBlocker};
 pub use watch::Watches;
 use words::{count, duration, rate};
 
@@ -49,6 +53,9 @@ pub struct Explanation {
     pub facts: Vec<String>,
     /// Whether further causes may follow when the group was watched for longer.
     pub is_measuring: bool,
+    /// The records of a share group by their state. Earlier releases do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<Box<Queue>>,
 }
 
 /// The result in one word.
@@ -128,6 +135,7 @@ pub fn why(facts: &Facts) -> Explanation {
         blocked::lost_records,
     ];
     let mut causes: Vec<Cause> = checks.iter().filter_map(|check| check(facts)).collect();
+    causes.extend(queue::find(facts));
     let is_behind = facts.partitions.iter().any(|it| facts.lags(it));
     let is_undecided = facts.is_undecided();
     let mut is_measuring = is_undecided && facts.window_ms < MAX_COMMIT_PAUSE_MS;
@@ -166,6 +174,7 @@ pub fn why(facts: &Facts) -> Explanation {
         causes,
         facts: sentences(facts),
         is_measuring,
+        queue: facts.is_share.then(|| Box::new(Queue::new(facts))),
     }
 }
 

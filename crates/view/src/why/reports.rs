@@ -14,6 +14,105 @@ pub struct GroupReport {
     pub group: Option<CoordinatedGroup>,
     /// Its committed offsets. The start offsets of a share group are spread over all nodes.
     pub offsets: Vec<ReportedOffset>,
+    /// The share-partitions of the group that the node leads and has loaded. Earlier releases do not send them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub windows: Vec<ReportedWindow>,
+}
+
+/// The unfinished records in the window of a share-partition.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ReportedWindow {
+    /// Id of the topic.
+    pub topic: Uuid,
+    /// Index in the topic.
+    pub partition: i32,
+    /// The most unfinished records that the window takes.
+    pub size: i64,
+    /// Number of unfinished records. The following four numbers are parts of it.
+    pub unfinished: i64,
+    /// Number of records that members hold.
+    pub locked: i64,
+    /// Number of records whose backoff or delay has not ended.
+    pub not_due: i64,
+    /// Number of records that wait for an earlier record of their key.
+    pub behind_key: i64,
+    /// Number of records whose dead letters are not written.
+    pub letters: i64,
+    /// Whether the window has no room for a later record.
+    pub is_full: bool,
+    /// The record for which most others wait, or else the oldest one.
+    pub blocker: Option<HeldRecord>,
+    /// The error of the last attempt to write dead letters.
+    pub letter_error: Option<String>,
+}
+
+/// An unfinished record of a share-partition.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct HeldRecord {
+    /// Its offset.
+    pub offset: i64,
+    /// Its delivery count.
+    pub deliveries: u16,
+    /// The reason why it is not finished.
+    pub hold: Hold,
+    /// The id of the member that holds it.
+    pub member: Option<Arc<str>>,
+    /// The time until its backoff or delay ends.
+    pub due_in_ms: i64,
+    /// Number of records of its key that wait for it.
+    pub behind: i64,
+    /// Its key, if that is short.
+    pub key: Option<NamedKey>,
+}
+
+/// The reason why a record is not finished.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Hold {
+    /// No member has fetched it.
+    #[default]
+    Ready,
+    /// A member holds it.
+    Locked,
+    /// Its backoff has not ended.
+    Backoff,
+    /// Its delay has not ended.
+    Delay,
+    /// Its dead letter is not written.
+    Letter,
+    /// Its new state is not committed.
+    Storing,
+    /// A reason that only a newer release knows.
+    #[serde(other)]
+    Unknown,
+}
+
+/// A key in a form that people can read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedKey {
+    /// The key, or its hex digits.
+    pub text: String,
+    /// Whether the key is not text.
+    pub is_hex: bool,
+}
+
+impl NamedKey {
+    /// A longer key is not named.
+    pub const MAX_BYTES: usize = 200;
+
+    /// `None` for a key that is too long.
+    pub fn new(key: &[u8]) -> Option<Self> {
+        (key.len() <= Self::MAX_BYTES).then(|| match str::from_utf8(key) {
+            Ok(text) => Self {
+                text: text.to_owned(),
+                is_hex: false,
+            },
+            Err(_) => Self {
+                text: key.iter().map(|byte| format!("{byte:02x}")).collect(),
+                is_hex: true,
+            },
+        })
+    }
 }
 
 /// A group, as its coordinator knows it.

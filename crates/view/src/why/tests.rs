@@ -500,3 +500,94 @@ fn a_group_without_offsets_in_some_partitions_does_not_catch_up() {
         found.facts
     );
 }
+
+/// A share group that has not moved in one partition with 50,000 old records. `change` fills its window.
+fn queue(members: usize, hold: Hold, change: impl FnOnce(&mut ReportedWindow)) -> Facts {
+    let mut facts = lagging(healthy(members, 1), None, 0);
+    let blocker = HeldRecord {
+        offset: 950_000,
+        deliveries: 2,
+        hold,
+        member: Some("m0".into()),
+        due_in_ms: 40_000,
+        behind: 0,
+        key: NamedKey::new(b"c-7"),
+    };
+    let mut window = ReportedWindow {
+        unfinished: 50_000,
+        blocker: Some(blocker),
+        ..ReportedWindow::default()
+    };
+    change(&mut window);
+    facts.is_share = true;
+    facts.partitions[0].window = Some(window);
+    facts
+}
+
+fn one_key(window: &mut ReportedWindow) {
+    (window.unfinished, window.is_full) = (10_000, true);
+    (window.locked, window.behind_key) = (1, 9_999);
+    window.blocker.as_mut().unwrap().behind = 9_999;
+}
+
+#[test]
+fn records_that_wait_for_their_time_are_no_stall_and_no_lack_of_members() {
+    for members in [0, 3] {
+        for (hold, kind) in [(Hold::Delay, "delay"), (Hold::Backoff, "backoff")] {
+            let facts = queue(members, hold, |it| it.not_due = 50_000);
+            assert_eq!(kinds(&facts), [kind]);
+            assert!(!why(&facts).is_measuring);
+        }
+    }
+    // A steady stream of delayed records: members hold the oldest ones.
+    let mut steady = queue(3, Hold::Locked, |it| (it.not_due, it.locked) = (49_900, 60));
+    flow(&mut steady.partitions[0], 100, 100, 50_000);
+    assert_eq!(kinds(&steady), ["not_due"]);
+    // One due record is enough work for a first member.
+    let due = queue(0, Hold::Delay, |it| it.not_due = 49_999);
+    assert_eq!(kinds(&due), ["no_members"]);
+}
+
+#[test]
+fn a_key_that_fills_the_window_is_hot_while_it_moves() {
+    let mut facts = queue(3, Hold::Locked, one_key);
+    assert_eq!(kinds(&facts), ["locked", "full_window"]);
+    let found = why(&facts);
+    let detail = "Offset 950000 of orders-0, with the key c-7, is locked by c0 at 10.0.0.1, in attempt 2. 9,999 records of its key wait for it.";
+    assert_eq!(found.causes[0].detail, detail);
+    let summary = found.queue.unwrap();
+    assert_eq!((summary.waiting, summary.locked), (49_999, 1));
+    assert_eq!(summary.blocker.unwrap().detail, detail);
+    flow(&mut facts.partitions[0], 100, 50, 50_000);
+    assert_eq!(kinds(&facts), ["hot_key", "full_window"]);
+}
+
+#[test]
+fn a_full_window_with_more_keys_than_members_needs_members() {
+    let mut facts = queue(3, Hold::Locked, |it| {
+        one_key(it);
+        (it.locked, it.behind_key) = (3, 9_900);
+        it.blocker.as_mut().unwrap().behind = 99;
+    });
+    flow(&mut facts.partitions[0], 100, 50, 50_000);
+    assert_eq!(kinds(&facts), ["too_few_members"]);
+}
+
+#[test]
+fn letters_are_a_cause_only_with_an_error() {
+    let mut facts = queue(0, Hold::Letter, |it| (it.unfinished, it.letters) = (5, 5));
+    flow(&mut facts.partitions[0], 0, 0, 5);
+    assert_eq!(has_no_cause(&facts), (Verdict::Healthy, false));
+    facts.partitions[0].window.as_mut().unwrap().letter_error = Some("the disk is full".to_owned());
+    assert_eq!(kinds(&facts), ["letters_not_written"]);
+    let detail = &why(&facts).causes[0].detail;
+    assert!(detail.ends_with("5 letters has failed: the disk is full."));
+}
+
+#[test]
+fn keys_are_named_as_text_or_hex_unless_they_are_long() {
+    let name = |key: &[u8]| NamedKey::new(key).map(|it| (it.text, it.is_hex));
+    assert_eq!(name("ü".as_bytes()), Some(("ü".to_owned(), false)));
+    assert_eq!(name(&[0, 0xff]), Some(("00ff".to_owned(), true)));
+    assert_eq!(name(&[b'k'; NamedKey::MAX_BYTES + 1]), None);
+}

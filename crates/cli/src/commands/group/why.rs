@@ -52,7 +52,13 @@ fn print(found: &Explanation) -> io::Result<()> {
         lines.push(format!("   {}", cause.detail));
         lines.push(format!("   Remedy: {}", cause.remedy));
     }
+    lines.extend_from_slice(&found.facts);
+    if let Some(queue) = &found.queue {
+        lines.extend(queue.sentences());
+        let blocker = queue.blocker.as_ref().map(|it| it.detail.clone());
+        let is_new = |detail: &String| !found.causes.iter().any(|it| it.detail.contains(detail));
+        lines.extend(blocker.filter(is_new));
+    }
     let mut out = io::stdout().lock();
-    let mut all = lines.iter().chain(&found.facts);
-    all.try_for_each(|line| write_line!(out, "{line}"))
+    lines.iter().try_for_each(|line| write_line!(out, "{line}"))
 }

@@ -164,6 +164,15 @@ export interface Bar {
   label: string;
   value: Long;
 }
+export interface BlockingRecord {
+  behind: Long;
+  detail: string;
+  is_key_hex: boolean;
+  key?: string | null;
+  offset: Long;
+  partition: number;
+  topic: string;
+}
 export interface CausePlace {
   key?: string | null;
   offset?: Long | null;
@@ -174,6 +183,7 @@ export interface Causes {
   causes: LagCause[];
   facts: string[];
   is_measuring: boolean;
+  queue?: QueueSummary | null;
   verdict: string;
 }
 export interface LagCause {
@@ -183,6 +193,23 @@ export interface LagCause {
   place?: CausePlace | null;
   remedy: string;
   title: string;
+}
+export interface QueueSummary {
+  behind_key: Long;
+  blocker?: BlockingRecord | null;
+  inactive_letter_topic?: string | null;
+  letter_topic?: string | null;
+  letter_topic_records?: Long | null;
+  letters: Long;
+  locked: Long;
+  not_due: Long;
+  settings: QueueSetting[];
+  unknown_partitions: number;
+  waiting: Long;
+}
+export interface QueueSetting {
+  name: string;
+  value: string;
 }
 export interface ChosenSchema {
   message?: string | null;

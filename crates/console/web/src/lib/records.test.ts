@@ -31,6 +31,12 @@ test.each<[string, Source | undefined]>([
   ["kafka_dlt-original-topic=a kafka_dlt-original-topic=b", { topic: "b" }],
   ["dead-letter-topic=a dead-letter-partition=1 __streams.errors.topic=b", { topic: "b" }],
   ["x-original-topic=a x-original-partition=0xffffffff", { topic: "a" }],
+  [
+    "__dlq.errors.topic=a __dlq.errors.partition=2 __dlq.errors.offset=9007199254740993 __dlq.errors.group=g",
+    { topic: "a", partition: 2, queue: { group: "g", offset: "9007199254740993", hasWrongDelay: false } },
+  ],
+  ["__dlq.errors.topic=a __dlq.errors.partition=-1 __dlq.errors.offset=../1", { topic: "a", queue: { hasWrongDelay: false } }],
+  ["__dlq.errors.topic=a/b", undefined],
   ["kafka_original-topic=..", undefined],
   ["topic=a", undefined],
 ])("the source in %s", (line, source) => {

@@ -12,6 +12,7 @@ import { Plot, type Point, SpanPick, withPoint } from "../parts/plot";
 import { type Column, Pager, Table } from "../parts/table";
 import { Flag, isPartial, Lag, LagRecords, lagText, Name, Num } from "../parts/values";
 import { DeleteGroupDialog, DeleteOffsetDialog } from "./group-changes";
+import { QueueRecords, QueueSettings } from "./queue";
 import { ResetDialog, UndoNote } from "./reset";
 import type { Undo } from "./undo";
 import { Why } from "./why";
@@ -71,6 +72,7 @@ export function GroupPage({ id }: { id: string }): JSX.Element {
   const [reset, setReset] = useState<{ undo?: Undo }>();
   const [isDeleting, setIsDeleting] = useState(false);
   const blocked = lacks(data?.missing_rights, "READ", "group");
+  const queue = causes.data?.queue;
   const title = (
     <>
       <Name of={id} /> {data && stateText(data)}
@@ -107,7 +109,9 @@ export function GroupPage({ id }: { id: string }): JSX.Element {
       <div class="columns">
         <div class="stack">
           <Why found={causes} />
+          {queue && <QueueRecords group={id} queue={queue} />}
           <Offsets group={data} source={source} />
+          {queue && <QueueSettings queue={queue} />}
         </div>
         <div class="stack">
           <LagPlot group={data} />

@@ -7,6 +7,9 @@ import { href, topicHref } from "../lib/address";
 import { Failed, Panel } from "../parts/layout";
 import { Flag, Num } from "../parts/values";
 
+/** The causes that need no change. */
+const HARMLESS_KINDS = ["catching_up", "delay", "not_due"];
+
 /** The address and the text of the link that follows a remedy. */
 function linkOf({ kind, place }: LagCause): [string, string] | undefined {
   if (kind === "no_leader") return ["#/nodes", "Show the nodes"];
@@ -42,7 +45,7 @@ function Cause({ cause }: { cause: LagCause }): JSX.Element {
   return (
     <div class="item cause" data-kind={cause.kind}>
       <div>
-        <h3 class="problem">{cause.kind === "catching_up" ? title : <Flag>{title}</Flag>}</h3>
+        <h3 class="problem">{HARMLESS_KINDS.includes(cause.kind) ? title : <Flag>{title}</Flag>}</h3>
         <p class="dim">
           <bdi>{cause.detail}</bdi>
         </p>

@@ -2,19 +2,15 @@
 
 import { change, readIfExists, topicPath } from "../../api/client";
 import type { KeyHash, NewRecord, Produced, ShownRecord, TopicDetails } from "../../api/types";
-import { isRetryHeader, type Source, sourceOf } from "../../lib/dead-letters";
+import { isRetryHeader } from "../../lib/dead-letters";
 import { sizeText } from "../../lib/format";
+import type { Letter } from "./letters";
 import { headersOf, MAX_BYTES } from "./produce";
 import { bytesOf, field, wholeRecord } from "./save";
 import { recordId } from "./table";
 
 /** The limit of records in one request. */
 export const MAX_RECORDS = 100;
-
-export interface Letter {
-  record: ShownRecord;
-  source?: Source;
-}
 
 export interface Copy extends Letter {
   target: string;
@@ -32,20 +28,6 @@ export interface Progress {
 
 export function copyId({ record, target }: Copy): string {
   return `${target}/${recordId(record)}`;
-}
-
-/** The records with their sources, in the order of each partition. A record is read again if its preview lacks headers. */
-export async function lettersOf(topic: string, records: ShownRecord[], stop: AbortSignal): Promise<Letter[]> {
-  const inOrder = records.toSorted(
-    (one, other) => one.partition - other.partition || Number(BigInt(one.offset) - BigInt(other.offset)),
-  );
-  const letters: Letter[] = [];
-  for (const record of inOrder) {
-    stop.throwIfAborted();
-    const { headers } = record.headers.length < record.header_count ? await wholeRecord(topic, record) : record;
-    letters.push({ record, source: sourceOf(headers) });
-  }
-  return letters;
 }
 
 export function byTarget(copies: Copy[]): [string, Copy[]][] {
@@ -72,11 +54,12 @@ async function checkTarget(target: string, copies: Copy[]): Promise<void> {
 async function firstBatch(topic: string, copies: Copy[]): Promise<NewRecord[]> {
   const batch: NewRecord[] = [];
   let room = MAX_BYTES;
-  for (const { record: preview, source, target, partition } of copies.slice(0, MAX_RECORDS)) {
-    const record = checkSize(await wholeRecord(topic, preview));
+  for (const { record: preview, source, original, delayHeader, target, partition } of copies.slice(0, MAX_RECORDS)) {
+    const isBack = target === source?.topic;
+    const record = checkSize(await (isBack && original ? wholeRecord(target, original) : wholeRecord(topic, preview)));
     room -= bytesOf(record);
     if (room < 0) break;
-    const headers = headersOf(record).filter(({ key }) => target !== source?.topic || !isRetryHeader(key));
+    const headers = headersOf(record).filter(({ key }) => !isBack || !(isRetryHeader(key) || key === delayHeader));
     batch.push({ ...field("key", record.key), ...field("value", record.value), headers, partition });
   }
   return batch;
@@ -84,7 +67,11 @@ async function firstBatch(topic: string, copies: Copy[]): Promise<NewRecord[]> {
 
 /** Checks all targets, and then sends the copies that `progress` lacks. `topic` has the originals. */
 export async function sendCopies(topic: string, copies: Copy[], progress: Progress, partitioner?: KeyHash): Promise<void> {
-  for (const { record } of copies) checkSize(record);
+  for (const { record, source, target, original, refusal } of copies) {
+    const isBack = target === source?.topic;
+    if (isBack && refusal) throw new Error(`Offset ${record.offset} cannot go back to ${target}. ${refusal}`);
+    checkSize((isBack && original) || record);
+  }
   const targets = byTarget(copies.filter((it) => !progress.sent.has(copyId(it))));
   for (const [target, rest] of targets) await checkTarget(target, rest);
   for (const [target, rest] of targets) {

@@ -2,8 +2,8 @@
 
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { apiAddress, Failure, now, read, topicPath } from "../../api/client";
-import type { Preview, RecordAnswer, ShownRecord } from "../../api/types";
+import { apiAddress, Failure, now } from "../../api/client";
+import type { Preview, ShownRecord } from "../../api/types";
 import { setQuery, zone } from "../../frame/state";
 import { href, type Query, topicHref } from "../../lib/address";
 import { integerOf, sizeText, whole } from "../../lib/format";
@@ -13,8 +13,7 @@ import { Action, Copy, Failed, Panel } from "../../parts/layout";
 import { Num } from "../../parts/values";
 import { DecodedDownload, MAX_SHOWN_BYTES, Part } from "./part";
 import { headersOf, MAX_BYTES } from "./produce";
-import { bytesOf, recordPath, wholeRecord } from "./save";
-import { pastedSchemas } from "./schemas";
+import { bytesOf, recordAt, recordPath, wholeRecord } from "./save";
 import { recordId, Uncommitted } from "./table";
 
 const MAX_HEADERS = 200;
@@ -28,16 +27,8 @@ function useRecord(topic: string, id: string, listed: ShownRecord[]): { record?:
     if (state.record) return;
     const find = async (): Promise<ShownRecord> => {
       const [, partition, offset] = /^(\d+)\/(\d+)$/.exec(id) ?? [];
-      const body = offset && {
-        order: "oldest",
-        partitions: [Number(partition)],
-        from_offset: offset,
-        until_offset: String(BigInt(offset) + 1n),
-        schemas: pastedSchemas(topic),
-      };
-      const [record] = body ? (await read<RecordAnswer>(topicPath(topic, "/records/query"), { body })).records : [];
-      if (!record) throw new Error("It was deleted or compacted, or its partition cannot be read now.");
-      return record;
+      if (!offset) throw new Error("The address names no partition and offset.");
+      return recordAt(topic, Number(partition), offset);
     };
     find().then(
       (record) => setState({ record }),

@@ -1,7 +1,7 @@
 // Saves records as the JSON lines that `dlog consume --json --decode` writes and `dlog produce --input json` reads.
 
-import { Failure, readFile, topicPath } from "../../api/client";
-import type { Preview, ShownRecord } from "../../api/types";
+import { Failure, read, readFile, topicPath } from "../../api/client";
+import type { Preview, RecordAnswer, ShownRecord } from "../../api/types";
 import { CONTROLS, hexOf, sizeText } from "../../lib/format";
 import { saveFile } from "../../parts/layout";
 import { type PartName, pastedSchemas } from "./schemas";
@@ -11,6 +11,15 @@ const MAX_BYTES = 256 << 20;
 
 export function recordPath(topic: string, record: ShownRecord): string {
   return topicPath(topic, `/records/${record.partition}/${record.offset}`);
+}
+
+/** The preview of the record at an offset. Throws an error if there is none. */
+export async function recordAt(topic: string, partition: number, offset: string): Promise<ShownRecord> {
+  const range = { partitions: [partition], from_offset: offset, until_offset: String(BigInt(offset) + 1n) };
+  const body = { order: "oldest", ...range, schemas: pastedSchemas(topic) };
+  const [record] = (await read<RecordAnswer>(topicPath(topic, "/records/query"), { body })).records;
+  if (!record) throw new Error("It was deleted or compacted, or its partition cannot be read now.");
+  return record;
 }
 
 /** The whole JSON of a decoded key or value, or the line of the record with its decoded parts. */

@@ -7,7 +7,8 @@ import type { ShownRecord } from "../../api/types";
 import { counted, listed } from "../../lib/format";
 import { type Change, ChangeDialog, Dialog, Field } from "../../parts/dialog";
 import { Failed, Pick, Warning } from "../../parts/layout";
-import { byTarget, type Copy, copyId, type Letter, lettersOf, MAX_RECORDS, type Progress, sendCopies } from "./copies";
+import { byTarget, type Copy, copyId, MAX_RECORDS, type Progress, sendCopies } from "./copies";
+import { type Letter, lettersOf } from "./letters";
 import { hashOf, KeyHashOptions, withWarning, written } from "./produce";
 
 const WAYS = [
@@ -16,6 +17,8 @@ const WAYS = [
 ] as const;
 /** The topics that the report of a success names. */
 const MAX_NAMED_TOPICS = 5;
+/** The reasons that the dialog lists for letters that cannot go back. */
+const MAX_REFUSALS = 5;
 
 interface Props {
   topic: string;
@@ -24,12 +27,13 @@ interface Props {
   onClose: () => void;
 }
 
-/** `placement` is a value of the field *Partition*. Without `topic`, the letters that have a source go there. */
+/** `placement` is a value of the field *Partition*. Without `topic`, the letters that can go back go to their source. */
 function copiesOf(letters: Letter[], placement: string, topic?: string): Copy[] {
-  return letters.flatMap(({ record, source }) => {
-    const target = topic ?? source?.topic;
+  return letters.flatMap((letter) => {
+    const { record, source, refusal } = letter;
+    const target = topic ?? (refusal ? undefined : source?.topic);
     const partition = { same: record.partition, source: source?.partition }[placement];
-    return target === undefined ? [] : [{ record, source, target, partition }];
+    return target === undefined ? [] : [{ ...letter, target, partition }];
   });
 }
 
@@ -57,6 +61,9 @@ export function SendDialog(props: Props): JSX.Element {
 
 function Sources({ letters }: { letters: Letter[] }): JSX.Element {
   const copies = copiesOf(letters, "source");
+  const count = (has: (letter: Letter) => unknown): number => letters.filter(has).length;
+  const [originals, delays, unknown] = [count((it) => it.original), count((it) => it.delayHeader), count((it) => !it.source)];
+  const refusals = [...new Set(letters.flatMap((it) => it.refusal ?? []))];
   return (
     <>
       <div class="well">
@@ -65,10 +72,23 @@ function Sources({ letters }: { letters: Letter[] }): JSX.Element {
             {counted(own.length, "record")} to <b class="name">{target}</b>
           </p>
         ))}
+        {copies.length === 0 && <p>No record can go back.</p>}
+        {originals > 0 && <p class="dim">Read from the source offset: {counted(originals, "record")} without a copy.</p>}
+        {delays > 0 && <p class="dim">Sent without the delay header: {counted(delays, "record")} with a wrong delay.</p>}
       </div>
-      {copies.length < letters.length && (
-        <Warning>This leaves out {counted(letters.length - copies.length, "record")} whose headers name no source.</Warning>
-      )}
+      {copies.length > 0 && <Warning>All other groups that read the source topic will read these records again.</Warning>}
+      {unknown > 0 && <Warning>This leaves out {counted(unknown, "record")} whose headers name no source.</Warning>}
+      {refusals.slice(0, MAX_REFUSALS).map((refusal) => (
+        <Warning key={refusal}>
+          This leaves out{" "}
+          {counted(
+            count((it) => it.refusal === refusal),
+            "letter",
+          )}
+          . <bdi>{refusal}</bdi>
+        </Warning>
+      ))}
+      {refusals.length > MAX_REFUSALS && <Warning>It leaves out further letters, too.</Warning>}
     </>
   );
 }
@@ -79,13 +99,14 @@ interface FormProps extends Props {
   progress: Progress;
 }
 
-function SendForm({ topic, records, title, letters, progress, onDone, onClose }: FormProps): JSX.Element {
+function SendForm({ topic, title, letters, progress, onDone, onClose }: FormProps): JSX.Element {
   const hasSources = letters.some((it) => it.source);
   const [way, setWay] = useState<"back" | "topic">(hasSources ? "back" : "topic");
   // The form shows the progress after each attempt.
   const [sentCount, setSentCount] = useState(0);
   const prepare = (given: (name: string) => string): Change => {
     const copies = copiesOf(letters, given("partition"), way === "topic" ? given("topic").trim() : undefined);
+    if (copies.length === 0) throw new Error("No record can go back to its source.");
     return {
       send: () => sendCopies(topic, copies, progress, hashOf(given("partition"))).finally(() => setSentCount(progress.sent.size)),
       isMade: () => Promise.reject(new Error("A copy cannot be told from an equal record.")),
@@ -119,9 +140,11 @@ function SendForm({ topic, records, title, letters, progress, onDone, onClose }:
       </Field>
       <small>
         The copies have the same keys, values and headers, and a new time. The originals stay.
-        {hasSources && " A copy for its source loses Spring's retry headers."}
+        {hasSources && " A copy for its source loses __dlq.errors.* and Spring's retry headers."}
       </small>
-      {records.some((it) => it.uncommitted) && <Warning>Some records are not committed. All readers get their copies.</Warning>}
+      {letters.some((it) => (it.original ?? it.record).uncommitted) && (
+        <Warning>Some records are not committed. All readers get their copies.</Warning>
+      )}
       {sentCount > 0 && (
         <Warning>
           {counted(sentCount, "record")} sent so far. Another attempt continues there, and may repeat up to {MAX_RECORDS}.

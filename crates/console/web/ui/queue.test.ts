@@ -1,0 +1,98 @@
+// Share groups: their records by state, the record that blocks them, and dead letters that go back.
+
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { button, check, open, rows, shows } from "./browser";
+import { Cluster } from "./cluster";
+
+const cluster = new Cluster();
+const url = (fragment: string) => cluster.node(1).url + fragment;
+const run = (command: string) => cluster.run(command.split(" "));
+const LETTERS = "errors.deadletterqueue";
+beforeAll(() => cluster.add(["--offsets-topic-num-partitions", "2", "--share-coordinator-state-topic-num-partitions", "2"]));
+afterAll(() => cluster.stop());
+
+/** Creates a topic, a topic for its dead letters, and the settings of a group. All three have the same name. */
+async function addQueue(name: string, settings: string[]): Promise<void> {
+  await run(`topic create ${name}`);
+  await run(`topic create dlq.${name} --config ${LETTERS}.group.enable=true`);
+  const all = ["share.auto.offset.reset=earliest", `${LETTERS}.topic.name=dlq.${name}`, ...settings];
+  await run(`group config ${name} --set ${all.join(" --set ")}`);
+}
+
+async function untilLetters(name: string, count: number): Promise<void> {
+  await run(`consume dlq.${name} --from beginning --follow --count ${count}`);
+}
+
+test("the page and the command name the same records, and the key that blocks them", async () => {
+  await addQueue("jobs", ["dlog.share.order=key", "dlog.share.retry.backoff.ms=10m"]);
+  const [key, timestamp_ms] = ["<b>c-7\u001b", Date.now() - 600_000];
+  await cluster.produce("jobs", [{ key: "bad", value: "v", timestamp_ms }]);
+  await run("consume jobs --share-group jobs --count 1 --acknowledge reject");
+  await untilLetters("jobs", 1);
+  await cluster.produce("jobs", Array(4).fill({ key, value: "v", timestamp_ms }));
+  cluster.begin("consume jobs --share-group jobs --acknowledge release".split(" "));
+  const page = await open(url("#/group?id=jobs"));
+  await shows(page.locator("[data-kind=backoff]"), "Records of jobs-0 wait for a retry");
+  const facts = page.locator("dl.facts");
+  await shows(facts, /Waiting\s+4 · 1 not due · 3 behind their key\s+Locked\s+0\s+Dead\s+0 .* 1 letter in dlq\.jobs/);
+  await shows(facts, `Offset 1 of jobs-0, with the key ${key}, has failed in attempt 1`);
+  await shows(page, /dlog\.share\.retry\.backoff\.ms\s+600000/);
+  await check(page, "queue");
+  const printed = await run("group why jobs");
+  expect(printed).toContain("Offset 1 of jobs-0, with the key <b>c-7\\u{1b}, has failed in attempt 1");
+  expect(printed).toContain("4 waiting (1 not due, 3 behind their key), 0 locked, 0 without their dead letter");
+  expect(printed).toContain("Dead letters go to dlq.jobs, which has 1 record.");
+  await page.getByRole("link", { name: "1 letter in dlq.jobs" }).click();
+  await expect.poll(() => rows(page, "Records").count()).toBe(1);
+});
+
+test("delays that fill the window are no lack of members", async () => {
+  await addQueue("later", ["dlog.share.delay.header=at", "dlog.share.window.records=100"]);
+  await cluster.produce("later", Array(150).fill({ value: "v", headers: { at: String(Date.now() + 3_600_000) } }));
+  cluster.begin("consume later --share-group later".split(" "));
+  const page = await open(url("#/group?id=later"));
+  await shows(page.locator(".cause h3"), /^Records of later-0 wait for their delay\.\s+The window of later-0 is full\.$/);
+  await shows(page.locator("dl.facts"), /Waiting\s+150 · 100 not due.*Offset 0 of later-0 is delayed for another \d+ min/s);
+  await shows(page, "takes 100 unfinished records. The group does not look at the 50 after them");
+  await check(page, "queue-delay");
+});
+
+test("a letter that cannot be written shows its error", async () => {
+  await addQueue("stuck", []);
+  await run("topic delete dlq.stuck");
+  await cluster.produce("stuck", [{ value: "v" }]);
+  await run("consume stuck --share-group stuck --count 1 --acknowledge reject");
+  const page = await open(url("#/group?id=stuck"));
+  await shows(
+    page.locator(".cause"),
+    /^\s*Dead letters of stuck-0 cannot be written.*Writing 1 letter has failed: .*dlq\.stuck/s,
+  );
+  await shows(page.locator("dl.facts"), /Waiting\s+0\s+Locked\s+0\s+Dead\s+1 without their letter/);
+});
+
+test("letters go back without their headers, and those without a copy take the original", async () => {
+  await addQueue("mails", ["dlog.share.delay.header=at"]);
+  const mail = (value: string, at: string) => ({ key: `k-${value}`, value, headers: { trace: "7", at } });
+  await cluster.produce("mails", [mail("deleted", "1"), mail("plain", "1")]);
+  await run("consume mails --share-group mails --count 2 --acknowledge reject");
+  await untilLetters("mails", 2);
+  await run(`group config mails --set ${LETTERS}.copy.record.enable=true`);
+  await cluster.produce("mails", [mail("late", "tomorrow"), mail("copied", "1")]);
+  await run("consume mails --share-group mails --count 1 --acknowledge reject");
+  await untilLetters("mails", 4);
+  await run("topic delete-records mails --before 1 --execute");
+  await cluster.produce("dlq.mails", [{ headers: { "__dlq.errors.topic": "mails", "__dlq.errors.offset": "<i>" } }]);
+
+  const page = await open(url("#/topics/dlq.mails"));
+  await button(page, "Select all 5").click();
+  await button(page, "Send 5 to…").click();
+  const dialog = page.getByRole("dialog");
+  await shows(dialog, /3 records to mails.*1 record without a copy.*1 record with a wrong delay.*All other groups/s);
+  await shows(dialog, /original in mails is not available.*name no partition and offset/s);
+  await check(page, "queue-send-back");
+  await button(page, "Send").click();
+  await shows(page, "3 records sent to mails.");
+  const sent = await cluster.run(["consume", "mails", "--from", "4", "--template", "%k %v %h\\n"]);
+  const expected = ["k-copied copied trace=7,at=1", "k-late late trace=7", "k-plain plain trace=7,at=1"];
+  expect(sent.trim().split("\n").toSorted()).toEqual(expected);
+});
