@@ -312,6 +312,53 @@ tests:
               runbook: docs/ALERTS.md#dloggroupfallsbehind
       - { eval_time: 35m, alertname: DlogGroupFallsBehind }
 
+  # The letters of "stuck" fail, and fill its window. "busy" works on a backlog.
+  - interval: 1m
+    input_series:
+      - series: dlog_queue_oldest_unfinished_seconds{job="dlog", instance="a", group="stuck"}
+        values: 3000+60x30
+      - series: dlog_queue_oldest_unfinished_seconds{job="dlog", instance="a", group="busy"}
+        values: 600x30
+      - series: dlog_queue_failing_letters{job="dlog", instance="a", group="stuck"}
+        values: 0x5 3x25
+      - series: dlog_queue_full_windows{job="dlog", instance="a", group="stuck"}
+        values: 1x30
+      - series: dlog_queue_unfinished_records{job="dlog", instance="a", group="stuck"}
+        values: 10000x30
+      - series: dlog_queue_locked_records{job="dlog", instance="a", group="stuck"}
+        values: 1x30
+      - series: dlog_queue_full_windows{job="dlog", instance="a", group="busy"}
+        values: 1x30
+      - series: dlog_queue_unfinished_records{job="dlog", instance="a", group="busy"}
+        values: 10000x30
+      - series: dlog_queue_locked_records{job="dlog", instance="a", group="busy"}
+        values: 900x30
+    alert_rule_test:
+      - { eval_time: 5m, alertname: DlogQueueRecordIsOld }
+      - { eval_time: 5m, alertname: DlogQueueWindowFull }
+      - { eval_time: 5m, alertname: DlogDeadLettersFail }
+      - eval_time: 20m
+        alertname: DlogQueueRecordIsOld
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, group: stuck }
+            exp_annotations:
+              summary: Group stuck has not finished a record that is 1h 10m 0s old
+              runbook: docs/ALERTS.md#dlogqueuerecordisold
+      - eval_time: 20m
+        alertname: DlogQueueWindowFull
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, group: stuck }
+            exp_annotations:
+              summary: Later records of group stuck wait, because its window is full
+              runbook: docs/ALERTS.md#dlogqueuewindowfull
+      - eval_time: 20m
+        alertname: DlogDeadLettersFail
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, group: stuck }
+            exp_annotations:
+              summary: 3 dead letters of group stuck cannot be written
+              runbook: docs/ALERTS.md#dlogdeadlettersfail
+
   # A certificate that ends on day 15; one is replaced in two steps; and a client with an old password.
   - interval: 1h
     input_series:

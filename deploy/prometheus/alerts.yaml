@@ -199,6 +199,31 @@ groups:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind, and falls back further"
           runbook: docs/ALERTS.md#dloggroupfallsbehind
 
+      - alert: DlogQueueRecordIsOld
+        expr: max by (job, group) (dlog_queue_oldest_unfinished_seconds) > 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} has not finished a record that is {{ $value | humanizeDuration }} old"
+          runbook: docs/ALERTS.md#dlogqueuerecordisold
+
+      - alert: DlogQueueWindowFull
+        # A group with a backlog also fills its window, but its members then hold many records.
+        expr: sum by (job, group) (dlog_queue_full_windows and dlog_queue_locked_records * 100 < dlog_queue_unfinished_records) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Later records of group {{ $labels.group }} wait, because its window is full"
+          runbook: docs/ALERTS.md#dlogqueuewindowfull
+
+      - alert: DlogDeadLettersFail
+        expr: sum by (job, group) (dlog_queue_failing_letters) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} dead letters of group {{ $labels.group }} cannot be written"
+          runbook: docs/ALERTS.md#dlogdeadlettersfail
+
       - alert: DlogProbeFails
         # More than come back, for minutes: one disk that hangs for some seconds is no reason to wake somebody.
         expr: increase(dlog_probe_failures_total[3m]) > increase(dlog_probe_seconds_count[3m])

@@ -28,7 +28,12 @@ const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 /// Documents whose commands run in one session, in this order. The first command of the manual starts the cluster that the
 /// others use.
 const SESSIONS: [&[&str]; 2] = [
-    &["README.md", "docs/SCHEMAS.md", "docs/TUTORIAL.md"],
+    &[
+        "README.md",
+        "docs/SCHEMAS.md",
+        "docs/QUEUES.md",
+        "docs/TUTORIAL.md",
+    ],
     &[
         "docs/CLUSTERS.md",
         "docs/OPERATIONS.md",
