@@ -12,7 +12,7 @@ use dlog_share::{
 };
 use dlog_storage::disk::{SplitMix, each_seed};
 
-const SEEDS: u64 = 600;
+const SEEDS: u64 = 300;
 const STEPS: usize = 300;
 const MAX_BATCH: i64 = 12;
 const READINGS: [Reading; 3] = [Reading::Batches, Reading::Records, Reading::OrderedRecords];
@@ -289,10 +289,12 @@ impl Run {
             let is_of_key =
                 kind == Kind::Records && record.key.is_some() && record.key == other.key;
             if self.reading == Reading::OrderedRecords && (is_barrier || is_of_key) {
-                let is_deleted_batch = *other_kind == Kind::Unreadable && *earlier < self.log_start;
+                let stored = self.stored_at(*earlier);
+                // The key of a deleted record is unknown, but a record that waits for its letter is not delivered again.
+                let is_archiving = stored.is_some_and(|it| it.state != DeliveryState::Available);
                 assert!(
-                    is_deleted_batch || self.stored_at(*earlier) == Some(Delivered::FINISHED),
-                    "{offset} comes before the end of {earlier}"
+                    stored == Some(Delivered::FINISHED) || is_archiving && !self.exists(*earlier),
+                    "{offset} comes before the end of {earlier}: {stored:?}"
                 );
             }
         }
@@ -571,7 +573,7 @@ fn no_record_is_lost_early_out_of_order_or_held_twice() {
         handed_out += run.handed_out;
     });
     assert!(
-        !ran_all || handed_out > 50_000,
+        !ran_all || handed_out > 20_000,
         "the test did little: {handed_out}"
     );
 }

@@ -67,7 +67,7 @@ async fn replace(
         let value = value.ok_or_else(|| null_value(&config.name))?;
         changes.push((config.name.to_string(), Some(value.to_string())));
     }
-    dead_letters::sign(ctx, &resource, &mut changes)?;
+    dead_letters::sign(ctx, &resource, &mut changes).await?;
     state
         .change_configs(&resource, &changes, validate_only)
         .await

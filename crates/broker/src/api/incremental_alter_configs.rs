@@ -85,7 +85,7 @@ async fn alter(
             new_value(state, &image, &resource, config)?,
         ));
     }
-    dead_letters::sign(ctx, &resource, &mut changes)?;
+    dead_letters::sign(ctx, &resource, &mut changes).await?;
     state
         .change_configs(&resource, &changes, validate_only)
         .await

@@ -119,6 +119,7 @@ fn next_scan(core: &mut SharePartition, now: &Now<'_>, log: &Log) -> Option<Scan
 /// The records that the next fetches need, and that are not in memory. Local ones count apart, so that a failing store does not
 /// block them.
 fn misses(core: &mut SharePartition, now: &Now<'_>, log: &Log, count: usize) -> Vec<i64> {
+    let count = count.min(usize::try_from(core.free_locks(&now.rules)).unwrap_or(0));
     let local_start = log.local_start_offset();
     let mut wanted = Vec::from_iter(core.ready(local_start).take(count));
     if local_start > core.start_offset() {
@@ -245,7 +246,9 @@ impl Loader {
             if self.left_bytes == 0 || self.reload_one(offset).is_none() {
                 return;
             }
-            self.has_loaded = true;
+            // A record that is not due gives the fetch no reason to look again.
+            let is_ready = self.step(|core, _, _| Some(core.ready(offset).next()? == offset));
+            self.has_loaded |= is_ready == Some(true);
         }
     }
 

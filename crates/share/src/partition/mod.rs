@@ -257,7 +257,7 @@ impl SharePartition {
     }
 
     /// Number of further offsets that may be locked.
-    fn free_locks(&self, rules: &Rules) -> i64 {
+    pub fn free_locks(&self, rules: &Rules) -> i64 {
         rules.limits.max_in_flight - self.runs.tally().locked
     }
 

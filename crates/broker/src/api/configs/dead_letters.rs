@@ -16,7 +16,7 @@ use crate::topics::TopicError;
 ///
 /// # Errors
 /// `TOPIC_AUTHORIZATION_FAILED`; `UNSUPPORTED_VERSION` while a node has an older release.
-pub(in crate::api) fn sign(
+pub(in crate::api) async fn sign(
     ctx: &Context,
     resource: &ConfigResource,
     changes: &mut Vec<(String, Option<String>)>,
@@ -31,8 +31,10 @@ pub(in crate::api) fn sign(
         return Err(ConfigError::UnknownGroupConfig(AUTHOR.to_owned()).into());
     }
     changes.retain(|(name, _)| name != AUTHOR);
-    let rights = ctx.rights();
     if changes.iter().any(|(name, _)| is_about_letters(name)) {
+        // Another node may have just changed the other setting. Without a controller, the change fails later.
+        ctx.state.cluster.catch_up().await;
+        let rights = ctx.rights();
         let mut own = rights.image().group_config(id).cloned().unwrap_or_default();
         let is_active = own.contains_key(AUTHOR);
         let old = named_target(&own).filter(|_| is_active).map(str::to_owned);
@@ -51,5 +53,5 @@ pub(in crate::api) fn sign(
         changes.extend(author.map(|author| (AUTHOR.to_owned(), Some(author))));
     }
     // An older controller would only answer that it does not know the setting.
-    check_queue_readers(rights.image(), changes)
+    check_queue_readers(&ctx.state.image(), changes)
 }
