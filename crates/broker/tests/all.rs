@@ -31,6 +31,7 @@ mod out_of_descriptors;
 mod permissions;
 mod produce_fetch;
 mod produce_timeout;
+mod queues;
 mod recompression;
 mod refused_first_batch;
 mod replication;

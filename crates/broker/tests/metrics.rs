@@ -22,7 +22,7 @@ fn shown(metrics: &Metrics) -> String {
     encoded(&metrics.registry())
 }
 
-fn encoded(registry: &Mutex<Registry>) -> String {
+pub fn encoded(registry: &Mutex<Registry>) -> String {
     let mut shown = String::new();
     prometheus_client::encoding::text::encode(&mut shown, &registry.lock()).unwrap();
     shown

@@ -24,12 +24,12 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-const GROUP: &str = "workers";
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
+pub const GROUP: &str = "workers";
+pub const ACCEPT: i8 = 1;
+pub const RELEASE: i8 = 2;
+pub const REJECT: i8 = 3;
 
-async fn initialize(client: &mut Client, topic: Uuid, state_epoch: i32, start: i64) -> i16 {
+pub async fn initialize(client: &mut Client, topic: Uuid, state_epoch: i32, start: i64) -> i16 {
     let partition = initialize::PartitionData::default()
         .with_partition(0)
         .with_state_epoch(state_epoch)
@@ -45,17 +45,17 @@ async fn initialize(client: &mut Client, topic: Uuid, state_epoch: i32, start: i
 }
 
 /// A member with its connection and session.
-struct Member {
+pub struct Member {
     client: Client,
     name: &'static str,
     topic: Uuid,
     epoch: i32,
 }
 
-type Kinds<'a> = &'a [(i64, i64, i8)];
+pub type Kinds<'a> = &'a [(i64, i64, i8)];
 
 impl Member {
-    async fn join(server: &Server, name: &'static str, topic: Uuid) -> Self {
+    pub async fn join(server: &Server, name: &'static str, topic: Uuid) -> Self {
         let client = server.client().await;
         Self {
             client,
@@ -90,13 +90,13 @@ impl Member {
             .with_topics(vec![topic])
     }
 
-    async fn send(&mut self, wait_ms: i32, max_records: i32, kinds: Kinds<'_>) -> i32 {
+    pub async fn send(&mut self, wait_ms: i32, max_records: i32, kinds: Kinds<'_>) -> i32 {
         let request = self.request(wait_ms, max_records, kinds);
         self.epoch += 1;
         self.client.send(1, &request).await
     }
 
-    async fn receive(&mut self, id: i32) -> PartitionData {
+    pub async fn receive(&mut self, id: i32) -> PartitionData {
         let response: ShareFetchResponse = self.client.receive::<ShareFetchRequest>(1, id).await;
         assert_eq!(response.error_code, 0);
         let partition = response.responses.first().map(|t| t.partitions[0].clone());
@@ -105,12 +105,12 @@ impl Member {
         partition
     }
 
-    async fn fetch(&mut self, max_records: i32, kinds: Kinds<'_>) -> PartitionData {
+    pub async fn fetch(&mut self, max_records: i32, kinds: Kinds<'_>) -> PartitionData {
         let id = self.send(0, max_records, kinds).await;
         self.receive(id).await
     }
 
-    async fn acknowledge(&mut self, epoch: i32, kinds: Kinds<'_>) -> ShareAcknowledgeResponse {
+    pub async fn acknowledge(&mut self, epoch: i32, kinds: Kinds<'_>) -> ShareAcknowledgeResponse {
         let batches = kinds.iter().map(|(first, last, kind)| {
             ack::AcknowledgementBatch::default()
                 .with_first_offset(*first)
@@ -132,7 +132,7 @@ impl Member {
     }
 
     /// Acknowledges and gives the partition's error code.
-    async fn says(&mut self, kinds: Kinds<'_>) -> i16 {
+    pub async fn says(&mut self, kinds: Kinds<'_>) -> i16 {
         let epoch = self.epoch;
         self.epoch += 1;
         let response = self.acknowledge(epoch, kinds).await;
@@ -141,7 +141,7 @@ impl Member {
     }
 }
 
-fn ranges(partition: &PartitionData) -> Vec<(i64, i64, i16)> {
+pub fn ranges(partition: &PartitionData) -> Vec<(i64, i64, i16)> {
     let range =
         |range: &AcquiredRecords| (range.first_offset, range.last_offset, range.delivery_count);
     partition.acquired_records.iter().map(range).collect()
@@ -458,7 +458,7 @@ async fn epochs_fence_the_stored_state() {
 }
 
 /// Sets a setting of the group.
-async fn set(client: &mut Client, name: &str, value: &str) {
+pub async fn set(client: &mut Client, name: &str, value: &str) {
     let config = alter::AlterableConfig::default()
         .with_name(text(name))
         .with_value(Some(text(value)));
@@ -472,7 +472,7 @@ async fn set(client: &mut Client, name: &str, value: &str) {
 }
 
 /// A transaction of one batch, written past the broker's request.
-fn transaction(server: &Server, producer_id: i64, sequence: i32, value: &str, committed: bool) {
+pub fn transaction(server: &Server, producer_id: i64, sequence: i32, value: &str, committed: bool) {
     let partition = server
         .broker
         .state()
