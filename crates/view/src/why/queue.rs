@@ -32,7 +32,7 @@ pub(super) fn obstacle(facts: &Facts, partition: &Partition) -> Option<Obstacle>
     let window = partition.window.as_ref()?;
     let blocker = window.blocker.as_ref()?;
     let held = window.not_due.saturating_add(window.letters);
-    let reachable = if window.is_full {
+    let reachable = if is_full(window) {
         window.unfinished
     } else {
         window.unfinished.max(partition.unread())
@@ -43,18 +43,27 @@ pub(super) fn obstacle(facts: &Facts, partition: &Partition) -> Option<Obstacle>
     if deliverable > facts.members.len() as i64 && (!is_mostly_held || facts.members.is_empty()) {
         return None;
     }
-    let is_hot = blocker.behind >= HOT_KEY_RECORDS && blocker.behind > window.unfinished / 2;
     let is_moving = partition.still_ms < IDLE_AFTER_MS;
     match blocker.hold {
         Hold::Letter => Some(Obstacle::Letters),
         Hold::Backoff => Some(Obstacle::Backoff),
         Hold::Delay => Some(Obstacle::Delay),
-        _ if is_hot && is_moving => Some(Obstacle::HotKey),
+        _ if has_hot_key(window) && is_moving => Some(Obstacle::HotKey),
         _ if is_mostly_held && window.not_due >= window.letters => Some(Obstacle::NotDue),
         _ if is_mostly_held => Some(Obstacle::Letters),
         Hold::Locked => Some(Obstacle::Locked),
         Hold::Ready | Hold::Storing | Hold::Unknown => None,
     }
+}
+
+fn has_hot_key(window: &ReportedWindow) -> bool {
+    let behind = window.blocker.as_ref().map_or(0, |it| it.behind);
+    behind >= HOT_KEY_RECORDS && behind > window.unfinished / 2
+}
+
+/// A leader refills a moving window in steps. So the window of a hot key counts as full from three quarters on.
+fn is_full(window: &ReportedWindow) -> bool {
+    window.is_full || (has_hot_key(window) && window.unfinished >= window.size / 4 * 3)
 }
 
 /// A partition with its window.
@@ -69,7 +78,7 @@ pub(super) fn find(facts: &Facts) -> Vec<Cause> {
             continue;
         };
         let (found, obstacle) = ((partition, window), obstacle(facts, partition));
-        let is_full = window.is_full && partition.unread() > window.unfinished;
+        let is_full = is_full(window) && partition.unread() > window.unfinished;
         let is_failing = window.letters > 0 && window.letter_error.is_some();
         if is_failing {
             blocked.entry(Obstacle::Letters).or_default().push(found);

@@ -525,7 +525,7 @@ fn queue(members: usize, hold: Hold, change: impl FnOnce(&mut ReportedWindow)) -
 }
 
 fn one_key(window: &mut ReportedWindow) {
-    (window.unfinished, window.is_full) = (10_000, true);
+    (window.size, window.unfinished, window.is_full) = (10_000, 10_000, true);
     (window.locked, window.behind_key) = (1, 9_999);
     window.blocker.as_mut().unwrap().behind = 9_999;
 }
@@ -559,6 +559,10 @@ fn a_key_that_fills_the_window_is_hot_while_it_moves() {
     assert_eq!((summary.waiting, summary.locked), (49_999, 1));
     assert_eq!(summary.blocker.unwrap().detail, detail);
     flow(&mut facts.partitions[0], 100, 50, 50_000);
+    assert_eq!(kinds(&facts), ["hot_key", "full_window"]);
+    // The leader has not refilled the window yet.
+    let window = facts.partitions[0].window.as_mut().unwrap();
+    (window.unfinished, window.behind_key, window.is_full) = (9_000, 8_999, false);
     assert_eq!(kinds(&facts), ["hot_key", "full_window"]);
 }
 
