@@ -4,22 +4,16 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 
-use super::Bench;
+use super::{Bench, QUICK_JOINS, Settings};
 use crate::dataset::server::Server;
 use crate::kafka::{BrokerOptions, KafkaBroker, SHORT_RUN_FLAGS};
 use crate::process::must;
-
-type Settings = &'static [(&'static str, &'static str)];
 
 /// Answers by the names of their questions.
 type Answers = BTreeMap<String, String>;
 
 const COMMON_SETTINGS: Settings = &[
     ("group.share.min.record.lock.duration.ms", "1000"),
-    ("group.share.min.heartbeat.interval.ms", "500"),
-    ("group.share.heartbeat.interval.ms", "500"),
-    ("share.coordinator.state.topic.num.partitions", "2"),
-    ("offsets.topic.num.partitions", "2"),
     ("auto.create.topics.enable", "false"),
 ];
 
@@ -38,7 +32,28 @@ const SETS: [(&str, Settings); 2] = [
 ];
 
 /// The intended differences: the question, Kafka's answer, and this server's.
-const DIFFERENCES: &[(&str, &str, &str)] = &[];
+const DIFFERENCES: &[(&str, &str, &str)] = &[
+    ("headers-with-copy", "dropped", "kept"),
+    ("name-too-long", "accepted", REFUSED),
+    ("name-with-space", "accepted", REFUSED),
+    ("target-with-wrong-prefix", GIVEN_UP, REFUSED),
+    ("target-as-source", "1 letters", "0 letters"),
+    // A letter without a copy has no key, so a compacted topic refuses it.
+    ("target-compacted", GIVEN_UP, "0 letters, unfinished"),
+    (
+        "target-missing",
+        "0 letters, finished; after its creation 0 letters, finished",
+        "0 letters, unfinished; after its creation 1 letters, finished",
+    ),
+    (
+        "target-not-enabled",
+        "0 letters, finished; after enabling 0 letters, finished",
+        "0 letters, unfinished; after enabling 1 letters, finished",
+    ),
+];
+
+const REFUSED: &str = "refused: InvalidConfigurationException";
+const GIVEN_UP: &str = "0 letters, finished";
 
 pub(super) fn run(bench: &Bench) -> Result<()> {
     let kafka = ask_each_set(bench, ask_kafka)?;
@@ -63,7 +78,11 @@ fn ask_each_set(
 ) -> Result<Answers> {
     let mut answers = Answers::new();
     for (set, settings) in SETS {
-        let text = ask(bench, set, &[COMMON_SETTINGS, settings].concat())?;
+        let text = ask(
+            bench,
+            set,
+            &[QUICK_JOINS, COMMON_SETTINGS, settings].concat(),
+        )?;
         ensure!(!text.is_empty(), "the set {set} has no questions");
         for line in text.lines() {
             let (question, answer) = line.split_once('\t').context("a line without a tab")?;

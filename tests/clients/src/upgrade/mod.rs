@@ -11,7 +11,7 @@
 
 pub mod features;
 mod own;
-mod release;
+pub(crate) mod release;
 mod roll;
 mod secured;
 mod verdict;
