@@ -7,6 +7,7 @@ use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
 
 use crate::frame::{PREFIX_BYTES, frame_prefix};
+use crate::newer::ExtraApi;
 use crate::{FieldError, FieldReader, FieldWriter, ProtocolError, RequestHead, shape};
 
 /// Bytes of a frame's head: length, API, version and correlation id. The head is written for each sending of a request.
@@ -145,6 +146,9 @@ fn failed<R: Request>(version: i16, reason: String) -> ProtocolError {
 }
 
 fn malformed<R: Request>(version: i16, reason: String) -> ProtocolError {
+    if let Some(api) = ExtraApi::find(R::KEY) {
+        return api.fault(version, &reason);
+    }
     ProtocolError::Malformed {
         api: api_of::<R>(),
         version,
@@ -170,7 +174,8 @@ pub fn decode_response<R: Request>(
 fn response_body<R: Request>(mut frame: Bytes, version: i16) -> Result<Bytes, ProtocolError> {
     ResponseHeader::decode(&mut frame, R::Response::header_version(version))
         .map_err(|e| malformed::<R>(version, e.to_string()))?;
-    shape::check_response(api_of::<R>(), version, &frame)?;
+    shape::response_fits(R::KEY, version, &frame)
+        .map_err(|reason| malformed::<R>(version, reason))?;
     Ok(frame)
 }
 

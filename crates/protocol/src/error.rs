@@ -30,6 +30,16 @@ pub enum ProtocolError {
         /// The field, and its fault.
         reason: String,
     },
+    /// A message of an API that `ApiKey` lacks cannot be read or written.
+    #[error("malformed {api} v{version}: {reason}")]
+    Extra {
+        /// The name of the API.
+        api: &'static str,
+        /// The version.
+        version: i16,
+        /// The field, and its fault.
+        reason: String,
+    },
     /// The header of a request cannot be read.
     #[error("malformed request header: {0}")]
     Header(String),

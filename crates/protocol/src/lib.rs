@@ -6,6 +6,7 @@
 //! * [`shape`]: checks that bytes have the shape of their message.
 //! * [`newer`]: versions that Kafka has and the generated codecs do not know yet.
 //! * [`field`]: the primitive encodings, for messages that are written or read by hand.
+//! * [`wire`]: structs that are encoded field by field, in the order of their declaration.
 //! * [`codes`]: the error codes in a response.
 //!
 //! Invariants: this crate does no I/O. *No length or count is trusted: the shape of a message is checked before it is decoded, so
@@ -63,6 +64,7 @@ pub mod frame;
 pub mod newer;
 pub mod request;
 pub mod shape;
+pub mod wire;
 
 pub use error::ProtocolError;
 pub use field::{FieldError, FieldReader, FieldWriter, put_varint};

@@ -115,17 +115,7 @@ pub fn parse_request(mut frame: Bytes, served: &[Served]) -> Result<RawRequest, 
         ..
     } = head;
     let header_version = api.request_header_version(version);
-    let mut client_id = None;
-    if header_version >= 1 {
-        // The client id has a plain length even in headers with tagged fields.
-        let text = fields.opt_text("client id").map_err(fault)?;
-        let text = text.map(|text| slice_text(&frame, text, "client id"));
-        client_id = text.transpose().map_err(fault)?;
-    }
-    if header_version >= 2 {
-        fields.set_flexible(true);
-        fields.end().map_err(fault)?;
-    }
+    let client_id = read_client_id(&frame, &mut fields, header_version).map_err(fault)?;
     shape::check_request(api, version, fields.rest())?;
     let header_len = frame.len() - fields.rest().len();
     frame.advance(header_len);
@@ -136,6 +126,27 @@ pub fn parse_request(mut frame: Bytes, served: &[Served]) -> Result<RawRequest, 
         client_id,
         body: frame,
     })
+}
+
+/// Reads the rest of a request's header, which follows its head.
+pub(crate) fn read_client_id(
+    frame: &Bytes,
+    fields: &mut FieldReader<'_>,
+    header_version: i16,
+) -> Result<Option<StrBytes>, FieldError> {
+    let mut client_id = None;
+    if header_version >= 1 {
+        // The client id has a plain length even in headers with tagged fields.
+        let text = fields.opt_text("client id")?;
+        client_id = text
+            .map(|text| slice_text(frame, text, "client id"))
+            .transpose()?;
+    }
+    if header_version >= 2 {
+        fields.set_flexible(true);
+        fields.end()?;
+    }
+    Ok(client_id)
 }
 
 /// A text that shares the bytes of the frame, without a copy.

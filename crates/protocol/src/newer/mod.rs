@@ -7,10 +7,12 @@
 //! If only the number of a version is new, or only its response, the request is decoded as the newest version that the decoder
 //! knows: see [`RawRequest::decode`].
 
+mod extra;
 mod offsets;
 mod quorum;
 pub mod share;
 pub mod share_fetch;
+pub mod streams;
 
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
@@ -26,6 +28,7 @@ use crate::codes::ErrorCodes;
 use crate::request::slice_text;
 use crate::{EncodedResponse, FieldError, FieldReader, ProtocolError, RawRequest};
 
+pub use extra::{ExtraApi, ExtraRequest};
 pub use offsets::{
     OFFSET_COMMIT_BY_ID, offset_commit_by_id, offset_commit_codes, offset_commit_reply,
     offset_commit_request, offset_fetch_reply, offset_fetch_request, txn_offset_commit_reply,

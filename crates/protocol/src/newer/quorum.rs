@@ -5,7 +5,7 @@ use kafka_protocol::messages::add_raft_voter_request::Listener;
 use kafka_protocol::messages::{AddRaftVoterRequest, ApiKey, UnregisterBrokerResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::request::slice_text;
+use crate::request::read_client_id;
 use crate::{FieldError, FieldReader, ProtocolError, RawRequest, RequestHead, encode_response};
 
 /// Decodes AddRaftVoter 1 (KIP-1186), without its new flag.
@@ -55,15 +55,12 @@ impl UnregisterController {
         let head = RequestHead::read(&mut fields).ok();
         let head = head.filter(|head| (head.key, head.version) == (Self::KEY, Self::VERSION));
         let read = head.map(|head| -> Result<Self, FieldError> {
-            let client_id = fields.opt_text("client id")?;
-            let client_id = client_id.map(|text| slice_text(frame, text, "client id"));
-            fields.set_flexible(true);
-            fields.end()?;
+            let client_id = read_client_id(frame, &mut fields, 2)?;
             let controller_id = fields.i32("controller id")?;
             fields.end()?;
             Ok(Self {
                 correlation_id: head.correlation_id,
-                client_id: client_id.transpose()?,
+                client_id,
                 controller_id,
             })
         });

@@ -216,8 +216,7 @@ impl Shape {
 /// # Errors
 /// [`ProtocolError::Malformed`].
 pub fn check_request(api: ApiKey, version: i16, body: &[u8]) -> Result<(), ProtocolError> {
-    let shape = TABLE.request(api as i16);
-    check(shape, api, version, body, MAX_REQUEST_ELEMENTS)
+    malformed(api, version, request_fits(api as i16, version, body))
 }
 
 /// Checks the body of a response to a request of this API and version.
@@ -225,27 +224,36 @@ pub fn check_request(api: ApiKey, version: i16, body: &[u8]) -> Result<(), Proto
 /// # Errors
 /// [`ProtocolError::Malformed`].
 pub fn check_response(api: ApiKey, version: i16, body: &[u8]) -> Result<(), ProtocolError> {
-    let shape = TABLE.response(api as i16);
-    check(shape, api, version, body, MAX_RESPONSE_ELEMENTS)
+    malformed(api, version, response_fits(api as i16, version, body))
 }
 
-fn check(
-    shape: Option<&Shape>,
-    api: ApiKey,
-    version: i16,
-    body: &[u8],
-    max_elements: usize,
-) -> Result<(), ProtocolError> {
-    let malformed = |reason| ProtocolError::Malformed {
+fn malformed(api: ApiKey, version: i16, fits: Result<usize, String>) -> Result<(), ProtocolError> {
+    fits.map(drop).map_err(|reason| ProtocolError::Malformed {
         api,
         version,
         reason,
-    };
-    shape
-        .ok_or_else(|| malformed("its shape is not known".to_owned()))?
-        .walk(version, body, max_elements)
-        .map(drop)
-        .map_err(|error| malformed(error.to_string()))
+    })
+}
+
+/// Checks the body of a request. Returns the number of bytes behind it, or its fault.
+pub(crate) fn request_fits(key: i16, version: i16, body: &[u8]) -> Result<usize, String> {
+    fits(TABLE.request(key), version, body, MAX_REQUEST_ELEMENTS)
+}
+
+/// As [`request_fits`], for a response.
+pub(crate) fn response_fits(key: i16, version: i16, body: &[u8]) -> Result<usize, String> {
+    fits(TABLE.response(key), version, body, MAX_RESPONSE_ELEMENTS)
+}
+
+fn fits(
+    shape: Option<&Shape>,
+    version: i16,
+    body: &[u8],
+    max_elements: usize,
+) -> Result<usize, String> {
+    let shape = shape.ok_or("its shape is not known")?;
+    let rest = shape.walk(version, body, max_elements);
+    rest.map(<[u8]>::len).map_err(|error| error.to_string())
 }
 
 /// Loads the table, so that the first message is not delayed.
