@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use dlog_groups::codec::{GroupMetadataValue, RecordKey};
+use dlog_groups::codec::{GroupMetadataValue, RecordKey, kind};
 use dlog_metadata::MetadataImage;
 use dlog_remote::PartitionCopy;
 use dlog_storage::record::Batch;
@@ -23,7 +23,7 @@ const TOPIC_ENDS: [&str; 2] = ["-changelog", "-repartition"];
 /// The signs of Kafka Streams in a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Streams {
-    /// The groups that use its assignor, or have internal topics.
+    /// The groups that use its assignor or the streams protocol, or have internal topics.
     pub groups: BTreeSet<String>,
     /// The topics that are named like internal ones, and belong to none of these groups.
     pub other_topics: Vec<String>,
@@ -96,6 +96,11 @@ fn add_groups(batch: &Batch, ids: &BTreeSet<&str>, groups: &mut BTreeSet<String>
         let group = match RecordKey::decode(key) {
             Ok(RecordKey::Offset { group, .. }) if ids.contains(group) => group,
             Ok(RecordKey::Group { group }) if ids.contains(group) || has_protocol() => group,
+            Ok(RecordKey::OfGroup { kind, group } | RecordKey::OfPart { kind, group, .. })
+                if kind::is_of_streams(kind) =>
+            {
+                group
+            }
             _ => continue,
         };
         if !groups.contains(group) {

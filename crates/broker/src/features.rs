@@ -36,6 +36,12 @@ pub(crate) static FEATURES: &[Feature] = &[
         level: 2,
     },
     Feature {
+        name: "streams.version",
+        min: 0,
+        max: 1,
+        level: 1,
+    },
+    Feature {
         name: "transaction.version",
         min: 0,
         max: 2,

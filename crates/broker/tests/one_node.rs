@@ -129,7 +129,8 @@ async fn the_quorum_is_this_node_and_levels_stay() {
         // The level of an earlier release of this server.
         ("metadata.version", 25, 0),
         ("metadata.version", 99, 95),
-        ("streams.version", 1, 95),
+        ("streams.version", 1, 0),
+        ("kraft.version", 1, 95),
         ("no.such", 1, 95),
     ] {
         let update = update_features_request::FeatureUpdateKey::default()

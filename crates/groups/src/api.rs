@@ -14,6 +14,7 @@ use crate::error::{GroupError, PersistError};
 use crate::group::GroupState;
 use crate::modern::Refused;
 use crate::share::ShareHeartbeatAnswer;
+use crate::streams::StreamsHeartbeatAnswer;
 
 /// An action for the shell.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +73,8 @@ pub enum Reply {
     EndTransaction(Result<(), PersistError>),
     /// To [`crate::ConsumerHeartbeat`].
     ConsumerHeartbeat(Result<ConsumerHeartbeatAnswer, Refused>),
+    /// To [`crate::StreamsHeartbeat`].
+    StreamsHeartbeat(Result<Box<StreamsHeartbeatAnswer>, Refused>),
     /// To [`crate::ShareHeartbeat`].
     ShareHeartbeat(Result<ShareHeartbeatAnswer, Refused>),
     /// To a [`crate::ShareStateChange`]; the group's epoch.
@@ -252,6 +255,15 @@ pub struct OffsetCommit {
     pub topics: Vec<CommitTopic>,
 }
 
+impl OffsetCommit {
+    /// Whether a group with member epochs accepts the commit from a sender that is no member.
+    pub(crate) fn needs_no_member(&self, is_group_empty: bool, transactional: bool) -> bool {
+        // Clients before KIP-447 do not say which member commits in a transaction.
+        let is_anonymous = self.member_id.is_empty() && self.group_instance_id.is_none();
+        self.generation_id < 0 && (is_group_empty || (transactional && is_anonymous))
+    }
+}
+
 /// Offsets of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitTopic {
@@ -345,6 +357,8 @@ pub enum GroupType {
     Consumer,
     /// ShareGroupHeartbeat (KIP-932).
     Share,
+    /// StreamsGroupHeartbeat (KIP-1071).
+    Streams,
 }
 
 impl GroupType {
@@ -354,6 +368,7 @@ impl GroupType {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
             Self::Share => "share",
+            Self::Streams => "streams",
         }
     }
 }

@@ -30,6 +30,8 @@ pub struct GroupConfig {
     pub consumer: ConsumerConfig,
     /// Share groups.
     pub share: ShareConfig,
+    /// Streams groups.
+    pub streams: StreamsConfig,
     /// Fixed limits.
     pub limits: GroupLimits,
 }
@@ -142,6 +144,30 @@ pub struct ShareSettings {
     /// `share.assignment.interval.ms`: least time between two target assignments of a large group
     /// (KIP-1263).
     pub assignment_interval_ms: i32,
+}
+
+/// Settings of streams groups (KIP-1071).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StreamsConfig {
+    /// `group.streams.max.size`: members of one group.
+    pub max_size: usize,
+    /// The settings of a group that has none of its own.
+    pub defaults: StreamsSettings,
+}
+
+/// Settings that each streams group may have of its own (KIP-1071, the GROUP resource).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StreamsSettings {
+    /// `streams.session.timeout.ms`: time without a heartbeat after which a member is removed.
+    pub session_timeout_ms: i32,
+    /// `streams.heartbeat.interval.ms`: time between two heartbeats of a member.
+    pub heartbeat_interval_ms: i32,
+    /// `streams.assignment.interval.ms`: least time between two target assignments.
+    pub assignment_interval_ms: i32,
+    /// `streams.initial.rebalance.delay.ms`: how long an empty group waits for more members after the first one.
+    pub initial_rebalance_delay_ms: i32,
+    /// `streams.num.standby.replicas`: copies of the state of each task, on other instances.
+    pub standby_replicas: u32,
 }
 
 /// Changes between the classic and the new protocol that a group with members may make.

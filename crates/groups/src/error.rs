@@ -96,6 +96,9 @@ pub enum GroupError {
     /// The expression cannot be read (KIP-848).
     #[error("the regular expression is not valid")]
     InvalidRegularExpression,
+    /// The topology contradicts itself, or names a topic that it must not use (KIP-1071).
+    #[error("the topology is not valid")]
+    StreamsInvalidTopology,
 }
 
 impl GroupError {
@@ -132,6 +135,7 @@ impl GroupError {
             Self::UnsupportedAssignor => 112,
             Self::StaleMemberEpoch => 113,
             Self::InvalidRegularExpression => 128,
+            Self::StreamsInvalidTopology => 130,
         }
     }
 }

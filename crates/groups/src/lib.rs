@@ -1,5 +1,5 @@
-//! Consumer groups of the classic and of the new protocol (KIP-848) as a pure state machine: no I/O, no
-//! clock, no wire format. It decides which members a group has, when a rebalance begins and ends, when
+//! Consumer groups of the classic and of the new protocol (KIP-848), share groups and streams groups as a pure
+//! state machine: no I/O, no clock. It decides which members a group has, when a rebalance begins and ends, when
 //! each request is answered, and which records are stored.
 //!
 //! A [`GroupCoordinator`] holds the groups of one partition of `__consumer_offsets` (the one that
@@ -70,12 +70,13 @@ mod modern;
 mod offsets;
 mod share;
 mod step;
+mod streams;
 mod transactional;
 
 pub use api::*;
 pub use config::{
     ConsumerConfig, ConsumerLimits, ConsumerSettings, GroupConfig, GroupLimits, MigrationPolicy,
-    ShareConfig, ShareSettings,
+    ShareConfig, ShareSettings, StreamsConfig, StreamsSettings,
 };
 pub use consumer::{
     ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, ConsumerMemberDescription,
@@ -92,3 +93,4 @@ pub use share::{
     ShareDescription, ShareHeartbeat, ShareHeartbeatAnswer, ShareMemberDescription,
     ShareStateChange, ToInitialize,
 };
+pub use streams::{StreamsHeartbeat, StreamsHeartbeatAnswer};

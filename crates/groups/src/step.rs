@@ -121,7 +121,7 @@ pub(crate) enum Purpose {
     },
     /// The group is deleted.
     Delete { token: Option<Token> },
-    /// State of a consumer or share group; see [`crate::modern::PendingRecords`].
+    /// State of a group with member epochs; see [`crate::modern::PendingRecords`].
     State,
 }
 

@@ -18,7 +18,7 @@ fn vectors() -> Vec<Value> {
     serde_json::from_str(include_str!("../testdata/consumer_records.json")).unwrap()
 }
 
-fn hex(value: &Value) -> Vec<u8> {
+pub fn hex(value: &Value) -> Vec<u8> {
     let text = value.as_str().unwrap();
     (0..text.len())
         .step_by(2)

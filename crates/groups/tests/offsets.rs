@@ -212,8 +212,8 @@ fn a_deleted_topic_is_forgotten_with_what_is_on_its_way() {
 fn records_of_other_kinds_and_damaged_ones_do_not_stop_loading() {
     let mut coordinator = GroupCoordinator::new(config());
     assert_eq!(
-        coordinator.apply_record(&[0, 17, 1, 2], None),
-        Ok(Applied::OtherKind(17))
+        coordinator.apply_record(&[0, 99, 1, 2], None),
+        Ok(Applied::OtherKind(99))
     );
     assert!(coordinator.apply_record(&[0, 1, 0], None).is_err());
     let key = RecordKey::Group { group: GROUP }.encode().unwrap();

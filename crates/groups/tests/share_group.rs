@@ -251,6 +251,7 @@ fn sessions_after_a_restart_are_as_long_as_the_group_says() {
                     session_timeout_ms: session_ms,
                     ..share::SETTINGS
                 },
+                |_| config::STREAMS,
             );
         });
         let is_empty = |shell: &Shell| {

@@ -60,6 +60,9 @@ pub const VERDICT_VERSION: u32 = 11;
 /// keys, and drop records that wait for a dead letter. The rule of [`SECURITY_VERSION`] applies to it, too.
 pub const QUEUE_VERSION: u32 = 12;
 
+/// The first version whose nodes coordinate streams groups (KIP-1071). No record of the metadata needs it.
+pub const STREAMS_VERSION: u32 = 12;
+
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {

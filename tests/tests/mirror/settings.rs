@@ -151,14 +151,19 @@ fn all_that_is_not_copied_is_named_also_after_the_loss_of_the_source() {
     let target = Node::start();
     source.run("topic create t -c unclean.leader.election.enable=true");
     source.run("quota set --any-user producer_byte_rate=1000");
-    set(&source, GROUP, "streams.num.standby.replicas", Some("1"));
+    set(
+        &source,
+        GROUP,
+        "streams.rack.aware.assignment.tags",
+        Some("zone"),
+    );
     set(&source, (16, "apps"), "interval.ms", Some("1000"));
     target.run(&create_from(&source));
     let texts = [
         "allow.everyone.if.no.acl.found is true at the source, and false here",
         "transaction.max.timeout.ms has another value at the source",
         "t has settings that are not copied: unclean.leader.election.enable",
-        "the group jobs does not get the source's streams.num.standby.replicas",
+        "the group jobs does not get the source's streams.rack.aware.assignment.tags",
         "the client metrics subscription apps is not copied",
     ];
     target.await_checks("", &texts);

@@ -11,7 +11,7 @@ use super::served;
 use crate::context::Context;
 use crate::features::FEATURES;
 use crate::net::reply::{Outcome, Reply};
-use dlog_protocol::newer::{self, ExpectedNode, UnregisterController};
+use dlog_protocol::newer::{self, ExpectedNode, ExtraApi, UnregisterController};
 use dlog_protocol::{ProtocolError, RawRequest, Served, encode_response};
 
 /// From this version on, clients send the cluster id and node id that they expect (KIP-1242).
@@ -112,15 +112,20 @@ fn api_version(served: &Served) -> ApiVersion {
 }
 
 fn response(version: i16) -> ApiVersionsResponse {
-    let without_codec = ApiVersion::default()
-        .with_api_key(UnregisterController::KEY)
-        .with_min_version(UnregisterController::VERSION)
-        .with_max_version(UnregisterController::VERSION);
-    let apis = served::SERVED
-        .iter()
-        .map(api_version)
-        .chain([without_codec]);
-    let mut response = ApiVersionsResponse::default().with_api_keys(apis.collect());
+    let without_codec = |key, max| {
+        ApiVersion::default()
+            .with_api_key(key)
+            .with_max_version(max)
+    };
+    let apis = served::SERVED.iter().map(api_version);
+    let apis = apis.chain(ExtraApi::ALL.map(|api| without_codec(api.key, api.max)));
+    let apis = apis.chain([without_codec(
+        UnregisterController::KEY,
+        UnregisterController::VERSION,
+    )]);
+    let mut apis: Vec<ApiVersion> = apis.collect();
+    apis.sort_unstable_by_key(|api| api.api_key);
+    let mut response = ApiVersionsResponse::default().with_api_keys(apis);
     if version >= 3 {
         response.finalized_features_epoch = 0;
         for feature in FEATURES {

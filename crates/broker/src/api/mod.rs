@@ -65,6 +65,7 @@ pub mod share_acknowledge;
 pub mod share_fetch;
 pub mod share_group;
 pub mod share_group_state;
+pub(crate) mod streams_group;
 pub mod sync_group;
 
 use kafka_protocol::messages::ApiKey;

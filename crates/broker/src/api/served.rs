@@ -1,5 +1,5 @@
-//! The APIs and versions that this server answers. ApiVersions lists this table, and UnregisterController: `ApiKey`
-//! lacks that API, so a connection answers it before it looks here.
+//! The APIs and versions that this server answers. ApiVersions lists this table, UnregisterController and the APIs of
+//! streams groups. `ApiKey` lacks these, so a connection answers them before it looks here.
 
 use dlog_protocol::Served;
 use kafka_protocol::messages::ApiKey;

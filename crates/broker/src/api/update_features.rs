@@ -33,11 +33,6 @@ static MISSING: &[(&str, i16, &str)] = &[
         1,
         "nodes join and leave the quorum by themselves",
     ),
-    (
-        "streams.version",
-        1,
-        "groups of Kafka Streams that the server assigns are not served",
-    ),
 ];
 
 /// Answers UpdateFeatures.

@@ -9,7 +9,10 @@ use std::sync::Arc;
 use dlog_groups::{
     Applied, Assignor, ConsumerConfig, ConsumerLimits, ConsumerSettings, GroupConfig,
     GroupCoordinator, GroupError, GroupLimits, MigrationPolicy, ShareConfig, ShareSettings,
+    StreamsConfig, StreamsSettings,
 };
+use dlog_metadata::configs::broker::StreamsLimitValues;
+use dlog_metadata::configs::group::{GroupSettings, StreamsValues};
 
 use crate::coordinator::CoordinatorState;
 use crate::coordinator::{self, Coordinators, Kind, Stored};
@@ -123,6 +126,7 @@ impl Kind for GroupKind {
         groups.configure_groups(
             |group_id| consumer_settings(state, group_id),
             |group_id| share_settings(state, group_id),
+            |group_id| streams_settings(state, group_id),
         );
     }
 
@@ -209,9 +213,29 @@ pub fn share_settings(state: &CoordinatorState, group_id: &str) -> ShareSettings
     }
 }
 
+/// The settings of one streams group.
+pub(crate) fn streams_settings(state: &CoordinatorState, group_id: &str) -> StreamsSettings {
+    let (image, settings) = (state.image(), state.settings());
+    let values = StreamsValues::resolve(&GroupSettings::new(
+        &image,
+        group_id,
+        state.node_id(),
+        &settings.given,
+    ));
+    StreamsSettings {
+        session_timeout_ms: values.streams_session_timeout_ms,
+        heartbeat_interval_ms: values.streams_heartbeat_interval_ms,
+        assignment_interval_ms: values.streams_assignment_interval_ms,
+        initial_rebalance_delay_ms: values.streams_initial_rebalance_delay_ms,
+        standby_replicas: values.streams_num_standby_replicas,
+    }
+}
+
 /// The server's settings for groups.
 fn group_config(state: &CoordinatorState) -> GroupConfig {
     let settings = &state.settings().groups;
+    let streams =
+        StreamsLimitValues::resolve(&state.image(), state.node_id(), &state.settings().given);
     GroupConfig {
         min_session_timeout_ms: settings.group_min_session_timeout_ms,
         max_session_timeout_ms: settings.group_max_session_timeout_ms,
@@ -225,6 +249,10 @@ fn group_config(state: &CoordinatorState) -> GroupConfig {
         share: ShareConfig {
             max_size: settings.group_share_max_size as usize,
             defaults: share_settings(state, ""),
+        },
+        streams: StreamsConfig {
+            max_size: streams.group_streams_max_size as usize,
+            defaults: streams_settings(state, ""),
         },
         limits: GroupLimits::default(),
     }

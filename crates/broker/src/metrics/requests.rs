@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_protocol::newer::ExtraApi;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use prometheus_client::collector::Collector;
@@ -106,9 +107,14 @@ pub struct RequestTimer {
 impl RequestTimer {
     /// A request of an API arrived.
     pub fn start(api: ApiKey) -> Self {
+        Self::of_key(api as i16)
+    }
+
+    /// A request of the API with this key arrived.
+    pub(crate) fn of_key(key: i16) -> Self {
         Self {
             started: Instant::now(),
-            slot: (api as usize).min(API_SLOTS - 1),
+            slot: usize::from(key.cast_unsigned()).min(API_SLOTS - 1),
         }
     }
 
@@ -124,22 +130,22 @@ impl Requests {
         let seconds = Family::<ApiLabel, LatencyHistogram>::default();
         let waits = Family::<WaitLabel, LatencyHistogram>::default();
         let errors = Family::<ApiErrorLabel, Counter>::default();
-        let apis = (0..API_SLOTS).map(|key| {
-            let known = i16::try_from(key)
-                .ok()
-                .and_then(|key| ApiKey::try_from(key).ok());
-            let name: &'static str = known.map_or("unknown", api_name);
-            let served = known.filter(|api| is_served(*api));
-            let Some(api) = served else {
+        let apis = (0..).take(API_SLOTS).map(|key| {
+            let (known, extra) = (ApiKey::try_from(key).ok(), ExtraApi::find(key));
+            let name = known
+                .map(api_name)
+                .or(extra.map(|api| api.name))
+                .unwrap_or("unknown");
+            if !known.is_some_and(is_served) && extra.is_none() {
                 return ApiMetrics {
                     name,
                     is_served: false,
                     seconds: LatencyHistogram::default(),
                     waits: [None, None, None],
                 };
-            };
-            let serious = match api {
-                ApiKey::Produce | ApiKey::Fetch => &SERVER_FAULTS[..],
+            }
+            let serious = match known {
+                Some(ApiKey::Produce | ApiKey::Fetch) => &SERVER_FAULTS[..],
                 _ => &[],
             };
             for error in serious.iter().chain([&ResponseError::UnknownServerError]) {
@@ -152,8 +158,8 @@ impl Requests {
                 seconds: seconds.get_or_create_owned(&ApiLabel { api: name }),
                 waits: WAIT_CAUSES.map(|(cause, waiting)| {
                     let label = WaitLabel { api: name, cause };
-                    waiting
-                        .contains(&api)
+                    known
+                        .is_some_and(|api| waiting.contains(&api))
                         .then(|| waits.get_or_create_owned(&label))
                 }),
             }

@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn tokens_and_other_levels_are_named() {
         let mut found = Omissions::default();
-        let features = [("group.version", 1), ("streams.version", 1)];
+        let features = [("group.version", 1), ("kraft.version", 1)];
         let features = features.map(|(name, level)| (name.to_owned(), level));
         name_features(&BTreeMap::from(features), &mut found);
         let loggers = [("a", "WARN"), ("b", "DEBUG"), (ROOT, "WARN")];
@@ -168,7 +168,7 @@ mod tests {
             lines(&found.into_list(), &|_| true),
             [
                 TOKENS,
-                "the feature streams.version has the level 1 at the source, and 0 here",
+                "the feature kraft.version has the level 1 at the source, and 0 here",
                 "the logger b has the level DEBUG at the source, which is not copied",
                 "the logger root has the level WARN at the source, which is not copied",
             ]

@@ -16,7 +16,7 @@ use crate::cluster::message::mirror::Committed;
 use crate::cluster::mirror::MirrorStep;
 
 /// The kinds of groups that this cluster serves. Brokers before Kafka 3.8 name no kind.
-const SERVED_KINDS: [&str; 4] = ["", "classic", "consumer", "share"];
+const SERVED_KINDS: [&str; 5] = ["", "classic", "consumer", "share", "streams"];
 
 pub(super) fn of_topics(handle: &Handle, survey: &Survey) -> Omissions {
     let mut found = Omissions::default();

@@ -30,7 +30,7 @@ use crate::metrics::{RequestTimer, Waits};
 use crate::request_id;
 use crate::state::BrokerState;
 use dlog_protocol::frame::frame_prefix;
-use dlog_protocol::newer::UnregisterController;
+use dlog_protocol::newer::{ExtraApi, ExtraRequest, UnregisterController};
 use dlog_protocol::{ProtocolError, RawRequest, RequestHead, parse_request};
 
 /// How long an empty receive buffer is kept. An active client sends its next request within this time and
@@ -227,6 +227,9 @@ impl Reading<'_> {
         if let Some(answered) = self.answer_without_codec(&frame).await? {
             return replies.send(answered).await.map_err(|_| Ended::ByPeer);
         }
+        if let Some(raw) = ExtraRequest::parse(&frame)? {
+            return Box::pin(self.handle_streams_group(raw, replies)).await;
+        }
         let raw = match parse_request(frame, SERVED) {
             Ok(raw) => raw,
             Err(ProtocolError::UnsupportedVersion {
@@ -285,14 +288,44 @@ impl Reading<'_> {
             return Ok(());
         }
         tracing::debug!(connection = self.info.id, api = ?raw.api, "request refused: the metadata of this node are outdated");
+        Err(self.end_at_once())
+    }
+
+    /// Answers a request of a streams group.
+    async fn handle_streams_group(
+        &mut self,
+        raw: ExtraRequest,
+        replies: &mpsc::Sender<Box<Queued>>,
+    ) -> Result<(), Ended> {
+        self.trusted = true;
+        if outdated::restricts(&self.state.cluster.gate, &self.info) {
+            return Err(self.end_at_once());
+        }
+        let timer = RequestTimer::of_key(raw.api.key);
+        let room = replies.reserve().await.map_err(|_| Ended::ByPeer)?;
+        self.info.remember_client_id(raw.client_id.as_deref());
+        let ctx = Context::new(
+            self.state.clone(),
+            self.info.clone(),
+            raw.head.version,
+            raw.client_id.clone(),
+        );
+        let answer = api::streams_group::dispatch(&ctx, &raw);
+        let outcome = self.with_id(raw.head.correlation_id, answer).await?;
+        room.send(Queued::new(outcome, timer, self.backlog));
+        Ok(())
+    }
+
+    /// Closes the connection of a node with outdated metadata.
+    fn end_at_once(&self) -> Ended {
         // Earlier replies may wait for the disk, and the client must not wait for them.
         let _ = self.stream.finish();
         // A full socket has not taken the end of TLS.
         let _ = self.stream.socket().finish();
-        Err(Ended::Shutdown)
+        Ended::Shutdown
     }
 
-    /// Answers the APIs that `ApiKey` lacks: that of our own commands, and UnregisterController. `None` for all other frames.
+    /// Answers two APIs that `ApiKey` lacks: that of our own commands, and UnregisterController. `None` for all other frames.
     async fn answer_without_codec(
         &self,
         frame: &bytes::Bytes,
@@ -401,7 +434,8 @@ impl Reading<'_> {
     /// Whether the first frame that arrives is not a request. Clients that ask one node for the versions of all may begin with a
     /// large produce request, so a valid head is enough to be accepted as a client.
     fn has_invalid_head(&self) -> bool {
-        let is_refused = |head: RequestHead| head.api(SERVED).is_err();
+        let is_refused =
+            |head: RequestHead| head.api(SERVED).is_err() && ExtraApi::requested(head).is_none();
         !self.trusted && self.buffer.head().is_some_and(is_refused)
     }
 

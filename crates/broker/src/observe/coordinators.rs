@@ -21,10 +21,11 @@ use crate::state::BrokerState;
 /// Maximum number of groups in `/metrics`: those that are furthest behind.
 pub(super) const MAX_GROUPS: usize = 100;
 
-const STATES: [GroupState; 6] = [
+const STATES: [GroupState; 7] = [
     GroupState::Empty,
     GroupState::PreparingRebalance,
     GroupState::CompletingRebalance,
+    GroupState::NotReady,
     GroupState::Assigning,
     GroupState::Reconciling,
     GroupState::Stable,

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use dlog_coordination::{CodecError, FieldReader, FieldWriter};
 
-/// The record types of consumer groups of the new protocol (KIP-848) and of share groups (KIP-932):
-/// the number in front of a key.
+/// The record types of consumer groups of the new protocol (KIP-848), of share groups (KIP-932) and of streams groups
+/// (KIP-1071): the number in front of a key.
 pub mod kind {
     /// A group of the classic protocol.
     pub const CLASSIC_GROUP: i16 = 2;
@@ -35,6 +35,23 @@ pub mod kind {
     pub const SHARE_STATE_PARTITIONS: i16 = 15;
     /// The topics that a regular expression of a consumer group has matched.
     pub const CONSUMER_REGEX: i16 = 16;
+    /// The epoch of a streams group.
+    pub const STREAMS_GROUP: i16 = 17;
+    /// A member of a streams group.
+    pub const STREAMS_MEMBER: i16 = 19;
+    /// The epoch of a streams group's target assignment.
+    pub const STREAMS_TARGET: i16 = 20;
+    /// The target assignment of one member of a streams group.
+    pub const STREAMS_TARGET_MEMBER: i16 = 21;
+    /// The current assignment of a member of a streams group.
+    pub const STREAMS_CURRENT: i16 = 22;
+    /// The topology of a streams group.
+    pub const STREAMS_TOPOLOGY: i16 = 23;
+
+    /// Whether records of this type are about a streams group.
+    pub const fn is_of_streams(kind: i16) -> bool {
+        matches!(kind, STREAMS_GROUP | STREAMS_MEMBER..=STREAMS_TOPOLOGY)
+    }
 
     /// Whether records of this type are about a share group.
     pub const fn is_of_share(kind: i16) -> bool {
@@ -51,6 +68,9 @@ pub mod kind {
                 | SHARE_GROUP
                 | SHARE_TARGET
                 | SHARE_STATE_PARTITIONS
+                | STREAMS_GROUP
+                | STREAMS_TARGET
+                | STREAMS_TOPOLOGY
         )
     }
 
@@ -65,6 +85,9 @@ pub mod kind {
                 | SHARE_TARGET_MEMBER
                 | SHARE_CURRENT
                 | CONSUMER_REGEX
+                | STREAMS_MEMBER
+                | STREAMS_TARGET_MEMBER
+                | STREAMS_CURRENT
         )
     }
 }

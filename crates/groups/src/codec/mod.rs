@@ -11,7 +11,7 @@
 //! | 3, 5 to 8, 16 | a consumer group of the new protocol (KIP-848), its members, its target and current assignment, what its regular expressions matched | 0 |
 //! | 4 | topics of a consumer group: read and removed, written only before Kafka 4.1 | 0 |
 //! | 10 to 15 | share groups (KIP-932) | keys only |
-//! | 17 and more | streams groups | not read here |
+//! | 17, 19 to 23 | a streams group (KIP-1071), its members, its target and current assignment, its topology | 0 |
 //!
 //! The written versions: offset commits have version 4, or 1 when they carry their own expiry time; groups
 //! as version 3. These are the versions that Kafka 4.3 writes.
@@ -21,6 +21,7 @@ mod key;
 mod modern;
 mod offset;
 mod share;
+pub mod streams;
 mod subscription;
 
 pub use group::{GroupMetadataValue, StoredMember};

@@ -17,12 +17,7 @@ impl ConsumerGroup {
         topics: &dyn TopicCatalog,
     ) -> Result<(), GroupError> {
         let epoch = request.generation_id;
-        if epoch < 0 && self.members.is_empty() {
-            return Ok(());
-        }
-        let is_nobody = request.member_id.is_empty() && request.group_instance_id.is_none();
-        if transactional && epoch < 0 && is_nobody {
-            // Clients before KIP-447 do not say which member commits in a transaction.
+        if request.needs_no_member(self.is_empty(), transactional) {
             return Ok(());
         }
         let member = self

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use crate::api::Time;
 use crate::error::GroupError;
-use crate::modern::{Assignor, EpochCheck, Refused, StateKey, check_epoch};
+use crate::modern::{
+    Assignor, EpochCheck, Refused, StateKey, check_epoch, check_instance, fenced_epoch, group_full,
+    unknown_member, unreleased_instance,
+};
 
 use super::member::{Member, MemberId, MemberState};
 use super::update::MemberChange;
@@ -112,12 +115,7 @@ impl ConsumerGroup {
                 });
                 if !free {
                     let instance = request.instance_id.as_deref().unwrap_or_default();
-                    return Err(Refused::new(
-                        GroupError::UnreleasedInstanceId,
-                        format!(
-                            "Static member {member_id} with instance id {instance} cannot join the group because the instance id is owned by {holder} member."
-                        ),
-                    ));
+                    return Err(unreleased_instance(&member_id, instance, &holder));
                 }
                 if self.members.contains_key(&member_id) {
                     return Err(GroupError::UnknownMemberId.into());
@@ -138,42 +136,14 @@ impl ConsumerGroup {
         if self.members.len() < ctx.config.max_size {
             return Ok(());
         }
-        Err(Refused::new(
-            GroupError::GroupMaxSizeReached,
-            format!(
-                "The consumer group has reached its maximum capacity of {} members.",
-                ctx.config.max_size
-            ),
-        ))
+        Err(group_full("consumer", ctx.config.max_size))
     }
 
     /// The member of a request, after checking its member id and instance id.
     fn member_of(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Member, Refused> {
-        if let Some(instance_id) = instance_id {
-            match self.static_members.get(instance_id) {
-                None => {
-                    return Err(Refused::new(
-                        GroupError::UnknownMemberId,
-                        format!("Instance id {instance_id} is unknown."),
-                    ));
-                }
-                Some(holder) if **holder != *member_id => {
-                    return Err(Refused::new(
-                        GroupError::FencedInstanceId,
-                        format!(
-                            "Static member {member_id} with instance id {instance_id} was fenced by member {holder}."
-                        ),
-                    ));
-                }
-                Some(_) => {}
-            }
-        }
-        self.members.get(member_id).ok_or_else(|| {
-            Refused::new(
-                GroupError::UnknownMemberId,
-                format!("Member {member_id} is not a member of group {}.", self.id),
-            )
-        })
+        check_instance(&self.static_members, member_id, instance_id)?;
+        let member = self.members.get(member_id);
+        member.ok_or_else(|| unknown_member(member_id, &self.id))
     }
 
     fn known(&self, request: &ConsumerHeartbeat) -> Result<MemberId, Refused> {
@@ -187,12 +157,11 @@ impl ConsumerGroup {
         );
         match checked {
             EpochCheck::Current | EpochCheck::Previous => Ok(member.id.clone()),
-            EpochCheck::Fenced(how) => Err(Refused::new(
-                GroupError::FencedMemberEpoch,
-                format!(
-                    "The consumer group member has a {how} member epoch ({}) than the one known by the group coordinator ({}). The member must abandon all its partitions and rejoin.",
-                    request.member_epoch, member.epoch
-                ),
+            EpochCheck::Fenced(how) => Err(fenced_epoch(
+                "consumer",
+                how,
+                request.member_epoch,
+                member.epoch,
             )),
         }
     }

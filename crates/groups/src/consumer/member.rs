@@ -3,41 +3,10 @@
 use std::sync::Arc;
 
 use crate::api::{Protocol, Time};
-use crate::modern::{Assignor, Expression, OwnedPartitions};
+pub(super) use crate::modern::MemberState;
+use crate::modern::{Assignor, Expression, OwnedPartitions, rebalance_deadline_ms};
 
 pub(crate) type MemberId = Arc<str>;
-
-/// The rebalance timeout of a member whose record has none: the default of Kafka's consumer.
-const DEFAULT_REBALANCE_TIMEOUT_MS: i64 = 300_000;
-
-/// How far a member has moved to its target assignment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MemberState {
-    /// It has its target assignment.
-    Stable,
-    /// It must revoke partitions first, and stays in its epoch until it has.
-    Unrevoked,
-    /// It is in the epoch of the target assignment, but other members have not released some of its
-    /// partitions yet.
-    Unreleased,
-}
-
-impl MemberState {
-    /// Kafka's number for it in records.
-    pub(crate) fn number(self) -> i8 {
-        match self {
-            Self::Stable => 0,
-            Self::Unrevoked => 1,
-            Self::Unreleased => 2,
-        }
-    }
-
-    pub(crate) fn from_number(number: i8) -> Option<Self> {
-        [Self::Stable, Self::Unrevoked, Self::Unreleased]
-            .into_iter()
-            .find(|state| state.number() == number)
-    }
-}
 
 /// A step that a member must take before a deadline. Otherwise it is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,11 +82,10 @@ impl Member {
     }
 
     pub(crate) fn require_step(&mut self, required_step: RequiredStep, time: Time) {
-        let within_ms = match self.rebalance_timeout_ms {
-            ..0 => DEFAULT_REBALANCE_TIMEOUT_MS,
-            timeout => i64::from(timeout),
-        };
-        self.required_step = Some((required_step, time.monotonic_ms + within_ms));
+        self.required_step = Some((
+            required_step,
+            rebalance_deadline_ms(self.rebalance_timeout_ms, time),
+        ));
     }
 
     pub(crate) fn clear_step(&mut self, required_step: RequiredStep) {

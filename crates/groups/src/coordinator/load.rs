@@ -4,7 +4,7 @@ use dlog_coordination::Phase;
 
 use crate::api::{Effect, Reply, Time, WriteId};
 use crate::codec::{GroupMetadataValue, RecordKey, kind};
-use crate::config::{ConsumerSettings, ShareSettings};
+use crate::config::{ConsumerSettings, ShareSettings, StreamsSettings};
 use crate::error::{CodecError, GroupError, PersistError};
 use crate::group::Group;
 use crate::offsets::CommittedOffset;
@@ -55,7 +55,11 @@ impl GroupCoordinator {
             },
             RecordKey::Group { group: group_id } => {
                 let value = value.map(decode_group).transpose()?;
-                self.restored_group(group_id).restore_classic(value);
+                let group = self.restored_group(group_id);
+                if value.is_some() {
+                    group.abandon_streams();
+                }
+                group.restore_classic(value);
                 self.drop_if_blank(group_id);
             }
             RecordKey::OfGroup { kind, group } => {
@@ -86,8 +90,14 @@ impl GroupCoordinator {
         value: Option<&[u8]>,
     ) -> Result<Applied, CodecError> {
         let (consumer, share) = (self.config.consumer.defaults, self.config.share.defaults);
+        let streams = self.config.streams.defaults;
         let group = self.restored_group(group_id);
-        let restored = if kind::is_of_share(kind) {
+        if value.is_some() && !kind::is_of_streams(kind) {
+            group.abandon_streams();
+        }
+        let restored = if kind::is_of_streams(kind) {
+            group.restore_streams(kind, part, value, streams)
+        } else if kind::is_of_share(kind) {
             group.restore_share(kind, part, value, share)
         } else {
             group.restore_consumer(kind, part, value, consumer)
@@ -145,9 +155,10 @@ impl GroupCoordinator {
         &mut self,
         consumer: impl Fn(&str) -> ConsumerSettings,
         share: impl Fn(&str) -> ShareSettings,
+        streams: impl Fn(&str) -> StreamsSettings,
     ) {
         for group in self.groups.values_mut() {
-            group.configure(&consumer, &share);
+            group.configure(&consumer, &share, &streams);
         }
     }
 

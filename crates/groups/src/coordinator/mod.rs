@@ -12,6 +12,7 @@ mod load;
 mod offsets;
 mod progress;
 mod share;
+mod streams;
 mod transactions;
 mod writes;
 

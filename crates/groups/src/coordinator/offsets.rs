@@ -219,7 +219,7 @@ impl GroupCoordinator {
         member_epoch: i32,
     ) -> Result<(), GroupError> {
         self.check_request(group_id)?;
-        let Some(group) = self.groups.get(group_id).and_then(Group::consumer) else {
+        let Some(group) = self.groups.get(group_id) else {
             return Ok(());
         };
         if member_id.is_none_or(str::is_empty) && member_epoch < 0 {

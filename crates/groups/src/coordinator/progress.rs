@@ -73,6 +73,13 @@ impl GroupCoordinator {
                     .map(|it| modern(it.member_id, it.client_id, it.client_host, it.assigned))
                     .collect()
             }
+            GroupType::Streams => {
+                self.check_active().ok()?;
+                self.groups
+                    .get(id)?
+                    .streams()?
+                    .assigned_members(&*self.topics)
+            }
             GroupType::Classic => {
                 let members = self.describe_group(id).ok()?.members.into_iter();
                 let members = members.map(|it| {

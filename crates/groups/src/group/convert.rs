@@ -70,12 +70,9 @@ impl Group {
     }
 
     pub(super) fn empty_becomes_classic(&mut self, step: &mut Step<'_>) {
-        if let Kind::Consumer(consumer) = &self.kind {
-            let keys = consumer.keys();
-            keys.into_iter().for_each(|key| self.pending.mark(key));
-            self.kind = Kind::Classic(Box::new(Classic::new(self.id.clone(), Some(step.time))));
-            self.flush(step);
-        }
+        self.mark_all();
+        self.kind = Kind::Classic(Box::new(Classic::new(self.id.clone(), Some(step.time))));
+        self.flush(step);
     }
 
     /// Called after members left a consumer group. It computes a new assignment, or is converted to a

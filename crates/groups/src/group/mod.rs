@@ -1,10 +1,11 @@
 //! A group of any kind: its offsets, its kind, and writing its state to the log. Requests are passed on to
-//! the classic, consumer or share group in it.
+//! the classic, consumer, share or streams group in it.
 
 mod convert;
 mod restore;
 mod share;
 mod state;
+mod streams;
 
 use std::sync::Arc;
 
@@ -22,6 +23,7 @@ use crate::modern::{PendingRecords, Refused, StateKey, TopicCatalog};
 use crate::offsets::Offsets;
 use crate::share::{self as sharing, ShareGroup};
 use crate::step::{Purpose, Step};
+use crate::streams::{PROTOCOL_TYPE as STREAMS_PROTOCOL_TYPE, StreamsGroup};
 use crate::transactional::TransactionalOffsets;
 
 pub use state::GroupState;
@@ -35,6 +37,7 @@ pub(crate) enum Kind {
     Classic(Box<Classic>),
     Consumer(Box<ConsumerGroup>),
     Share(Box<ShareGroup>),
+    Streams(Box<StreamsGroup>),
 }
 
 #[derive(Debug)]
@@ -96,21 +99,21 @@ impl Group {
     pub(crate) fn classic(&self) -> Option<&Classic> {
         match &self.kind {
             Kind::Classic(classic) => Some(classic),
-            Kind::Consumer(_) | Kind::Share(_) => None,
+            Kind::Consumer(_) | Kind::Share(_) | Kind::Streams(_) => None,
         }
     }
 
     pub(crate) fn classic_mut(&mut self) -> Option<&mut Classic> {
         match &mut self.kind {
             Kind::Classic(classic) => Some(classic),
-            Kind::Consumer(_) | Kind::Share(_) => None,
+            Kind::Consumer(_) | Kind::Share(_) | Kind::Streams(_) => None,
         }
     }
 
     pub(crate) fn consumer(&self) -> Option<&ConsumerGroup> {
         match &self.kind {
             Kind::Consumer(consumer) => Some(consumer),
-            Kind::Classic(_) | Kind::Share(_) => None,
+            Kind::Classic(_) | Kind::Share(_) | Kind::Streams(_) => None,
         }
     }
 
@@ -120,6 +123,7 @@ impl Group {
             Kind::Classic(classic) => classic.state,
             Kind::Consumer(consumer) => consumer.state(),
             Kind::Share(share) => share.state(),
+            Kind::Streams(streams) => streams.state(),
         }
     }
 
@@ -129,6 +133,7 @@ impl Group {
             Kind::Classic(classic) => classic.is_blank(),
             Kind::Consumer(consumer) => consumer.is_blank(),
             Kind::Share(share) => share.is_blank(),
+            Kind::Streams(streams) => streams.is_blank(),
         };
         blank
             && self.deleting.is_none()
@@ -151,6 +156,7 @@ impl Group {
             Kind::Classic(classic) => classic.deadline_hint_ms,
             Kind::Consumer(consumer) => consumer.deadline_hint_ms,
             Kind::Share(share) => share.deadline_hint_ms,
+            Kind::Streams(streams) => streams.deadline_hint_ms,
         }
     }
 
@@ -162,18 +168,22 @@ impl Group {
                 classic.state = GroupState::Dead;
                 self.pending.mark(StateKey::of_group(kind::CLASSIC_GROUP));
             }
-            Kind::Consumer(consumer) => {
-                let keys = consumer.keys();
-                keys.into_iter().for_each(|key| self.pending.mark(key));
-            }
-            Kind::Share(share) => {
-                let keys = share.keys();
-                keys.into_iter().for_each(|key| self.pending.mark(key));
-            }
+            Kind::Consumer(_) | Kind::Share(_) | Kind::Streams(_) => self.mark_all(),
         }
         let (keys, records) = self.pending.take_records(&self.id, |_| None);
         self.deleting = Some(keys);
         records
+    }
+
+    /// Marks all records of a group with member epochs.
+    fn mark_all(&mut self) {
+        let keys = match &self.kind {
+            Kind::Classic(_) => Vec::new(),
+            Kind::Consumer(consumer) => consumer.keys(),
+            Kind::Share(share) => share.keys(),
+            Kind::Streams(streams) => streams.keys(),
+        };
+        keys.into_iter().for_each(|key| self.pending.mark(key));
     }
 
     /// Called when the tombstones could not all be written. The group stays, and records that may be
@@ -189,14 +199,16 @@ impl Group {
         }
     }
 
-    /// JoinGroup. A consumer group without members becomes a classic one.
+    /// JoinGroup. A consumer group or streams group without members becomes a classic one.
     pub(crate) fn join(&mut self, request: JoinGroup, token: Token, step: &mut Step<'_>) {
         if self.deleting.is_some() {
             let error = GroupError::CoordinatorNotAvailable;
             step.refuse_join(token, error, &request.member_id);
             return;
         }
-        if self.consumer().is_some_and(ConsumerGroup::is_empty) {
+        if self.consumer().is_some_and(ConsumerGroup::is_empty)
+            || self.streams().is_some_and(StreamsGroup::is_empty)
+        {
             self.empty_becomes_classic(step);
         }
         match &mut self.kind {
@@ -205,7 +217,7 @@ impl Group {
                 let outcome = self.classic_join(request, step);
                 self.settle(token, Reply::Join(outcome), step);
             }
-            Kind::Share(_) => {
+            Kind::Share(_) | Kind::Streams(_) => {
                 let error = GroupError::InconsistentGroupProtocol;
                 step.refuse_join(token, error, &request.member_id);
             }
@@ -227,7 +239,7 @@ impl Group {
                 };
                 consumer.classic_join(request, &mut ctx)
             }
-            Kind::Classic(_) | Kind::Share(_) => Err(JoinRefused {
+            Kind::Classic(_) | Kind::Share(_) | Kind::Streams(_) => Err(JoinRefused {
                 error: GroupError::UnknownServerError,
                 member_id: request.member_id,
             }),
@@ -247,7 +259,9 @@ impl Group {
                 let outcome = consumer.classic_sync(&request, &ctx);
                 self.settle(token, Reply::Sync(outcome), step);
             }
-            Kind::Share(_) => step.reply(token, Reply::Sync(Err(GroupError::UnknownMemberId))),
+            Kind::Share(_) | Kind::Streams(_) => {
+                step.reply(token, Reply::Sync(Err(GroupError::UnknownMemberId)))
+            }
         }
     }
 
@@ -255,7 +269,7 @@ impl Group {
         match &mut self.kind {
             Kind::Classic(classic) => classic.heartbeat(request, time),
             Kind::Consumer(consumer) => consumer.classic_heartbeat(request, time),
-            Kind::Share(_) => Err(GroupError::UnknownMemberId),
+            Kind::Share(_) | Kind::Streams(_) => Err(GroupError::UnknownMemberId),
         }
     }
 
@@ -270,7 +284,7 @@ impl Group {
     ) -> Option<i32> {
         match &mut self.kind {
             Kind::Classic(classic) => classic.hold_heartbeat(member_id, token, step),
-            Kind::Consumer(_) | Kind::Share(_) => None,
+            Kind::Consumer(_) | Kind::Share(_) | Kind::Streams(_) => None,
         }
     }
 
@@ -294,7 +308,7 @@ impl Group {
         if let Kind::Classic(classic) = &mut self.kind {
             return classic.leave(leaving, step);
         }
-        if let Kind::Share(_) = &self.kind {
+        if let Kind::Share(_) | Kind::Streams(_) = &self.kind {
             return Err(GroupError::UnknownMemberId);
         }
         let left = self.consumer_leave(leaving, step);
@@ -362,6 +376,7 @@ impl Group {
             self.departed(step);
         }
         self.share_tick(step);
+        self.with_streams(step, StreamsGroup::tick);
         self.flush(step);
     }
 
@@ -385,6 +400,16 @@ impl Group {
             Kind::Classic(classic) => classic.check_commit(request, transactional, time),
             Kind::Consumer(consumer) => consumer.check_commit(request, transactional, topics),
             Kind::Share(_) => Err(GroupError::GroupIdNotFound),
+            Kind::Streams(streams) => streams.check_commit(request, transactional),
+        }
+    }
+
+    /// Whether a member with this id and epoch may read offsets.
+    pub(crate) fn check_fetch(&self, member_id: &str, epoch: i32) -> Result<(), GroupError> {
+        match &self.kind {
+            Kind::Consumer(consumer) => consumer.check_fetch(member_id, epoch),
+            Kind::Streams(streams) => streams.check_fetch(member_id, epoch),
+            Kind::Classic(_) | Kind::Share(_) => Ok(()),
         }
     }
 
@@ -393,6 +418,7 @@ impl Group {
             Kind::Classic(classic) => classic.protocol_type.clone().unwrap_or_default(),
             Kind::Consumer(_) => CONSUMER_PROTOCOL_TYPE.to_owned(),
             Kind::Share(_) => sharing::PROTOCOL_TYPE.to_owned(),
+            Kind::Streams(_) => STREAMS_PROTOCOL_TYPE.to_owned(),
         };
         GroupListing {
             group_id: self.id.clone(),
@@ -407,6 +433,7 @@ impl Group {
             Kind::Classic(_) => GroupType::Classic,
             Kind::Consumer(_) => GroupType::Consumer,
             Kind::Share(_) => GroupType::Share,
+            Kind::Streams(_) => GroupType::Streams,
         }
     }
 
@@ -416,6 +443,7 @@ impl Group {
             Kind::Classic(classic) => classic.member_count(),
             Kind::Consumer(consumer) => consumer.member_count(),
             Kind::Share(share) => share.member_count(),
+            Kind::Streams(streams) => streams.member_count(),
         }
     }
 
@@ -425,6 +453,7 @@ impl Group {
             Kind::Classic(classic) => classic.generation,
             Kind::Consumer(consumer) => consumer.epoch(),
             Kind::Share(share) => share.epoch(),
+            Kind::Streams(streams) => streams.epoch(),
         }
     }
 
@@ -434,14 +463,15 @@ impl Group {
             Kind::Classic(classic) => classic.is_subscribed(topic),
             Kind::Consumer(consumer) => consumer.is_subscribed(topic),
             Kind::Share(share) => share.is_subscribed(topic),
+            Kind::Streams(streams) => streams.is_subscribed(topic),
         }
     }
 
-    /// Whether it is a consumer group of the new protocol.
+    /// Whether the group knows the topics that its members read.
     pub(crate) fn is_consumer_group(&self) -> bool {
         match &self.kind {
             Kind::Classic(classic) => classic.is_consumer_group(),
-            Kind::Consumer(_) => true,
+            Kind::Consumer(_) | Kind::Streams(_) => true,
             Kind::Share(_) => false,
         }
     }
@@ -473,6 +503,7 @@ impl Group {
             Reply::ConsumerHeartbeat(outcome) => outcome.is_err(),
             Reply::ShareHeartbeat(outcome) => outcome.is_err(),
             Reply::ShareState(outcome) => outcome.is_err(),
+            Reply::StreamsHeartbeat(outcome) => outcome.is_err(),
             _ => false,
         };
         if at_once {
@@ -509,6 +540,7 @@ impl Group {
             Kind::Classic(_) => None,
             Kind::Consumer(consumer) => consumer.value_of(key),
             Kind::Share(share) => share.value_of(key),
+            Kind::Streams(streams) => streams.value_of(key),
         });
         let write = step.persist(&self.id, records, Purpose::State);
         self.pending.wrote(write, keys);
@@ -542,6 +574,7 @@ fn failed(reply: Reply, error: GroupError) -> Reply {
         Reply::ConsumerHeartbeat(_) => Reply::ConsumerHeartbeat(Err(error.into())),
         Reply::ShareHeartbeat(_) => Reply::ShareHeartbeat(Err(error.into())),
         Reply::ShareState(_) => Reply::ShareState(Err(error)),
+        Reply::StreamsHeartbeat(_) => Reply::StreamsHeartbeat(Err(error.into())),
         other => other,
     }
 }

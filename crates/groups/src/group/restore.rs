@@ -2,7 +2,7 @@
 
 use crate::classic::Classic;
 use crate::codec::GroupMetadataValue;
-use crate::config::{ConsumerSettings, ShareSettings};
+use crate::config::{ConsumerSettings, ShareSettings, StreamsSettings};
 use crate::consumer::ConsumerGroup;
 use crate::error::CodecError;
 use crate::step::Step;
@@ -15,8 +15,8 @@ impl Group {
         match (&mut self.kind, value) {
             (Kind::Classic(classic), value) => classic.restore(value),
             // The tombstone was written when the group was converted.
-            (Kind::Consumer(_) | Kind::Share(_), None) => {}
-            (Kind::Consumer(_) | Kind::Share(_), Some(value)) => {
+            (Kind::Consumer(_) | Kind::Share(_) | Kind::Streams(_), None) => {}
+            (Kind::Consumer(_) | Kind::Share(_) | Kind::Streams(_), Some(value)) => {
                 let mut classic = Classic::new(self.id.clone(), None);
                 classic.restore(Some(value));
                 self.kind = Kind::Classic(Box::new(classic));
@@ -56,17 +56,19 @@ impl Group {
         &mut self,
         consumer_settings: impl Fn(&str) -> ConsumerSettings,
         share_settings: impl Fn(&str) -> ShareSettings,
+        streams_settings: impl Fn(&str) -> StreamsSettings,
     ) {
         match &mut self.kind {
             Kind::Classic(_) => {}
             Kind::Consumer(consumer) => consumer.settings = consumer_settings(&self.id),
             Kind::Share(share) => share.settings = share_settings(&self.id),
+            Kind::Streams(streams) => streams.settings = streams_settings(&self.id),
         }
     }
 
     /// Whether [`Self::finish_loading`] has something to do.
     pub(crate) fn needs_finishing(&self) -> bool {
-        self.classic().is_none_or(Classic::has_members)
+        self.classic().is_none_or(Classic::has_members) || !self.pending.is_clean()
     }
 
     /// Called when all records were applied.
@@ -75,6 +77,8 @@ impl Group {
             Kind::Classic(classic) => classic.finish_loading(step),
             Kind::Consumer(consumer) => consumer.finish_loading(step.time),
             Kind::Share(share) => share.finish_loading(step.time),
+            Kind::Streams(streams) => streams.finish_loading(step.time),
         }
+        self.flush(step);
     }
 }

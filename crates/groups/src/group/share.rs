@@ -31,7 +31,7 @@ impl Group {
     pub(crate) fn share(&self) -> Option<&ShareGroup> {
         match &self.kind {
             Kind::Share(share) => Some(share),
-            Kind::Classic(_) | Kind::Consumer(_) => None,
+            Kind::Classic(_) | Kind::Consumer(_) | Kind::Streams(_) => None,
         }
     }
 

@@ -19,6 +19,8 @@ pub enum GroupState {
     Assigning,
     /// New protocol: members are on their way to the target assignment.
     Reconciling,
+    /// Streams groups: a topic of the topology is missing, or has the wrong number of partitions.
+    NotReady,
 }
 
 impl GroupState {
@@ -32,6 +34,7 @@ impl GroupState {
             Self::Dead => "Dead",
             Self::Assigning => "Assigning",
             Self::Reconciling => "Reconciling",
+            Self::NotReady => "NotReady",
         }
     }
 }

@@ -1,11 +1,12 @@
-//! The common parts of groups with member epochs, which are consumer groups (KIP-848) and share groups
-//! (KIP-932): sets of partitions, the topic catalog, epochs and target assignments, assignors, subscriptions,
+//! The common parts of groups with member epochs, which are consumer groups (KIP-848), share groups
+//! (KIP-932) and streams groups (KIP-1071): sets of partitions, the topic catalog, epochs and target assignments, assignors, subscriptions,
 //! and writing state to the log.
 //!
 //! *Each record can be created from the state at any time. A step marks the keys that it changed
 //! ([`StateKey`]), and [`PendingRecords`] delays answers until the state in them is in the log.*
 
 pub(crate) mod assignor;
+mod members;
 mod parts;
 mod pattern;
 mod pending_records;
@@ -14,13 +15,17 @@ mod target;
 mod topics;
 
 pub use assignor::Assignor;
+pub(crate) use members::{
+    MemberState, check_instance, fenced_epoch, group_full, rebalance_deadline_ms, unknown_member,
+    unreleased_instance,
+};
 pub use parts::{Assignment, TopicIdPartition};
 pub(crate) use parts::{OwnedPartitions, by_topic};
 pub(crate) use pattern::{Pattern, Resolved};
 pub(crate) use pending_records::{PendingRecords, StateKey};
 pub(crate) use subscriptions::{Expression, Subscriptions, shared_names};
 pub(crate) use target::Target;
-pub(crate) use topics::NoTopics;
+pub(crate) use topics::{NoTopics, metadata_hash};
 pub use topics::{TopicCatalog, TopicInfo};
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Writing the changed state of a consumer or share group, and delaying answers until it is in the log.
+//! Writing the changed state of a group with member epochs, and delaying answers until it is in the log.
 //!
 //! A step changes the state in memory at once, and marks the keys of the changed records. At its end the
 //! records of all marked keys are written together. An answer waits until the write with its state, and all
@@ -52,12 +52,14 @@ impl StateKey {
     /// Order of the records within a write, as in Kafka: a record comes before those that refer to it.
     fn rank(&self) -> u8 {
         match self.kind {
-            kind::CONSUMER_MEMBER | kind::SHARE_MEMBER => 0,
-            kind::CONSUMER_REGEX => 1,
-            kind::CONSUMER_GROUP | kind::SHARE_GROUP => 2,
-            kind::CONSUMER_TARGET_MEMBER | kind::SHARE_TARGET_MEMBER => 3,
-            kind::CONSUMER_TARGET | kind::SHARE_TARGET => 4,
-            kind::CONSUMER_CURRENT | kind::SHARE_CURRENT => 5,
+            kind::CONSUMER_MEMBER | kind::SHARE_MEMBER | kind::STREAMS_MEMBER => 0,
+            kind::CONSUMER_REGEX | kind::STREAMS_TOPOLOGY => 1,
+            kind::CONSUMER_GROUP | kind::SHARE_GROUP | kind::STREAMS_GROUP => 2,
+            kind::CONSUMER_TARGET_MEMBER
+            | kind::SHARE_TARGET_MEMBER
+            | kind::STREAMS_TARGET_MEMBER => 3,
+            kind::CONSUMER_TARGET | kind::SHARE_TARGET | kind::STREAMS_TARGET => 4,
+            kind::CONSUMER_CURRENT | kind::SHARE_CURRENT | kind::STREAMS_CURRENT => 5,
             _ => 6,
         }
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Assignment;
-use super::assignor::Assigned;
 use crate::api::Time;
 use crate::codec::{TargetEpochValue, TargetMemberValue};
 use crate::error::CodecError;
@@ -16,7 +15,7 @@ type MemberId = Arc<str>;
 /// The group epoch is raised by each change that needs a new assignment. The assignment epoch is the group
 /// epoch for which the target was computed.
 #[derive(Debug, Default)]
-pub(crate) struct Target {
+pub(crate) struct Target<A = Assignment> {
     pub(crate) group_epoch: i32,
     pub(crate) metadata_hash: i64,
     pub(crate) assignment_epoch: i32,
@@ -24,10 +23,10 @@ pub(crate) struct Target {
     timestamp_ms: i64,
     /// The same by the monotonic clock; `None` if it was before the last restart.
     computed_ms: Option<i64>,
-    members: BTreeMap<MemberId, Assignment>,
+    members: BTreeMap<MemberId, A>,
 }
 
-impl Target {
+impl<A: PartialEq> Target<A> {
     /// Raises the group epoch, so that a new target is computed.
     pub(crate) fn bump(&mut self) {
         self.group_epoch = self.group_epoch.saturating_add(1);
@@ -45,17 +44,15 @@ impl Target {
             .is_some_and(|computed_ms| time.monotonic_ms < computed_ms.saturating_add(interval_ms))
     }
 
-    /// The target assignment of a member; empty if the member is newer than the target.
-    pub(crate) fn of(&self, member: &str) -> &Assignment {
-        const NOTHING: &Assignment = &Assignment::new();
-        self.members.get(member).unwrap_or(NOTHING)
+    pub(crate) fn get(&self, member: &str) -> Option<&A> {
+        self.members.get(member)
     }
 
-    pub(crate) fn members(&self) -> impl Iterator<Item = (&MemberId, &Assignment)> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = (&MemberId, &A)> {
         self.members.iter()
     }
 
-    pub(crate) fn set(&mut self, member: MemberId, assignment: Assignment) {
+    pub(crate) fn set(&mut self, member: MemberId, assignment: A) {
         self.members.insert(member, assignment);
     }
 
@@ -64,12 +61,16 @@ impl Target {
         self.members.retain(|member, _| is_member(member));
     }
 
-    pub(crate) fn remove(&mut self, member: &str) -> Option<Assignment> {
+    pub(crate) fn remove(&mut self, member: &str) -> Option<A> {
         self.members.remove(member)
     }
 
     /// Sets a new target for the present group epoch. Returns the members whose assignment changed.
-    pub(crate) fn install(&mut self, assigned: Assigned, time: Time) -> Vec<MemberId> {
+    pub(crate) fn install(
+        &mut self,
+        assigned: impl IntoIterator<Item = (MemberId, A)>,
+        time: Time,
+    ) -> Vec<MemberId> {
         let mut changed = Vec::new();
         for (member, assignment) in assigned {
             let differs = self.members.get(&member) != Some(&assignment);
@@ -93,18 +94,26 @@ impl Target {
         value.encode()
     }
 
-    /// The record of a member's target assignment; `None` if it has none.
-    pub(crate) fn member_record(&self, member: &str) -> Option<Result<Bytes, CodecError>> {
-        let topics = self.members.get(member)?.by_topic();
-        Some(TargetMemberValue { topics }.encode())
-    }
-
     /// Applies a record of the assignment epoch, or its tombstone.
     pub(crate) fn restore_epoch(&mut self, value: Option<&[u8]>) -> Result<(), CodecError> {
         let value = value.map(TargetEpochValue::decode).transpose()?;
         self.assignment_epoch = value.map_or(0, |value| value.assignment_epoch);
         self.timestamp_ms = value.map_or(0, |value| value.timestamp_ms);
         Ok(())
+    }
+}
+
+impl Target {
+    /// The target assignment of a member; empty if the member is newer than the target.
+    pub(crate) fn of(&self, member: &str) -> &Assignment {
+        const NOTHING: &Assignment = &Assignment::new();
+        self.members.get(member).unwrap_or(NOTHING)
+    }
+
+    /// The record of a member's target assignment; `None` if it has none.
+    pub(crate) fn member_record(&self, member: &str) -> Option<Result<Bytes, CodecError>> {
+        let topics = self.members.get(member)?.by_topic();
+        Some(TargetMemberValue { topics }.encode())
     }
 
     /// Applies a record of a member's target assignment.

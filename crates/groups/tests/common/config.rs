@@ -2,7 +2,7 @@
 
 use dlog_groups::{
     Assignor, ConsumerConfig, ConsumerLimits, ConsumerSettings, GroupConfig, GroupLimits,
-    MigrationPolicy, ShareConfig, ShareSettings,
+    MigrationPolicy, ShareConfig, ShareSettings, StreamsConfig, StreamsSettings,
 };
 
 pub const CONSUMER: ConsumerSettings = ConsumerSettings {
@@ -15,6 +15,14 @@ pub const SHARE: ShareSettings = ShareSettings {
     session_timeout_ms: 45_000,
     heartbeat_interval_ms: 5_000,
     assignment_interval_ms: 1_000,
+};
+
+pub const STREAMS: StreamsSettings = StreamsSettings {
+    session_timeout_ms: 45_000,
+    heartbeat_interval_ms: 5_000,
+    assignment_interval_ms: 1_000,
+    initial_rebalance_delay_ms: 3_000,
+    standby_replicas: 0,
 };
 
 pub fn kafkas() -> GroupConfig {
@@ -38,6 +46,10 @@ pub fn kafkas() -> GroupConfig {
         share: ShareConfig {
             max_size: 200,
             defaults: SHARE,
+        },
+        streams: StreamsConfig {
+            max_size: usize::MAX,
+            defaults: STREAMS,
         },
         limits: GroupLimits::default(),
     }

@@ -4,6 +4,7 @@
 pub mod config;
 pub mod consumer;
 pub mod share;
+pub mod streams;
 
 use std::collections::BTreeMap;
 

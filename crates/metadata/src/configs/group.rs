@@ -6,16 +6,18 @@
 mod check;
 pub mod queue;
 mod share_start;
+mod streams;
 
 use std::sync::LazyLock;
 
 use super::Check::{Any, AtLeast, By, OneOf};
-use super::ConfigKind::{Int, List, String as Text};
+use super::ConfigKind::List;
 use super::typed::settings;
 use super::{Check, ConfigDef, ConfigKind, Section, Served, Update};
 
 pub use check::GroupSettings;
 pub use share_start::ShareStart;
+pub use streams::StreamsValues;
 
 /// A row of the table. `synonym` is the broker setting that gives the default.
 const fn setting(
@@ -60,7 +62,13 @@ pub fn find(name: &str) -> Option<&'static ConfigDef> {
 
 /// All group settings, by name.
 pub static GROUP_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
-    let mut all = [GroupValues::DEFS, queue::QueueValues::DEFS, UNSERVED].concat();
+    let mut all = [
+        GroupValues::DEFS,
+        queue::QueueValues::DEFS,
+        StreamsValues::DEFS,
+        UNSERVED,
+    ]
+    .concat();
     all.sort_unstable_by_key(|def| def.name);
     all
 });
@@ -107,81 +115,17 @@ settings! {
     share_session_timeout_ms: i32 = ("share.session.timeout.ms", Some("45000"), AtLeast(1), Some("group.share.session.timeout.ms"));
 }
 
-const NO_STREAMS_GROUPS: &str = "groups of Kafka Streams that the server assigns are not served";
-
 /// Settings that can be set and have no effect in this server.
-static UNSERVED: &[ConfigDef] = &[
-    unserved(
-        ("streams.assignment.interval.ms", Int),
-        "1000",
-        AtLeast(0),
-        Some("group.streams.assignment.interval.ms"),
-        (
-            "Time between two assignments that the server computes for a streams group, in ms.",
-            NO_STREAMS_GROUPS,
-        ),
+static UNSERVED: &[ConfigDef] = &[unserved(
+    ("streams.rack.aware.assignment.tags", List),
+    "",
+    Any,
+    Some("group.streams.rack.aware.assignment.tags"),
+    (
+        "Client tags over which standby copies of a streams group are spread.",
+        "the assignor ignores tags, as that of Kafka 4.4 does",
     ),
-    unserved(
-        ("streams.assignor.name", Text),
-        "sticky",
-        Any,
-        Some("group.streams.assignors"),
-        (
-            "Assignor of a streams group, one of group.streams.assignors.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        ("streams.heartbeat.interval.ms", Int),
-        "5000",
-        AtLeast(1),
-        Some("group.streams.heartbeat.interval.ms"),
-        (
-            "Time between two heartbeats of a member of a streams group, in ms.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        ("streams.initial.rebalance.delay.ms", Int),
-        "3000",
-        AtLeast(0),
-        Some("group.streams.initial.rebalance.delay.ms"),
-        (
-            "Time that the first assignment of a new streams group waits for more members, in ms.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        ("streams.num.standby.replicas", Int),
-        "0",
-        AtLeast(0),
-        Some("group.streams.num.standby.replicas"),
-        (
-            "Standby copies of each task of a streams group.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        ("streams.rack.aware.assignment.tags", List),
-        "",
-        Any,
-        Some("group.streams.rack.aware.assignment.tags"),
-        (
-            "Client tags over which standby copies of a streams group are spread.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        ("streams.session.timeout.ms", Int),
-        "45000",
-        AtLeast(1),
-        Some("group.streams.session.timeout.ms"),
-        (
-            "Time without a heartbeat after which a member is removed from a streams group, in ms.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-];
+)];
 
 impl GroupValues {
     /// The effective settings of one group.

@@ -187,6 +187,8 @@ mod tests {
             GroupValues::rows(),
             crate::configs::group::queue::QueueValues::rows(),
             DeadLetterValues::rows(),
+            crate::configs::group::StreamsValues::rows(),
+            StreamsLimitValues::rows(),
         ];
         for (field, def, reads_default) in tables.into_iter().flatten() {
             assert_eq!(field, def.name.replace('.', "_"));

@@ -188,6 +188,48 @@ pub(super) static BOUNDS: &[ConfigDef] = &[
         1,
         "Smallest share.session.timeout.ms that a group may set.",
     ),
+    bound(
+        "group.streams.max.assignment.interval.ms",
+        "15000",
+        0,
+        "Largest streams.assignment.interval.ms that a group may set.",
+    ),
+    bound(
+        "group.streams.max.heartbeat.interval.ms",
+        "15000",
+        1,
+        "Largest streams.heartbeat.interval.ms that a group may set.",
+    ),
+    bound(
+        "group.streams.max.session.timeout.ms",
+        "60000",
+        1,
+        "Largest streams.session.timeout.ms that a group may set.",
+    ),
+    bound(
+        "group.streams.max.standby.replicas",
+        "2",
+        0,
+        "Largest streams.num.standby.replicas that a group may set.",
+    ),
+    bound(
+        "group.streams.min.assignment.interval.ms",
+        "0",
+        0,
+        "Smallest streams.assignment.interval.ms that a group may set.",
+    ),
+    bound(
+        "group.streams.min.heartbeat.interval.ms",
+        "5000",
+        1,
+        "Smallest streams.heartbeat.interval.ms that a group may set.",
+    ),
+    bound(
+        "group.streams.min.session.timeout.ms",
+        "45000",
+        1,
+        "Smallest streams.session.timeout.ms that a group may set.",
+    ),
 ];
 
 const fn bound(

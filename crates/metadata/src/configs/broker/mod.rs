@@ -13,6 +13,7 @@ mod mirror;
 mod remote;
 mod security;
 mod server;
+mod streams;
 mod topics;
 mod transactions;
 mod unserved;
@@ -37,6 +38,7 @@ pub use mirror::MirrorValues;
 pub use remote::RemoteValues;
 pub use security::SecurityValues;
 pub use server::ServerValues;
+pub use streams::StreamsLimitValues;
 pub use topics::NewTopicValues;
 pub use transactions::TransactionValues;
 pub use upkeep::UpkeepValues;
@@ -129,6 +131,7 @@ pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
         DevelopmentValues::DEFS,
         CoordinatorValues::DEFS,
         groups::BOUNDS,
+        StreamsLimitValues::DEFS,
         DeadLetterValues::DEFS,
         TransactionValues::DEFS,
         UpkeepValues::DEFS,

@@ -12,7 +12,6 @@ use crate::configs::{Check, ConfigDef, ConfigKind, Section, Served, Update};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
-const NO_STREAMS_GROUPS: &str = "groups of Kafka Streams that the server assigns are not served; the setting only limits their settings";
 
 const INTERNAL_REPLICAS: &str = "default.replication.factor decides: by default there are three replicas as soon as there are three nodes";
 const INTERNAL_MIN_ISR: &str = "min.insync.replicas decides: by default two of three replicas";
@@ -230,99 +229,6 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         (
             "Whether producers may take part in two-phase commits.",
             "two-phase commits (KIP-939) are not served",
-        ),
-    ),
-    unserved(
-        Groups,
-        ("group.streams.assignors", List),
-        Some("sticky"),
-        Any,
-        ReadOnly,
-        ("Assignors for streams groups.", NO_STREAMS_GROUPS),
-    ),
-    unserved(
-        Groups,
-        ("group.streams.max.assignment.interval.ms", Int),
-        Some("15000"),
-        AtLeast(0),
-        ReadOnly,
-        (
-            "Largest streams.assignment.interval.ms that a group may set.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        Groups,
-        ("group.streams.max.heartbeat.interval.ms", Int),
-        Some("15000"),
-        AtLeast(1),
-        ReadOnly,
-        (
-            "Largest streams.heartbeat.interval.ms that a group may set.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        Groups,
-        ("group.streams.max.session.timeout.ms", Int),
-        Some("60000"),
-        AtLeast(1),
-        ReadOnly,
-        (
-            "Largest streams.session.timeout.ms that a group may set.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        Groups,
-        ("group.streams.max.size", Int),
-        Some("2147483647"),
-        AtLeast(1),
-        ReadOnly,
-        ("Most members of one streams group.", NO_STREAMS_GROUPS),
-    ),
-    unserved(
-        Groups,
-        ("group.streams.max.standby.replicas", Int),
-        Some("2"),
-        AtLeast(0),
-        ReadOnly,
-        (
-            "Largest streams.num.standby.replicas that a group may set.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        Groups,
-        ("group.streams.min.assignment.interval.ms", Int),
-        Some("0"),
-        AtLeast(0),
-        ReadOnly,
-        (
-            "Smallest streams.assignment.interval.ms that a group may set.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        Groups,
-        ("group.streams.min.heartbeat.interval.ms", Int),
-        Some("5000"),
-        AtLeast(1),
-        ReadOnly,
-        (
-            "Smallest streams.heartbeat.interval.ms that a group may set.",
-            NO_STREAMS_GROUPS,
-        ),
-    ),
-    unserved(
-        Groups,
-        ("group.streams.min.session.timeout.ms", Int),
-        Some("45000"),
-        AtLeast(1),
-        ReadOnly,
-        (
-            "Smallest streams.session.timeout.ms that a group may set.",
-            NO_STREAMS_GROUPS,
         ),
     ),
     renamed(

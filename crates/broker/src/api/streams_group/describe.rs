@@ -1,0 +1,83 @@
+//! StreamsGroupDescribe (key 89): streams groups with their topology, members and tasks.
+
+use dlog_groups::GroupError;
+use dlog_protocol::newer::streams::{DescribeRequest, DescribeResponse, DescribedGroup};
+use dlog_security::acl::{Operation, Resource};
+
+use crate::access::Rights;
+use crate::api::authorized::{self, NOT_ASKED};
+use crate::api::parts::named_once;
+use crate::api::permission::{check_group, check_topics};
+use crate::context::Context;
+use crate::groups::shard_of;
+
+/// The status of a description that the server does not have (KIP-1331).
+const NOT_STORED: i8 = 1;
+
+pub(super) async fn handle(ctx: &Context, request: DescribeRequest) -> DescribeResponse {
+    let rights = ctx.rights();
+    let mut groups = Vec::new();
+    // Each group is answered once. Otherwise a small request could cause an answer of any size.
+    for (group_id, _) in named_once(&request.group_ids, Clone::clone) {
+        groups.push(match describe(ctx, &rights, group_id).await {
+            Ok(group) => DescribedGroup {
+                authorized_operations: authorized::operations(
+                    &rights,
+                    request.include_authorized_operations,
+                    Resource::group(group_id),
+                ),
+                description_status: if request.include_description {
+                    NOT_STORED
+                } else {
+                    0
+                },
+                ..group
+            },
+            Err((error, error_message)) => DescribedGroup {
+                group_id: group_id.clone(),
+                error_code: error.code(),
+                error_message,
+                authorized_operations: NOT_ASKED,
+                ..DescribedGroup::default()
+            },
+        });
+    }
+    DescribeResponse {
+        throttle_time_ms: 0,
+        groups,
+    }
+}
+
+async fn describe(
+    ctx: &Context,
+    rights: &Rights<'_>,
+    group_id: &str,
+) -> Result<DescribedGroup, (GroupError, Option<String>)> {
+    let plain = |error: GroupError| (error, None);
+    check_group(rights, Operation::Describe, group_id).map_err(plain)?;
+    let shard = shard_of(&ctx.state, group_id).await.map_err(plain)?;
+    let group = shard.read(|groups| {
+        groups
+            .describe_streams_group(group_id)
+            .map_err(|error| match error {
+                GroupError::GroupIdNotFound if groups.has_group(group_id) => (
+                    error,
+                    Some(format!("Group {group_id} is not a streams group.")),
+                ),
+                GroupError::GroupIdNotFound => {
+                    (error, Some(format!("Group {group_id} not found.")))
+                }
+                _ => plain(error),
+            })
+    })?;
+    let topics = group.subtopologies().flat_map(|part| {
+        let written = part
+            .changelogs
+            .iter()
+            .map(|it| &it.name)
+            .chain(&part.repartition_sinks);
+        part.inputs().chain(written.map(String::as_str))
+    });
+    check_topics(rights, topics).map_err(|error| (error, Some(error.to_string())))?;
+    Ok(group)
+}
