@@ -40,6 +40,7 @@ mod retention;
 mod server;
 mod share_as_kafka;
 mod share_groups;
+mod streams_groups;
 mod throttled_replicas;
 mod tiering;
 mod tokens;

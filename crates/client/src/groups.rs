@@ -29,6 +29,7 @@ use crate::cluster::Client;
 use crate::connection::{Connection, text};
 use crate::error::{ClientError, Result};
 use crate::lag::LAG_TAG;
+use crate::streams_groups::streams_group;
 
 /// The first version of OffsetFetch that can wait for transactions.
 const STABLE_OFFSETS: i16 = 7;
@@ -41,7 +42,7 @@ const MANY_GROUPS: i16 = 8;
 pub struct ListedGroup {
     /// Its name.
     pub group: String,
-    /// `classic`, `consumer` or `share`; empty when the broker is too old to say.
+    /// `classic`, `consumer`, `share` or `streams`; empty when the broker is too old to say.
     pub kind: String,
     /// Its state; empty when the broker is too old to say.
     pub state: String,
@@ -59,7 +60,7 @@ pub type Partitions = BTreeMap<String, Vec<i32>>;
 pub struct GroupInfo {
     /// Its name.
     pub group: String,
-    /// `classic`, `consumer` or `share`.
+    /// `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
     /// Its state.
     pub state: String,
@@ -86,7 +87,7 @@ pub struct GroupMember {
     pub epoch: Option<i32>,
     /// The partitions that it reads now.
     pub assigned: Partitions,
-    /// The partitions that it will read after the rebalance; only in a consumer group.
+    /// The partitions that it will read after the rebalance; only in a consumer group or a streams group.
     pub target: Option<Partitions>,
 }
 
@@ -147,7 +148,7 @@ impl Client {
         .await
     }
 
-    /// One group, of the classic or of the new protocol.
+    /// One group of any type.
     ///
     /// # Errors
     /// [`ClientError::Refused`] when it does not exist.
@@ -421,13 +422,16 @@ async fn any_group(coordinator: Arc<Connection>, group: &str) -> Result<GroupInf
             found => return found,
         }
     }
-    match classic_group(&coordinator, group).await {
-        Err(error)
-            if error.response_error() == Some(ResponseError::GroupIdNotFound)
-                && coordinator.newest::<ShareGroupDescribeRequest>().is_some() =>
-        {
-            // Its own error says more than that there is no share group either.
-            share_group(&coordinator, group).await.map_err(|_| error)
+    let is_missing =
+        |error: &ClientError| error.response_error() == Some(ResponseError::GroupIdNotFound);
+    let missing = match classic_group(&coordinator, group).await {
+        Err(error) if is_missing(&error) => error,
+        found => return found,
+    };
+    match streams_group(&coordinator, group).await {
+        // The error for the classic group says more than that there is no share group either.
+        Err(error) if is_missing(&error) => {
+            share_group(&coordinator, group).await.map_err(|_| missing)
         }
         found => found,
     }

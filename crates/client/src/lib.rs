@@ -31,6 +31,7 @@ mod quotas;
 mod ranges;
 mod requests;
 mod share_consumer;
+mod streams_groups;
 mod transactions;
 mod users;
 
@@ -64,6 +65,7 @@ pub use requests::MAX_ANSWER_BYTES;
 pub use share_consumer::{
     Acknowledgement, Deliveries, Delivery, ShareConsumer, ShareConsumerConfig,
 };
+pub use streams_groups::StreamsTasks;
 pub use transactions::{ActiveProducer, ListedTransaction, TransactionFilter, TransactionInfo};
 pub use users::UserInfo;
 

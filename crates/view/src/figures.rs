@@ -88,7 +88,7 @@ fn is_zero(count: &u32) -> bool {
 pub struct GroupFigures {
     /// The group.
     pub id: Arc<str>,
-    /// `classic`, `consumer` or `share`.
+    /// `classic`, `consumer`, `share` or `streams`.
     pub kind: String,
     /// Its state, in Kafka's words.
     pub state: String,

@@ -14,6 +14,7 @@ use dlog_transactions::codec::{TransactionValue, decode_key};
 use serde_json::{Value, json};
 
 use crate::snapshot::OFFSETS_TOPIC;
+use crate::streams_records;
 
 /// A topic of coordinators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +100,12 @@ fn type_name(kind: i16) -> Option<&'static str> {
         kind::SHARE_TARGET_MEMBER => "share_target_assignment",
         kind::SHARE_CURRENT => "share_current_assignment",
         kind::SHARE_STATE_PARTITIONS => "share_partitions",
+        kind::STREAMS_GROUP => "streams_group",
+        kind::STREAMS_MEMBER => "streams_member",
+        kind::STREAMS_TARGET => "streams_target",
+        kind::STREAMS_TARGET_MEMBER => "streams_target_assignment",
+        kind::STREAMS_CURRENT => "streams_current_assignment",
+        kind::STREAMS_TOPOLOGY => "streams_topology",
         _ => return None,
     })
 }
@@ -176,7 +183,7 @@ fn of_group(kind: i16, value: &[u8]) -> Result<Option<Value>, CodecError> {
             let it = ShareEpochValue::decode(value)?;
             json!({"epoch": it.epoch, "metadata_hash": it.metadata_hash})
         }
-        kind::CONSUMER_TARGET | kind::SHARE_TARGET => {
+        kind::CONSUMER_TARGET | kind::SHARE_TARGET | kind::STREAMS_TARGET => {
             let it = TargetEpochValue::decode(value)?;
             json!({"assignment_epoch": it.assignment_epoch, "timestamp_ms": it.timestamp_ms})
         }
@@ -192,7 +199,7 @@ fn of_group(kind: i16, value: &[u8]) -> Result<Option<Value>, CodecError> {
                 "deleting": Value::from_iter(deleting),
             })
         }
-        _ => return Ok(None),
+        _ => return streams_records::value(kind, value),
     }))
 }
 
@@ -228,7 +235,7 @@ fn of_part(kind: i16, value: &[u8]) -> Result<Option<Value>, CodecError> {
             let it = RegexValue::decode(value)?;
             json!({"topics": it.topics, "version": it.version, "timestamp_ms": it.timestamp_ms})
         }
-        _ => return Ok(None),
+        _ => return streams_records::value(kind, value),
     }))
 }
 

@@ -24,6 +24,7 @@ pub mod mirrors;
 pub mod questions;
 mod reading;
 mod snapshot;
+mod streams_records;
 #[cfg(test)]
 mod tests;
 mod topics;

@@ -11,7 +11,8 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args, Subcommand};
 use dlog_client::{
-    Client, CommittedOffset, CommittedOffsets, GroupInfo, ListedGroup, Partitions, Position,
+    Client, CommittedOffset, CommittedOffsets, GroupInfo, GroupMember, ListedGroup, Partitions,
+    Position, StreamsTasks,
 };
 use kafka_protocol::ResponseError;
 use serde_json::json;
@@ -39,7 +40,7 @@ enum GroupCommand {
         /// Only those in this state, for example Stable; may be repeated.
         #[arg(long = "state", value_name = "STATE")]
         states: Vec<String>,
-        /// Only those of this type: classic, consumer or share; may be repeated.
+        /// Only those of this type: classic, consumer, share or streams; may be repeated.
         #[arg(long = "type", value_name = "TYPE")]
         kinds: Vec<String>,
         /// Also show the lag: how many records each group has still to read.
@@ -284,8 +285,12 @@ async fn describe(remote: &RemoteArgs, client: &Client, group: &str) -> Result<(
     let info = client.group(group).await?;
     let committed = offsets_of(client, group, info.kind).await?;
     let (progress, lag) = progress(client, &info, &committed).await;
+    let tasks = match info.kind {
+        "streams" => client.streams_tasks(group).await?,
+        _ => BTreeMap::new(),
+    };
     if remote.json {
-        return connection::print_json(&as_json(&info, &progress, lag));
+        return connection::print_json(&as_json(&info, &tasks, &progress, lag));
     }
     let mut out = io::stdout().lock();
     let mut head = format!("{}  {}  {}", info.group, info.state, info.kind);
@@ -296,19 +301,14 @@ async fn describe(remote: &RemoteArgs, client: &Client, group: &str) -> Result<(
         head += &format!("  epoch {epoch}  assignment {assignment}");
     }
     write_line!(out, "{head}  members {}  lag {lag}", info.members.len())?;
+    if info.state == "NotReady" {
+        write_line!(
+            out,
+            "  a topic of the topology is missing or has the wrong number of partitions: the application's log names it"
+        )?;
+    }
     for member in &info.members {
-        let (id, client, host) = (&member.member_id, &member.client_id, &member.host);
-        let mut line = format!("  member {id}  {client} at {host}");
-        if let Some(instance) = &member.instance_id {
-            line += &format!("  instance {instance}");
-        }
-        if let Some(epoch) = member.epoch {
-            line += &format!("  epoch {epoch}");
-        }
-        write_line!(out, "{line}  reads {}", shown(&member.assigned))?;
-        if let Some(target) = member.target.as_ref().filter(|t| **t != member.assigned) {
-            write_line!(out, "    shall read {}", shown(target))?;
-        }
+        write_member(&mut out, member, tasks.get(&member.member_id))?;
     }
     let number = |value: Option<i64>| value.map_or_else(|| "-".to_owned(), |v| v.to_string());
     for line in &progress {
@@ -321,6 +321,40 @@ async fn describe(remote: &RemoteArgs, client: &Client, group: &str) -> Result<(
             number(line.end),
             number(line.lag()),
             line.member.as_deref().unwrap_or("-"),
+        )?;
+    }
+    Ok(())
+}
+
+fn write_member(
+    out: &mut impl Write,
+    member: &GroupMember,
+    tasks: Option<&StreamsTasks>,
+) -> Result<()> {
+    let (id, client, host) = (&member.member_id, &member.client_id, &member.host);
+    let mut line = format!("  member {id}  {client} at {host}");
+    if let Some(instance) = &member.instance_id {
+        line += &format!("  instance {instance}");
+    }
+    if let Some(epoch) = member.epoch {
+        line += &format!("  epoch {epoch}");
+    }
+    write_line!(out, "{line}  reads {}", shown(&member.assigned))?;
+    if let Some(target) = member.target.as_ref().filter(|t| **t != member.assigned) {
+        write_line!(out, "    shall read {}", shown(target))?;
+    }
+    if let Some(tasks) = tasks {
+        let [active, standby] = [&tasks.active, &tasks.standby].map(|it| {
+            if it.is_empty() {
+                "none".to_owned()
+            } else {
+                it.join(",")
+            }
+        });
+        write_line!(
+            out,
+            "    process {}  active tasks {active}  standby tasks {standby}",
+            tasks.process_id
         )?;
     }
     Ok(())
@@ -341,17 +375,28 @@ fn shown(partitions: &Partitions) -> String {
     }
 }
 
-fn as_json(info: &GroupInfo, progress: &[Progress], lag: Lag) -> serde_json::Value {
+fn as_json(
+    info: &GroupInfo,
+    tasks: &BTreeMap<String, StreamsTasks>,
+    progress: &[Progress],
+    lag: Lag,
+) -> serde_json::Value {
     let members = info.members.iter().map(|member| {
-        json!({
-            "member_id": member.member_id,
-            "instance_id": member.instance_id,
-            "client_id": member.client_id,
-            "host": member.host,
-            "epoch": member.epoch,
-            "assigned": member.assigned,
-            "target": member.target,
-        })
+        let mut object = json!({
+                    "member_id": member.member_id,
+                    "instance_id": member.instance_id,
+                    "client_id": member.client_id,
+                    "host": member.host,
+                    "epoch": member.epoch,
+                    "assigned": member.assigned,
+                    "target": member.target,
+        });
+        if let Some(tasks) = tasks.get(&member.member_id) {
+            object["process_id"] = json!(tasks.process_id);
+            object["active_tasks"] = json!(tasks.active);
+            object["standby_tasks"] = json!(tasks.standby);
+        }
+        object
     });
     let offsets = progress.iter().map(|line| {
         json!({

@@ -14,6 +14,7 @@ use anyhow::{Result, bail, ensure};
 use clap::error::ErrorKind;
 use clap::{Args, FromArgMatches as _, Parser};
 use dlog_client::{Client, ClientError};
+use dlog_protocol::newer::ExtraApi;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 use tokio::time::Instant;
 
@@ -27,7 +28,7 @@ const WAIT_FOR_BROKER: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Kafka's tools, and the commands that replace them.
-const REPLACEMENTS: [(&str, &str); 13] = [
+const REPLACEMENTS: [(&str, &str); 14] = [
     ("kafka-topics", "dlog topic"),
     ("kafka-broker-api-versions", "dlog cluster status"),
     ("kafka-cluster", "dlog cluster"),
@@ -44,6 +45,7 @@ const REPLACEMENTS: [(&str, &str); 13] = [
     ("kafka-get-offsets", "dlog topic describe TOPIC"),
     ("kafka-metadata-quorum", "dlog cluster status"),
     ("kafka-share-groups", "dlog group"),
+    ("kafka-streams-groups", "dlog group"),
 ];
 
 /// How a tool reaches the broker.
@@ -196,14 +198,17 @@ async fn api_versions(ApiVersions { broker }: ApiVersions) -> Result<()> {
         };
         let lines = apis.iter().filter_map(|api| {
             let (key, oldest, newest) = (api.api_key, api.min_version, api.max_version);
-            let name = ApiKey::try_from(key).ok()?;
+            let name = match ExtraApi::find(key) {
+                Some(api) => api.name.to_owned(),
+                None => format!("{:?}", ApiKey::try_from(key).ok()?),
+            };
             let older = if oldest < newest {
                 format!("{oldest} to ")
             } else {
                 String::new()
             };
             Some(format!(
-                "\t{name:?}({key}): {older}{newest} [usable: {newest}]"
+                "\t{name}({key}): {older}{newest} [usable: {newest}]"
             ))
         });
         write_line!(out, "{title} -> (")?;

@@ -60,7 +60,7 @@ pub(super) struct GroupDeletion {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct GroupDetails {
     id: String,
-    /// `classic`, `consumer` or `share`.
+    /// `classic`, `consumer`, `share` or `streams`.
     kind: &'static str,
     state: String,
     /// The first 1,000.

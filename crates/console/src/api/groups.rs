@@ -65,7 +65,7 @@ pub(super) struct GroupList {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct GroupRow {
     id: Arc<str>,
-    /// `classic`, `consumer` or `share`.
+    /// `classic`, `consumer`, `share` or `streams`.
     kind: String,
     state: String,
     members: usize,
