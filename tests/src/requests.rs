@@ -573,6 +573,24 @@ pub fn unregister_controller(id: i32) -> Vec<u8> {
     frame_with_key(UNREGISTER_CONTROLLER, 0, &body)
 }
 
+/// The frames of an API of streams groups in one version. Empty for other APIs.
+pub fn of_streams_groups(key: i16, version: i16, topic: &str) -> Vec<Vec<u8>> {
+    use dlog_test_clients::streams::messages as streams;
+    let bodies = match key {
+        streams::HEARTBEAT => vec![
+            streams::heartbeat("streams", "m", 0, Some(&[topic])),
+            streams::heartbeat("streams", "m", 1, None),
+        ],
+        streams::DESCRIBE => vec![streams::describe(&["streams"], version)],
+        streams::DESCRIPTION_UPDATE => vec![streams::description_update("streams", "m")],
+        _ => Vec::new(),
+    };
+    bodies
+        .iter()
+        .map(|body| frame_with_key(key, version, body))
+        .collect()
+}
+
 fn frame_with_key(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let header = [
         &key.to_be_bytes()[..],

@@ -13,7 +13,9 @@ use dlog_system_tests::produce::{
     IdempotentProducer, create_topic, fetch_request, plain_batch, produce_request, produced_at,
     read_all,
 };
-use dlog_system_tests::requests::{UNREGISTER_CONTROLLER, newer, samples, unregister_controller};
+use dlog_system_tests::requests::{
+    UNREGISTER_CONTROLLER, newer, of_streams_groups, samples, unregister_controller,
+};
 use dlog_system_tests::server::Server;
 use dlog_system_tests::wire::{Connection, api_versions_request, encode, encode_kind};
 use dlog_system_tests::{seed, skip, wait_for};
@@ -160,6 +162,13 @@ fn valid_requests(address: SocketAddr) -> Vec<Vec<u8>> {
     for api in &served {
         if api.api_key == UNREGISTER_CONTROLLER {
             frames.push(unregister_controller(77));
+            continue;
+        }
+        let of_streams = (0..=api.max_version)
+            .flat_map(|version| of_streams_groups(api.api_key, version, HOSTILE));
+        let before = frames.len();
+        frames.extend(of_streams);
+        if frames.len() > before {
             continue;
         }
         let key = ApiKey::try_from(api.api_key).unwrap();

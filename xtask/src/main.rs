@@ -25,8 +25,8 @@ use clap::{Parser, Subcommand};
 use dlog_test_clients::steps::{self, Steps};
 use dlog_test_clients::{
     backup, chaos, compat, containers, dataset, dev, eos, examples, failover, grpc, kafka,
-    kubernetes, mirror, permissions, queues, schemas, security, share, survival, upgrade, verdicts,
-    watch,
+    kubernetes, mirror, permissions, queues, schemas, security, share, streams, survival, upgrade,
+    verdicts, watch,
 };
 
 /// Automation of this repository.
@@ -89,6 +89,8 @@ enum Command {
     Share(share::ShareOptions),
     /// Runs queues with real clients: dead letters beside Kafka's, order per key through kills, and measurements.
     Queues(queues::QueuesOptions),
+    /// Runs Kafka Streams with `group.protocol=streams`: kills, a change of the protocol, a mirror, and Kafka's answers.
+    Streams(streams::StreamsOptions),
     /// Lets a real Prometheus scrape three nodes: every panel of the dashboards must show data, and alerts must fire and clear.
     Watch(watch::WatchOptions),
     /// Runs whole servers with their clients in one thread, from seeds, while machines and networks fail.
@@ -157,6 +159,7 @@ fn main() -> ExitCode {
         Command::Security(options) => security::run(&mut steps, &options),
         Command::Schemas(options) => schemas::run(&mut steps, &options),
         Command::Share(options) => share::run(&mut steps, &options),
+        Command::Streams(options) => streams::run(&mut steps, &options),
         Command::Queues(options) => queues::run(&mut steps, &options),
         Command::Watch(options) => watch::run(&mut steps, &options),
         Command::Sim(options) => sim::run(&mut steps, &options),

@@ -65,6 +65,7 @@ pub mod security;
 pub mod server;
 pub mod share;
 pub mod steps;
+pub mod streams;
 pub mod survival;
 pub mod tls;
 pub mod upgrade;

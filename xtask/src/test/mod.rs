@@ -19,7 +19,7 @@ use dlog_test_clients::compat::clients::{self, Client, Prepared};
 use dlog_test_clients::steps::{Outcome, Steps};
 use dlog_test_clients::{
     backup, chaos, compat, containers, dataset, dev, eos, failover, grpc, kubernetes, mirror,
-    queues, schemas, security, share, survival, upgrade, verdicts,
+    queues, schemas, security, share, streams, survival, upgrade, verdicts,
 };
 
 use crate::{archive, instructions, lint, sim, systems, ui};
@@ -191,6 +191,7 @@ fn long(steps: &mut Steps) {
     eos::run(steps, &parsed("--all --nodes 3"));
     share::run(steps, &parsed("--all"));
     queues::run(steps, &parsed(""));
+    streams::run(steps, &parsed(""));
     security::run(steps, &parsed("--all"));
     ui::run(steps, &parsed("--all"));
     chaos::run(steps, &parsed("--all"));

@@ -92,7 +92,8 @@ pub struct Setting<'a> {
     pub secured: Option<Secured>,
     /// Prefix of the names of topics and groups.
     pub prefix: String,
-    /// The group protocol of those that know both; `default` leaves all settings as the libraries have them.
+    /// The group protocol of those that know both; `default` leaves all settings as the libraries have them. Only Kafka
+    /// Streams knows `streams`.
     pub protocol: &'static str,
     /// Settings, NAME=VALUE, that override all others.
     pub given: Vec<String>,
@@ -161,9 +162,14 @@ impl<'a> Clients<'a> {
         self.setting.given = settings;
     }
 
+    /// Sets the group protocol of all clients that start later.
+    pub fn speak(&mut self, protocol: &'static str) {
+        self.setting.protocol = protocol;
+    }
+
     /// Sends all clients that start later to another cluster.
-    pub fn move_to(&mut self, bootstrap: String, secured: Secured) {
-        (self.setting.bootstrap, self.setting.secured) = (bootstrap, Some(secured));
+    pub fn move_to(&mut self, bootstrap: String, secured: impl Into<Option<Secured>>) {
+        (self.setting.bootstrap, self.setting.secured) = (bootstrap, secured.into());
     }
 
     /// Starts a client that may be killed.

@@ -13,8 +13,8 @@ pub(crate) mod clients;
 pub(crate) mod judge;
 #[cfg(test)]
 mod judge_tests;
-mod outside;
-mod plan;
+pub(crate) mod outside;
+pub(crate) mod plan;
 pub(crate) mod programs;
 pub(crate) mod run;
 

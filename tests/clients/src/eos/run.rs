@@ -269,7 +269,8 @@ impl<'a> Run<'a> {
         self.wait(begun + span)
     }
 
-    fn wait(&mut self, end: Instant) -> Result<()> {
+    /// Attends the broker and the clients until `end`.
+    pub fn wait(&mut self, end: Instant) -> Result<()> {
         loop {
             self.broker.must_run()?;
             self.clients.attend()?;
@@ -386,7 +387,8 @@ impl<'a> Run<'a> {
         Ok(folder)
     }
 
-    fn read_with_dlog(&self, topic: &str) -> Result<String> {
+    /// The committed records of a topic, which is named without the prefix.
+    pub fn read_with_dlog(&self, topic: &str) -> Result<String> {
         let reading = format!("consume {PREFIX}-{topic} --committed --from beginning");
         let mut command = self.clients.setting().operator().command(&reading);
         command.args(["--template", "%p\\t%o\\t%k\\t%v\\n"]);

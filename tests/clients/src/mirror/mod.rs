@@ -7,7 +7,7 @@ mod access;
 mod formats;
 mod load;
 mod lost;
-mod pair;
+pub(crate) mod pair;
 mod producers;
 mod records;
 mod registry;

@@ -21,7 +21,7 @@ pub(super) struct Pair {
 }
 
 /// Options of a broker that shares few cores with many processes.
-pub(super) fn small_kafka(folder: &Path) -> BrokerOptions {
+pub(crate) fn small_kafka(folder: &Path) -> BrokerOptions {
     let mut options = BrokerOptions::new(folder.join("kafka"))
         .with("offsets.topic.num.partitions", "4")
         .with("transaction.state.log.num.partitions", "4")

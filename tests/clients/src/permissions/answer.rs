@@ -5,10 +5,11 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use kafka_protocol::messages::{ApiKey, ResponseHeader, ResponseKind};
+use kafka_protocol::messages::{ResponseHeader, ResponseKind};
 use kafka_protocol::protocol::Decodable;
 
-use super::newer;
+use super::table::Row;
+use super::{newer, streams};
 
 /// An error code and its place: the names of the fields that lead to it, with dots between them.
 pub type Code = (String, i16);
@@ -17,9 +18,11 @@ pub type Code = (String, i16);
 ///
 /// # Errors
 /// When it cannot be decoded.
-pub fn codes(api: ApiKey, version: i16, mut frame: Bytes) -> Result<Vec<Code>> {
+pub fn codes(row: &Row, version: i16, mut frame: Bytes) -> Result<Vec<Code>> {
+    let api = row.api;
     ResponseHeader::decode(&mut frame, api.response_header_version(version))?;
-    let codes = match newer::layout(api, version) {
+    let of_streams = streams::layout(row.key(), version);
+    let codes = match of_streams.as_deref().or(newer::layout(api, version)) {
         Some(layout) => newer::codes(layout, &mut frame)?,
         None => {
             let known = version.min(api.valid_versions().max);

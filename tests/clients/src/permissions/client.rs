@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::cases::{Case, Outcome, User, Users};
 use super::table::{Denied, MISSING, Names, Request, Resource, Stem};
-use super::{answer, newer};
+use super::{answer, newer, streams};
 use crate::users::log_in;
 use crate::wire::{
     Connection, api_versions_request, encode, frame_of, plain_handshake, plain_token,
@@ -178,7 +178,10 @@ impl Clients {
         };
         let mut request = request(case.version, &names);
         (self.adapt)(&mut request);
-        newer::encode(api, case.version, &request, &names)
+        match streams::encode(case.row.key(), case.version, &request) {
+            Some(body) => Ok(body),
+            None => newer::encode(api, case.version, &request, &names),
+        }
     }
 
     /// Sends the request of each case without a login, and behind a login with a wrong password.
@@ -246,7 +249,7 @@ fn outcome(case: &Case, answer: Option<&Bytes>) -> Result<Outcome> {
     if case.row.is_silent {
         return Ok(Outcome::allowed());
     }
-    let mut refused = answer::codes(case.row.api, case.version, answer.clone())?;
+    let mut refused = answer::codes(case.row, case.version, answer.clone())?;
     refused.retain(|(_, code)| Resource::of_error(*code).is_some());
     let mut left_out = Vec::new();
     for need in case.row.needs {

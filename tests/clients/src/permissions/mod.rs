@@ -14,6 +14,7 @@ mod differences;
 mod newer;
 mod prepare;
 mod report;
+mod streams;
 mod table;
 
 use std::collections::BTreeMap;

@@ -82,7 +82,7 @@ fn change(body: &mut Vec<u8>, request: &RequestKind, names: &Names<'_>) {
 }
 
 /// The layout of an answer whose last known version has other fields. A number is the length of a field, `text` is a text, and
-/// `name[ … ]` is an array. `( … )` is a structure.
+/// `name[ … ]` is an array. `( … )` is a structure, `name?[ … ]` one that may be null, and `texts` an array of texts.
 pub fn layout(api: ApiKey, version: i16) -> Option<&'static str> {
     let layout = match (api, version) {
         (ApiKey::TxnOffsetCommit, 6) => "4 topics[ 16 partitions[ 4 error_code ] ]",
@@ -133,6 +133,16 @@ fn structure<'a>(
         } else if field == "text" {
             let length = number(answer)?.saturating_sub(1);
             skip(answer, length)?;
+        } else if field == "texts" {
+            for _ in 1..number(answer)? {
+                let length = number(answer)?.saturating_sub(1);
+                skip(answer, length)?;
+            }
+        } else if field.ends_with("?[") {
+            if answer.try_get_i8()? >= 0 {
+                structure(&mut layout.clone(), answer, path, codes)?;
+            }
+            skip_layout(layout);
         } else if field == "(" {
             structure(layout, answer, path, codes)?;
         } else if let Some(name) = field.strip_suffix('[') {

@@ -20,10 +20,11 @@ use uuid::Uuid;
 
 use super::cases::{Case, DELETED, OTHER, OWN, User, Users};
 use super::client::Clients;
+use super::streams;
 use super::table::{EXISTING, NAMED, Resource, Stem, text};
 use crate::users::{ADMIN, Operation, PREFIXED, add_acls, allow, log_in};
-use crate::wait_for;
 use crate::wire::Connection;
+use crate::{retry, wait_for};
 
 /// Anything, in filters of ACLs.
 const ANY: i8 = 1;
@@ -151,6 +152,10 @@ impl Admin {
         wait_for("a member of a group", || {
             let answer = self.0.call(0, &heartbeat).ok()?;
             (answer.error_code == 0).then_some(())
+        })?;
+        let group = own.name(Resource::Group, "-streams");
+        retry("a streams group", || {
+            streams::create_group(&mut self.0, &group, &topic(&own))
         })?;
         self.join_share_group("-share")?;
         let leaving = self.join_share_group("-empty")?.with_member_epoch(-1);

@@ -9,7 +9,7 @@ public final class EosMain {
 
     public static void main(String[] arguments) throws Exception {
         if (arguments[0].equals("streams")) {
-            StreamsApp.run(arguments[1], arguments[2], arguments[3], arguments[6]);
+            StreamsApp.run(arguments[1], arguments[2], arguments[3], arguments[6], arguments[7].equals("streams"));
             return;
         }
         Worker worker = new Worker(arguments);

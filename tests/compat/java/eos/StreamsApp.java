@@ -25,7 +25,8 @@ final class StreamsApp {
 
     private StreamsApp() {}
 
-    static void run(String bootstrap, String prefix, String id, String state) throws InterruptedException {
+    static void run(String bootstrap, String prefix, String id, String state, boolean streamsProtocol)
+            throws InterruptedException {
         StreamsBuilder builder = new StreamsBuilder();
         var strings = Serdes.String();
         builder.stream(prefix + "-lines", Consumed.with(strings, strings))
@@ -40,7 +41,7 @@ final class StreamsApp {
         left.join(right, (one, other) -> one + "+" + other, JoinWindows.ofTimeDifferenceAndGrace(WINDOW, GRACE),
                 StreamJoined.with(strings, strings, strings))
                 .to(prefix + "-joined", Produced.with(strings, strings));
-        KafkaStreams streams = new KafkaStreams(builder.build(), settings(bootstrap, prefix, id, state));
+        KafkaStreams streams = new KafkaStreams(builder.build(), settings(bootstrap, prefix, id, state, streamsProtocol));
         streams.setUncaughtExceptionHandler(failure -> {
             System.err.println("a thread is replaced: " + failure);
             return StreamThreadExceptionResponse.REPLACE_THREAD;
@@ -54,7 +55,7 @@ final class StreamsApp {
         end.await();
     }
 
-    private static Properties settings(String bootstrap, String prefix, String id, String state) {
+    private static Properties settings(String bootstrap, String prefix, String id, String state, boolean streamsProtocol) {
         Properties all = new Properties();
         all.putAll(Login.settings());
         all.put(StreamsConfig.APPLICATION_ID_CONFIG, prefix + "-streams");
@@ -64,7 +65,17 @@ final class StreamsApp {
         all.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
         all.put(StreamsConfig.RECONNECT_BACKOFF_MAX_MS_CONFIG, 500);
         all.put(StreamsConfig.consumerPrefix("auto.offset.reset"), "earliest");
-        all.put(StreamsConfig.mainConsumerPrefix("group.instance.id"), prefix + "-" + id);
+        // Only the first instance is a static member.
+        if (id.equals("s0")) {
+            all.put(StreamsConfig.mainConsumerPrefix("group.instance.id"), prefix + "-" + id);
+        }
+        if (streamsProtocol) {
+            all.put(StreamsConfig.GROUP_PROTOCOL_CONFIG, "streams");
+            all.put(StreamsConfig.NUM_STREAM_THREADS_CONFIG, id.equals("s1") ? 2 : 1);
+            // The group only passes this address on.
+            all.put(StreamsConfig.APPLICATION_SERVER_CONFIG, id + ".invalid:1");
+            return all;
+        }
         all.put(StreamsConfig.mainConsumerPrefix("session.timeout.ms"), 6000);
         all.put(StreamsConfig.mainConsumerPrefix("heartbeat.interval.ms"), 500);
         return all;

@@ -22,6 +22,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::Resource::{Cluster, Group, Topic, TransactionalId};
 use super::names::text;
 use super::{Effect, Names, Need, Right, Row};
+use crate::streams::messages::{DESCRIBE, DESCRIPTION_UPDATE, HEARTBEAT};
 use crate::users::Operation::{ClusterAction, Delete, Describe, Read};
 
 const TOP: &[&str] = &["error_code"];
@@ -135,16 +136,23 @@ pub(super) static ROWS: &[Row] = &[
             Need::at(TOP, &[Right(Read, Group)]),
             Need::at(TOP, &[Right(Describe, Topic)]),
         ],
-        |_, names| {
-            ConsumerGroupHeartbeatRequest::default()
-                .with_group_id(names.group())
-                .with_member_id(text(STRANGER))
-                .with_member_epoch(5)
-                .with_rebalance_timeout_ms(10_000)
-                .with_subscribed_topic_names(Some(names.topic_names()))
-                .into()
-        },
+        stranger_heartbeat,
     ),
+    Row::new(
+        ApiKey::ConsumerGroupHeartbeat,
+        "be a member of a group (`group.protocol=streams`); missing internal topics also need CREATE, as in CreateTopics",
+        &[Need::at(TOP, &[Right(Read, Group)]), Need::at(TOP, &[Right(Describe, Topic)])],
+        stranger_heartbeat,
+    )
+    .standing_for(HEARTBEAT, "StreamsGroupHeartbeat"),
+    Row::new(
+        ApiKey::ConsumerGroupHeartbeat,
+        "learn that descriptions of topologies are not stored",
+        &[Need::at(TOP, &[Right(Read, Group)])],
+        stranger_heartbeat,
+    )
+    .until(0)
+    .standing_for(DESCRIPTION_UPDATE, "StreamsGroupTopologyDescriptionUpdate"),
     Row::new(
         ApiKey::OffsetCommit,
         "commit offsets",
@@ -257,6 +265,16 @@ pub(super) static ROWS: &[Row] = &[
         },
     ),
     Row::new(
+        ApiKey::ConsumerGroupDescribe,
+        "describe a group (`group.protocol=streams`)",
+        &[Need::at(OF_GROUPS, &[Right(Describe, Group)]), Need::at(OF_GROUPS, &[Right(Describe, Topic)])],
+        |_, names| {
+            let request = ConsumerGroupDescribeRequest::default();
+            request.with_group_ids(names.groups("-streams")).into()
+        },
+    )
+    .standing_for(DESCRIBE, "StreamsGroupDescribe"),
+    Row::new(
         ApiKey::ListGroups,
         "list groups",
         &[Need::to_see(
@@ -276,6 +294,16 @@ pub(super) static ROWS: &[Row] = &[
     )
     .with(Effect::Deletes),
 ];
+
+fn stranger_heartbeat(_: i16, names: &Names<'_>) -> RequestKind {
+    ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(names.group())
+        .with_member_id(text(STRANGER))
+        .with_member_epoch(5)
+        .with_rebalance_timeout_ms(10_000)
+        .with_subscribed_topic_names(Some(names.topic_names()))
+        .into()
+}
 
 fn find_group(version: i16, names: &Names<'_>) -> RequestKind {
     let keys = names.groups("").into_iter().map(|id| id.0);

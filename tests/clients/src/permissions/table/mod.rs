@@ -93,7 +93,7 @@ pub struct Row {
     pub effect: Effect,
     /// Whether the server sends no answer if all goes well.
     pub is_silent: bool,
-    /// Key and name of an API that `ApiKey` lacks. Its messages have the layout of `api`.
+    /// Key and name of an API that `ApiKey` lacks. Its messages have the layout of `api`, or come from `streams`.
     pub stands_for: Option<(i16, &'static str)>,
 }
 
