@@ -34,14 +34,17 @@ pub(super) fn kills(programs: &Programs, folder: &Path, seed: u64, seconds: u64)
         clients: 4,
         zombies: 0,
     };
-    let begun = Instant::now();
-    for (time, failure) in plan(seed, Duration::from_secs(seconds), counts, &[0, 1, 2], &[]) {
+    // The instances take turns, as the nodes do.
+    let (begun, mut instance) = (Instant::now(), 0);
+    for (time, failure) in plan(seed, Duration::from_secs(seconds), counts, &[0], &[]) {
         app.run.wait(begun + time)?;
         app.loader.must_run()?;
-        println!("  {:.0?}: kill of {failure:?}", begun.elapsed());
         match failure {
             Failure::Broker => app.run.kill_broker()?,
-            Failure::Client(place) | Failure::Zombie(place) => app.run.clients.kill(place)?,
+            Failure::Client(_) | Failure::Zombie(_) => {
+                app.run.clients.kill(instance)?;
+                instance = (instance + 1) % 3;
+            }
         }
     }
     app.until_standby_tasks(4)?;
