@@ -53,6 +53,8 @@ pub enum Feature {
     Lookups,
     /// Nodes run but work badly. One such fault does not end.
     SickNodes,
+    /// Share groups have dead letters, backoff, order per key and delays.
+    Queues,
 }
 
 impl Feature {
@@ -79,7 +81,9 @@ impl Feature {
         match self {
             Self::Changes => 90,
             Self::Copies | Self::Tiering | Self::Compaction | Self::Transactions => 75,
-            Self::Recovery | Self::Groups | Self::ShareGroups | Self::Conditions => 33,
+            Self::Recovery | Self::Groups | Self::ShareGroups | Self::Conditions | Self::Queues => {
+                33
+            }
             Self::Secure | Self::Mirror => 20,
             Self::Accidents => 10,
             _ => 50,

@@ -37,6 +37,11 @@ const SETTINGS: &[(&str, &str)] = &[
     ("group.share.session.timeout.ms", "3000"),
     ("group.share.min.heartbeat.interval.ms", "500"),
     ("group.share.heartbeat.interval.ms", "500"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+    (
+        "share.coordinator.snapshot.update.records.per.snapshot",
+        "4",
+    ),
     ("group.initial.rebalance.delay.ms", "100"),
     ("log.cleaner.backoff.ms", "300"),
     ("log.cleaner.dedupe.buffer.size", "1048576"),

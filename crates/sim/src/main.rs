@@ -83,6 +83,9 @@ struct FeatureArguments {
     /// Preset: old records leave the disks. After the work comes an accident that could lose their only copy.
     #[arg(long)]
     tiered: bool,
+    /// Preset: queues with dead letters, backoff, order per key and delays, beside transactions.
+    #[arg(long)]
+    queues: bool,
     /// Add features, and those that they need.
     #[arg(long, value_name = "FEATURE", value_delimiter = ',')]
     with: Vec<Feature>,
@@ -108,6 +111,11 @@ impl FeatureArguments {
             (self.lost_disks, "--lost-disks", uncounted.with(&[Recovery])),
             (self.mirror, "--mirror", moving),
             (self.tiered, "--tiered", uncounted.with(&[Accidents])),
+            (
+                self.queues,
+                "--queues",
+                Features::from_iter([Journal, Transactions, Queues]),
+            ),
         ];
         all.into_iter()
             .filter_map(|(is_chosen, option, it)| is_chosen.then_some((option, it)))

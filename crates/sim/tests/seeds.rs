@@ -81,6 +81,11 @@ fn the_same_seed_gives_the_same_run_with_tiered_topics() {
 }
 
 #[test]
+fn the_same_seed_gives_the_same_run_with_queues() {
+    is_repeated("3", &["--queues"]);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run_with_sick_nodes() {
     let without = "--without=groups,share-groups,conditions,compaction,recreation";
     is_repeated("3", &["--plain", "--with=sick-nodes", without]);

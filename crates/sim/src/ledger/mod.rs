@@ -99,6 +99,8 @@ pub struct Ledger {
     pub is_recovered: bool,
     /// The correct time of day, in Unix ms.
     pub now_ms: i64,
+    /// The most by which a clock has been behind, as a negative number, and the most by which one has been ahead, in ms.
+    pub clock_errors_ms: (i64, i64),
     /// All topics that a recovery would restore, also deleted ones, and those of the source.
     pub topics: BTreeMap<Uuid, Topic>,
     /// The log starts that administrators have asked for, with the name of the topic and the partition.

@@ -74,6 +74,10 @@ impl Observer {
         self.clock_ahead_ms = all()
             .map(Machine::clock_error_ms)
             .fold(self.clock_ahead_ms, i64::max);
+        let behind_ms = all()
+            .map(Machine::clock_error_ms)
+            .fold(ledger.clock_errors_ms.0, i64::min);
+        ledger.clock_errors_ms = (behind_ms, self.clock_ahead_ms);
         let is_due = ledger.now_ms % UPDATE_INTERVAL_MS == 0;
         let mut starts = Vec::new();
         for server in &servers {

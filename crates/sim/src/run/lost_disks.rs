@@ -53,6 +53,7 @@ impl World {
     /// See the module's documentation. Afterwards the new cluster is healthy, and has all users and topics.
     pub(super) fn lose_disks_and_recover(&mut self) -> Result<()> {
         let old = self.lose_disks()?;
+        self.queues.iter().for_each(|it| it.note_recovery(&old));
         self.store()?.verify(&old.cluster, true)?;
         let Lost {
             ledger: mut old,

@@ -47,6 +47,8 @@ pub const ARCHIVE: &str = "archive";
 const TABLE: &str = "table";
 /// The topic of the share group.
 const JOBS: &str = "jobs";
+/// The topic of the queue that always keeps the order of keys.
+const TASKS: &str = "tasks";
 /// A compacted topic with tombstones, in runs with a store.
 const STATES: &str = "states";
 /// The topics that administrators change in every way. They have two or three replicas.
@@ -163,7 +165,7 @@ impl World {
         }
         if self.has(Feature::Recovery) {
             self.lose_disks_and_recover()?;
-            let work = self.begin_work_after_recovery();
+            let work = self.begin_work_after_recovery()?;
             if self.has(Feature::Changes) {
                 self.suffer(work_ms / 2)?;
             }

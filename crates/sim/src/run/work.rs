@@ -8,7 +8,10 @@ use dlog_backup::recovered_metadata::is_internal;
 use dlog_client::ClientConfig;
 
 use super::moving::FIRSTS;
-use super::{CHANGING, FOUNDERS, INPUT, JOBS, OUTPUT, RECREATED, STATES, TABLE, Task, World};
+use super::{
+    CHANGING, FOUNDERS, INPUT, JOBS, OUTPUT, RECREATED, STATES, TABLE, TASKS, Task, World,
+};
+use crate::clients::queue::{Queue, check_alarm};
 use crate::clients::tiered::{self, OFFLOADING};
 use crate::clients::{
     self, Admin, Counter, Load, RecreatedTopic, Route, Scope, ShareGroup, Shared, keyed, owned,
@@ -112,6 +115,11 @@ impl World {
         if self.has(Feature::ShareGroups) {
             self.begin_sharing(&mut work)?;
         }
+        if self.has(Feature::Queues) {
+            self.draw_queues();
+            self.begin_queues(&mut work)?;
+            work.read_last("the alarms", check_alarm(shared.clone()));
+        }
         if self.has(Feature::Recreation) {
             self.begin_recreating(&mut work);
         }
@@ -157,14 +165,16 @@ impl World {
     }
 
     /// Starts the clients that only the ledger checks. The history cannot go on, because a recovery loses the last records.
-    pub(super) fn begin_work_after_recovery(&self) -> Work {
+    pub(super) fn begin_work_after_recovery(&mut self) -> Result<Work> {
         let mut working = self.begin_keyed_writers(&self.shared);
         working.extend(self.begin_scanners(&self.shared));
         working.extend(self.begin_admins(&self.shared, &CHANGING, Scope::All));
-        Work {
+        let mut work = Work {
             working,
             ..Work::default()
-        }
+        };
+        self.begin_queues(&mut work)?;
+        Ok(work)
     }
 
     /// Ends the faults and the work, and checks all records.
@@ -336,6 +346,44 @@ impl World {
                 work.working
                     .push(self.begin(&format!("a sharer of {topic}"), sharing));
             }
+        }
+        Ok(())
+    }
+
+    fn draw_queues(&mut self) {
+        let changing = self.changing().get(self.random.index(CHANGING.len()));
+        self.queues = vec![Queue::draw("workers", TASKS, true, &mut self.random)];
+        self.queues
+            .extend(changing.map(|topic| Queue::draw("helpers", topic, false, &mut self.random)));
+    }
+
+    fn begin_queues(&mut self, work: &mut Work) -> Result<()> {
+        for queue in self.queues.clone() {
+            let (shared, name) = (self.shared.clone(), format!("the queue of {}", queue.topic));
+            self.call("setting up a queue", queue.clone().set_up(shared.clone()))?;
+            let member = |_| {
+                self.begin(
+                    &format!("a member of {name}"),
+                    queue.clone().work(shared.clone()),
+                )
+            };
+            work.working.extend((0..3).map(member));
+            work.working.extend([
+                self.begin(
+                    &format!("the producer of {name}"),
+                    queue.clone().produce(shared.clone()),
+                ),
+                self.begin(
+                    &format!("the operator of {name}"),
+                    queue.clone().change_settings(shared.clone()),
+                ),
+            ]);
+            if queue.topic == TASKS && self.has(Feature::Transactions) {
+                let transacting = keyed::transact(shared.clone(), TASKS, true);
+                work.working
+                    .push(self.begin(&format!("a producer of {name}"), transacting));
+            }
+            work.read_last(&name, queue.check(shared));
         }
         Ok(())
     }

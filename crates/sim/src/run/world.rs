@@ -16,6 +16,7 @@ use super::lost_disks::Lost;
 use super::moving::{SOURCE, Source};
 use super::store::Store;
 use super::{FINISH_TIMEOUT_MS, FOUNDERS, HEAL_TIMEOUT_MS, Options, SHOWN_MS};
+use crate::clients::queue::Queue;
 use crate::clients::{Machines, Order, Shared, secure};
 use crate::faults::{Fault, FaultInjector};
 use crate::ledger::Observer;
@@ -47,6 +48,8 @@ pub(super) struct World {
     pub(super) source: Option<Source>,
     /// Whether the mirror was cut over without its source.
     pub(super) is_source_lost: bool,
+    /// The queues of the run. They go on after a recovery.
+    pub(super) queues: Vec<Arc<Queue>>,
     /// The cluster that has lost its disks, during its recovery.
     pub(super) lost: Option<Lost>,
     pub(super) clients: Process,
@@ -94,6 +97,7 @@ impl World {
             store: has(Feature::Copies).then(|| Store::new(options.features, random.next(), &now)),
             source: None,
             is_source_lost: false,
+            queues: Vec::new(),
             lost: None,
             clients: Process::begin(0)?,
             shared: Shared::new(config, 1, random.next()),
@@ -222,8 +226,8 @@ impl World {
     pub(super) fn end_faults(&mut self) -> Result<()> {
         self.store.iter().for_each(Store::end_faults);
         self.source.iter_mut().try_for_each(Source::end_fault)?;
-        if self.has(Feature::Tiering) {
-            // A leader with a wrong clock offloads nothing, and deletes no object.
+        if self.has(Feature::Tiering) || self.has(Feature::Queues) {
+            // A leader with a wrong clock offloads nothing, deletes no object, and keeps delayed records waiting.
             self.machines.iter().for_each(|it| it.set_clock(0));
         }
         self.faults.end(&mut self.machines, &self.net)

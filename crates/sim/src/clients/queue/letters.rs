@@ -1,0 +1,186 @@
+//! The dead letters and the stored state of a queue, as the ledger has them, and the checks at the end of its work.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use dlog_broker::share::store::STATE_TOPIC;
+use dlog_client::ClientError;
+use dlog_share::codec::{RecordKey, SnapshotValue, decode_key};
+use dlog_share::{Delivered, ShareKey};
+use dlog_storage::record::Record;
+
+use super::Queue;
+use super::seen::{Seen, due_of};
+use crate::clients::Shared;
+use crate::clients::share_member::RecordId;
+use crate::ledger::{Committed, Fate, Ledger};
+
+/// The most records in a batch of the simulation. A window of whole batches may be that much larger.
+const MAX_BATCH: i64 = 10;
+
+fn records_of<'a>(ledger: &'a Ledger, name: &'a str) -> impl Iterator<Item = &'a Record> {
+    let partitions = ledger
+        .partitions()
+        .filter(move |(_, topic, _)| topic.name == name);
+    partitions.flat_map(|(.., known)| known.entries.values().map(|it| &it.record))
+}
+
+fn header<'a>(letter: &'a Record, name: &str) -> &'a str {
+    let found = letter
+        .headers
+        .iter()
+        .find(|it| it.key == format!("__dlq.errors.{name}"));
+    let text = found.and_then(|it| str::from_utf8(it.value.as_deref()?).ok());
+    text.expect("a dead letter has all headers")
+}
+
+/// The record that a letter is about.
+fn source_of(letter: &Record) -> RecordId {
+    let parsed = header(letter, "partition")
+        .parse()
+        .ok()
+        .zip(header(letter, "offset").parse().ok());
+    parsed.expect("a dead letter names its record")
+}
+
+impl Queue {
+    fn lettered(&self, ledger: &Ledger) -> BTreeSet<RecordId> {
+        records_of(ledger, &self.target).map(source_of).collect()
+    }
+
+    /// Whether each record that must still exist was accepted or has a letter.
+    pub(super) async fn is_done(&self, shared: &Shared) -> Result<bool, ClientError> {
+        let topic = shared.connect().await.refresh(self.topic, false).await?.id;
+        let (ledger, seen) = (shared.ledger.lock(), self.seen(topic));
+        let ends = [&seen.accepted, &seen.excused, &self.lettered(&ledger)];
+        let partitions = ledger.partitions().filter(|(id, ..)| id.topic == topic);
+        let mut all = partitions.flat_map(|(id, _, known)| {
+            self.required(known)
+                .map(move |it| (id.partition, it.offset))
+        });
+        let open = all.find(|at| ends.iter().all(|end| !end.contains(at)));
+        tracing::debug!(self.name, ?open, "the first record without an end");
+        Ok(open.is_none())
+    }
+
+    /// Forgets the knowledge that a recovery makes wrong. `lost` is the ledger of the lost cluster.
+    pub fn note_recovery(&self, lost: &Ledger) {
+        let (lettered, mut lives) = (self.lettered(lost), self.seen.lock());
+        for (id, ..) in lost
+            .partitions()
+            .filter(|(_, topic, _)| topic.name == self.topic)
+        {
+            lives.entry(id.topic).or_default();
+        }
+        for seen in lives.values_mut() {
+            *seen = std::mem::take(seen).recovered(lettered.iter().copied());
+        }
+    }
+
+    /// Checks the deliveries, the letters and the stored state. The members have ended.
+    pub async fn check(self: Arc<Self>, shared: Arc<Shared>) {
+        let (ledger, name) = (shared.ledger.lock(), self.name);
+        let lettered = self.lettered(&ledger);
+        for (id, _, known) in ledger
+            .partitions()
+            .filter(|(_, topic, _)| topic.name == self.topic)
+        {
+            let seen = self.seen(id.topic);
+            for at in seen.delivered.keys().filter(|at| at.0 == id.partition) {
+                assert!(
+                    !self.is_left_out(known, at.1),
+                    "{name} received {at:?} of an aborted transaction"
+                );
+            }
+            let required = self.required(known).map(|it| (id.partition, it.offset));
+            for at in
+                required.filter(|at| seen.overtaken.contains(at) && !seen.excused.contains(at))
+            {
+                assert!(
+                    lettered.contains(&at),
+                    "{name} received a later record of its key before the end of {at:?}"
+                );
+            }
+            if self.is_plain_topic && !ledger.is_recovered {
+                records_of(&ledger, &self.target)
+                    .for_each(|letter| self.check_letter(letter, known, &seen));
+                let key = ShareKey {
+                    group: name.into(),
+                    topic_id: id.topic,
+                    partition: id.partition,
+                };
+                self.check_snapshots(&ledger, &key, known);
+            }
+        }
+    }
+
+    /// Whether an offset has a marker, or a record that the group must not get.
+    fn is_left_out(&self, known: &Committed, offset: i64) -> bool {
+        let is_aborted = self.settings.is_committed_only && known.fate(offset) == Fate::Aborted;
+        is_aborted || known.entries.get(&offset).is_some_and(|it| it.is_marker())
+    }
+
+    fn check_letter(&self, letter: &Record, known: &Committed, seen: &Seen) {
+        let (name, at) = (self.name, source_of(letter));
+        assert!(
+            !self.is_left_out(known, at.1),
+            "{name} has a letter for {at:?}, which it must not get"
+        );
+        let Some(original) = known.entries.get(&at.1).map(|it| &it.record) else {
+            return;
+        };
+        let expected = Some(original).filter(|_| self.settings.copies);
+        let content = |it: &Record| (it.key.clone(), it.value.clone());
+        assert_eq!(
+            content(letter),
+            expected.map_or((None, None), content),
+            "the letter of {name} for {at:?}"
+        );
+        let message = header(letter, "message");
+        let is_right = if message.contains("rejected") {
+            seen.rejected.contains(&at)
+        } else if message.contains("delay") {
+            due_of(original) == Some(None)
+        } else {
+            header(letter, "delivery.count") == self.settings.max_deliveries.to_string()
+        };
+        assert!(
+            is_right,
+            "{name} has a letter for {at:?} with a wrong cause: {message}"
+        );
+    }
+
+    /// Checks that the window bounds each snapshot: only unfinished records separate its finished ranges.
+    fn check_snapshots(&self, ledger: &Ledger, key: &ShareKey, known: &Committed) {
+        let wanted = RecordKey::Snapshot(key.clone());
+        let is_wanted = |it: &&Record| {
+            it.key
+                .as_ref()
+                .is_some_and(|it| decode_key(it).is_ok_and(|it| it == wanted))
+        };
+        for value in records_of(ledger, STATE_TOPIC)
+            .filter(is_wanted)
+            .filter_map(|it| it.value.as_ref())
+        {
+            let batches = SnapshotValue::decode(value)
+                .expect("a snapshot is readable")
+                .batches;
+            let is_bounded = batches.len() as i64 <= 2 * (self.settings.window + MAX_BATCH);
+            assert!(
+                is_bounded,
+                "a snapshot of {key} has {} batches",
+                batches.len()
+            );
+            for pair in batches
+                .windows(2)
+                .filter(|pair| pair.iter().all(|it| it.delivered == Delivered::FINISHED))
+            {
+                let mut between = pair[0].last + 1..pair[1].first;
+                assert!(
+                    !between.all(|it| self.is_left_out(known, it)),
+                    "a snapshot of {key} lacks the gap in {pair:?}"
+                );
+            }
+        }
+    }
+}
