@@ -417,3 +417,23 @@ fn a_read_waits_for_the_writes_before_it() {
         "the acceptance is not committed"
     );
 }
+
+#[test]
+fn results_in_any_order_give_the_state_of_the_log() {
+    let mut shell = Shell::new();
+    shell
+        .ask(|states, time, token, out| states.initialize(time, &key(0), true, (0, 0), token, out));
+    // The fourth write is a snapshot.
+    let finished = [1, 3, 5, 7, 9].map(|at| batch(at, at, DeliveryState::Archived, 1));
+    for one in finished {
+        shell.ask(|states, time, token, out| {
+            states.write(time, (&key(0), true), (0, 0), &write(0, &[one]), token, out)
+        });
+    }
+    for (write, ..) in std::mem::take(&mut shell.open).into_iter().rev() {
+        shell.ask(|states, time, _, out| states.persisted(time, write, Ok(()), out));
+    }
+    let read =
+        shell.ask(|states, time, token, out| states.read(time, &key(0), true, 0, token, out));
+    assert!(matches!(&shell.replies[&read], Reply::State(Ok(state)) if state.batches == finished));
+}

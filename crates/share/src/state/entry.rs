@@ -143,13 +143,23 @@ impl Change {
     }
 }
 
+/// A change whose write, or an earlier one, has no result yet.
+#[derive(Debug)]
+struct Pending {
+    write: WriteId,
+    change: Change,
+    is_stored: bool,
+    /// Offset of its record.
+    offset: Option<i64>,
+}
+
 /// A share-partition.
 #[derive(Debug, Default)]
 pub(super) struct Entry {
     /// The durable state.
     stored: Option<Stored>,
     /// In the order of the log.
-    pending: VecDeque<(WriteId, Change)>,
+    pending: VecDeque<Pending>,
     /// Summary of the state after all pending changes; `None` if there is no state then.
     head: Option<Summary>,
     snapshot_epoch: i32,
@@ -185,8 +195,8 @@ impl Entry {
     /// The whole state, including pending changes.
     pub(super) fn ahead(&self) -> Option<Stored> {
         let mut state = self.stored.clone();
-        for (_, change) in &self.pending {
-            change.apply(&mut state);
+        for pending in &self.pending {
+            pending.change.apply(&mut state);
         }
         state
     }
@@ -219,25 +229,34 @@ impl Entry {
             }
             Change::Gone => self.head = None,
         }
-        self.pending.push_back((write, change));
+        self.pending.push_back(Pending {
+            write,
+            change,
+            is_stored: false,
+            offset: None,
+        });
     }
 
-    /// Handles the result of a write.
+    /// Handles the result of a write. Results come in any order. *Changes are applied in the order of the log*, because a snapshot
+    /// replaces the state.
     pub(super) fn end(&mut self, write: WriteId, stored: bool, offset: Option<i64>) {
-        let Some(at) = self.pending.iter().position(|(of, _)| *of == write) else {
+        let Some(at) = self.pending.iter().position(|it| it.write == write) else {
             return;
         };
-        let Some((_, change)) = self.pending.remove(at) else {
-            return;
-        };
+        if stored {
+            (self.pending[at].is_stored, self.pending[at].offset) = (true, offset);
+        } else {
+            self.pending.remove(at);
+        }
+        while let Some(first) = self.pending.pop_front_if(|it| it.is_stored) {
+            if matches!(first.change, Change::Snapshot(_)) {
+                self.snapshot_at = first.offset.or(self.snapshot_at);
+            }
+            first.change.apply(&mut self.stored);
+        }
         if !stored {
             self.look_ahead();
-            return;
         }
-        if matches!(change, Change::Snapshot(_)) {
-            self.snapshot_at = offset.or(self.snapshot_at);
-        }
-        change.apply(&mut self.stored);
     }
 
     fn count(&mut self, change: &Change) {
