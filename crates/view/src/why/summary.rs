@@ -88,11 +88,14 @@ impl Queue {
 
     /// The summary in sentences, without the blocker and the settings.
     pub fn sentences(&self) -> Vec<String> {
+        // Both are also 0 while no leader has loaded a window.
+        let reasons = match (self.not_due, self.behind_key) {
+            (0, 0) => String::new(),
+            (due, key) => format!(" ({} not due, {} behind their key)", whole(due), whole(key)),
+        };
         let mut sentences = vec![format!(
-            "Records: {} waiting ({} not due, {} behind their key), {} locked, {} without their dead letter.",
+            "Records: {} waiting{reasons}, {} locked, {} without their dead letter.",
             whole(self.waiting),
-            whole(self.not_due),
-            whole(self.behind_key),
             whole(self.locked),
             whole(self.letters),
         )];
