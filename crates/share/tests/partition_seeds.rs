@@ -200,8 +200,8 @@ impl Run {
         let (random, deleted) = (&mut self.random, &self.deleted);
         let offer = |offset| match random.below(30) {
             0 => Offer::Stop,
-            1..=3 => Offer::Skip,
-            _ if deleted.contains(&offset) => Offer::Skip,
+            1..=3 => Offer::SkipTo(offset + 3),
+            _ if deleted.contains(&offset) => Offer::SkipTo(offset),
             _ => Offer::Take,
         };
         self.partition

@@ -10,6 +10,9 @@ use dlog_storage::record::{
 /// The most offsets in one chunk. A compressed batch can have millions of records.
 const CHUNK_OFFSETS: i64 = 100_000;
 
+/// A larger batch has several chunks of about this size, so that it does not displace all others.
+const MAX_CHUNK_BYTES: usize = 4 << 20;
+
 /// The memory of a chunk besides its records.
 const CHUNK_BYTES: usize = 400;
 
@@ -50,24 +53,27 @@ impl Chunk {
         if header.record_count == 0 {
             return Ok(chunk);
         }
-        let skipped = (offset - header.base_offset).max(0) / CHUNK_OFFSETS * CHUNK_OFFSETS;
-        let first = header.base_offset + skipped;
-        let last = header
-            .last_offset()
-            .min(first.saturating_add(CHUNK_OFFSETS - 1));
         let section = open(batch, max_bytes)?;
+        let parts = section.bytes().len().div_ceil(MAX_CHUNK_BYTES).max(1) as i64;
+        let offsets = (i64::from(header.last_offset_delta) / parts + 1).min(CHUNK_OFFSETS);
+        let first = header.base_offset + (offset - header.base_offset).max(0) / offsets * offsets;
+        let last = header.last_offset().min(first.saturating_add(offsets - 1));
         let count = i64::from(header.record_count).min(last - first + 1) as usize;
+        let is_whole = first == header.base_offset && last == header.last_offset();
         chunk.facts.reserve_exact(count);
         chunk.records.reserve_exact(count);
         section.loosen(first, |record, loose| {
             if record.offset <= last {
+                chunk.size_bytes += record.encoded_bytes;
                 chunk.facts.push(facts_of(record, delay_header));
-                chunk.records.push(loose);
+                chunk
+                    .records
+                    .push(if is_whole { loose } else { loose.copied() });
             }
             record.offset < last
         })?;
         (chunk.span.base_offset, chunk.span.last_offset) = (first, last);
-        chunk.size_bytes += section.bytes().len() + count * size_of::<(Scanned, LooseRecord)>();
+        chunk.size_bytes += count * size_of::<(Scanned, LooseRecord)>();
         Ok(chunk)
     }
 
@@ -167,5 +173,15 @@ mod tests {
             assert!(chunk.facts.iter().all(|it| it.delay == Delay::Until(2)));
         }
         assert!(Chunk::decode(&batch, 0, None, 10).is_err());
+    }
+
+    #[test]
+    fn a_chunk_of_a_large_batch_is_small() {
+        let mut builder = BatchBuilder::new();
+        (0..12).for_each(|_| builder.push(0, None, Some(&[0; 1_000_000]), &[]).unwrap());
+        let batch = Batch::from_bytes(builder.build().unwrap()).unwrap();
+        let chunk = Chunk::decode(&batch, 5, None, usize::MAX).unwrap();
+        assert_eq!((chunk.span.base_offset, chunk.span.last_offset), (4, 7));
+        assert!(chunk.size_bytes < MAX_CHUNK_BYTES);
     }
 }

@@ -23,7 +23,16 @@ const READ_BYTES: usize = 1 << 20;
 /// Offloaded records are downloaded this long before they are due, in ms.
 const PREFETCH_MS: i64 = 5_000;
 
-/// The work of one fetch.
+/// The result of loading for one fetch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Loaded {
+    /// The size of the decoded records.
+    bytes: usize,
+    /// Whether the fetch may find more records than before.
+    pub(crate) has_records: bool,
+}
+
+/// The work of one fetch in one share-partition.
 struct Loader {
     part: Arc<SharePart>,
     state: Arc<CoordinatorState>,
@@ -31,11 +40,11 @@ struct Loader {
     memory: Arc<PartMemory>,
     max_records: usize,
     left_bytes: usize,
-    has_loaded: bool,
+    loaded: Loaded,
 }
 
 impl SharePart {
-    /// Loads the records that a fetch of `max_records` may get. Returns whether it has loaded some.
+    /// Loads the records that a fetch of `max_records` may get. `loaded` has the work for the earlier partitions of the fetch.
     ///
     /// # Errors
     /// When the scan cannot read the log. Records that are already in the window only block their keys then.
@@ -43,27 +52,33 @@ impl SharePart {
         self: &Arc<Self>,
         state: &Arc<CoordinatorState>,
         max_records: i64,
-    ) -> Result<bool, ShareRefusal> {
+        loaded: &mut Loaded,
+    ) -> Result<(), ShareRefusal> {
         let max_records = usize::try_from(max_records).unwrap_or(0);
-        if self.loader(state, max_records).is_none() {
-            return Ok(false);
+        let has_room = |it: &Loader| loaded.bytes < it.memory.max_load_bytes();
+        if self.loader(state, max_records).filter(has_room).is_none() {
+            return Ok(());
         }
         let turn = self.loading().clone().lock_owned().await;
         // Another fetch may have done the work meanwhile.
         let Some(mut loader) = self.loader(state, max_records) else {
-            return Ok(false);
+            return Ok(());
         };
+        let permits = (turn, loader.memory.decoding().await);
         let loading = state.run_blocking(move || {
-            let (_turn, scanned) = (turn, loader.scan());
+            let (_permits, scanned) = (permits, loader.scan());
             loader.reload();
-            if loader.has_loaded {
+            if loader.loaded.has_records {
                 loader.part.waiters().wake();
-                return Ok(true);
+                return Ok(loader.loaded);
             }
-            scanned.map(|()| false)
+            scanned.map(|()| loader.loaded)
         });
         // Only a runtime that shuts down drops blocking work.
-        loading.await.unwrap_or(Ok(false))
+        let own = loading.await.unwrap_or(Ok(Loaded::default()))?;
+        loaded.bytes += own.bytes;
+        loaded.has_records |= own.has_records;
+        Ok(())
     }
 
     /// Returns a loader if there is work for one.
@@ -87,7 +102,7 @@ impl SharePart {
                 memory: memory.clone(),
                 max_records,
                 left_bytes: memory.max_load_bytes(),
-                has_loaded: false,
+                loaded: Loaded::default(),
             })
         })?
     }
@@ -166,6 +181,7 @@ impl Loader {
             .as_ref()
             .map_or(batch.bytes().len(), |it| it.size_bytes);
         self.left_bytes = self.left_bytes.saturating_sub(bytes);
+        self.loaded.bytes += bytes;
         chunk.map(Arc::new)
     }
 
@@ -182,7 +198,7 @@ impl Loader {
             if next.is_some_and(|next| next.from == scan.from) {
                 break;
             }
-            self.has_loaded = true;
+            self.loaded.has_records = true;
         }
         Ok(())
     }
@@ -248,7 +264,7 @@ impl Loader {
             }
             // A record that is not due gives the fetch no reason to look again.
             let is_ready = self.step(|core, _, _| Some(core.ready(offset).next()? == offset));
-            self.has_loaded |= is_ready == Some(true);
+            self.loaded.has_records |= is_ready == Some(true);
         }
     }
 

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dlog_metadata::configs::broker::BudgetValues;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::decode::Chunk;
 
@@ -18,6 +19,9 @@ const RECORD_BYTES: u64 = 256;
 /// The budget lowers no window below this number of records.
 const MIN_WINDOW: u64 = 100;
 
+/// The most share-partitions that decode at the same time. Each holds one decompressed batch outside the cache.
+const MAX_DECODERS: usize = 4;
+
 /// See the module's documentation.
 #[derive(Debug)]
 pub(super) struct QueueMemory {
@@ -26,6 +30,7 @@ pub(super) struct QueueMemory {
     /// Number of [`PartMemory`] values.
     parts: AtomicU64,
     cache: Mutex<Cache>,
+    decoders: Arc<Semaphore>,
 }
 
 /// The owner of a chunk, and its last offset.
@@ -68,6 +73,7 @@ impl QueueMemory {
             cache_bytes: usize::try_from(budgets.dlog_share_cache_bytes).unwrap_or(usize::MAX),
             parts: AtomicU64::new(0),
             cache: Mutex::default(),
+            decoders: Arc::new(Semaphore::new(MAX_DECODERS)),
         })
     }
 
@@ -104,11 +110,25 @@ impl PartMemory {
         self.all.cache_bytes / 8
     }
 
+    /// The cached chunk that covers an offset, or else the next one.
+    pub(super) fn chunk_from(&self, offset: i64) -> Option<Arc<Chunk>> {
+        self.all
+            .cache
+            .lock()
+            .from(self.owner, offset)
+            .next()
+            .cloned()
+    }
+
     /// The cached chunk that covers an offset.
     pub(super) fn chunk_at(&self, offset: i64) -> Option<Arc<Chunk>> {
-        let cache = self.all.cache.lock();
-        let chunk = cache.from(self.owner, offset).next()?;
-        chunk.covers(offset).then(|| chunk.clone())
+        self.chunk_from(offset).filter(|chunk| chunk.covers(offset))
+    }
+
+    /// Waits until this share-partition may decode batches.
+    pub(super) async fn decoding(&self) -> Option<OwnedSemaphorePermit> {
+        // The semaphore is never closed.
+        self.all.decoders.clone().acquire_owned().await.ok()
     }
 
     pub(super) fn insert(&self, chunk: Arc<Chunk>) {

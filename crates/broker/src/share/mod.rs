@@ -45,6 +45,7 @@ use self::settings::QueueSettings;
 use self::status::QueueCounters;
 use crate::coordinator::CoordinatorState;
 use crate::partitions::Partition;
+pub(crate) use load::Loaded;
 pub use look::{AcquireResult, AcquiredRecords, RecordRequest};
 pub(crate) use part::Acknowledging;
 pub use part::SharePart;
@@ -256,6 +257,9 @@ impl ShareGroups {
             return Err(ResponseError::NotLeaderOrFollower.into());
         }
         let of = (partition.topic_id, partition.index);
+        if let Some(old) = self.find(group, of).filter(|it| it.has_outlived_members()) {
+            Box::pin(old.retire_if_replaced(state)).await;
+        }
         let part = {
             let mut groups = self.groups.lock();
             let parts = groups.entry(group.clone()).or_default();

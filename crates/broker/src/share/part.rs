@@ -51,6 +51,8 @@ struct Inner {
     has_letter_writer: bool,
     /// The reason why its last attempt has failed.
     letter_error: Option<String>,
+    /// Whether it has outlived the last member of its group. An operator can reset the group from then on.
+    has_outlived_members: bool,
 }
 
 enum Life {
@@ -113,6 +115,7 @@ impl SharePart {
                 timer_at_ms: None,
                 has_letter_writer: false,
                 letter_error: None,
+                has_outlived_members: false,
             }),
         })
     }
@@ -416,12 +419,18 @@ impl SharePart {
     pub(super) fn retire_when_idle(&self) -> bool {
         let mut inner = self.inner.lock();
         if matches!(&inner.life, Life::Active(active) if active.core.has_work()) {
+            inner.has_outlived_members = true;
             return false;
         }
         inner.life = Life::Retired;
         drop(inner);
         self.waiters.wake();
         true
+    }
+
+    /// Returns whether the group has been without members since the last call.
+    pub(super) fn has_outlived_members(&self) -> bool {
+        std::mem::take(&mut self.inner.lock().has_outlived_members)
     }
 
     /// Retires the share-partition if an operator has deleted or reset its stored state. Otherwise only a write would notice that.

@@ -32,12 +32,12 @@ impl Picked {
             .filter(|(chunk, _)| chunk.covers(offset));
         let Some(chunk) = last
             .map(|it| it.0.clone())
-            .or_else(|| memory.chunk_at(offset))
+            .or_else(|| memory.chunk_from(offset))
         else {
-            return Offer::Skip;
+            return Offer::Stop;
         };
         let Some(record) = chunk.record(offset) else {
-            return Offer::Skip;
+            return Offer::SkipTo(chunk.span.base_offset);
         };
         let bytes = record.size_bytes() + RECORD_OVERHEAD_BYTES;
         if bytes > self.left_bytes && !self.records.is_empty() {

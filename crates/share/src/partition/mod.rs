@@ -96,6 +96,8 @@ pub struct SharePartition {
     writes: Writes,
     /// No offset below this is available, so searches start here.
     search_from: i64,
+    /// No offset below this waits for a delivery, because it was a start of the log.
+    dropped_before: i64,
     /// No acquisition lock expires before this, by the monotonic clock.
     earliest_lock_ms: i64,
     /// Unfinished records that retention or compaction has deleted, and that the caller has not taken yet.
@@ -123,6 +125,7 @@ impl SharePartition {
             timers: Timers::default(),
             writes: Writes::default(),
             search_from: start,
+            dropped_before: start,
             earliest_lock_ms: i64::MAX,
             deleted: 0,
         };
@@ -192,10 +195,12 @@ impl SharePartition {
         if log_start <= self.start {
             return;
         }
-        let scanned = self.index.as_ref().map_or(log_start, |it| it.scanned);
-        self.drop_deleted(self.start, log_start - 1);
+        if log_start > self.dropped_before {
+            self.drop_deleted(self.dropped_before.max(self.start), log_start - 1);
+            self.dropped_before = log_start;
+        }
         if let Some(index) = &mut self.index {
-            index.pass_hole(scanned, log_start - 1);
+            index.pass_hole(index.scanned, log_start - 1);
         }
     }
 
@@ -232,6 +237,9 @@ impl SharePartition {
     fn change(&mut self, first: i64, last: i64, mut change: impl FnMut(&mut Run)) {
         self.runs.update(first, last, |at, run| {
             change(run);
+            if run.state.is_idle() {
+                self.dropped_before = self.dropped_before.min(at);
+            }
             match &run.state {
                 RunState::Available => self.search_from = self.search_from.min(at),
                 RunState::Waiting(due) => self.timers.insert(*due, at, run.last),

@@ -12,8 +12,8 @@ use super::runs::{Lock, RunState};
 pub enum Offer {
     /// Its bytes are in the answer to the fetch.
     Take,
-    /// Its bytes are not in memory. It stays ready, and blocks its key.
-    Skip,
+    /// The records from it up to this offset are not in memory. They stay ready, and block their keys.
+    SkipTo(i64),
     /// The answer is full.
     Stop,
 }
@@ -72,8 +72,13 @@ impl SharePartition {
         rules: &Rules,
         mut offer: impl FnMut(i64) -> Offer,
     ) -> Vec<Acquired> {
-        let (mut taken, mut is_careful) = (Vec::new(), false);
-        for offset in self.index.iter().flat_map(|index| index.ready_from(0)) {
+        let (mut taken, mut is_careful, mut from) = (Vec::new(), false, 0);
+        while let Some(offset) = self
+            .index
+            .as_ref()
+            .and_then(|it| it.ready_from(from).next())
+        {
+            from = offset + 1;
             let Some((_, run)) = self.runs.at(offset).filter(|_| left > 0) else {
                 break;
             };
@@ -87,7 +92,10 @@ impl SharePartition {
             }
             match offer(offset) {
                 Offer::Take => {}
-                Offer::Skip => continue,
+                Offer::SkipTo(next) => {
+                    from = from.max(next);
+                    continue;
+                }
                 Offer::Stop => break,
             }
             is_careful = group.is_some();

@@ -13,7 +13,7 @@ use super::{Index, SharePartition};
 use crate::state::Cause;
 
 /// While records are ready, the scan waits until this part of the window is free. So it reads many records at once.
-const FREE_PARTS: i64 = 8;
+pub(super) const FREE_PARTS: i64 = 8;
 
 /// The content of a record's delay header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

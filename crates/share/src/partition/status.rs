@@ -7,6 +7,7 @@ use dlog_coordination::Time;
 use super::SharePartition;
 use super::rules::Rules;
 use super::runs::{Due, RunState};
+use super::scan::FREE_PARTS;
 
 /// The unfinished records in the window, by their state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub struct WindowCounts {
     pub behind_key: i64,
     /// They wait for their dead letters.
     pub letters: i64,
-    /// Whether the window has no room for a later record.
+    /// Whether the window is too full for the next read of later records.
     pub is_full: bool,
 }
 
@@ -69,7 +70,10 @@ impl SharePartition {
             not_due: tally.waiting,
             behind_key: ordered.map_or(0, |index| (available - index.ready_count()).max(0)),
             letters: tally.archiving,
-            is_full: unfinished >= rules.window,
+            is_full: match self.index {
+                Some(_) => (rules.window - unfinished) * FREE_PARTS < rules.window,
+                None => unfinished >= rules.window,
+            },
         }
     }
 

@@ -28,6 +28,13 @@ impl LooseRecord {
         self.offset
     }
 
+    /// The same record with bytes of its own, so that it does not keep its section in memory.
+    #[must_use]
+    pub fn copied(self) -> Self {
+        let body = Bytes::copy_from_slice(&self.body);
+        Self { body, ..self }
+    }
+
     /// The size of its encoded key, value and headers.
     pub fn size_bytes(&self) -> usize {
         self.body.len()

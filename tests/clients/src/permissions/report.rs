@@ -26,6 +26,7 @@ group, a transactional id, or the cluster.
   A cut-over also needs DESCRIBE on its topics.
 - `dlog remote status` and the sizes of a tiered topic need DESCRIBE on the cluster. `dlog remote repair` and `forget` need ALTER on the cluster.
 - `dlog group why` needs DESCRIBE on the group, covers the topics with DESCRIBE, and samples keys only with READ.
+- The settings of a group for [dead letters](QUEUES.md#dead-letters) also need WRITE on the topic of the letters.
 - Metrics and `/cluster/safe-to-stop` need DESCRIBE on the cluster; `/health` needs no login. [The console](CONSOLE.md#rest-api) has a table
   of its own. A gRPC client needs the rights of the requests that its call sends.
 ";

@@ -5,7 +5,9 @@
 
 use dlog_metadata::ConfigResource;
 use dlog_metadata::configs::ConfigError;
-use dlog_metadata::configs::group::queue::{AUTHOR, is_about_letters, named_target};
+use dlog_metadata::configs::group::queue::{
+    AUTHOR, copies_records, is_about_letters, named_target,
+};
 use dlog_security::acl::{Operation, Resource};
 
 use crate::cluster::plan::{Author, check_queue_readers};
@@ -31,7 +33,12 @@ pub(in crate::api) async fn sign(
         return Err(ConfigError::UnknownGroupConfig(AUTHOR.to_owned()).into());
     }
     changes.retain(|(name, _)| name != AUTHOR);
-    if changes.iter().any(|(name, _)| is_about_letters(name)) {
+    // A wrong delay header turns each record into a letter.
+    let own = ctx.state.image().group_config(id).cloned();
+    let copies = own.as_ref().is_some_and(copies_records);
+    let is_signed =
+        |name: &str| is_about_letters(name) || (copies && name.starts_with("dlog.share.delay."));
+    if changes.iter().any(|(name, _)| is_signed(name)) {
         // Another node may have just changed the other setting. Without a controller, the change fails later.
         ctx.state.cluster.catch_up().await;
         let rights = ctx.rights();

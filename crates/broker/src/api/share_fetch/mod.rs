@@ -20,7 +20,9 @@ use crate::context::Context;
 use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
 use crate::partitions::{HostedTopic, Partition, TopicRef, Waiting};
-use crate::share::{AcquireResult, RecordRequest, SharePart, ShareRefusal, TopicPartition, limits};
+use crate::share::{
+    AcquireResult, Loaded, RecordRequest, SharePart, ShareRefusal, TopicPartition, limits,
+};
 use dlog_protocol::newer::share::{ShareFetchRequest, share_fetch_request};
 use dlog_protocol::{ProtocolError, RawRequest};
 use encode::PartitionAnswer;
@@ -249,16 +251,15 @@ async fn look(
             Err(refusal) => found.push(Found::refused(target.of, refusal)),
         }
     }
-    let (mut has_loaded, mut unread) = (false, Vec::new());
-    for (of, part) in &parts {
-        match part.fill(&ctx.state, i64::from(request.max_records)).await {
-            Ok(loaded) => has_loaded |= loaded,
-            Err(refusal) => unread.push(Found::refused(*of, refusal)),
-        }
-    }
     let is_urgent = is_late || !found.is_empty();
     let (state, member) = (ctx.state.clone(), key.member.clone());
     let asked = RequestLimits::new(ctx, key, request);
+    let (mut loaded, mut unread) = (Loaded::default(), Vec::new());
+    // A client above its quota gets no records.
+    for (of, part) in parts.iter().filter(|_| asked.max_bytes > 0) {
+        let filled = part.fill(&state, asked.max_records, &mut loaded).await;
+        unread.extend(filled.err().map(|refusal| Found::refused(*of, refusal)));
+    }
     let is_far = parts.iter().any(|(_, part)| part.is_far_behind(&state));
     let work = move || asked.take_from(&state, &member, &parts, is_urgent);
     let (taken, again) = if is_far {
@@ -272,7 +273,10 @@ async fn look(
     // A queue that cannot read further records still delivers those in its window.
     unread.retain(|it| taken.iter().all(|found| found.of != it.of));
     found.extend(taken.into_iter().chain(unread));
-    (found, (again || has_loaded) && is_empty && !is_urgent)
+    (
+        found,
+        (again || loaded.has_records) && is_empty && !is_urgent,
+    )
 }
 
 async fn part_of(

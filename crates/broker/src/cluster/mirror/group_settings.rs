@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use dlog_metadata::configs::group::queue::named_target;
+use dlog_metadata::configs::topic::takes_dead_letters;
 use dlog_metadata::configs::{Served, check_group_config};
 use dlog_metadata::image::Configs;
 use dlog_metadata::{ConfigResource, MetadataRecord};
@@ -53,6 +55,8 @@ impl Planning<'_> {
                     None => copied.remove(&name),
                 };
             }
+            plan.omissions
+                .extend(self.missing_target(&copied).map(|it| (group.clone(), it)));
             bytes += bytes_of(group, &copied);
             if !copied.is_empty() {
                 all.insert(group.clone(), copied);
@@ -61,6 +65,18 @@ impl Planning<'_> {
         plan.records
             .extend(self.change(|it| it.seen.group_settings = all));
         plan
+    }
+
+    /// Returns the rest of a sentence about a group whose dead letters would wait after the cut-over.
+    fn missing_target(&self, copied: &Configs) -> Option<String> {
+        let name = named_target(copied)?;
+        let topic = self.planner.image.topic(name);
+        let is_missing = topic.is_none_or(|it| !takes_dead_letters(&it.configs));
+        is_missing.then(|| {
+            format!(
+                "has the dead letter topic {name}, which takes no letters here: mirror or create it"
+            )
+        })
     }
 
     /// Returns the changes of a group that has the settings `theirs` at the source, and has got `copied` from the mirror.

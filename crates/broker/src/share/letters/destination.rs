@@ -170,7 +170,10 @@ impl<'a> Sender<'a> {
         let Some(error) = ResponseError::try_from_code(result.error_code) else {
             return Ok(());
         };
-        let message = result.error_message.as_deref().filter(|it| !it.is_empty());
+        let of_record = result.record_errors.first();
+        let message = of_record.and_then(|it| it.batch_index_error_message.as_deref());
+        let message = message.or(result.error_message.as_deref());
+        let message = message.filter(|it| !it.is_empty());
         let reason = message.map_or_else(
             || reason(&explain_code(result.error_code)),
             |it| reason(&it),
@@ -196,6 +199,8 @@ impl<'a> Sender<'a> {
         request: &ProduceRequest,
     ) -> Result<ProduceResponse, ClientError> {
         let Some((net, address)) = self.inside.filter(|_| to.leader == self.state.node_id()) else {
+            // The semaphore is never closed.
+            let _lane = self.state.share.letters.lanes.acquire().await;
             let cluster = &self.state.cluster;
             let asked = async {
                 cluster

@@ -113,7 +113,7 @@ impl Letter {
     }
 }
 
-/// The first two texts are those of Kafka, because programs compare them.
+/// The first two texts are those of Kafka, because programs compare them. The console finds the others by the words `delay header`.
 fn message(cause: Cause) -> &'static str {
     match cause {
         Cause::Rejected => "Offset rejected by client.",

@@ -22,7 +22,7 @@ use dlog_storage::planted::{Fault, is_planted};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use self::destination::{Destination, Refusal, Sender};
 pub(super) use self::originals::{Original, Originals};
@@ -34,11 +34,24 @@ use crate::coordinator::CoordinatorState;
 /// The first and the longest pause after a failed attempt.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
+/// The most requests with letters to other nodes. Writes of the state and markers of transactions use the same lanes.
+const MAX_LANES: usize = 16;
+
 /// The share-partitions that need a writer for their letters.
-#[derive(Default)]
 pub(super) struct LetterWriters {
     new: Mutex<Vec<Arc<SharePart>>>,
     added: Notify,
+    lanes: Semaphore,
+}
+
+impl Default for LetterWriters {
+    fn default() -> Self {
+        Self {
+            new: Mutex::default(),
+            added: Notify::new(),
+            lanes: Semaphore::new(MAX_LANES),
+        }
+    }
 }
 
 impl LetterWriters {

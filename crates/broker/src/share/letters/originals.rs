@@ -27,6 +27,8 @@ pub(in crate::share) struct Originals<'a> {
     is_committed_only: bool,
     /// The last offset and the remaining records of the batch that was read last.
     open: Option<(i64, Peekable<Records>)>,
+    /// The last offset of the last batch that could not be decoded.
+    unreadable_until: i64,
     /// The size of all decoded batches. The returned records keep them in memory.
     pub(in crate::share) decoded_bytes: usize,
 }
@@ -42,6 +44,7 @@ impl<'a> Originals<'a> {
             part,
             is_committed_only,
             open: None,
+            unreadable_until: -1,
             decoded_bytes: 0,
         }
     }
@@ -62,8 +65,9 @@ impl<'a> Originals<'a> {
         }
         let partition = self.part.partition();
         let log_start = partition.log()?.log_start_offset();
-        if offset < log_start {
-            return Ok(Some(Original::Unknown(log_start - 1)));
+        let unknown_until = self.unreadable_until.max(log_start - 1);
+        if offset <= unknown_until {
+            return Ok(Some(Original::Unknown(unknown_until)));
         }
         let limits = ReadLimits::new(1, 1, self.is_committed_only);
         let Some(mut read) = read(&self.state.remote, partition, offset, limits)? else {
@@ -84,6 +88,7 @@ impl<'a> Originals<'a> {
         }
         let Ok(section) = decode::open(&batch, self.part.max_decompressed_bytes(self.state)) else {
             self.decoded_bytes += batch.bytes().len();
+            self.unreadable_until = last;
             return Ok(Some(Original::Unknown(last)));
         };
         self.decoded_bytes += section.bytes().len();

@@ -78,6 +78,12 @@ pub fn named_target(own: &Configs) -> Option<&str> {
     Some(name.trim()).filter(|name| !name.is_empty())
 }
 
+/// Whether a group with these settings of its own asks for copies in its dead letters.
+pub fn copies_records(own: &Configs) -> bool {
+    let value = own.get(QueueValues::errors_deadletterqueue_copy_record_enable.name);
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
 /// Whether this is one of the two settings of a group for dead letters.
 pub fn is_about_letters(name: &str) -> bool {
     name.starts_with("errors.deadletterqueue.")
