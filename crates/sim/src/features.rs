@@ -55,6 +55,8 @@ pub enum Feature {
     SickNodes,
     /// Share groups have dead letters, backoff, order per key and delays.
     Queues,
+    /// The workers with transactions form a streams group.
+    StreamsGroups,
 }
 
 impl Feature {
@@ -67,6 +69,7 @@ impl Feature {
     fn needs(self) -> &'static [Self] {
         match self {
             Self::Tiering | Self::Recovery => &[Self::Copies],
+            Self::StreamsGroups => &[Self::Transactions],
             Self::Accidents => &[Self::Copies, Self::Tiering],
             Self::Restore => &[Self::Copies, Self::Changes],
             Self::Retention | Self::Growth | Self::DeleteRecords | Self::Moves | Self::Lookups => {

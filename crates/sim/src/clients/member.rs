@@ -1,4 +1,4 @@
-//! A member of a consumer group (KIP-848): its partitions, and the committed offsets of the group.
+//! A member of a consumer group (KIP-848) or a streams group: its partitions, and the committed offsets of the group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
+use super::streams_member::StreamsState;
 use super::{Shared, take_over, text};
 
 /// The member epoch that leaves the group.
 const LEAVE_EPOCH: i32 = -1;
 
 /// Time limit for a member to release revoked partitions, in ms.
-const REBALANCE_TIMEOUT_MS: i32 = 10_000;
+pub(super) const REBALANCE_TIMEOUT_MS: i32 = 10_000;
 
 /// See the module's documentation.
 pub struct Member {
@@ -32,6 +33,8 @@ pub struct Member {
     pub epoch: i32,
     /// Its current partitions.
     pub owned: Vec<i32>,
+    /// Present in a streams group.
+    pub streams: Option<StreamsState>,
 }
 
 impl Member {
@@ -52,6 +55,7 @@ impl Member {
             id: text(&shared.ids.uuid().to_string()),
             epoch: 0,
             owned: Vec::new(),
+            streams: None,
         })
     }
 
@@ -69,7 +73,14 @@ impl Member {
     /// Leaves the group.
     pub async fn leave(mut self) -> Result<(), ClientError> {
         self.epoch = LEAVE_EPOCH;
-        self.connection.call(&self.request(), 1).await.map(drop)
+        match &self.streams {
+            Some(streams) => self
+                .connection
+                .call(&streams.request(&self), 1)
+                .await
+                .map(drop),
+            None => self.connection.call(&self.request(), 1).await.map(drop),
+        }
     }
 
     fn request(&self) -> ConsumerGroupHeartbeatRequest {
@@ -82,6 +93,16 @@ impl Member {
     }
 
     async fn heartbeat(&mut self) -> Result<bool, ClientError> {
+        let request = self.streams.as_ref().map(|it| it.request(self));
+        let Some((streams, request)) = self.streams.as_mut().zip(request) else {
+            return self.consumer_heartbeat().await;
+        };
+        let (epoch, active) = streams.heartbeat(&self.connection, &request).await?;
+        self.epoch = epoch;
+        Ok(active.is_some_and(|it| take_over(&mut self.owned, it.into_iter())))
+    }
+
+    async fn consumer_heartbeat(&mut self) -> Result<bool, ClientError> {
         let owned = TopicPartitions::default()
             .with_topic_id(self.topic_id)
             .with_partitions(self.owned.clone());

@@ -21,6 +21,7 @@ mod scan;
 pub mod secure;
 mod share;
 mod share_member;
+mod streams_member;
 pub mod tiered;
 mod transaction;
 mod transform;

@@ -11,18 +11,22 @@ use kafka_protocol::ResponseError;
 
 use super::member::Member;
 use super::read::{config, poll};
+use super::streams_member::StreamsState;
 use super::transaction::Transactional;
 use super::{Shared, fetch, log_name, numbered, records_of};
+use crate::Feature;
 
 const GROUP: &str = "workers";
 
-/// The topics of a worker.
+/// The topics and the group of a worker.
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
     /// The topic to read.
     pub input: &'static str,
     /// The topic to write to.
     pub output: &'static str,
+    /// Whether the workers form a streams group. Otherwise they form a consumer group.
+    pub is_streams: bool,
 }
 
 /// The partition and the offset of an input, and the output value for it.
@@ -58,6 +62,9 @@ async fn run_once(shared: &Shared, process: u32, route: Route) -> Result<(), Cli
     let client = shared.connect().await;
     let mut producer = open(&client, process).await?;
     let mut member = Member::new(shared, &client, GROUP, route.input).await?;
+    // Two workers are threads of one instance.
+    let streams = || StreamsState::new((process / 2).to_string(), route.input, shared.replicas);
+    member.streams = route.is_streams.then(streams);
     let begin = Consumer::new(client, route.input, &[], Position::Beginning, config(true));
     let mut consumer = begin.await?;
     while !shared.is_over() {
@@ -91,6 +98,12 @@ async fn run_once(shared: &Shared, process: u32, route: Route) -> Result<(), Cli
         work.write(&mut producer, records).await?;
         work.advance(&producer, &member, &next).await?;
         work.end(&mut producer, is_committed).await?;
+        if is_committed && route.is_streams {
+            shared
+                .ledger
+                .lock()
+                .meet(route.input, Feature::StreamsGroups);
+        }
         if !is_committed {
             consumer = resume(shared, process, route, &member).await?;
         }

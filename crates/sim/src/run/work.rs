@@ -222,14 +222,24 @@ impl World {
             let work = clients::produce(shared.clone(), process, Load { topic, keys });
             self.begin(&format!("producer {process} of {topic}"), work)
         };
+        let is_streams = self.has(Feature::StreamsGroups);
         let transformer = |process| {
             let (input, output) = (INPUT, OUTPUT);
-            let work = clients::transform(shared.clone(), process, Route { input, output });
+            let work = clients::transform(
+                shared.clone(),
+                process,
+                Route {
+                    input,
+                    output,
+                    is_streams,
+                },
+            );
             self.begin(&format!("transformer {process}"), work)
         };
         let mut working: Vec<_> = (base + 1..).zip(loads).map(producer).collect();
         if self.has(Feature::Transactions) {
-            working.extend([base + 8, base + 9].map(transformer));
+            let first = if is_streams { 7 } else { 8 };
+            working.extend((base + first..=base + 9).map(transformer));
         }
         working
     }
