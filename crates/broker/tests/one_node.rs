@@ -181,7 +181,8 @@ async fn an_upgrade_to_the_release_leaves_out_what_is_missing_here() {
         [
             ("metadata.version", 33),
             ("group.version", 1),
-            ("share.version", 1),
+            ("share.version", 2),
+            ("streams.version", 1),
             ("transaction.version", 2)
         ]
     );
