@@ -143,6 +143,8 @@ func (q *kafkaQueue) work(handle func([]byte)) {
 			handle(record.Value)
 			record.Ack(kgo.AckAccept)
 		}
+		// Otherwise acknowledgements can wait for a timer of one second, while their records use up the group's locks.
+		check(client.FlushAcks(context.Background()))
 	}
 }
 

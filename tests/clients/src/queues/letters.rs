@@ -74,7 +74,7 @@ pub(super) fn run(bench: &Bench) -> Result<()> {
 
 fn ask_each_set(
     bench: &Bench,
-    ask: fn(&Bench, &str, &[(&str, &str)]) -> Result<String>,
+    ask: impl Fn(&Bench, &str, &[(&str, &str)]) -> Result<String>,
 ) -> Result<Answers> {
     let mut answers = Answers::new();
     for (set, settings) in SETS {
