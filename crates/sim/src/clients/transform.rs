@@ -99,10 +99,9 @@ async fn run_once(shared: &Shared, process: u32, route: Route) -> Result<(), Cli
         work.advance(&producer, &member, &next).await?;
         work.end(&mut producer, is_committed).await?;
         if is_committed && route.is_streams {
-            shared
-                .ledger
-                .lock()
-                .meet(route.input, Feature::StreamsGroups);
+            for topic in [route.input, route.output] {
+                shared.ledger.lock().meet(topic, Feature::StreamsGroups);
+            }
         }
         if !is_committed {
             consumer = resume(shared, process, route, &member).await?;
