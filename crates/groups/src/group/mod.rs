@@ -260,7 +260,7 @@ impl Group {
                 self.settle(token, Reply::Sync(outcome), step);
             }
             Kind::Share(_) | Kind::Streams(_) => {
-                step.reply(token, Reply::Sync(Err(GroupError::UnknownMemberId)))
+                step.reply(token, Reply::Sync(Err(GroupError::UnknownMemberId)));
             }
         }
     }

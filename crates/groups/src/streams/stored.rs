@@ -86,7 +86,7 @@ impl StreamsGroup {
             }
             (kind::STREAMS_TARGET_MEMBER, None) => drop(self.target.remove(part)),
             (kind::STREAMS_MEMBER, Some(value)) => {
-                self.restored_member(part).metadata = decode(value)?
+                self.restored_member(part).metadata = decode(value)?;
             }
             (kind::STREAMS_MEMBER, None) => drop(self.members.remove(part)),
             (kind::STREAMS_CURRENT, Some(value)) => {

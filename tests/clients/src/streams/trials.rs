@@ -115,7 +115,7 @@ pub(super) fn mirror(programs: &Programs, folder: &Path, seed: u64) -> Result<()
     );
     // Dropped, Kafka is killed.
     app.run.broker = target;
-    app.run.clients.move_to(operator.bootstrap.clone(), None);
+    app.run.clients.move_to(operator.bootstrap, None);
     app.loader = app.run.loader(!seed)?;
     app.start("streams", 2)?;
     // The mirror has copied the number of standby replicas.
