@@ -30,18 +30,8 @@ pub enum ProtocolError {
         /// The field, and its fault.
         reason: String,
     },
-    /// A message of an API that `ApiKey` lacks cannot be read or written.
-    #[error("malformed {api} v{version}: {reason}")]
-    Extra {
-        /// The name of the API.
-        api: &'static str,
-        /// The version.
-        version: i16,
-        /// The field, and its fault.
-        reason: String,
-    },
-    /// The header of a request cannot be read.
-    #[error("malformed request header: {0}")]
+    /// The header of a request cannot be read, or a message of an API that `ApiKey` lacks is malformed.
+    #[error("malformed {0}")]
     Header(String),
     /// A message cannot be encoded. This is an error in the program that built it.
     #[error("{api:?} v{version} cannot be encoded: {reason}")]

@@ -105,7 +105,7 @@ pub struct EncodedResponse {
 /// # Errors
 /// [`ProtocolError`]. The caller has to answer [`ProtocolError::UnsupportedVersion`] for ApiVersions.
 pub fn parse_request(mut frame: Bytes, served: &[Served]) -> Result<RawRequest, ProtocolError> {
-    let fault = |error: FieldError| ProtocolError::Header(error.to_string());
+    let fault = |error: FieldError| ProtocolError::Header(format!("request header: {error}"));
     let mut fields = FieldReader::plain(&frame);
     let head = RequestHead::read(&mut fields).map_err(fault)?;
     let api = head.api(served)?;

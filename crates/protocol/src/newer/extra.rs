@@ -47,11 +47,8 @@ impl ExtraApi {
     }
 
     pub(crate) fn fault(self, version: i16, reason: &impl ToString) -> ProtocolError {
-        ProtocolError::Extra {
-            api: self.name,
-            version,
-            reason: reason.to_string(),
-        }
+        let (api, reason) = (self.name, reason.to_string());
+        ProtocolError::Header(format!("{api} v{version}: {reason}"))
     }
 }
 
@@ -71,7 +68,7 @@ impl ExtraRequest {
     /// Reads the header of a frame, and checks the shape of its body. `None` if it has another key or version.
     ///
     /// # Errors
-    /// [`ProtocolError::Extra`].
+    /// [`ProtocolError::Header`].
     pub fn parse(frame: &Bytes) -> Result<Option<Self>, ProtocolError> {
         let mut fields = FieldReader::plain(frame);
         let head = RequestHead::read(&mut fields).ok();
@@ -96,7 +93,7 @@ impl ExtraRequest {
     /// Decodes the body.
     ///
     /// # Errors
-    /// [`ProtocolError::Extra`].
+    /// [`ProtocolError::Header`].
     pub fn decode<R: Request>(&self) -> Result<R, ProtocolError> {
         debug_assert_eq!(R::KEY, self.api.key);
         let version = self.head.version;
@@ -106,7 +103,7 @@ impl ExtraRequest {
     /// Encodes the response.
     ///
     /// # Errors
-    /// [`ProtocolError::Extra`].
+    /// [`ProtocolError::Header`].
     pub fn reply<R: Request<Response: ErrorCodes>>(
         &self,
         response: &R::Response,

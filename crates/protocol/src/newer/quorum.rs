@@ -65,7 +65,7 @@ impl UnregisterController {
             })
         });
         read.transpose()
-            .map_err(|error| ProtocolError::Header(error.to_string()))
+            .map_err(|error| ProtocolError::Header(format!("request: {error}")))
     }
 
     /// Encodes the answer with an error.
