@@ -429,8 +429,12 @@ async fn any_group(coordinator: Arc<Connection>, group: &str) -> Result<GroupInf
         found => return found,
     };
     match streams_group(&coordinator, group).await {
-        // The error for the classic group says more than that there is no share group either.
-        Err(error) if is_missing(&error) => {
+        // The error for the classic group says more than that there is no share group either. A Kafka without `streams.version`
+        // announces the API, and refuses it.
+        Err(error)
+            if is_missing(&error)
+                || error.response_error() == Some(ResponseError::UnsupportedVersion) =>
+        {
             share_group(&coordinator, group).await.map_err(|_| missing)
         }
         found => found,
