@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dlog_groups::{GroupError, GroupType, StreamsSettings};
 use dlog_protocol::newer::streams::{
-    CopartitionGroup, Endpoint, HeartbeatRequest, HeartbeatResponse, Topology, status,
+    CopartitionGroup, Endpoint, HeartbeatRequest, HeartbeatResponse, TaskIds, Topology, status,
 };
 
 use crate::common::config::STREAMS;
@@ -166,6 +166,20 @@ fn a_wrong_topology_creates_no_group() {
         );
     }
     assert_eq!((shell.coordinator.group_count(), shell.log().len()), (0, 0));
+}
+
+#[test]
+fn a_member_cannot_report_tasks_without_limit() {
+    let mut shell = shell(2);
+    let joined = beat(&mut shell, joining("a", "p"));
+    for (id_bytes, tasks) in [(256, 1), (1, 100_001)] {
+        let mut request = obeying(&joined);
+        request.active_tasks = Some(vec![TaskIds {
+            subtopology: "0".repeat(id_bytes),
+            partitions: Vec::from_iter(0..tasks),
+        }]);
+        assert_eq!(refusal(&mut shell, request), GroupError::InvalidRequest);
+    }
 }
 
 #[test]

@@ -11,10 +11,13 @@ use crate::consumer::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::error::GroupError;
 use crate::group::Group;
 use crate::modern::Refused;
-use crate::streams::{CheckedTopology, StreamsHeartbeat};
+use crate::streams::{CheckedTopology, MAX_ID_BYTES, StreamsHeartbeat};
 
 /// Size limit of all tags of a member, with one byte for each tag.
 const MAX_TAG_BYTES: usize = 32_000;
+
+/// The most tasks that one member reports.
+const MAX_TASKS: usize = 100_000;
 
 impl GroupCoordinator {
     /// StreamsGroupHeartbeat. Answered with [`Reply::StreamsHeartbeat`], when the state in the answer is stored. The shell
@@ -137,10 +140,12 @@ fn fault(request: &HeartbeatRequest) -> Option<&'static str> {
 /// Whether a heartbeat is within our own limits, so that its member can be stored and described.
 fn fits(heartbeat: &StreamsHeartbeat, max_member_bytes: usize) -> bool {
     let request = &heartbeat.request;
-    let tasks = [&request.active_tasks, &request.standby_tasks]
-        .into_iter()
-        .flatten()
-        .flatten();
+    let tasks = || {
+        [&request.active_tasks, &request.standby_tasks]
+            .into_iter()
+            .flatten()
+            .flatten()
+    };
     let offsets = || {
         [&request.task_offsets, &request.task_end_offsets]
             .into_iter()
@@ -155,11 +160,14 @@ fn fits(heartbeat: &StreamsHeartbeat, max_member_bytes: usize) -> bool {
     .into_iter()
     .chain(&request.rack_id)
     .chain(&request.process_id)
-    .chain(request.endpoint.iter().map(|it| &it.host))
-    .chain(tasks.map(|it| &it.subtopology))
-    .chain(offsets().map(|it| &it.subtopology));
+    .chain(request.endpoint.iter().map(|it| &it.host));
+    let mut ids = tasks()
+        .map(|it| &it.subtopology)
+        .chain(offsets().map(|it| &it.subtopology));
     let tags = request.client_tags.iter().flatten();
     texts.all(|it| it.len() <= MAX_NAME_BYTES)
+        && ids.all(|it| it.len() <= MAX_ID_BYTES)
+        && tasks().map(|it| it.partitions.len()).sum::<usize>() <= MAX_TASKS
         && request
             .instance_id
             .as_ref()

@@ -97,6 +97,9 @@ fn slots(members: &[Candidate<'_>], ranges: &BTreeMap<Arc<str>, TaskRange>) -> V
         for partition in 0..range.count {
             let mut claims = claims.remove(&(&**id, partition)).unwrap_or_default();
             claims.sort_unstable();
+            // A member may name a task many times. Only its best claim counts.
+            let mut claimants = BTreeSet::new();
+            claims.retain(|&(_, member)| claimants.insert(member));
             slots.push(Slot {
                 task: (id.clone(), partition),
                 is_stateful: range.is_stateful,

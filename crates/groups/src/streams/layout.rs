@@ -143,16 +143,25 @@ pub(super) fn repartition_counts<'a>(
         .flat_map(|it| &it.repartition_sources)
         .filter(|it| it.partitions != 0);
     let mut counts: Counts<'a> = fixed.map(|it| (it.name.as_str(), it.partitions)).collect();
-    let mut waiting: Vec<&Subtopology> = parts.iter().collect();
+    // Each pass looks at one number for each subtopology, not at all its inputs.
+    let (mut largest, mut readers) = (Vec::new(), BTreeMap::new());
+    for (at, part) in parts.iter().enumerate() {
+        let sources = part.source_topics.iter().map(|it| of_source(it));
+        largest.push(sources.chain(largest_input(part, &counts)).max());
+        readers.extend(part.inputs().map(|topic| (topic, at)));
+    }
+    let mut waiting = Vec::from_iter(0..parts.len());
     loop {
         let before = waiting.len();
-        waiting.retain(|part| {
-            let sources = part.source_topics.iter().map(|it| of_source(it));
-            let Some(count) = sources.chain(largest_input(part, &counts)).max() else {
+        waiting.retain(|&at| {
+            let Some(count) = largest[at] else {
                 return true;
             };
-            for sink in &part.repartition_sinks {
-                counts.entry(sink).or_insert(count);
+            for sink in &parts[at].repartition_sinks {
+                let count = *counts.entry(sink).or_insert(count);
+                if let Some(&reader) = readers.get(sink.as_str()) {
+                    largest[reader] = largest[reader].max(Some(count));
+                }
             }
             false
         });

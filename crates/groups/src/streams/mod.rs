@@ -34,7 +34,7 @@ use crate::modern::{MemberState, PendingRecords, StateKey, Target, TopicCatalog}
 use layout::Layout;
 use member::Member;
 use tasks::{Task, Tasks};
-pub(crate) use topology::CheckedTopology;
+pub(crate) use topology::{CheckedTopology, MAX_ID_BYTES};
 
 /// The protocol type in ListGroups.
 pub(crate) const PROTOCOL_TYPE: &str = "streams";

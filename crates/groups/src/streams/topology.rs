@@ -14,7 +14,7 @@ use crate::modern::Refused;
 const MAX_BYTES: usize = 512 << 10;
 const MAX_SUBTOPOLOGIES: usize = 1_000;
 /// Size limit of the id of a subtopology.
-const MAX_ID_BYTES: usize = 255;
+pub(crate) const MAX_ID_BYTES: usize = 255;
 
 /// A topology in its normal order, for which [`super::Layout`] can decide all numbers of partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
