@@ -408,7 +408,7 @@ fn a_read_waits_for_the_writes_before_it() {
         .ask(|states, time, token, out| states.initialize(time, &key(0), true, (0, 0), token, out));
     let accepted = write(0, &[batch(0, 0, DeliveryState::Acknowledged, 1)]);
     shell.ask(|states, time, token, out| {
-        states.write(time, (&key(0), true), (0, 0), &accepted, token, out)
+        states.write(time, (&key(0), true), (0, 0), &accepted, token, out);
     });
     let read =
         shell.ask(|states, time, token, out| states.read(time, &key(0), true, 0, token, out));
@@ -427,7 +427,7 @@ fn results_in_any_order_give_the_state_of_the_log() {
     let finished = [1, 3, 5, 7, 9].map(|at| batch(at, at, DeliveryState::Archived, 1));
     for one in finished {
         shell.ask(|states, time, token, out| {
-            states.write(time, (&key(0), true), (0, 0), &write(0, &[one]), token, out)
+            states.write(time, (&key(0), true), (0, 0), &write(0, &[one]), token, out);
         });
     }
     for (write, ..) in std::mem::take(&mut shell.open).into_iter().rev() {
