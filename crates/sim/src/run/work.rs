@@ -362,7 +362,7 @@ impl World {
 
     fn draw_queues(&mut self) {
         let changing = self.changing().get(self.random.index(CHANGING.len()));
-        self.queues = vec![Queue::draw("workers", TASKS, true, &mut self.random)];
+        self.queues = vec![Queue::draw("handlers", TASKS, true, &mut self.random)];
         self.queues
             .extend(changing.map(|topic| Queue::draw("helpers", topic, false, &mut self.random)));
     }

@@ -211,8 +211,10 @@ impl Queue {
     /// Processes records as a member until each one is accepted or has a letter.
     pub async fn work(self: Arc<Self>, shared: Arc<Shared>) {
         loop {
-            // Ignore the error: the group delivers the member's records to others.
-            let _ = self.work_a_while(&shared).await;
+            // The group delivers the records of a failed member to others.
+            if let Err(error) = self.work_a_while(&shared).await {
+                tracing::debug!(self.name, %error, "a member of a queue begins again");
+            }
             if shared.is_over() && self.is_done(&shared).await.unwrap_or(false) {
                 return;
             }
