@@ -1,7 +1,7 @@
 //! The sizes of the large buffers, and the number of partitions, under a memory limit.
 //!
-//! *By default the buffers take less than three quarters of the limit, when all are in use at once.* The rest is for connections and
-//! partitions, and for the page cache, which counts towards the limit too.
+//! *By default the buffers take less than three quarters of a limit of 64 MiB or more, when all are in use at once.* The rest is for
+//! connections and partitions, and for the page cache, which counts towards the limit too.
 
 use dlog_metadata::configs::broker::{BrokerValues, BudgetValues, RemoteValues, UpkeepValues};
 use dlog_metadata::configs::{ConfigDef, StaticConfigs};
@@ -10,8 +10,8 @@ use super::sources::{Given, Origin};
 
 /// The settings of the buffers, each with the divisor of its share of the limit.
 const SHARES: [(&ConfigDef, u64); 7] = [
-    (&BudgetValues::dlog_share_cache_bytes, 32),
-    (&BudgetValues::dlog_share_windows_bytes, 16),
+    (&BudgetValues::dlog_share_cache_bytes, 64),
+    (&BudgetValues::dlog_share_windows_bytes, 64),
     (&BudgetValues::dlog_write_buffer_bytes, 16),
     (&UpkeepValues::log_cleaner_dedupe_buffer_size, 8),
     (&RemoteValues::dlog_remote_copy_buffer_bytes, 16),
@@ -121,11 +121,12 @@ mod tests {
 
     #[test]
     fn the_buffers_fit_into_each_limit() {
-        for limit in (4..=14).map(|power| 1 << 20 << power) {
+        for limit in (6..=14).map(|power| 1 << 20 << power) {
             let total = total_with(lowered(limit).collect());
             assert!(total < limit / 4 * 3, "{total} of {limit}");
         }
-        assert_eq!(lowered(2 << 30).count(), 0);
+        assert!(lowered(2 << 30).all(|it| it.name.starts_with("dlog.share.")));
+        assert_eq!(lowered(8 << 30).count(), 0);
         resolve(lowered(0).collect()).unwrap();
     }
 }
