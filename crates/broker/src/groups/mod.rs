@@ -130,12 +130,13 @@ impl Kind for GroupKind {
         );
     }
 
-    /// Removes the offsets of topics that were deleted while no node coordinated these groups.
+    /// Removes the offsets of topics that were deleted while no node coordinated these groups, and restores lost states of share groups.
     fn begins(state: &Arc<CoordinatorState>, shard: &Arc<Shard>) {
         let image = state.image();
         shard.step(state, |groups, time, effects| {
             groups.forget_missing_topics(time, |topic| image.topic(topic).is_some(), effects);
         });
+        crate::share::recovered::check_states(state, shard);
     }
 
     fn work(_: &Arc<CoordinatorState>, _: &Arc<Shard>, work: Infallible) {

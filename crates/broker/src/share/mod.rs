@@ -22,6 +22,7 @@ mod part;
 pub mod persister;
 mod pick;
 mod read;
+pub(crate) mod recovered;
 mod remote;
 pub(crate) mod settings;
 pub mod setup;
