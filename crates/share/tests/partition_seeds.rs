@@ -552,6 +552,26 @@ impl Run {
 }
 
 /// The wall clock is a constant ahead.
+#[test]
+fn a_backoff_from_a_clock_that_was_far_ahead_does_not_begin_again() {
+    let mut rules = Run::new(1).rules;
+    (rules.backoff_ms, rules.max_backoff_ms) = (100, 100);
+    let not_due = |left_ms| {
+        let delivered = Delivered {
+            retry_at_ms: Some(time(left_ms).wall_ms),
+            ..Delivered::new(DeliveryState::Available, 1)
+        };
+        let batch = StateBatch {
+            first: 0,
+            last: 0,
+            delivered,
+        };
+        let loaded = SharePartition::load(0, &[batch], (Reading::Batches, &rules), time(0));
+        loaded.unwrap().counts(&rules).not_due
+    };
+    assert_eq!([0, 100, 200, 201, 3_600_000].map(not_due), [0, 1, 1, 0, 0]);
+}
+
 fn time(monotonic_ms: i64) -> Time {
     let wall_ms = monotonic_ms + 1_700_000_000_000;
     Time {

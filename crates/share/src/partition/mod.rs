@@ -142,7 +142,7 @@ impl SharePartition {
                 });
             }
             partition.extend(first - 1, RunState::Available);
-            partition.runs.push(first, loaded(batch, time));
+            partition.runs.push(first, loaded(batch, rules, time));
             partition.next = last + 1;
         }
         partition.advance();
@@ -279,15 +279,17 @@ impl SharePartition {
 }
 
 /// The run of a stored batch.
-fn loaded(batch: &StateBatch, time: Time) -> Run {
+fn loaded(batch: &StateBatch, rules: &Rules, time: Time) -> Run {
     let Delivered {
         count,
         state,
         retry_at_ms,
     } = batch.delivered;
     let left_ms = retry_at_ms.map_or(0, |at_ms| at_ms.saturating_sub(time.wall_ms));
+    // A much later end comes from a wrong clock, or from a higher setting. Each load would begin that backoff again.
+    let max_left_ms = rules.backoff_after(count).saturating_mul(2);
     let state = match state {
-        DeliveryState::Available if left_ms > 0 => {
+        DeliveryState::Available if (1..=max_left_ms).contains(&left_ms) => {
             RunState::Waiting(Due::Backoff(time.monotonic_ms.saturating_add(left_ms)))
         }
         DeliveryState::Available => RunState::Available,
