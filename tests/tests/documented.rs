@@ -218,7 +218,7 @@ impl Session<'_> {
                 let shells = self.shells.iter();
                 shells.for_each(|shell| drop(shell.until("ready ")));
             }
-            _ if line.contains(" --follow") => {
+            _ if line.contains(" --follow") && !line.contains(" --count") => {
                 shell.begin(line, "{");
                 shell.interrupt();
             }
