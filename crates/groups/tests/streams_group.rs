@@ -147,13 +147,13 @@ fn a_wrong_topology_creates_no_group() {
         |it| {
             it.subtopologies[1]
                 .changelogs
-                .push(internal(&"x".repeat(600_000)))
+                .push(internal(&"x".repeat(600_000)));
         },
         |it| {
             it.subtopologies[0].copartition_groups = vec![CopartitionGroup {
                 source_topics: vec![-1],
                 ..Default::default()
-            }]
+            }];
         },
     ];
     let mut shell = shell(2);

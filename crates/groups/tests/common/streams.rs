@@ -116,7 +116,7 @@ impl Shell {
             settings,
         };
         self.step(|coordinator, time, out| {
-            coordinator.streams_heartbeat(time, &heartbeat, token, out)
+            coordinator.streams_heartbeat(time, &heartbeat, token, out);
         });
         token
     }
