@@ -64,7 +64,12 @@ const RULES: [Rule; 7] = [
     },
     Rule {
         files: "",
-        except: &["remote/", "api/fetch/read.rs", "share/look.rs"],
+        except: &[
+            "remote/",
+            "api/fetch/read.rs",
+            "share/look.rs",
+            "share/read.rs",
+        ],
         names: &["is_offloaded"],
         advice: "read with `remote::read_records`",
     },
@@ -81,7 +86,8 @@ const RULES: [Rule; 7] = [
             "mirror/lane.rs",
             "mirror/leader.rs",
             "observe/verify.rs",
-            "share/look.rs",
+            "share/load.rs",
+            "share/read.rs",
         ],
         names: &["local_start_offset"],
         advice: "put the decision into `tiering`, or use `Remote::whole_log`",

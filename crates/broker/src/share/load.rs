@@ -138,12 +138,12 @@ fn misses(core: &mut SharePartition, now: &Now<'_>, log: &Log, count: usize) -> 
     let local_start = log.local_start_offset();
     let mut wanted = Vec::from_iter(core.ready(local_start).take(count));
     if local_start > core.start_offset() {
-        let is_offloaded = |offset: &i64| (log.log_start_offset()..local_start).contains(offset);
-        wanted.extend(core.ready(0).take(count).filter(is_offloaded));
+        let is_in_store = |offset: &i64| (log.log_start_offset()..local_start).contains(offset);
+        wanted.extend(core.ready(0).take(count).filter(is_in_store));
         wanted.extend(
             core.due_soon(now.time, PREFETCH_MS)
                 .take(count)
-                .filter(is_offloaded),
+                .filter(is_in_store),
         );
     }
     let mut last: Option<Arc<Chunk>> = None;
