@@ -180,9 +180,8 @@ pub async fn confirmed_shard_of(
 
 /// Passes the topics to the shard if they have changed since the last call.
 pub fn show_topics(state: &Arc<CoordinatorState>, shard: &Arc<Shard>) {
-    if let Some(topics) = shard.extra.newer(&state.image()) {
-        shard.step(state, |groups, _, _| groups.set_topics(topics));
-    }
+    let show = |topics| shard.step(state, |groups, _, _| groups.set_topics(topics));
+    shard.extra.show_newer(|| state.image(), show);
 }
 
 /// Removes the offsets of a deleted topic. Groups that are still loading notice the deletion themselves.

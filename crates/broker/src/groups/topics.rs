@@ -48,17 +48,41 @@ pub struct LastTopics {
 }
 
 impl LastTopics {
-    /// The topics of this image, unless the shard has them already.
-    pub(super) fn newer(&self, image: &Arc<MetadataImage>) -> Option<Arc<dyn TopicCatalog>> {
+    /// Passes the topics of the newest image to `show`, unless the shard has them already.
+    ///
+    /// *No other call returns before `show` has ended.* Its request would find no topics, or older ones, and a share group forgets
+    /// its state for each topic that is missing.
+    pub(super) fn show_newer(
+        &self,
+        newest: impl FnOnce() -> Arc<MetadataImage>,
+        show: impl FnOnce(Arc<dyn TopicCatalog>),
+    ) {
         let mut last = self.last.lock();
-        if last.0.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, image)) {
-            return None;
+        let image = newest();
+        if last
+            .0
+            .as_ref()
+            .is_some_and(|seen| Arc::ptr_eq(seen, &image))
+        {
+            return;
         }
-        last.0 = Some(image.clone());
-        last.1 += 1;
-        Some(Arc::new(Topics {
-            image: image.clone(),
-            version: last.1,
-        }))
+        *last = (Some(image.clone()), last.1 + 1);
+        let version = last.1;
+        show(Arc::new(Topics { image, version }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_requests_wait_until_the_shard_has_the_topics() {
+        let (topics, image) = (LastTopics::default(), Arc::new(MetadataImage::default()));
+        let mut waits = Vec::new();
+        for _ in 0..2 {
+            topics.show_newer(|| image.clone(), |_| waits.push(topics.last.is_locked()));
+        }
+        assert_eq!(waits, [true]);
     }
 }
