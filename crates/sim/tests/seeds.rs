@@ -163,6 +163,13 @@ fn a_topic_that_is_created_during_a_quick_restart_gets_all_replicas() {
 }
 
 #[test]
+fn a_queue_goes_on_after_a_recovery_that_has_lost_its_state() {
+    let mut command = simulation();
+    command.args(["--seed", "54100004", "--nodes", "3", "--work", "4"]);
+    assert!(command.arg("--with=queues").status().unwrap().success());
+}
+
+#[test]
 fn a_few_seeds_find_nothing() {
     find_nothing("1", Some("1"), "3");
 }
