@@ -15,24 +15,33 @@
 //! Kafka's default level, 9, is the fast compressor, which is `lz4_flex` here; every other level is high
 //! compression, of the C library as in Kafka's own clients (KIP-390).
 //!
-//! The frame's extent is walked before anything is decoded: a frame without its end mark is cut
-//! off, and nothing may follow it (Kafka's reader would not see it).
+//! A frame without its end mark is cut off, and nothing may follow it (Kafka's reader would not see it).
+//!
+//! The frame decoder of `lz4_flex` zeroes a whole block for each frame, and franz-go declares blocks of 4 MiB for the smallest
+//! batch. So this module reads the frame, and the library decodes its blocks.
 
 use std::io::{self, Write};
 
 use lz4::block::CompressionMode;
-use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+use lz4_flex::block::{DecompressError, decompress_into, decompress_into_with_dict};
+use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
+use twox_hash::XxHash32;
 
-use super::{Stop, read_bounded};
+use super::Stop;
+use crate::zeros;
 
 const MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
 const VERSION_MASK: u8 = 0xc0;
 const VERSION_1: u8 = 0x40;
+const INDEPENDENT_BLOCKS: u8 = 0x20;
 const BLOCK_CHECKSUMS: u8 = 0x10;
 const CONTENT_SIZE: u8 = 0x08;
 const CONTENT_CHECKSUM: u8 = 0x04;
+const RESERVED: u8 = 0x02;
 const DICTIONARY: u8 = 0x01;
 const UNCOMPRESSED_BLOCK: u32 = 1 << 31;
+/// The first attempt to decode a block expects at most this ratio. Each further attempt multiplies its room by it.
+const EXPECTED_RATIO: usize = 8;
 
 /// The level that means the fast compressor.
 const DEFAULT_LEVEL: i32 = 9;
@@ -80,45 +89,161 @@ fn compress_fast(bytes: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn decompress(bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, Stop> {
-    if !walk_frame(bytes)?.is_empty() {
-        return Err(Stop::Damaged("bytes follow the frame".into()));
-    }
-    read_bounded(FrameDecoder::new(bytes), max_bytes)
-}
-
-/// Walks the frame at the front of `bytes`, block by block, and returns what follows it.
-fn walk_frame(bytes: &[u8]) -> Result<&[u8], Stop> {
-    let (head, _) = take(bytes, 6)?;
-    if head[..4] != MAGIC {
-        return Err(Stop::Damaged("it does not begin with an LZ4 frame".into()));
-    }
-    let flags = head[4];
-    if flags & VERSION_MASK != VERSION_1 {
-        return Err(Stop::Damaged("the frame's version is not 1".into()));
-    }
-    if flags & DICTIONARY != 0 {
-        return Err(Stop::Damaged("the frame needs a dictionary".into()));
-    }
-    let size_bytes = if flags & CONTENT_SIZE == 0 { 0 } else { 8 };
-    let checksum_bytes = if flags & BLOCK_CHECKSUMS == 0 { 0 } else { 4 };
-    let trailer_bytes = if flags & CONTENT_CHECKSUM == 0 { 0 } else { 4 };
-    let (_, mut rest) = take(bytes, head.len() + size_bytes + 1)?;
+pub(super) fn decompress(mut bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, Stop> {
+    let rest = &mut bytes;
+    let header = Header::read(rest)?;
+    let mut out = Vec::new();
     loop {
-        let (length, tail) = rest.split_first_chunk::<4>().ok_or_else(cut_off)?;
-        let length = u32::from_le_bytes(*length);
+        let length = u32::from_le_bytes(take_array(rest)?);
         if length == 0 {
-            return Ok(take(tail, trailer_bytes)?.1);
+            break;
         }
-        let block_bytes = (length & !UNCOMPRESSED_BLOCK) as usize;
-        rest = take(tail, block_bytes.saturating_add(checksum_bytes))?.1;
+        let block = take(rest, (length & !UNCOMPRESSED_BLOCK) as usize)?;
+        if block.len() > header.block_bytes {
+            return Err(block_too_large());
+        }
+        if header.has(BLOCK_CHECKSUMS) {
+            verify(rest, block)?;
+        }
+        if length & UNCOMPRESSED_BLOCK == 0 {
+            decode_block(&header, block, &mut out, max_bytes)?;
+        } else if block.len() > max_bytes - out.len() {
+            return Err(Stop::TooLarge);
+        } else {
+            reserve(&mut out, block.len(), max_bytes);
+            out.extend_from_slice(block);
+        }
+    }
+    if header.has(CONTENT_CHECKSUM) {
+        verify(rest, &out)?;
+    }
+    if header
+        .content_bytes
+        .is_some_and(|it| it != out.len() as u64)
+    {
+        return Err(damaged("the content does not have the declared size"));
+    }
+    if !rest.is_empty() {
+        return Err(damaged("bytes follow the frame"));
+    }
+    Ok(out)
+}
+
+/// The header of a frame.
+struct Header {
+    flags: u8,
+    /// The largest size of a block, compressed or not.
+    block_bytes: usize,
+    content_bytes: Option<u64>,
+}
+
+impl Header {
+    fn read(rest: &mut &[u8]) -> Result<Self, Stop> {
+        if take_array(rest)? != MAGIC {
+            return Err(damaged("it does not begin with an LZ4 frame"));
+        }
+        let described = *rest;
+        let [flags, block_size] = take_array(rest)?;
+        if flags & VERSION_MASK != VERSION_1 {
+            return Err(damaged("the frame's version is not 1"));
+        }
+        if flags & DICTIONARY != 0 {
+            return Err(damaged("the frame needs a dictionary"));
+        }
+        if flags & RESERVED != 0 || !matches!(block_size, 0x40 | 0x50 | 0x60 | 0x70) {
+            return Err(damaged("the frame has an unknown option or block size"));
+        }
+        let content_bytes = (flags & CONTENT_SIZE != 0).then(|| take_array(rest));
+        let content_bytes = content_bytes.transpose()?.map(u64::from_le_bytes);
+        let described = &described[..described.len() - rest.len()];
+        if take_array(rest)? != [checksum(described)[1]] {
+            return Err(damaged("the checksum of the frame's header is wrong"));
+        }
+        Ok(Self {
+            flags,
+            block_bytes: 1 << (8 + 2 * (block_size >> 4)),
+            content_bytes,
+        })
+    }
+
+    fn has(&self, flag: u8) -> bool {
+        self.flags & flag != 0
     }
 }
 
-fn take(bytes: &[u8], count: usize) -> Result<(&[u8], &[u8]), Stop> {
-    bytes.split_at_checked(count).ok_or_else(cut_off)
+/// Appends the content of a compressed block to `out`, which stays within `max_bytes`.
+fn decode_block(
+    header: &Header,
+    block: &[u8],
+    out: &mut Vec<u8>,
+    max_bytes: usize,
+) -> Result<(), Stop> {
+    let filled = out.len();
+    let max_room = header.block_bytes.min(max_bytes - filled);
+    let mut room = block.len();
+    loop {
+        room = (room * EXPECTED_RATIO).min(max_room);
+        out.truncate(filled);
+        reserve(out, room, max_bytes);
+        zeros::resize(out, filled + room);
+        let (before, target) = out.split_at_mut(filled);
+        let decoded = if header.has(INDEPENDENT_BLOCKS) {
+            decompress_into(block, target)
+        } else {
+            decompress_into_with_dict(block, target, before)
+        };
+        match decoded {
+            Ok(count) => {
+                out.truncate(filled + count);
+                return Ok(());
+            }
+            Err(DecompressError::OutputTooSmall { .. }) if room < max_room => {}
+            Err(DecompressError::OutputTooSmall { .. }) if room < header.block_bytes => {
+                return Err(Stop::TooLarge);
+            }
+            Err(DecompressError::OutputTooSmall { .. }) => return Err(block_too_large()),
+            Err(error) => return Err(Stop::Damaged(error.to_string())),
+        }
+    }
+}
+
+/// Makes room for `more` bytes. The capacity at least doubles, up to `max_bytes`.
+fn reserve(out: &mut Vec<u8>, more: usize, max_bytes: usize) {
+    if out.capacity() - out.len() < more {
+        out.reserve_exact(more.max(out.len()).min(max_bytes - out.len()));
+    }
+}
+
+fn checksum(bytes: &[u8]) -> [u8; 4] {
+    XxHash32::oneshot(0, bytes).to_le_bytes()
+}
+
+/// Takes a checksum, and compares it with that of `bytes`.
+fn verify(rest: &mut &[u8], bytes: &[u8]) -> Result<(), Stop> {
+    let is_right = take_array(rest)? == checksum(bytes);
+    is_right
+        .then_some(())
+        .ok_or_else(|| damaged("a checksum is wrong"))
+}
+
+fn take<'a>(rest: &mut &'a [u8], count: usize) -> Result<&'a [u8], Stop> {
+    rest.split_off(..count).ok_or_else(cut_off)
+}
+
+fn take_array<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Stop> {
+    let (array, tail) = rest.split_first_chunk().ok_or_else(cut_off)?;
+    *rest = tail;
+    Ok(*array)
 }
 
 fn cut_off() -> Stop {
-    Stop::Damaged("the frame is cut off".into())
+    damaged("the frame is cut off")
+}
+
+fn block_too_large() -> Stop {
+    damaged("a block is larger than the frame declares")
+}
+
+fn damaged(reason: &str) -> Stop {
+    Stop::Damaged(reason.into())
 }

@@ -109,7 +109,7 @@ fn read_bounded(mut decoder: impl Read, max_bytes: usize) -> Result<Vec<u8>, Sto
 mod tests {
     use std::io::Write;
 
-    use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
+    use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
     use proptest::prelude::*;
 
     use super::*;
@@ -271,6 +271,26 @@ mod tests {
                 decompress(Compression::Lz4, &frame, 600_000).as_ref(),
                 Ok(&bytes)
             );
+        }
+    }
+
+    /// The library's own frame decoder is the reference. It does not see what follows the frame, or a missing end mark.
+    #[test]
+    fn lz4_accepts_no_changed_frame_that_the_library_refuses() {
+        let bytes = [sample(100), vec![7; 5000]].concat();
+        for frame in lz4_frames(&bytes).into_iter().take(16) {
+            assert_eq!(
+                decompress(Compression::Lz4, &frame, bytes.len()).as_ref(),
+                Ok(&bytes)
+            );
+            for at in 0..frame.len() * 8 {
+                let mut changed = frame.clone();
+                changed[at / 8] ^= 1 << (at % 8);
+                if let Ok(ours) = decompress(Compression::Lz4, &changed, 1 << 20) {
+                    let theirs = read_bounded(FrameDecoder::new(&changed[..]), 1 << 20);
+                    assert_eq!(theirs.ok(), Some(ours), "bit {at}");
+                }
+            }
         }
     }
 
