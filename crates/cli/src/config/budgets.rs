@@ -1,26 +1,25 @@
 //! The sizes of the large buffers, and the number of partitions, under a memory limit.
 //!
-//! *By default the buffers take less than three quarters of a limit of 64 MiB or more, when all are in use at once.* The rest is for
-//! connections and partitions, and for the page cache, which counts towards the limit too.
+//! *By default the buffers take less than three quarters of the limit, when all are in use at once.* The rest is for connections and
+//! partitions, and for the page cache, which counts towards the limit too.
 
 use dlog_metadata::configs::broker::{BrokerValues, BudgetValues, RemoteValues, UpkeepValues};
 use dlog_metadata::configs::{ConfigDef, StaticConfigs};
 
 use super::sources::{Given, Origin};
 
-/// The settings of the buffers, each with the divisor of its share of the limit.
-const SHARES: [(&ConfigDef, u64); 7] = [
-    (&BudgetValues::dlog_share_cache_bytes, 64),
-    (&BudgetValues::dlog_share_windows_bytes, 64),
-    (&BudgetValues::dlog_write_buffer_bytes, 16),
-    (&UpkeepValues::log_cleaner_dedupe_buffer_size, 8),
-    (&RemoteValues::dlog_remote_copy_buffer_bytes, 16),
-    (&RemoteValues::dlog_remote_read_buffer_bytes, 16),
-    (&RemoteValues::dlog_remote_restore_buffer_bytes, 4),
+/// The settings of the buffers, each with the divisor of its share of the limit, and its smallest size.
+const SHARES: [(&ConfigDef, u64, u64); 7] = [
+    (&BudgetValues::dlog_share_cache_bytes, 64, MIB / 4),
+    (&BudgetValues::dlog_share_windows_bytes, 64, MIB / 4),
+    (&BudgetValues::dlog_write_buffer_bytes, 16, MIB),
+    (&UpkeepValues::log_cleaner_dedupe_buffer_size, 8, MIB),
+    (&RemoteValues::dlog_remote_copy_buffer_bytes, 16, MIB),
+    (&RemoteValues::dlog_remote_read_buffer_bytes, 16, MIB),
+    (&RemoteValues::dlog_remote_restore_buffer_bytes, 4, MIB),
 ];
 
-/// Smallest size that all of these settings accept.
-const MIN_BYTES: u64 = 1 << 20;
+const MIB: u64 = 1 << 20;
 
 /// Part of the limit for each partition. A busy one takes about 16 KiB in the process and the kernel, without the page cache.
 const PARTITION_BYTES: u64 = 24 << 10;
@@ -42,14 +41,16 @@ pub fn index_bytes(limit_bytes: u64) -> u64 {
 
 /// The defaults of buffers that this limit lowers.
 pub fn lowered(limit_bytes: u64) -> impl Iterator<Item = Given> {
-    SHARES.into_iter().filter_map(move |(def, divisor)| {
-        let share = (limit_bytes / divisor).max(MIN_BYTES);
-        (share < def.default?.parse().ok()?).then(|| Given {
-            name: def.name.to_owned(),
-            value: share.to_string(),
-            origin: Origin::MemoryLimit,
+    SHARES
+        .into_iter()
+        .filter_map(move |(def, divisor, min_bytes)| {
+            let share = (limit_bytes / divisor).max(min_bytes);
+            (share < def.default?.parse().ok()?).then(|| Given {
+                name: def.name.to_owned(),
+                value: share.to_string(),
+                origin: Origin::MemoryLimit,
+            })
         })
-    })
 }
 
 /// The memory of all buffers with these settings, in bytes. Tails add to the buffers of object storage.
@@ -101,11 +102,11 @@ mod tests {
             let default = def.default.and_then(|it| it.parse::<u64>().ok());
             let ends_with = |end: &&str| def.name.ends_with(end);
             [".bytes", ".size", ".memory"].iter().any(ends_with)
-                && default >= Some(MIN_BYTES)
+                && default >= Some(MIB)
                 && !OTHERS.iter().any(ends_with)
         });
         let mut buffers: Vec<_> = buffers.map(|def| def.name).collect();
-        let mut shared = SHARES.map(|(def, _)| def.name);
+        let mut shared = SHARES.map(|(def, ..)| def.name);
         buffers.sort_unstable();
         shared.sort_unstable();
         assert_eq!(buffers, shared);
@@ -121,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_buffers_fit_into_each_limit() {
-        for limit in (6..=14).map(|power| 1 << 20 << power) {
+        for limit in (4..=14).map(|power| 1 << 20 << power) {
             let total = total_with(lowered(limit).collect());
             assert!(total < limit / 4 * 3, "{total} of {limit}");
         }

@@ -19,11 +19,11 @@ settings! {
 
     /// Memory for the decoded records of share groups with order or delays, in bytes. Other records are decoded again when they are
     /// delivered.
-    dlog_share_cache_bytes: u64 = ("dlog.share.cache.bytes", Some("67108864"), Between(1 << 20, 1 << 36), ReadOnly);
+    dlog_share_cache_bytes: u64 = ("dlog.share.cache.bytes", Some("67108864"), Between(1 << 18, 1 << 36), ReadOnly);
 
     /// Memory for the windows of all share groups with dead letters, order, backoff or delays, in bytes. Their partitions get equal
     /// parts of it, at 256 bytes for a record, and at least 100 records.
-    dlog_share_windows_bytes: u64 = ("dlog.share.windows.bytes", Some("134217728"), Between(1 << 20, 1 << 36), ReadOnly);
+    dlog_share_windows_bytes: u64 = ("dlog.share.windows.bytes", Some("134217728"), Between(1 << 18, 1 << 36), ReadOnly);
 
     /// Most partitions that one node may have a replica of. The controller refuses new topics and partitions beyond it. A memory
     /// limit lowers the default.
