@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use dlog_groups::{ConsumerDescription, ConsumerMemberDescription, GroupError, NamedTopic};
-use dlog_security::acl::{Operation, Resource};
+use dlog_groups::{ConsumerDescription, ConsumerMemberDescription, GroupCoordinator, NamedTopic};
+use dlog_security::acl::Resource;
 use kafka_protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
@@ -13,11 +13,10 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::authorized;
+use super::described_group::{self, Refusal, check_named_topics};
 use super::parts::{named_once, text};
-use super::permission::{check_group, check_topics};
 use crate::access::Rights;
 use crate::context::Context;
-use crate::groups::shard_of;
 
 /// The answer has the type of each member from this version on (KIP-1099).
 const MEMBER_TYPE: i16 = 1;
@@ -55,23 +54,10 @@ async fn describe(
     ctx: &Context,
     rights: &Rights<'_>,
     group_id: &str,
-) -> Result<ConsumerDescription, (GroupError, Option<String>)> {
-    let plain = |error: GroupError| (error, None);
-    check_group(rights, Operation::Describe, group_id).map_err(plain)?;
-    let shard = shard_of(&ctx.state, group_id).await.map_err(plain)?;
-    let group = shard.read(|groups| {
-        groups.describe_consumer_group(group_id).map_err(|error| {
-            let message = match error {
-                GroupError::GroupIdNotFound if groups.has_group(group_id) => {
-                    Some(format!("Group {group_id} is not a consumer group."))
-                }
-                GroupError::GroupIdNotFound => Some(format!("Group {group_id} not found.")),
-                _ => None,
-            };
-            (error, message)
-        })
-    })?;
-    check_topics(rights, topics_of(&group)).map_err(|error| (error, Some(error.to_string())))?;
+) -> Result<ConsumerDescription, Refusal> {
+    let describe = GroupCoordinator::describe_consumer_group;
+    let group = described_group::read(ctx, rights, (group_id, "consumer"), describe).await?;
+    check_named_topics(rights, topics_of(&group))?;
     Ok(group)
 }
 

@@ -24,6 +24,7 @@ pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
 pub mod describe_transactions;
+mod described_group;
 pub mod elect_leaders;
 pub mod end_txn;
 pub mod fetch;

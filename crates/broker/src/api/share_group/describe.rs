@@ -2,21 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use dlog_groups::{GroupError, ShareDescription, ShareMemberDescription};
-use dlog_security::acl::{Operation, Resource};
+use dlog_groups::{GroupCoordinator, ShareDescription, ShareMemberDescription};
+use dlog_security::acl::Resource;
 use kafka_protocol::messages::share_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
-use kafka_protocol::messages::{
-    GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse, TopicName,
-};
+use kafka_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse, TopicName};
 
 use crate::access::Rights;
 use crate::api::authorized::{self, NOT_ASKED};
+use crate::api::described_group::{self, Refusal, check_named_topics};
 use crate::api::parts::{named_once, text};
-use crate::api::permission::{check_group, check_topics};
 use crate::context::Context;
-use crate::groups::shard_of;
 
 /// The only assignor of share groups.
 const ASSIGNOR: &str = "simple";
@@ -50,26 +47,11 @@ pub async fn handle(
 async fn describe(
     ctx: &Context,
     rights: &Rights<'_>,
-    group_id: &GroupId,
-) -> Result<ShareDescription, (GroupError, Option<String>)> {
-    let plain = |error: GroupError| (error, None);
-    check_group(rights, Operation::Describe, group_id).map_err(plain)?;
-    let shard = shard_of(&ctx.state, group_id).await.map_err(plain)?;
-    let group = shard.read(|groups| {
-        groups
-            .describe_share_group(group_id)
-            .map_err(|error| match error {
-                GroupError::GroupIdNotFound if groups.has_group(group_id) => {
-                    let message = format!("Group {} is not a share group.", group_id.0);
-                    (error, Some(message))
-                }
-                GroupError::GroupIdNotFound => {
-                    (error, Some(format!("Group {} not found.", group_id.0)))
-                }
-                _ => plain(error),
-            })
-    })?;
-    check_topics(rights, topics_of(&group)).map_err(|error| (error, Some(error.to_string())))?;
+    group_id: &str,
+) -> Result<ShareDescription, Refusal> {
+    let describe = GroupCoordinator::describe_share_group;
+    let group = described_group::read(ctx, rights, (group_id, "share"), describe).await?;
+    check_named_topics(rights, topics_of(&group))?;
     Ok(group)
 }
 

@@ -1,15 +1,14 @@
 //! StreamsGroupDescribe (key 89): streams groups with their topology, members and tasks.
 
-use dlog_groups::GroupError;
+use dlog_groups::GroupCoordinator;
 use dlog_protocol::newer::streams::{DescribeRequest, DescribeResponse, DescribedGroup};
-use dlog_security::acl::{Operation, Resource};
+use dlog_security::acl::Resource;
 
 use crate::access::Rights;
 use crate::api::authorized::{self, NOT_ASKED};
+use crate::api::described_group::{self, Refusal, check_named_topics};
 use crate::api::parts::named_once;
-use crate::api::permission::{check_group, check_topics};
 use crate::context::Context;
-use crate::groups::shard_of;
 
 /// The status of a description that the server does not have (KIP-1331).
 const NOT_STORED: i8 = 1;
@@ -52,24 +51,9 @@ async fn describe(
     ctx: &Context,
     rights: &Rights<'_>,
     group_id: &str,
-) -> Result<DescribedGroup, (GroupError, Option<String>)> {
-    let plain = |error: GroupError| (error, None);
-    check_group(rights, Operation::Describe, group_id).map_err(plain)?;
-    let shard = shard_of(&ctx.state, group_id).await.map_err(plain)?;
-    let group = shard.read(|groups| {
-        groups
-            .describe_streams_group(group_id)
-            .map_err(|error| match error {
-                GroupError::GroupIdNotFound if groups.has_group(group_id) => (
-                    error,
-                    Some(format!("Group {group_id} is not a streams group.")),
-                ),
-                GroupError::GroupIdNotFound => {
-                    (error, Some(format!("Group {group_id} not found.")))
-                }
-                _ => plain(error),
-            })
-    })?;
+) -> Result<DescribedGroup, Refusal> {
+    let describe = GroupCoordinator::describe_streams_group;
+    let group = described_group::read(ctx, rights, (group_id, "streams"), describe).await?;
     let topics = group.subtopologies().flat_map(|part| {
         let written = part
             .changelogs
@@ -78,6 +62,6 @@ async fn describe(
             .chain(&part.repartition_sinks);
         part.inputs().chain(written.map(String::as_str))
     });
-    check_topics(rights, topics).map_err(|error| (error, Some(error.to_string())))?;
+    check_named_topics(rights, topics)?;
     Ok(group)
 }
