@@ -291,6 +291,39 @@ fn a_static_member_returns_without_a_rebalance() {
 }
 
 #[test]
+fn static_members_that_return_in_one_process_share_no_task() {
+    let mut shell = shell(1);
+    // The group assigns no tasks while the members return.
+    let slow = StreamsSettings {
+        assignment_interval_ms: 15_000,
+        ..SETTINGS
+    };
+    let fixed = |request: HeartbeatRequest| HeartbeatRequest {
+        instance_id: Some(request.member_id.clone()),
+        ..request
+    };
+    let mut last =
+        [("a", "p"), ("b", "q")].map(|(id, process)| beat(&mut shell, fixed(joining(id, process))));
+    for _ in 0..4 {
+        for last in &mut last {
+            let next = beat(&mut shell, obeying(last));
+            last.member_epoch = next.member_epoch;
+            if next.active_tasks.is_some() {
+                *last = next;
+            }
+        }
+    }
+    let held = |it: &HeartbeatResponse| &active(it) | &standby(it);
+    assert!(!held(&last[0]).is_disjoint(&held(&last[1])));
+    let [a, b] = ["a", "b"].map(|id| {
+        beat(&mut shell, fixed(plain(id, -2)));
+        let answer = shell.streams_heartbeat(fixed(joining(id, "r")), slow);
+        held(&answer.unwrap().response)
+    });
+    assert!(!a.is_empty() && a.is_disjoint(&b), "{a:?} {b:?}");
+}
+
+#[test]
 fn a_shutdown_reaches_all_members_and_ends_with_the_last() {
     let mut shell = shell(2);
     beat(&mut shell, joining("a", "p"));

@@ -44,6 +44,9 @@ impl StreamsGroup {
                 .map(|()| false)?,
         };
         let has_changed = self.update_member(&id, heartbeat, ctx);
+        if has_changed && request.member_epoch == JOIN_EPOCH {
+            self.drop_second_copies(&id, ctx);
+        }
         self.refresh_layout(ctx);
         self.refresh_epoch(is_new || has_changed, ctx);
         let delay = self.retarget(ctx);

@@ -76,6 +76,24 @@ impl StreamsGroup {
         next
     }
 
+    /// Takes from a member that returns in another process the tasks that this process holds already. It runs none of them yet.
+    pub(super) fn drop_second_copies(&mut self, member_id: &str, ctx: &mut Ctx<'_>) {
+        let Some(mut member) = self.detach(member_id) else {
+            return;
+        };
+        let is_second = |task: &&Task| !self.is_free(task, Role::Standby, &member);
+        let copies: Vec<Task> = member.assigned.keys().filter(is_second).cloned().collect();
+        if !copies.is_empty() {
+            for task in &copies {
+                member.assigned.remove(task);
+            }
+            member.end_revocation();
+            member.state = MemberState::Unreleased;
+            ctx.mark_member(kind::STREAMS_CURRENT, &member.id);
+        }
+        self.attach(member);
+    }
+
     /// Whether the member may begin to run a task in this role.
     fn is_free(&self, task: &Task, role: Role, member: &Member) -> bool {
         !self.other_holders(task, member).any(|other| {
