@@ -3,12 +3,17 @@
 use std::time::Duration;
 
 use dlog_client::{Client, ClientConfig, CoordinatorKind};
+use dlog_metadata::MetadataRecord;
+use dlog_metadata::record::STREAMS_VERSION;
 use dlog_protocol::newer::streams::{
     DescriptionUpdateRequest, HeartbeatRequest, HeartbeatResponse, InternalTopic, KeyValue,
     Subtopology, Topology, status,
 };
+use dlog_security::AccessMode;
+use dlog_security::acl::{Operation, ResourceType};
 use kafka_protocol::ResponseError;
 
+use crate::common::metadata::allow_anonymous;
 use crate::common::start;
 
 const GROUP: &str = "app";
@@ -151,4 +156,72 @@ async fn a_member_learns_why_it_gets_no_tasks() {
         "{missing:?}"
     );
     assert_eq!(client.group(GROUP).await.unwrap().state, "NotReady");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn internal_topics_need_the_right_to_create_them() {
+    let server = start().await;
+    let client = Client::connect(ClientConfig::new(server.address().to_string()))
+        .await
+        .unwrap();
+    client.create_topic("lines", 1, 1, &[]).await.unwrap();
+    let allow = |kind, name, operation| MetadataRecord::AclAdded {
+        acl: allow_anonymous(kind, name, operation),
+    };
+    let rights = vec![
+        allow(ResourceType::Group, GROUP, Operation::Read),
+        allow(ResourceType::Topic, "*", Operation::Describe),
+        MetadataRecord::AccessModeChanged {
+            mode: AccessMode::On,
+        },
+    ];
+    server.change_metadata(rights).await;
+    let request = joining(&["lines"], changelog("compact"));
+    let waiting = until(&client, &request, |it| it.error_code == 0).await;
+    let detail = waiting.statuses.unwrap().pop().unwrap().detail;
+    assert!(
+        detail.contains("Unauthorized to CREATE on topics app-changelog"),
+        "{detail}"
+    );
+    let exists = || {
+        server
+            .broker
+            .state()
+            .image()
+            .topic("app-changelog")
+            .is_some()
+    };
+    assert!(!exists());
+
+    let create = allow(ResourceType::Topic, "app-changelog", Operation::Create);
+    server.change_metadata(vec![create]).await;
+    until(&client, &request, |_| exists()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_member_joins_while_a_node_has_an_older_release() {
+    let server = start().await;
+    let client = Client::connect(ClientConfig::new(server.address().to_string()))
+        .await
+        .unwrap();
+    let request = joining(&["lines"], changelog("compact"));
+    until(&client, &request, |it| it.error_code == 0).await;
+    let older = MetadataRecord::BrokerRegistered {
+        node_id: 9,
+        endpoints: Vec::new(),
+        rack: None,
+        directory_id: None,
+        epoch: 1 << 40,
+        reads: STREAMS_VERSION - 1,
+        run: None,
+    };
+    server.change_metadata(vec![older]).await;
+    let refused = until(&client, &request, |_| true).await;
+    assert_eq!(refused.error_code, ResponseError::UnsupportedVersion.code());
+    assert!(
+        refused
+            .error_message
+            .unwrap()
+            .contains("newer release on node 9")
+    );
 }

@@ -9,6 +9,7 @@
 
 pub mod bucket;
 mod launch;
+pub mod metadata;
 pub mod nodes;
 pub mod slow_disk;
 

@@ -2,33 +2,12 @@
 
 use dlog_metadata::{ConfigResource, MetadataRecord};
 use dlog_security::AccessMode;
-use dlog_security::acl::{
-    Acl, AclHost, AclPrincipal, Operation, PatternType, Permission, ResourceType,
-};
+use dlog_security::acl::{Operation, ResourceType};
 use kafka_protocol::ResponseError;
 
 use super::{COPY, Queue, TARGET, about, next};
+use crate::common::metadata::allow_anonymous;
 use crate::share_groups::{GROUP, REJECT};
-
-impl Queue {
-    async fn change_metadata(&self, records: Vec<MetadataRecord>) {
-        let controller = &self.server.broker.state().cluster.controller;
-        let changed = controller.change(|_| Ok::<_, std::convert::Infallible>((records, ())));
-        changed.await.unwrap();
-    }
-}
-
-fn acl(resource_type: ResourceType, name: &str, operation: Operation) -> Acl {
-    Acl {
-        resource_type,
-        pattern_type: PatternType::Literal,
-        name: name.into(),
-        principal: AclPrincipal::Anonymous,
-        host: AclHost::Any,
-        operation,
-        permission: Permission::Allow,
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_setting_is_refused_with_its_range() {
@@ -61,10 +40,10 @@ async fn letters_need_the_rights_of_their_author() {
     let mut queue = Queue::start(&[]).await;
     queue.create_target("dlq.closed").await;
     queue.produce("ab").await;
-    let read_jobs = acl(ResourceType::Topic, "jobs", Operation::Read);
+    let read_jobs = allow_anonymous(ResourceType::Topic, "jobs", Operation::Read);
     let acls = [
-        acl(ResourceType::Group, GROUP, Operation::All),
-        acl(ResourceType::Topic, TARGET.1, Operation::All),
+        allow_anonymous(ResourceType::Group, GROUP, Operation::All),
+        allow_anonymous(ResourceType::Topic, TARGET.1, Operation::All),
         read_jobs.clone(),
     ];
     let added = acls.map(|acl| MetadataRecord::AclAdded { acl });
@@ -72,6 +51,7 @@ async fn letters_need_the_rights_of_their_author() {
         mode: AccessMode::On,
     };
     queue
+        .server
         .change_metadata(added.into_iter().chain([enforced]).collect())
         .await;
     let denied = queue
@@ -86,6 +66,7 @@ async fn letters_need_the_rights_of_their_author() {
     assert_eq!(member.says(&[(0, 1, REJECT)]).await, 0);
     // The letters wait for their topic, and meanwhile the author loses the right to read their records.
     queue
+        .server
         .change_metadata(vec![MetadataRecord::AclRemoved { acl: read_jobs }])
         .await;
     queue.create_target(TARGET.1).await;
@@ -105,7 +86,7 @@ async fn a_topic_that_an_older_release_stored_is_inactive_until_it_is_set_again(
         name: TARGET.0.to_owned(),
         value: Some(TARGET.1.to_owned()),
     };
-    queue.change_metadata(vec![stored]).await;
+    queue.server.change_metadata(vec![stored]).await;
     queue.create_target(TARGET.1).await;
     queue.produce("ab").await;
     let mut member = queue.member("a").await;
