@@ -6,7 +6,9 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use axum::Json;
 use axum::http::StatusCode;
-use dlog_client::{Client, CommittedOffset, CommittedOffsets, GroupInfo, GroupMember};
+use dlog_client::{
+    Client, CommittedOffset, CommittedOffsets, GroupInfo, GroupMember, StreamsTasks,
+};
 use dlog_security::acl::{Operation, Resource};
 use dlog_sort::ColdSort;
 use dlog_view::answers::{Ahead, Position};
@@ -28,7 +30,7 @@ const MAX_MEMBERS: usize = 1000;
 /// Limit of partitions whose leaders are asked. The lag of further ones is unknown.
 const MAX_MEASURED: usize = 10_000;
 
-/// Limit of partitions in the row of a member.
+/// Limit of partitions, and of tasks in each role, in the row of a member.
 const MAX_ASSIGNED: usize = 50;
 
 /// A topic and a partition.
@@ -91,6 +93,18 @@ struct MemberRow {
     /// Its first 50 partitions, by topic.
     assigned: BTreeMap<String, Vec<i32>>,
     assigned_count: usize,
+    /// Null unless it is a member of a streams group.
+    tasks: Option<MemberTasks>,
+}
+
+/// The tasks of a member, as Kafka Streams names them. Each list has the first 50.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct MemberTasks {
+    active: Vec<String>,
+    active_count: usize,
+    standby: Vec<String>,
+    standby_count: usize,
 }
 
 /// A group in one partition.
@@ -205,6 +219,7 @@ pub(super) async fn read(
     total.uncommitted_partitions = uncommitted;
     let (rows, page) = Page::cut(rows, query.after, query.limit, MAX_ROWS);
     let partitions = rows.into_iter().map(|(_, row)| row).collect();
+    let members = member_rows(&caller, &info).await?;
     let mut topics: Vec<_> = owners.keys().map(|key| &key.0).collect();
     topics.dedup();
     Ok(Json(GroupDetails {
@@ -213,12 +228,7 @@ pub(super) async fn read(
         version: version(&offsets),
         kind: info.kind,
         state: info.state.clone(),
-        members: info
-            .members
-            .iter()
-            .take(MAX_MEMBERS)
-            .map(member_row)
-            .collect(),
+        members,
         member_count: info.members.len(),
         topics: topics.into_iter().cloned().collect(),
         lag: GroupLag::known(total).filter(|_| uncommitted == 0 || !offsets.is_empty()),
@@ -311,7 +321,19 @@ fn offset_row(
     }
 }
 
-fn member_row(member: &GroupMember) -> MemberRow {
+async fn member_rows(caller: &Caller, info: &GroupInfo) -> Result<Vec<MemberRow>> {
+    let read_tasks = |client: Client| async move { client.streams_tasks(&info.group).await };
+    let tasks = match info.kind {
+        "streams" => caller.read(read_tasks).await?,
+        _ => BTreeMap::new(),
+    };
+    let members = info.members.iter().take(MAX_MEMBERS);
+    let rows = members.map(|it| member_row(it, tasks.get(&it.member_id)));
+    Ok(rows.collect())
+}
+
+fn member_row(member: &GroupMember, tasks: Option<&StreamsTasks>) -> MemberRow {
+    let first = |names: &[String]| names.iter().take(MAX_ASSIGNED).cloned().collect();
     let all = member.assigned.iter();
     let all = all.flat_map(|(topic, partitions)| partitions.iter().map(move |at| (topic, *at)));
     let mut assigned: BTreeMap<String, Vec<i32>> = BTreeMap::new();
@@ -325,5 +347,11 @@ fn member_row(member: &GroupMember) -> MemberRow {
         host: member.host.clone(),
         assigned,
         assigned_count: all.count(),
+        tasks: tasks.map(|it| MemberTasks {
+            active: first(&it.active),
+            active_count: it.active.len(),
+            standby: first(&it.standby),
+            standby_count: it.standby.len(),
+        }),
     }
 }

@@ -375,6 +375,13 @@ export interface MemberRow {
   host: string;
   id: string;
   instance_id?: string | null;
+  tasks?: MemberTasks | null;
+}
+export interface MemberTasks {
+  active: string[];
+  active_count: number;
+  standby: string[];
+  standby_count: number;
 }
 export interface OffsetRow {
   client_id?: string | null;

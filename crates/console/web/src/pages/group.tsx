@@ -1,7 +1,7 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { usePoll } from "../api/poll";
-import type { Causes, GroupDetails, MemberRow, OffsetRow } from "../api/types";
+import type { Causes, GroupDetails, MemberRow, MemberTasks, OffsetRow } from "../api/types";
 import { lagMs } from "../frame/history";
 import { address, dlog, session, useView } from "../frame/state";
 import { topicHref } from "../lib/address";
@@ -180,6 +180,12 @@ function assignedText({ assigned, assigned_count }: MemberRow): string {
   return (named || "no partitions") + (more > 0 ? ` and ${whole(more)} more` : "");
 }
 
+function tasksText({ active, active_count, standby, standby_count }: MemberTasks): string {
+  const list = (names: string[], count: number): string =>
+    (names.join(", ") || "none") + (count > names.length ? ` and ${whole(count - names.length)} more` : "");
+  return `active tasks ${list(active, active_count)} · standby tasks ${list(standby, standby_count)}`;
+}
+
 function Members({ group: { members, member_count } }: { group: GroupDetails }): JSX.Element {
   return (
     <Panel title="Members">
@@ -192,6 +198,7 @@ function Members({ group: { members, member_count } }: { group: GroupDetails }):
             <code class="dim">{member.host.replace(/^\//, "")}</code>
           </div>
           <p class="dim name">{assignedText(member)}</p>
+          {member.tasks && <p class="dim name">{tasksText(member.tasks)}</p>}
         </div>
       ))}
       {member_count === 0 && <p class="empty">No consumer of this group is running.</p>}
