@@ -7,6 +7,18 @@ use super::acquire::{Acquired, add_range, careful_group};
 use super::rules::Rules;
 use super::runs::{Lock, RunState};
 
+/// The most keys in a member's first fetch.
+const FIRST_FETCH_RECORDS: i64 = 16;
+
+/// A member that fetches with order per key.
+#[derive(Debug, Clone)]
+pub(super) struct Fetcher {
+    /// The time of its last fetch, by the monotonic clock.
+    fetched_ms: i64,
+    /// The most records in its next fetch. It grows by each record that the member gets, so full fetches double it.
+    max_records: i64,
+}
+
 /// The caller's answer for a record that could be acquired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Offer {
@@ -39,6 +51,13 @@ impl SharePartition {
         let most = max_records.min(share).min(self.free_locks(rules));
         let taken = self.choose(most, rules, offer);
         let count = taken.iter().map(|it| it.last - it.first + 1).sum::<i64>();
+        if let Some(fetcher) = self
+            .index
+            .as_mut()
+            .and_then(|it| it.members.get_mut(member))
+        {
+            fetcher.max_records = fetcher.max_records.saturating_add(count);
+        }
         let lock = Lock {
             member: member.clone(),
             until_ms: now_ms.saturating_add(rules.limits.lock_ms),
@@ -53,17 +72,23 @@ impl SharePartition {
         taken
     }
 
-    /// The most records of one fetch: with order, the member's share of the keys. Otherwise the first member would lock all keys.
+    /// The most records of one fetch: with order, the member's share of the keys. Otherwise one member would lock all keys.
+    /// The first member to fetch cannot know how many follow, so each member begins with small fetches.
     fn share_of(&mut self, member: &Arc<str>, rules: &Rules, now_ms: i64) -> i64 {
         let Some(index) = self.index.as_mut().filter(|index| index.is_ordered) else {
             return i64::MAX;
         };
         index.close_holes(&self.runs);
         let members = &mut index.members;
-        members.retain(|_, fetched_ms| now_ms - *fetched_ms <= rules.limits.lock_ms);
-        members.insert(member.clone(), now_ms);
-        let members = members.len() as i64;
-        (index.ready_count() + self.runs.tally().locked + members - 1) / members
+        members.retain(|_, it| now_ms - it.fetched_ms <= rules.limits.lock_ms);
+        let fetcher = members.entry(member.clone()).or_insert(Fetcher {
+            fetched_ms: now_ms,
+            max_records: FIRST_FETCH_RECORDS,
+        });
+        fetcher.fetched_ms = now_ms;
+        let (max_records, members) = (fetcher.max_records, members.len() as i64);
+        let keys = index.ready_count() + self.runs.tally().locked;
+        max_records.min((keys + members - 1) / members)
     }
 
     fn choose(
