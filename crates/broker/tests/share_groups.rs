@@ -46,7 +46,7 @@ pub async fn initialize(client: &mut Client, topic: Uuid, state_epoch: i32, star
 
 /// A member with its connection and session.
 pub struct Member {
-    client: Client,
+    pub client: Client,
     name: &'static str,
     topic: Uuid,
     epoch: i32,

@@ -12,7 +12,7 @@ use dlog_storage::{Log, ReadLimit};
 use super::decode::Chunk;
 use super::memory::PartMemory;
 use super::part::Now;
-use super::read::{ReadBatches, ReadLimits, read};
+use super::read::{ReadBatches, ReadLimits};
 use super::settings::QueueSettings;
 use super::{SharePart, ShareRefusal};
 use crate::coordinator::CoordinatorState;
@@ -171,7 +171,7 @@ impl Loader {
 
     fn read(&self, from: i64, max_records: i64) -> Result<Option<ReadBatches>, ShareRefusal> {
         let limits = read_limits(&self.settings, max_records);
-        read(&self.state.remote, self.part.partition(), from, limits)
+        self.part.read(&self.state.remote, from, limits)
     }
 
     fn decode(&mut self, batch: &Batch, offset: i64) -> Result<Arc<Chunk>, RecordError> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dlog_share::{Acquire, AcquireMode, Acquired, Span};
 use dlog_storage::{Log, SliceBytes};
 
-use super::read::{ReadBatches, ReadLimits, read, span_of};
+use super::read::{ReadBatches, ReadLimits, span_of};
 use super::{SharePart, ShareRefusal};
 use crate::coordinator::CoordinatorState;
 use crate::error::storage_error_code;
@@ -105,7 +105,7 @@ impl SharePart {
             let Some(from) = self.next_offset(state, log) else {
                 return Ok(AcquireResult::Nothing);
             };
-            let Some(read) = read(&state.remote, self.partition(), from, limits_of(take))? else {
+            let Some(read) = self.read(&state.remote, from, limits_of(take))? else {
                 return Ok(AcquireResult::Nothing);
             };
             let spans: Vec<Span> = read.spans.iter().map(span_of).collect();

@@ -18,6 +18,7 @@ use tokio::sync::{Notify, OnceCell, oneshot};
 
 use super::decode::Chunk;
 use super::memory::PartMemory;
+use super::read::FailedRead;
 use super::settings::QueueSettings;
 use super::store::Change;
 use super::{ShareRefusal, TopicPartition, persister};
@@ -36,6 +37,7 @@ pub struct SharePart {
     loading: Arc<tokio::sync::Mutex<()>>,
     /// Wakes the timer for an earlier deadline.
     sooner: Arc<Notify>,
+    pub(super) failed_read: FailedRead,
     inner: Mutex<Inner>,
 }
 
@@ -108,6 +110,7 @@ impl SharePart {
             loaded: OnceCell::new(),
             loading: Arc::default(),
             sooner: Arc::default(),
+            failed_read: FailedRead::none(),
             inner: Mutex::new(Inner {
                 life: Life::New,
                 writes: VecDeque::new(),

@@ -1,6 +1,7 @@
 //! Reads the batches of a share-partition from the disk or the store, and finds the aborted ones among them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use dlog_share::Span;
@@ -8,7 +9,7 @@ use dlog_storage::record::Batch;
 use dlog_storage::{AbortedTransaction, BatchSpan, LogSlice, ReadLimit, StorageError};
 use kafka_protocol::ResponseError;
 
-use super::ShareRefusal;
+use super::{SharePart, ShareRefusal};
 use crate::error::storage_error_code;
 use crate::partitions::Partition;
 use crate::remote::{ReadRequest, RecordRead, Remote, read_records};
@@ -72,8 +73,50 @@ impl ReadBatches {
     }
 }
 
-/// Reads batches from an offset on. `None` if there are none, or while they are downloaded.
-pub(super) fn read(
+/// The offset of the last read that has failed, until a read covers it.
+#[derive(Debug)]
+pub(super) struct FailedRead(AtomicI64);
+
+impl FailedRead {
+    const NONE: i64 = -1;
+
+    pub(super) fn none() -> Self {
+        Self(AtomicI64::new(Self::NONE))
+    }
+
+    pub(super) fn offset(&self) -> Option<i64> {
+        Some(self.0.load(Ordering::Relaxed)).filter(|it| *it != Self::NONE)
+    }
+
+    fn note(&self, from: i64, result: &Result<Option<ReadBatches>, ShareRefusal>) {
+        match result {
+            Ok(Some(read)) => {
+                let last = read.spans.last().map_or(from, |it| it.header.last_offset());
+                if self.offset().is_some_and(|it| (from..=last).contains(&it)) {
+                    self.0.store(Self::NONE, Ordering::Relaxed);
+                }
+            }
+            Ok(None) => {}
+            Err(_) => self.0.store(from, Ordering::Relaxed),
+        }
+    }
+}
+
+impl SharePart {
+    /// Reads batches from an offset on. `None` if there are none, or while they are downloaded.
+    pub(super) fn read(
+        &self,
+        remote: &Remote,
+        from: i64,
+        take: ReadLimits,
+    ) -> Result<Option<ReadBatches>, ShareRefusal> {
+        let result = read(remote, self.partition(), from, take);
+        self.failed_read.note(from, &result);
+        result
+    }
+}
+
+fn read(
     remote: &Remote,
     partition: &Arc<Partition>,
     from: i64,

@@ -47,6 +47,8 @@ pub(crate) struct PartStatus {
     pub(crate) blocker_key: Option<Bytes>,
     /// The reason why the last attempt to write dead letters has failed.
     pub(crate) letter_error: Option<String>,
+    /// An unfinished offset whose last read has failed.
+    pub(crate) unreadable_offset: Option<i64>,
 }
 
 /// The sums of a group's share-partitions on this node.
@@ -103,6 +105,7 @@ impl ShareGroups {
 impl SharePart {
     fn status(self: &Arc<Self>, state: &Arc<CoordinatorState>) -> Option<PartStatus> {
         let letter_error = self.letter_error();
+        let failed = self.failed_read.offset();
         self.step(state, |core, now| PartStatus {
             key: self.key().clone(),
             counts: core.counts(&now.rules),
@@ -110,6 +113,7 @@ impl SharePart {
             blocker: core.blocker(now.time),
             blocker_key: None,
             letter_error,
+            unreadable_offset: failed.filter(|&it| core.has_unfinished(it, it)),
         })
     }
 }

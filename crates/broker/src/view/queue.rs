@@ -49,6 +49,7 @@ pub(super) fn windows(state: &BrokerState, group: &str) -> Vec<ReportedWindow> {
             .blocker
             .map(|record| held(record, it.blocker_key.as_deref())),
         letter_error: it.letter_error,
+        unreadable_offset: it.unreadable_offset,
     });
     windows.collect()
 }

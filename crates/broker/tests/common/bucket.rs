@@ -181,20 +181,20 @@ pub async fn until_restored(server: &Server) {
     .await;
 }
 
+/// Asks a server a question of an operator.
+pub async fn ask(server: &Server, question: &Question) -> Reply {
+    let config = dlog_client::ClientConfig::new(server.address().to_string());
+    let client = dlog_client::Client::connect(config).await.unwrap();
+    let answer = client.call_own(KEY, serde_json::to_vec(question).unwrap().into());
+    serde_json::from_slice(&answer.await.unwrap()).unwrap()
+}
+
 /// Has a server do a task of an operator.
 pub async fn task(server: &Server, task: StoreTask) -> Result<StoreResult, String> {
-    let client =
-        dlog_client::Client::connect(dlog_client::ClientConfig::new(server.address().to_string()));
-    let (client, question) = (
-        client.await.unwrap(),
-        Question::Store {
-            id: Uuid::new_v4(),
-            task,
-        },
-    );
+    let id = Uuid::new_v4();
+    let question = Question::Store { id, task };
     loop {
-        let answer = client.call_own(KEY, serde_json::to_vec(&question).unwrap().into());
-        match serde_json::from_slice(&answer.await.unwrap()).unwrap() {
+        match ask(server, &question).await {
             Reply::GoesOn => {}
             Reply::Store(result) => return Ok(*result),
             Reply::Refused { message, .. } => return Err(message),

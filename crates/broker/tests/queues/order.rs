@@ -2,12 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use dlog_broker::observe::admin::{Question, Reply};
+use dlog_objects::SimFaults;
 use dlog_storage::record::{BatchBuilder, Compression, crc32c};
+use kafka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest};
 
 use super::{DELAY, NOTHING, ORDER, Queue, next, records, take};
-use crate::common::{now_ms, start_with};
+use crate::common::bucket::ask;
+use crate::common::{TEST_TIMEOUT, now_ms, start_with, topic_name};
 use crate::copies::TOPIC;
-use crate::share_groups::{ACCEPT, REJECT, RELEASE, transaction};
+use crate::share_groups::{ACCEPT, GROUP, REJECT, RELEASE, transaction};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_first_record_of_each_key_is_delivered_and_sent() {
@@ -219,4 +223,53 @@ async fn offloaded_records_keep_their_place() {
         got.extend(next(&mut member).await);
     }
     assert_eq!(got, [0, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_store_is_named_as_the_cause_until_it_answers_again() {
+    let bucket = crate::tiering::bucket();
+    let mut queue = Queue::on(bucket.start().await, &[ORDER]).await;
+    let join = ShareGroupHeartbeatRequest::default()
+        .with_group_id(GroupId(GROUP.into()))
+        .with_member_id("a".into())
+        .with_subscribed_topic_names(Some(vec![topic_name("jobs")]));
+    let earliest = ("share.auto.offset.reset", "earliest");
+    queue.configure(&[earliest]).await.unwrap();
+    let client = &mut queue.client;
+    assert_eq!(client.call(1, &join).await.error_code, 0);
+    client
+        .alter(TOPIC, "jobs", "remote.storage.enable", "true")
+        .await;
+    queue.produce("a").await;
+    crate::tiering::offload(&queue.server, "jobs").await;
+    bucket.set_faults(SimFaults {
+        refused_percent: 100,
+        ..SimFaults::default()
+    });
+    let question = Question::Why {
+        group: GROUP.into(),
+    };
+    let began = Instant::now();
+    let unreadable = async || {
+        assert!(began.elapsed() < TEST_TIMEOUT);
+        let mut member = queue.member("a").await;
+        member.send(100, 500, &[]).await;
+        member.client.receive_frame().await.unwrap();
+        match ask(&queue.server, &question).await {
+            Reply::Why(found) => found.causes.into_iter().find(|it| it.kind == "unreadable"),
+            other => panic!("{other:?}"),
+        }
+    };
+    let cause = loop {
+        if let Some(cause) = unreadable().await {
+            break cause;
+        }
+    };
+    assert_eq!(
+        cause.detail,
+        "The last read of offset 0 of jobs-0 has failed."
+    );
+
+    bucket.set_faults(SimFaults::default());
+    while unreadable().await.is_some() {}
 }

@@ -19,6 +19,7 @@ const WAITING_FACTOR: i64 = 10;
 /// The reason why members get no records of a partition. The causes have this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obstacle {
+    Unreadable,
     Letters,
     HotKey,
     Locked,
@@ -30,6 +31,9 @@ pub(super) enum Obstacle {
 
 pub(super) fn obstacle(facts: &Facts, partition: &Partition) -> Option<Obstacle> {
     let window = partition.window.as_ref()?;
+    if window.unreadable_offset.is_some() {
+        return Some(Obstacle::Unreadable);
+    }
     let blocker = window.blocker.as_ref()?;
     let held = window.not_due.saturating_add(window.letters);
     let reachable = if is_full(window) {
@@ -69,7 +73,7 @@ fn is_full(window: &ReportedWindow) -> bool {
 /// A partition with its window.
 type Found<'a> = (&'a Partition, &'a ReportedWindow);
 
-/// Letters that fail and full windows show at once. The other obstacles are causes only where the group is behind.
+/// Reads and letters that fail, and full windows show at once. The other obstacles are causes only where the group is behind.
 pub(super) fn find(facts: &Facts) -> Vec<Cause> {
     let mut blocked: BTreeMap<Obstacle, Vec<Found<'_>>> = BTreeMap::new();
     let mut full = Vec::new();
@@ -87,7 +91,8 @@ pub(super) fn find(facts: &Facts) -> Vec<Cause> {
         let Some(obstacle) = obstacle.filter(|it| *it != Obstacle::Letters || is_failing) else {
             continue;
         };
-        if obstacle != Obstacle::Letters && (is_full || facts.lags(partition)) {
+        let shows = is_full || obstacle == Obstacle::Unreadable || facts.lags(partition);
+        if obstacle != Obstacle::Letters && shows {
             blocked.entry(obstacle).or_default().push(found);
         }
         full.extend(is_full.then_some(found));
@@ -98,8 +103,34 @@ pub(super) fn find(facts: &Facts) -> Vec<Cause> {
 
 fn cause(facts: &Facts, obstacle: Obstacle, all: &[Found<'_>]) -> Option<Cause> {
     let (partition, window) = *all.iter().max_by_key(|it| it.1.unfinished)?;
-    let names = names(all);
-    let (kind, title, remedy) = match obstacle {
+    let (kind, title, remedy) = texts(obstacle, &names(all));
+    if let (Obstacle::Unreadable, Some(offset)) = (obstacle, window.unreadable_offset) {
+        let name = partition.name();
+        let detail = format!("The last read of offset {offset} of {name} has failed.");
+        return Some(Cause::new(kind, title, detail, remedy));
+    }
+    let blocker = window.blocker.as_ref();
+    let mut sentences = Vec::from_iter(blocker.map(|it| describe(facts, partition, it)));
+    if let (Obstacle::Letters, Some(error)) = (obstacle, &window.letter_error) {
+        let letters = count(window.letters, "letter");
+        let error = error.trim_end_matches('.');
+        sentences.push(format!("Writing {letters} has failed: {error}."));
+    }
+    Some(Cause {
+        bars: bars(window),
+        place: Some(place(partition, window)),
+        ..Cause::new(kind, title, sentences.join(" "), remedy)
+    })
+}
+
+/// The kind, the title and the remedy of an obstacle in these partitions.
+fn texts(obstacle: Obstacle, names: &str) -> (&'static str, String, &'static str) {
+    match obstacle {
+        Obstacle::Unreadable => (
+            "unreadable",
+            format!("Records of {names} cannot be read"),
+            "Check the object store with dlog remote status, and the disk of the leader with dlog cluster status. The group skips no record.",
+        ),
         Obstacle::Letters => (
             "letters_not_written",
             format!("Dead letters of {names} cannot be written"),
@@ -130,19 +161,7 @@ fn cause(facts: &Facts, obstacle: Obstacle, all: &[Found<'_>]) -> Option<Cause> 
             format!("Records of {names} wait for their delay or a retry"),
             "No change is needed if these pauses are intended. More members do not help.",
         ),
-    };
-    let blocker = window.blocker.as_ref();
-    let mut sentences = Vec::from_iter(blocker.map(|it| describe(facts, partition, it)));
-    if let (Obstacle::Letters, Some(error)) = (obstacle, &window.letter_error) {
-        let letters = count(window.letters, "letter");
-        let error = error.trim_end_matches('.');
-        sentences.push(format!("Writing {letters} has failed: {error}."));
     }
-    Some(Cause {
-        bars: bars(window),
-        place: Some(place(partition, window)),
-        ..Cause::new(kind, title, sentences.join(" "), remedy)
-    })
 }
 
 fn full_window(all: &[Found<'_>]) -> Option<Cause> {
@@ -196,7 +215,13 @@ pub(super) fn describe(facts: &Facts, partition: &Partition, record: &HeldRecord
         format!(", with the key {prefix}{},", key.text)
     });
     let (attempt, left) = (record.deliveries, duration(record.due_in_ms));
+    let unreadable = partition
+        .window
+        .as_ref()
+        .and_then(|it| it.unreadable_offset);
+    let is_unreadable = unreadable == Some(record.offset);
     let state = match record.hold {
+        Hold::Ready if is_unreadable => "waits until it can be read".to_owned(),
         Hold::Ready => "waits for a member".to_owned(),
         Hold::Locked => {
             let mut members = facts.members.iter();

@@ -44,6 +44,8 @@ pub struct ReportedWindow {
     pub blocker: Option<HeldRecord>,
     /// The error of the last attempt to write dead letters.
     pub letter_error: Option<String>,
+    /// An unfinished offset whose last read from the disk or the store has failed.
+    pub unreadable_offset: Option<i64>,
 }
 
 /// An unfinished record of a share-partition.
