@@ -65,8 +65,8 @@ final class StreamsApp {
         all.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
         all.put(StreamsConfig.RECONNECT_BACKOFF_MAX_MS_CONFIG, 500);
         all.put(StreamsConfig.consumerPrefix("auto.offset.reset"), "earliest");
-        // Only the first instance is a static member.
-        if (id.equals("s0")) {
+        // In a streams group, only the first instance is a static member.
+        if (!streamsProtocol || id.equals("s0")) {
             all.put(StreamsConfig.mainConsumerPrefix("group.instance.id"), prefix + "-" + id);
         }
         if (streamsProtocol) {

@@ -15,7 +15,7 @@ public final class SecurityMain {
             case "transactions" -> Report.step(mode, new RightsSteps(bootstrap, name)::transactions);
             case "share" -> Report.step(mode, new RightsSteps(bootstrap, name)::share);
             case "access" -> Report.step(mode, new RightsSteps(bootstrap, name)::access);
-            case "streams" -> StreamsApp.run(bootstrap, name, "only", arguments[3]);
+            case "streams" -> StreamsApp.run(bootstrap, name, "only", arguments[3], false);
             default -> throw new IllegalArgumentException("steady, transactions, share, access or streams");
         }
         System.exit(0);
