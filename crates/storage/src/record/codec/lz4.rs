@@ -126,6 +126,10 @@ pub(super) fn decompress(mut bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, 
     if !rest.is_empty() {
         return Err(damaged("bytes follow the frame"));
     }
+    // A cache may keep the buffer, and counts only its length.
+    if out.capacity() / 2 > out.len() {
+        out.shrink_to_fit();
+    }
     Ok(out)
 }
 

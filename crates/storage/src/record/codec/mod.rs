@@ -274,6 +274,14 @@ mod tests {
         }
     }
 
+    #[test]
+    fn lz4_keeps_no_room_for_the_declared_block() {
+        for frame in lz4_frames(&sample(1000)) {
+            let out = decompress(Compression::Lz4, &frame, 8 << 20).unwrap();
+            assert!(out.capacity() <= 2001, "{}", out.capacity());
+        }
+    }
+
     /// The library's own frame decoder is the reference. It does not see what follows the frame, or a missing end mark.
     #[test]
     fn lz4_accepts_no_changed_frame_that_the_library_refuses() {
