@@ -204,7 +204,7 @@ impl Loader {
     }
 
     fn scan_batches(&mut self, mut from: i64, mut read: ReadBatches) -> Result<(), ShareRefusal> {
-        for batch in read.load()? {
+        for batch in self.part.load_batches(from, &mut read)? {
             let header = batch.header();
             let whole = Span {
                 base_offset: header.base_offset,
@@ -271,13 +271,9 @@ impl Loader {
     fn reload_one(&mut self, offset: i64) -> Option<()> {
         let mut chunk = self.memory.chunk_at(offset);
         if chunk.is_none() {
-            let batch = self
-                .read(offset, 1)
-                .ok()??
-                .load()
-                .ok()?
-                .into_iter()
-                .next()?;
+            let mut read = self.read(offset, 1).ok()??;
+            let batches = self.part.load_batches(offset, &mut read).ok()?;
+            let batch = batches.into_iter().next()?;
             if batch.header().base_offset <= offset {
                 let Ok(decoded) = self.decode(&batch, offset) else {
                     // The batch was readable before. A new scan delivers it whole.

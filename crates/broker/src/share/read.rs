@@ -88,22 +88,26 @@ impl FailedRead {
         Some(self.0.load(Ordering::Relaxed)).filter(|it| *it != Self::NONE)
     }
 
+    fn set(&self, offset: i64) {
+        self.0.store(offset, Ordering::Relaxed);
+    }
+
     fn note(&self, from: i64, result: &Result<Option<ReadBatches>, ShareRefusal>) {
         match result {
             Ok(Some(read)) => {
                 let last = read.spans.last().map_or(from, |it| it.header.last_offset());
                 if self.offset().is_some_and(|it| (from..=last).contains(&it)) {
-                    self.0.store(Self::NONE, Ordering::Relaxed);
+                    self.set(Self::NONE);
                 }
             }
             Ok(None) => {}
-            Err(_) => self.0.store(from, Ordering::Relaxed),
+            Err(_) => self.set(from),
         }
     }
 }
 
 impl SharePart {
-    /// Reads batches from an offset on. `None` if there are none, or while they are downloaded.
+    /// As [`read`], for a delivery. A failure becomes a part of the status.
     pub(super) fn read(
         &self,
         remote: &Remote,
@@ -114,9 +118,19 @@ impl SharePart {
         self.failed_read.note(from, &result);
         result
     }
+
+    /// As [`ReadBatches::load`], for the result of [`Self::read`] from this offset on.
+    pub(super) fn load_batches(
+        &self,
+        from: i64,
+        read: &mut ReadBatches,
+    ) -> Result<Vec<Batch>, ShareRefusal> {
+        read.load().inspect_err(|_| self.failed_read.set(from))
+    }
 }
 
-fn read(
+/// Reads batches from an offset on. `None` if there are none, or while they are downloaded.
+pub(super) fn read(
     remote: &Remote,
     partition: &Arc<Partition>,
     from: i64,

@@ -5,7 +5,7 @@ use std::iter::Peekable;
 use dlog_storage::record::{Record, Records};
 
 use crate::coordinator::CoordinatorState;
-use crate::share::read::ReadLimits;
+use crate::share::read::{ReadLimits, read};
 use crate::share::{SharePart, ShareRefusal, decode};
 
 /// The content of the log at an offset. The numbers are the last offsets with the same content.
@@ -63,13 +63,14 @@ impl<'a> Originals<'a> {
                 ),
             }));
         }
-        let log_start = self.part.partition().log()?.log_start_offset();
+        let partition = self.part.partition();
+        let log_start = partition.log()?.log_start_offset();
         let unknown_until = self.unreadable_until.max(log_start - 1);
         if offset <= unknown_until {
             return Ok(Some(Original::Unknown(unknown_until)));
         }
         let limits = ReadLimits::new(1, 1, self.is_committed_only);
-        let Some(mut read) = self.part.read(&self.state.remote, offset, limits)? else {
+        let Some(mut read) = read(&self.state.remote, partition, offset, limits)? else {
             return Ok(None);
         };
         let Some(batch) = read.load()?.into_iter().next() else {
