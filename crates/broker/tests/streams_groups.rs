@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dlog_broker::observe::admin::{Question, Reply};
 use dlog_client::{Client, ClientConfig, CoordinatorKind};
 use dlog_metadata::MetadataRecord;
 use dlog_metadata::record::STREAMS_VERSION;
@@ -13,6 +14,7 @@ use dlog_security::AccessMode;
 use dlog_security::acl::{Operation, ResourceType};
 use kafka_protocol::ResponseError;
 
+use crate::common::bucket::ask;
 use crate::common::metadata::allow_anonymous;
 use crate::common::start;
 
@@ -156,6 +158,16 @@ async fn a_member_learns_why_it_gets_no_tasks() {
         "{missing:?}"
     );
     assert_eq!(client.group(GROUP).await.unwrap().state, "NotReady");
+    let question = Question::Why {
+        group: GROUP.into(),
+    };
+    let Reply::Why(found) = ask(&server, &question).await else {
+        panic!("no explanation");
+    };
+    assert_eq!(
+        Vec::from_iter(found.causes.iter().map(|it| &*it.kind)),
+        ["not_ready"]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -71,6 +71,7 @@ fn coordinated(progress: GroupProgress, image: &MetadataImage, now_ms: i64) -> C
     CoordinatedGroup {
         is_share: progress.figures.group_type == GroupType::Share,
         is_stable: progress.figures.state == GroupState::Stable,
+        is_not_ready: progress.figures.state == GroupState::NotReady,
         epoch: progress.figures.epoch,
         members: progress.members.into_iter().map(member).collect(),
         rebalances: progress

@@ -186,6 +186,7 @@ fn facts_of(state: &BrokerState, group: &CoordinatedGroup, offsets: &[ReportedOf
     Facts {
         is_share: group.is_share,
         is_stable: group.is_stable,
+        is_not_ready: group.is_not_ready,
         members: group
             .members
             .iter()

@@ -29,7 +29,18 @@ pub(super) fn stops_all(facts: &Facts) -> bool {
         .rebalances
         .last()
         .is_some_and(|it| it.0 < SETTLED_AFTER_MS);
-    no_members(facts).is_some() || (is_unsettled && rebalances(facts).is_some())
+    facts.is_not_ready
+        || no_members(facts).is_some()
+        || (is_unsettled && rebalances(facts).is_some())
+}
+
+pub(super) fn not_ready(facts: &Facts) -> Option<Cause> {
+    let title = "The group is not ready, so its members have no tasks";
+    let detail = "A topic of its topology is missing, or has the wrong number of partitions.";
+    let remedy =
+        "The log of the application names the topic. Correct it, and start the application again.";
+    let cause = || Cause::new("not_ready", title.to_owned(), detail.to_owned(), remedy);
+    facts.is_not_ready.then(cause)
 }
 
 pub(super) fn no_members(facts: &Facts) -> Option<Cause> {

@@ -27,6 +27,8 @@ pub struct Facts {
     pub is_share: bool,
     /// Whether no rebalance is in progress.
     pub is_stable: bool,
+    /// Whether it is a streams group that lacks a topic, or has one that does not fit.
+    pub is_not_ready: bool,
     /// Its members.
     pub members: Vec<Member>,
     /// The partitions with an offset or a member.

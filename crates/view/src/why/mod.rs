@@ -129,6 +129,7 @@ pub struct Place {
 /// Finds the causes of a group's lag.
 pub fn why(facts: &Facts) -> Explanation {
     let checks = [
+        blocked::not_ready,
         blocked::no_leader,
         blocked::no_members,
         blocked::open_transaction,

@@ -124,6 +124,9 @@ pub struct CoordinatedGroup {
     pub is_share: bool,
     /// Whether no rebalance is in progress.
     pub is_stable: bool,
+    /// Whether it is a streams group that lacks a topic, or has one that does not fit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_not_ready: bool,
     /// Its generation or epoch.
     pub epoch: i32,
     /// Its members.
