@@ -248,7 +248,7 @@ pub(super) fn bytes(bench: &Bench) -> Result<()> {
 /// The peak of anonymous memory while a group with order per key empties a backlog, and one of ten times that size. Each
 /// round has a new process.
 pub(super) fn memory(bench: &Bench) -> Result<()> {
-    let backlogs = [("short", 50_000), ("long", 500_000)].map(|(topic, records)| Backlog {
+    let backlogs = [("short", 200_000), ("long", 2_000_000)].map(|(topic, records)| Backlog {
         topic,
         records,
         value_bytes: 256,
