@@ -16,9 +16,15 @@ use kafka_protocol::ResponseError;
 
 use crate::common::bucket::ask;
 use crate::common::metadata::allow_anonymous;
-use crate::common::start;
+use crate::common::{Server, start};
 
 const GROUP: &str = "app";
+
+async fn connected() -> (Server, Client) {
+    let server = start().await;
+    let config = ClientConfig::new(server.address().to_string());
+    (server, Client::connect(config).await.unwrap())
+}
 
 fn joining(sources: &[&str], changelog: InternalTopic) -> HeartbeatRequest {
     let part = Subtopology {
@@ -81,10 +87,7 @@ async fn until(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_gets_its_internal_topics_and_tasks() {
-    let server = start().await;
-    let client = Client::connect(ClientConfig::new(server.address().to_string()))
-        .await
-        .unwrap();
+    let (server, client) = connected().await;
     client.create_topic("small", 1, 1, &[]).await.unwrap();
     client.create_topic("large", 2, 1, &[]).await.unwrap();
     let request = joining(&["small", "large"], changelog("compact"));
@@ -134,10 +137,7 @@ async fn a_member_gets_its_internal_topics_and_tasks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_learns_why_it_gets_no_tasks() {
-    let server = start().await;
-    let client = Client::connect(ClientConfig::new(server.address().to_string()))
-        .await
-        .unwrap();
+    let (server, client) = connected().await;
     for source in ["__consumer_offsets", "a b"] {
         let refused = until(&client, &joining(&[source], changelog("compact")), |_| true).await;
         assert_eq!(
@@ -172,10 +172,7 @@ async fn a_member_learns_why_it_gets_no_tasks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn internal_topics_need_the_right_to_create_them() {
-    let server = start().await;
-    let client = Client::connect(ClientConfig::new(server.address().to_string()))
-        .await
-        .unwrap();
+    let (server, client) = connected().await;
     client.create_topic("lines", 1, 1, &[]).await.unwrap();
     let allow = |kind, name, operation| MetadataRecord::AclAdded {
         acl: allow_anonymous(kind, name, operation),
@@ -212,10 +209,7 @@ async fn internal_topics_need_the_right_to_create_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_member_joins_while_a_node_has_an_older_release() {
-    let server = start().await;
-    let client = Client::connect(ClientConfig::new(server.address().to_string()))
-        .await
-        .unwrap();
+    let (server, client) = connected().await;
     let request = joining(&["lines"], changelog("compact"));
     until(&client, &request, |it| it.error_code == 0).await;
     let older = MetadataRecord::BrokerRegistered {
