@@ -48,6 +48,42 @@ fn deletions_new_partitions_and_new_topics_are_followed() {
     target.restarted(|| ()).await_status(missed);
 }
 
+/// The only deleted offset that the copy lacks has the marker of one of three open transactions.
+#[test]
+fn open_transactions_may_outnumber_the_offsets_that_the_source_has_deleted() {
+    let (source, target) = (Node::start(), Node::start());
+    source.run("topic create t --partitions 2");
+    let mut connection = Connection::open(source.server.kafka).unwrap();
+    let mut open = [("a", true), ("b", false), ("c", true)]
+        .map(|(id, commits)| Transaction::new(Protocol::V1, id, "t", 1, commits));
+    for transaction in &mut open {
+        for step in [Step::Init, Step::Add, Step::First] {
+            transaction.run(&mut connection, step).unwrap();
+        }
+    }
+    target.run(&create_from(&source));
+    retry("the open transactions", || {
+        let copied = target.try_run("consume t --from beginning")?;
+        anyhow::ensure!(copied.lines().count() == 3, "{copied}");
+        Ok(())
+    })
+    .unwrap();
+
+    let target = target.restarted(|| {
+        open[1].run(&mut connection, Step::End).unwrap();
+        let deletion = "topic delete-records t:0 --before 4 --execute";
+        retry("the marker", || source.try_run(deletion)).unwrap();
+        let produce = ["produce", "t", "--partition", "0"];
+        source.0.run_with(&produce, b"kept").unwrap();
+    });
+    target.await_status("the copy waits for the end of these transactions");
+
+    open[0].run(&mut connection, Step::End).unwrap();
+    open[2].run(&mut connection, Step::End).unwrap();
+    target.await_records("t", &["0/4=kept"]);
+    target.run("mirror cutover old");
+}
+
 #[test]
 fn a_topic_that_the_source_creates_again_stops_and_keeps_its_records() {
     let (source, target) = copied();

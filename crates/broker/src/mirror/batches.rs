@@ -100,14 +100,21 @@ impl Answered {
         for batch in &self.new {
             let begin = bytes.len();
             bytes.extend_from_slice(batch.bytes());
-            if batch.header().has_producer_id() && !is_planted(planted::Fault::UnchangedProducerIds)
-            {
-                let id = batch.header().producer_id.checked_add(PRODUCER_ID_SHIFT);
+            if batch.header().has_producer_id() {
+                let id = producer_id_here(batch.header().producer_id);
                 patch_producer_id(&mut bytes[begin..], id.ok_or(Fault::ProducerId)?)?;
             }
         }
         Ok(bytes.freeze())
     }
+}
+
+/// Returns the id that a producer of the source has in the copy, unless it overflows.
+pub(super) fn producer_id_here(id: i64) -> Option<i64> {
+    if is_planted(planted::Fault::UnchangedProducerIds) {
+        return Some(id);
+    }
+    id.checked_add(PRODUCER_ID_SHIFT)
 }
 
 /// Takes the next batch, and verifies its checksum.

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::batches::{Answered, Fault};
+use super::gap::Gap;
 use super::leader::{Slot, filling};
 use crate::host::HostState;
 use crate::partitions::Partition;
@@ -30,6 +31,12 @@ const SETTINGS_PAUSE: Duration = Duration::from_secs(15);
 
 /// After this time of empty answers below its high watermark, the source has no batch for those offsets.
 const MAX_EMPTY: Duration = Duration::from_secs(3);
+
+/// The status of a lane that reads ahead for a [`Gap`].
+const SEARCHING: &str = "the source has deleted records of open transactions before they were copied: the copy waits for the end of these transactions";
+
+/// The pause of a lane that cannot fill a [`Gap`] yet.
+const GAP_PAUSE: Duration = Duration::from_millis(50);
 
 /// The answer of the source for one partition.
 pub(super) enum Outcome {
@@ -97,6 +104,8 @@ pub(super) struct Lane {
     source_start: Option<(i64, Instant)>,
     /// The source has deleted the records before this offset.
     resume_at: i64,
+    /// The deleted offsets after the end of the log, until they are filled. A doubt voids the search.
+    gap: Option<Gap>,
     /// The end of the log before the last append.
     before_append: i64,
     /// A high watermark of the source that the log has not reached, and its time in Unix ms.
@@ -129,6 +138,7 @@ impl Lane {
             source_epoch: None,
             source_start: None,
             resume_at: 0,
+            gap: None,
             before_append: 0,
             goal: None,
             empty_since: None,
@@ -182,6 +192,7 @@ impl Lane {
         let (start, end) = (self.log.local_start_offset(), self.log.log_end_offset());
         match self.doubt {
             Some(_) if start < end && self.resume_at < end => end - 1,
+            None if let Some(offset) = self.gap.as_ref().and_then(Gap::search_offset) => offset,
             _ => end.max(self.resume_at),
         }
     }
@@ -205,20 +216,19 @@ impl Lane {
         let Some((start, _)) = self.source_start.take() else {
             return;
         };
-        self.resume_at = self.resume_at.max(start);
-        self.under_lock(state, |lane, _| Ok(lane.delete_old()?));
+        (self.resume_at, self.gap) = (self.resume_at.max(start), None);
+        self.under_lock(state, |lane, _| Ok(lane.delete_before(lane.resume_at)?));
     }
 
-    fn delete_old(&self) -> Result<(), StorageError> {
+    fn delete_before(&self, offset: i64) -> Result<(), StorageError> {
         // Until the log has passed the source's start, its records may be the only copy.
-        let is_due = self.log.log_start_offset() < self.resume_at
-            && self.resume_at <= self.log.high_watermark();
+        let is_due = self.log.log_start_offset() < offset && offset <= self.log.high_watermark();
         if is_due {
             debug_assert!(
                 self.slot.is_locked(),
                 "the lane deletes without the lock of a cut-over"
             );
-            self.log.delete_records_before(self.resume_at)?;
+            self.log.delete_records_before(offset)?;
             self.partition.notify_deletion();
         }
         Ok(())
@@ -233,6 +243,7 @@ impl Lane {
     ) {
         self.under_lock(state, |lane, slot| {
             slot.problem = None;
+            lane.gap.take_if(|_| lane.doubt.is_some());
             match outcome {
                 Outcome::Records {
                     bytes,
@@ -357,7 +368,7 @@ impl Lane {
         high_watermark: i64,
     ) -> Result<(), Setback> {
         let end = self.log.log_end_offset();
-        if answered.skips_beyond(end.max(self.resume_at), high_watermark) {
+        if answered.skips_beyond(end.max(self.fetch_offset()), high_watermark) {
             return Err(Setback::Wait(format!(
                 "the source has sent a damaged batch: it begins after the high watermark {high_watermark}"
             )));
@@ -377,6 +388,11 @@ impl Lane {
                 .map_or(Ok(()), |last| answered.compare(&last))?;
         }
         (self.doubt, self.answered_at) = (None, Instant::now());
+        if let Some(gap) = self.gap.as_mut().filter(|it| it.search_offset().is_some()) {
+            gap.search(answered);
+            slot.problem = gap.search_offset().map(|_| SEARCHING.to_owned());
+            return Ok(());
+        }
         let first = answered.new.first().map(|it| it.header().base_offset);
         let empty_until = answered
             .empty_until
@@ -384,8 +400,9 @@ impl Lane {
         if let Some(next) = first
             .or(empty_until)
             .filter(|next| end < self.resume_at.min(*next))
+            && !self.skip_deleted(state, slot, next)?
         {
-            self.skip_deleted(state, slot, next)?;
+            return Ok(());
         }
         if let Some(next) = empty_until.filter(|next| first.is_none() && end < *next) {
             filling(&self.log, self.epoch, state.now_ms(), |filler| {
@@ -395,7 +412,7 @@ impl Lane {
         if first.is_some() {
             self.append(state, answered, high_watermark)?;
         }
-        Ok(self.delete_old()?)
+        Ok(self.delete_before(self.resume_at)?)
     }
 
     fn last_batch(&self) -> Result<Option<Batch>, StorageError> {
@@ -411,17 +428,27 @@ impl Lane {
     }
 
     /// Prepares for records at `next`, after offsets that the source has deleted before they were copied. Markers may be among
-    /// those, so the open transactions end here. Their records are about to be deleted too.
-    fn skip_deleted(&self, state: &HostState, slot: &mut Slot, next: i64) -> Result<(), Setback> {
-        let (end, open) = (
-            self.log.log_end_offset(),
-            self.log.open_transactions().len(),
-        );
-        if open as i64 > next - end {
-            return Err(Setback::Stop(
-                "the source has deleted records of open transactions before they were copied"
-                    .to_owned(),
-            ));
+    /// those, so open transactions end here. Their records are about to be deleted too. Returns whether the log is ready.
+    fn skip_deleted(
+        &mut self,
+        state: &HostState,
+        slot: &mut Slot,
+        next: i64,
+    ) -> Result<bool, Setback> {
+        let (end, open) = (self.log.log_end_offset(), self.log.open_transactions());
+        let producers = || open.iter().map(|(id, ..)| *id);
+        let gap = self
+            .gap
+            .take()
+            .unwrap_or_else(|| Gap::new(end, next, producers().collect()));
+        let leaves_open = !producers().all(|id| gap.aborts(id));
+        if gap.search_offset().is_some() || leaves_open && self.log.high_watermark() < end {
+            (self.gap, self.paused_until) = (Some(gap), Instant::now() + GAP_PAUSE);
+            return Ok(false);
+        }
+        if leaves_open {
+            // The next marker of a producer may be that of a later transaction. It must not commit the old records.
+            self.delete_before(end)?;
         }
         // A log that was never complete begins where the source does.
         if end > 0 || slot.complete_ms.is_some() {
@@ -429,9 +456,10 @@ impl Lane {
             let (topic, partition) = (&self.partition.topic, self.partition.index);
             tracing::warn!(event = "mirror_records_missed", %topic, partition, from = end, to = self.resume_at, "the source has deleted these offsets before they were copied");
         }
-        Ok(filling(&self.log, self.epoch, state.now_ms(), |filler| {
-            filler.abort_open(0)
-        })?)
+        filling(&self.log, self.epoch, state.now_ms(), |filler| {
+            filler.abort_selected(0, |id| gap.aborts(id))
+        })?;
+        Ok(true)
     }
 
     fn append(

@@ -2,6 +2,7 @@
 //!
 //! * `source`: the connections to the source. `survey`: its topics. `describe`: its settings. `source_groups`: its groups.
 //! * `copy`: the task of each node. It sends the fetches of `round`. `lane` applies an answer to one log, and `batches` reads it.
+//!   `gap` handles offsets that the source has deleted too early.
 //! * `leader`: what a leader reports, and its steps of a cut-over.
 //! * `groups`: the copy of group offsets, which `commit` stores. `share_starts`: those of share groups. `group_settings`: their settings.
 //! * `inventory`: what the source has and the mirror leaves out; `servers` and `facilities` cover the whole cluster, and `omissions` has the words.
@@ -24,6 +25,7 @@ mod copy;
 mod cutover;
 mod describe;
 mod facilities;
+mod gap;
 mod group_settings;
 mod groups;
 mod inventory;

@@ -41,8 +41,18 @@ impl<'a> Filler<'a> {
 
     /// Appends an abort marker for each open transaction. `fence` is added to the epoch of its producer.
     pub(crate) fn abort_open(&self, fence: i16) -> Result<(), StorageError> {
+        self.abort_selected(fence, |_| true)
+    }
+
+    /// As [`Self::abort_open`], for the selected producer ids.
+    pub(crate) fn abort_selected(
+        &self,
+        fence: i16,
+        is_selected: impl Fn(i64) -> bool,
+    ) -> Result<(), StorageError> {
         let producers = self.log.producers();
-        for producer in producers.iter().filter(|it| it.current_txn_start.is_some()) {
+        let open = producers.iter().filter(|it| it.current_txn_start.is_some());
+        for producer in open.filter(|it| is_selected(it.producer_id)) {
             let marker = EndTxnMarker {
                 committed: false,
                 coordinator_epoch: producer.coordinator_epoch.max(0),
