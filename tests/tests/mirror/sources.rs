@@ -269,10 +269,10 @@ fn find(frame: &[u8], text: &[u8]) -> Option<usize> {
 
 #[test]
 fn damaged_batches_and_oversized_answers_are_refused() {
-    let damage: Change = |frame| _ = find(frame, b"secret").map(|at| frame[at] ^= 1);
-    let oversize: Change = |frame| _ = find(frame, b"secret").map(|_| frame[0] = 0x7f);
+    let damage: Change = |frame| _ = find(frame, b"poison").map(|at| frame[at] ^= 1);
+    let oversize: Change = |frame| _ = find(frame, b"poison").map(|_| frame[0] = 0x7f);
     // The base offset lies 67 bytes before the value of the first record, outside of the checksum.
-    let shift: Change = |frame| _ = find(frame, b"secret").map(|at| frame[at - 64] ^= 1);
+    let shift: Change = |frame| _ = find(frame, b"poison").map(|at| frame[at - 64] ^= 1);
     for (change, reason) in [
         (damage, "damaged batch"),
         (oversize, "invalid answer"),
@@ -283,16 +283,16 @@ fn damaged_batches_and_oversized_answers_are_refused() {
         source.produce("t", "a b c");
         target.run(&create_from(&source));
         target.await_records("t", &ABC);
-        source.produce("t", "secret");
+        source.produce("t", "poison");
         target.await_status(reason);
         assert_eq!(target.records("t"), ABC);
     }
 }
 
-/// Removes the batches with the word `secret` from an answer to the mirror, as Kafka's compaction does with a last batch.
-fn remove_secret(frame: &mut Vec<u8>) {
+/// Removes the batches with the word `poison` from an answer to the mirror, as Kafka's compaction does with a last batch.
+fn remove_poison(frame: &mut Vec<u8>) {
     const HEADER_BYTES: usize = 9;
-    if find(frame, b"secret").is_none() {
+    if find(frame, b"poison").is_none() {
         return;
     }
     let mut body = bytes::Bytes::from(frame.split_off(HEADER_BYTES));
@@ -303,7 +303,7 @@ fn remove_secret(frame: &mut Vec<u8>) {
         .flat_map(|it| &mut it.partitions)
     {
         it.records
-            .take_if(|records| find(records, b"secret").is_some());
+            .take_if(|records| find(records, b"poison").is_some());
     }
     answer.encode(frame, 13).unwrap();
     let length = u32::try_from(frame.len() - 4).unwrap();
@@ -312,7 +312,7 @@ fn remove_secret(frame: &mut Vec<u8>) {
 
 #[test]
 fn a_last_offset_without_a_batch_is_skipped_only_in_a_compacted_topic() {
-    let (source, target) = (behind_proxy(remove_secret), Node::start());
+    let (source, target) = (behind_proxy(remove_poison), Node::start());
     source.run("topic create t --partitions 1 -c cleanup.policy=compact");
     source.run("topic create plain --partitions 1");
     let write =
@@ -320,9 +320,9 @@ fn a_last_offset_without_a_batch_is_skipped_only_in_a_compacted_topic() {
     write(&source, b"1:a");
     target.run(&create_from(&source));
     target.await_records("t", &ABC[..1]);
-    write(&source, b"2:secret");
+    write(&source, b"2:poison");
     source.commit("g", "t", 2);
-    source.produce("plain", "secret");
+    source.produce("plain", "poison");
     target.await_offset("g", 2);
     target.await_status("the source sends no batch for the offsets 0 to 1");
     target.refused("mirror cutover old --dry-run", "plain-0 does not advance");
