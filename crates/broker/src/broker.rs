@@ -84,7 +84,13 @@ struct Bound {
 impl Bound {
     fn new(env: Env, mut config: BrokerConfig) -> Result<Self> {
         opening::check(&config)?;
-        tokens::check(&*env.disk, &BrokerValues::given(&config.settings).security)?;
+        let given = Box::new(BrokerValues::given(&config.settings));
+        tokens::check(&*env.disk, &given.security)?;
+        tokens::check_sign_on(
+            &*env.disk,
+            &given.security,
+            given.server.console_url.as_deref(),
+        )?;
         dlog_protocol::shape::prepare();
         let most_connections = opening::reserve_files(&config, listener::raise_open_file_limit());
         // Ports are taken first, so that a second server on them fails before it touches the data.
@@ -451,8 +457,17 @@ impl Broker {
         opening::security::check_reload(&self.state.config, settings)?;
         let security = BrokerValues::given(settings).security;
         tokens::check(&*self.state.env.disk, &security)?;
+        let console_url = self.state.settings().server.console_url.clone();
+        tokens::check_sign_on(&*self.state.env.disk, &security, console_url.as_deref())?;
         let reloaded = self.state.give_settings(settings);
         self.state.tokens.apply_settings(&self.state);
+        if reloaded
+            .changed
+            .keys()
+            .any(|name| name.starts_with("dlog.oauthbearer.groups."))
+        {
+            self.state.clients.end_token_logins();
+        }
         self.tls.check_now();
         let peer_security = self.state.settings().security.peer_security.clone();
         self.tls.change_peer_security(&peer_security);

@@ -495,6 +495,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         commit_lines: crate::access::CommitLines::default(),
         quotas: Quotas::default(),
         passwords: Passwords::new(&folder.process),
+        profiles: crate::access::profiles::Profiles::default(),
         tokens: Arc::new(Tokens::default()),
         backups: Arc::default(),
     });

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use crate::access::commit_lines::CommitLines;
 use crate::access::denials::Denials;
 use crate::access::passwords::Passwords;
+use crate::access::profiles::Profiles;
 use crate::access::quotas::Quotas;
 use crate::access::tokens::Tokens;
 use crate::api::fetch::follower_sessions::FollowerSessions;
@@ -48,12 +49,14 @@ pub struct BrokerState {
     pub denials: Denials,
     /// Bounds the audit log for commits without membership.
     pub commit_lines: CommitLines,
-    /// The bytes that clients with quotas have left.
+    /// The amounts that clients with quotas have left.
     pub quotas: Quotas,
     /// Checks passwords that arrive as text.
     pub(crate) passwords: Passwords,
     /// Checks the tokens of an identity provider.
     pub(crate) tokens: Arc<Tokens>,
+    /// The groups of sessions that do not fit into a cookie.
+    pub(crate) profiles: Profiles,
     /// Backups, and the tasks of operators in the store.
     pub backups: Arc<Backups>,
     /// Copies topics of other clusters.

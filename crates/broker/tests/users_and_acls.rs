@@ -468,10 +468,10 @@ async fn quotas_are_stored_and_selected_as_in_kafka() {
         (user, &[(PRODUCER, -1.0)], 42),
         (user, &[(PRODUCER, 0.5)], 42),
         (user, &[(PRODUCER, 1.0), (PRODUCER, 2.0)], 42),
-        (user, &[(PRODUCER, 7.0), ("request_percentage", 50.0)], 42),
-        (user, &[("controller_mutation_rate", 5.0)], 42),
+        (user, &[(PRODUCER, 7.0), ("request_percentage", -50.0)], 42),
+        (user, &[("connection_creation_rate", 5.0)], 42),
         (
-            &[("ip", Some("10.0.0.1"))],
+            &[("ip", Some("app.example"))],
             &[("connection_creation_rate", 5.0)],
             42,
         ),

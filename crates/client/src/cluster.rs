@@ -21,7 +21,8 @@ use uuid::Uuid;
 use crate::BoxFuture;
 use crate::connection::{Connection, text};
 use crate::error::{ClientError, Result};
-use crate::login::ClientLogin;
+use crate::login::{ClientLogin, Credentials};
+use crate::tokens::TokenSource;
 
 /// Delay before a request is repeated while a leader or coordinator is being elected.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -163,6 +164,7 @@ pub struct Client {
 
 struct Shared {
     config: ClientConfig,
+    credentials: Option<Credentials>,
     cache: Mutex<Cache>,
 }
 
@@ -186,15 +188,28 @@ impl Client {
     /// # Errors
     /// [`ClientError::Unreachable`] with the last reason if no broker answers.
     pub async fn connect(config: ClientConfig) -> Result<Self> {
-        let client = Self::unconnected(config);
+        Self::connect_with_tokens(config, None).await
+    }
+
+    /// As [`Client::connect`]. With a source of tokens, the client logs in with OAUTHBEARER instead of `config.login`.
+    ///
+    /// # Errors
+    /// As [`Client::connect`]; [`ClientError::Login`] if the source has no token, or the broker refuses it.
+    pub async fn connect_with_tokens(
+        config: ClientConfig,
+        tokens: Option<Arc<dyn TokenSource>>,
+    ) -> Result<Self> {
+        let fixed = config.login.clone().map(Credentials::Fixed);
+        let client = Self::unconnected(config, tokens.map(Credentials::Tokens).or(fixed));
         client.any().await?;
         Ok(client)
     }
 
-    fn unconnected(config: ClientConfig) -> Self {
+    fn unconnected(config: ClientConfig, credentials: Option<Credentials>) -> Self {
         Self {
             shared: Arc::new(Shared {
                 config,
+                credentials,
                 cache: Mutex::default(),
             }),
         }
@@ -292,11 +307,9 @@ impl Client {
         Box::pin(async move {
             let config = &self.shared.config;
             let (net, id, timeout) = (&config.net, &config.client_id, config.timeout);
-            match (&config.act_for, &config.login) {
+            match (&config.act_for, &self.shared.credentials) {
                 (Some(client), _) => Connection::open_for(net, address, id, timeout, client).await,
-                (_, Some(login)) => {
-                    Connection::open_with_login(net, address, id, timeout, login).await
-                }
+                (_, Some(login)) => Connection::open_with(net, address, id, timeout, login).await,
                 (None, None) => Connection::open(net, address, id, timeout).await,
             }
         })
@@ -405,10 +418,11 @@ impl Client {
             Ok(answers)
         };
         // The cluster soon removes a broker that does not answer. Waiting for it must not use up the time for a retry.
-        let quick = Self::unconnected(ClientConfig {
+        let config = ClientConfig {
             timeout: self.timeout().min(LEADER_TIMEOUT),
             ..self.shared.config.clone()
-        });
+        };
+        let quick = Self::unconnected(config, self.shared.credentials.clone());
         loop {
             let may_be_slow = began.elapsed() >= self.timeout() / 2;
             let asked = ask_all(if may_be_slow { self } else { &quick });

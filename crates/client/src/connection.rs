@@ -29,8 +29,9 @@ use tokio::task::AbortHandle;
 
 use crate::BoxFuture;
 use crate::error::{ClientError, Result};
-use crate::login::{self, ClientLogin};
+use crate::login::{self, ClientLogin, Credentials};
 use crate::requests::{Head, Requests};
+use crate::tokens::CLUSTER_TAG;
 
 /// The reason for closing a connection after a time-out.
 const ANSWER_TIMED_OUT: &str = "an answer did not come in time";
@@ -90,7 +91,7 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Self> {
         let halves = connect(net, address, timeout).await?;
-        Self::begin(halves, address, client_id, timeout, None).await
+        Self::begin(halves, address, client_id, timeout, None, None).await
     }
 
     /// As [`Connection::open`], from a node of the cluster. All requests have the rights of the client in `act_for`.
@@ -105,7 +106,7 @@ impl Connection {
         act_for: &ActFor,
     ) -> Result<Self> {
         let halves = connect(net, address, timeout).await?;
-        Self::begin(halves, address, client_id, timeout, Some(act_for)).await
+        Self::begin(halves, address, client_id, timeout, Some(act_for), None).await
     }
 
     /// As [`Connection::open`], over a stream that is connected already.
@@ -118,7 +119,7 @@ impl Connection {
         client_id: &str,
         timeout: Duration,
     ) -> Result<Self> {
-        Self::begin(halves, address, client_id, timeout, None).await
+        Self::begin(halves, address, client_id, timeout, None, None).await
     }
 
     fn begin<'a>(
@@ -127,6 +128,7 @@ impl Connection {
         client_id: &'a str,
         timeout: Duration,
         act_for: Option<&'a ActFor>,
+        cluster_id: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Self>> {
         Box::pin(async move {
             let mut connection = Self {
@@ -140,7 +142,7 @@ impl Connection {
                     .map_err(|error| ClientError::Usage(error.to_string()))?;
                 connection.call_own(act_for::KEY, body.into()).await?;
             }
-            connection.negotiate().await?;
+            connection.negotiate(cluster_id).await?;
             connection.requests.expect_no_login();
             Ok(connection)
         })
@@ -157,7 +159,24 @@ impl Connection {
         timeout: Duration,
         login: &ClientLogin,
     ) -> Result<Self> {
-        let mut connection = Self::open(net, address, client_id, timeout).await?;
+        let login = Credentials::Fixed(login.clone());
+        Self::open_with(net, address, client_id, timeout, &login).await
+    }
+
+    pub(crate) async fn open_with(
+        net: &Net,
+        address: &str,
+        client_id: &str,
+        timeout: Duration,
+        login: &Credentials,
+    ) -> Result<Self> {
+        let cluster_id = match login {
+            Credentials::Tokens(source) => source.cluster_id(),
+            Credentials::Fixed(_) => None,
+        };
+        let halves = connect(net, address, timeout).await?;
+        let mut connection =
+            Self::begin(halves, address, client_id, timeout, None, cluster_id).await?;
         let versions = login::Versions {
             handshake: connection.version_of::<SaslHandshakeRequest>(1)?,
             authenticate: connection.version_of::<SaslAuthenticateRequest>(2)?,
@@ -174,9 +193,12 @@ impl Connection {
         Ok(connection)
     }
 
-    async fn negotiate(&mut self) -> Result<()> {
+    /// Kafka accepts only one valid ApiVersions before a login, so this one also names the expected cluster.
+    async fn negotiate(&mut self, cluster_id: Option<&str>) -> Result<()> {
         const NEWEST: i16 = 3;
+        let expected = cluster_id.map(|id| (CLUSTER_TAG, Bytes::from(id.to_owned())));
         let request = ApiVersionsRequest::default()
+            .with_unknown_tagged_fields(expected.into_iter().collect())
             .with_client_software_name(StrBytes::from_static_str("dlog"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         let prepared = self.requests.encode(&request, NEWEST)?;
@@ -193,6 +215,13 @@ impl Connection {
         } else {
             self.requests.decode::<ApiVersionsRequest>(frame, NEWEST)?
         };
+        if answer.error_code == ResponseError::InconsistentClusterId.code() {
+            let reason = "another cluster has this address now, and gets no token: run dlog login again, or dlog logout";
+            return Err(ClientError::Login {
+                address: self.address().to_owned(),
+                reason: reason.to_owned(),
+            });
+        }
         ClientError::check(
             answer.error_code,
             || format!("ApiVersions of {}", self.address()),

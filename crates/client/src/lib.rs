@@ -32,6 +32,7 @@ mod ranges;
 mod requests;
 mod share_consumer;
 mod streams_groups;
+mod tokens;
 mod transactions;
 mod users;
 
@@ -66,6 +67,7 @@ pub use share_consumer::{
     Acknowledgement, Deliveries, Delivery, ShareConsumer, ShareConsumerConfig,
 };
 pub use streams_groups::StreamsTasks;
+pub use tokens::{CLUSTER_TAG, TokenResult, TokenSource};
 pub use transactions::{ActiveProducer, ListedTransaction, TransactionFilter, TransactionInfo};
 pub use users::UserInfo;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dlog_env::Random;
+use dlog_security::oauth::TokenMessage;
 use dlog_security::plain::PlainMessage;
 use dlog_security::sasl::{Mechanism, password_alternative};
 use dlog_security::scram::{ScramClient, ScramMechanism};
@@ -17,6 +18,7 @@ use kafka_protocol::messages::{
 use crate::connection::text;
 use crate::error::{ClientError, Result};
 use crate::requests::Requests;
+use crate::tokens::TokenSource;
 
 /// Servers refuse a second login less than a second after the first one.
 const MIN_RENEWAL_DELAY: Duration = Duration::from_millis(1100);
@@ -28,7 +30,7 @@ pub struct ClientLogin {
     pub mechanism: Mechanism,
     /// The user.
     pub user: UserName,
-    /// The password.
+    /// The password, or the token of OAUTHBEARER.
     pub password: Secret,
     /// Source of nonces.
     pub random: Random,
@@ -47,6 +49,60 @@ impl ClientLogin {
     }
 }
 
+/// The means with which a connection logs in.
+#[derive(Clone)]
+pub(crate) enum Credentials {
+    Fixed(ClientLogin),
+    Tokens(Arc<dyn TokenSource>),
+}
+
+/// The first step of a login. It is prepared while other requests go on.
+enum Opening {
+    Plain(Secret),
+    Token(Secret),
+    Scram(ScramMechanism, ScramClient),
+}
+
+impl Credentials {
+    async fn opening(&self) -> Result<Opening, String> {
+        let login = match self {
+            Self::Fixed(login) => login,
+            Self::Tokens(source) => {
+                // A task of its own, because a source that is dropped halfway may lose its new refresh token.
+                let own = source.clone();
+                let token = tokio::spawn(async move { own.token().await }).await;
+                let token = token
+                    .map_err(|error| error.to_string())?
+                    .map_err(|error| error.to_string())?;
+                return Ok(Opening::Token(TokenMessage::encode(
+                    &token,
+                    source.extensions(),
+                )));
+            }
+        };
+        Ok(match login.mechanism {
+            Mechanism::Plain => {
+                let (user, password) = (login.user.clone(), login.password.clone());
+                Opening::Plain(PlainMessage { user, password }.to_bytes())
+            }
+            Mechanism::OAuthBearer => Opening::Token(TokenMessage::encode(&login.password, &[])),
+            Mechanism::Scram(mechanism) => {
+                Opening::Scram(mechanism, scram_client(mechanism, login))
+            }
+        })
+    }
+}
+
+impl Opening {
+    fn mechanism(&self) -> Mechanism {
+        match self {
+            Self::Plain(_) => Mechanism::Plain,
+            Self::Token(_) => Mechanism::OAuthBearer,
+            Self::Scram(mechanism, _) => Mechanism::Scram(*mechanism),
+        }
+    }
+}
+
 /// The versions in which the requests of a login are sent.
 #[derive(Clone, Copy)]
 pub(crate) struct Versions {
@@ -60,15 +116,16 @@ pub(crate) struct Versions {
 /// [`ClientError::Login`] when the server refuses the login or cannot prove that it knows the user.
 pub(crate) async fn log_in(
     requests: &Requests,
-    login: &ClientLogin,
+    login: &Credentials,
     versions: Versions,
 ) -> Result<Option<Duration>> {
-    let _turn = requests.begin_login().await;
     let failed = |reason: String| ClientError::Login {
         address: requests.address().to_owned(),
         reason,
     };
-    let mechanism = login.mechanism.name();
+    let opening = login.opening().await.map_err(failed)?;
+    let _turn = requests.begin_login().await;
+    let mechanism = opening.mechanism().name();
     let handshake = SaslHandshakeRequest::default().with_mechanism(text(mechanism));
     let answer = requests
         .call_in_login(&handshake, versions.handshake)
@@ -105,21 +162,18 @@ pub(crate) async fn log_in(
             }
         }
     };
-    let answer = match login.mechanism {
-        Mechanism::Plain => {
-            let message = PlainMessage {
-                user: login.user.clone(),
-                password: login.password.clone(),
-            };
-            send(message.to_bytes().expose().to_vec()).await?
+    let answer = match opening {
+        Opening::Plain(message) => send(message.expose().to_vec()).await?,
+        Opening::Token(message) => {
+            let answer = send(message.expose().to_vec()).await?;
+            if !answer.auth_bytes.is_empty() {
+                // The server sends its reason after this byte (RFC 7628, 3.2.3).
+                send(vec![1]).await?;
+                return Err(failed("the token is refused".to_owned()));
+            }
+            answer
         }
-        Mechanism::OAuthBearer => {
-            return Err(failed(
-                "this client logs in with passwords, not with tokens".to_owned(),
-            ));
-        }
-        Mechanism::Scram(mechanism) => {
-            let client = scram_client(mechanism, login);
+        Opening::Scram(_, client) => {
             let first = send(client.first_message()).await?;
             // This takes a few ms, and a client has nothing else to do on this connection.
             let proof = client.answer(&first.auth_bytes);
@@ -140,7 +194,7 @@ fn advice(enabled: &[&str]) -> String {
     let usable: Vec<_> = enabled.iter().copied().filter(has_password).collect();
     if usable.is_empty() {
         let (names, instead) = (enabled.join(", "), password_alternative(enabled));
-        return format!("it accepts only [{names}], which this client does not support: {instead}");
+        return format!("it accepts only [{names}], and no password: {instead}");
     }
     format!("set sasl.mechanism to one of: {}", usable.join(", "))
 }
@@ -155,7 +209,7 @@ fn scram_client(mechanism: ScramMechanism, login: &ClientLogin) -> ScramClient {
 /// It has no time limit: requests that wait for the login have theirs, and close the connection when it is over.
 pub(crate) async fn renew(
     requests: Arc<Requests>,
-    login: ClientLogin,
+    login: Credentials,
     versions: Versions,
     mut lifetime: Duration,
 ) {

@@ -31,10 +31,11 @@ pub const MAX_ANSWER_BYTES: u32 = 256 << 20;
 const QUEUE: usize = 64;
 
 /// Advice if the broker closes a new connection without TLS.
-const IS_IT_TLS: &str = "; does it speak TLS? (security.protocol, with --command-config)";
+const IS_IT_TLS: &str = "; does it speak TLS? (security.protocol, with --command-config) \
+    It may also limit the connections from this address";
 
 /// Advice if the broker closes a new connection after ApiVersions.
-const IS_IT_LOGIN: &str = "; does it ask for a login? (security.protocol, with --command-config) \
+const IS_IT_LOGIN: &str = "; does it ask for a login? (security.protocol, with --command-config, or dlog login) \
     If it is degraded, name other brokers too";
 
 /// The first bytes of an alert in TLS, with which a server answers a request without TLS.
@@ -403,7 +404,7 @@ async fn read_frame(
         });
     }
     if prefix.starts_with(&TLS_ALERT) {
-        let reason = "the server speaks TLS on this port: set security.protocol=SSL or SASL_SSL, with --command-config";
+        let reason = "the server speaks TLS on this port: set security.protocol=SSL or SASL_SSL, with --command-config, or dlog login";
         return Err(EndReason::Tls(reason.to_owned()));
     }
     let len =

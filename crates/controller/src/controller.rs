@@ -254,6 +254,14 @@ impl Controller {
         self.published.image.load_full()
     }
 
+    /// Whether the newest metadata have quotas. Each request asks, so this loads no image.
+    #[inline]
+    pub fn has_quotas(&self) -> bool {
+        self.published
+            .has_quotas
+            .load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// The newest metadata with the id of the last applied entry.
     pub fn state(&self) -> Arc<MetadataState> {
         self.published.state()

@@ -95,6 +95,8 @@ pub struct Published {
     env: LogEnv,
     /// The image of the newest state, for readers that must not wait for each other.
     pub(crate) image: ArcSwap<MetadataImage>,
+    /// Whether that image has quotas.
+    pub(crate) has_quotas: AtomicBool,
     states: watch::Sender<Arc<MetadataState>>,
     /// Locked while a state is published, so that [`take_touched`](Self::take_touched) returns an image that includes the
     /// changes.
@@ -109,6 +111,7 @@ impl Published {
         Self {
             env: env.clone(),
             image: ArcSwap::new(state.image.clone()),
+            has_quotas: AtomicBool::new(state.image.security().has_quotas()),
             states: watch::Sender::new(state),
             touched: Mutex::default(),
             changes: AtomicU64::new(0),
@@ -125,6 +128,8 @@ impl Published {
         let mut touched = self.touched.lock();
         note(&mut touched);
         self.image.store(state.image.clone());
+        self.has_quotas
+            .store(state.image.security().has_quotas(), Ordering::Relaxed);
         self.states.send_replace(Arc::new(state));
     }
 

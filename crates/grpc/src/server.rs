@@ -112,6 +112,7 @@ impl GrpcPort {
         let reflection_v1alpha = reflection().build_v1alpha().ok();
         let router = Server::builder()
             .max_concurrent_streams(MAX_CALLS_PER_CONNECTION)
+            .http2_max_header_list_size(dlog_security::http::MAX_HEADER_BYTES as u32)
             .timeout(CALL_START_TIMEOUT)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

@@ -10,7 +10,7 @@
 
 pub use dlog_replication::{PartitionState, ReportedIsr};
 use dlog_security::acl::Acl;
-use dlog_security::quota::QuotaEntity;
+use dlog_security::quota::{QuotaEntity, is_byte_rate};
 use dlog_security::scram::{Credential, ScramMechanism};
 use dlog_security::{AccessMode, Secret, UserName};
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ use crate::restore::Restore;
 use crate::tiering::TieringChange;
 
 /// Newest version of the encoding that this release can read.
-pub const ENCODING_VERSION: u32 = 12;
+pub const ENCODING_VERSION: u32 = 13;
 
 /// The newest version to which [`LevelRaised`](MetadataRecord::LevelRaised) raises a cluster. Records of [`SECURITY_VERSION`] do
 /// without, so that a cluster that has none of them can go back to an older release.
@@ -62,6 +62,10 @@ pub const QUEUE_VERSION: u32 = 12;
 
 /// The first version whose nodes coordinate streams groups (KIP-1071). No record of the metadata needs it.
 pub const STREAMS_VERSION: u32 = 12;
+
+/// The first version of the encoding with ACLs for groups of users, and with other quotas than those for bytes. The rule of
+/// [`SECURITY_VERSION`] applies to it, too.
+pub const TEAMS_VERSION: u32 = 13;
 
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -310,6 +314,8 @@ impl MetadataRecord {
     /// ([`LevelRaised`](Self::LevelRaised)) has reached that version.*
     fn since_version(&self) -> u32 {
         match self {
+            Self::AclAdded { acl } | Self::AclRemoved { acl } if acl.has_group() => TEAMS_VERSION,
+            Self::QuotaChanged { key, .. } if !is_byte_rate(key) => TEAMS_VERSION,
             Self::AclAdded { acl } | Self::AclRemoved { acl } if acl.has_range() => {
                 ACL_RANGE_VERSION
             }

@@ -25,6 +25,8 @@ pub struct SecurityImage {
     /// Whether the ACLs decide.
     pub mode: AccessMode,
     quotas: RedBlackTreeMapSync<QuotaEntity, Quotas>,
+    /// The number of entities with each quota.
+    quota_counts: RedBlackTreeMapSync<String, usize>,
 }
 
 impl SecurityImage {
@@ -36,6 +38,11 @@ impl SecurityImage {
     /// Whether there is any quota.
     pub fn has_quotas(&self) -> bool {
         !self.quotas.is_empty()
+    }
+
+    /// Whether any entity has the quota with this name.
+    pub fn has_quota(&self, key: &str) -> bool {
+        self.quota_counts.contains_key(key)
     }
 
     /// The quotas of an entity.
@@ -66,10 +73,15 @@ impl SecurityImage {
             MetadataRecord::AccessModeChanged { mode } => self.mode = *mode,
             MetadataRecord::QuotaChanged { entity, key, value } => {
                 let mut quotas = self.quotas.get(entity).cloned().unwrap_or_default();
-                match value {
+                let before = match value {
                     Some(value) => quotas.insert(key.clone(), value.clone()),
                     None => quotas.remove(key),
                 };
+                let count = self.quota_counts.get(key).copied().unwrap_or(0);
+                match count + usize::from(value.is_some()) - usize::from(before.is_some()) {
+                    0 => _ = self.quota_counts.remove_mut(key),
+                    count => self.quota_counts.insert_mut(key.clone(), count),
+                }
                 if quotas.is_empty() {
                     self.quotas.remove_mut(entity);
                 } else {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::principal::{Caller, Principal, PrincipalError};
+use crate::profile::{Identity, Profile};
 use crate::scram::ScramMechanism;
 use crate::users::{Login, Proof};
 
@@ -20,6 +21,9 @@ pub struct ActFor {
     /// The credential that the client logged in with: the mechanism and the number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     credential: Option<(ScramMechanism, u64)>,
+    /// Earlier releases ignore it. The cluster has no ACLs for groups while one of them runs.
+    #[serde(default, skip_serializing_if = "Profile::is_empty")]
+    profile: Profile,
     /// When the token of the client ends, in Unix ms. The node that the client is connected to ends its calls then.
     #[serde(skip)]
     pub token_ends_ms: Option<i64>,
@@ -36,6 +40,7 @@ impl ActFor {
         Self {
             principal: principal.to_string(),
             host,
+            profile: Profile::default(),
             credential: login.and_then(|login| match login.proof {
                 Proof::Password { mechanism, number } => Some((mechanism, number)),
                 Proof::Token { .. } | Proof::Certificate => None,
@@ -45,6 +50,21 @@ impl ActFor {
                 Proof::Password { .. } | Proof::Certificate => None,
             }),
         }
+    }
+
+    /// Requests for a client that has logged in.
+    #[must_use]
+    pub fn of(identity: Identity, host: IpAddr) -> Self {
+        Self {
+            profile: identity.profile,
+            ..Self::new(Some(&identity.login), host)
+        }
+    }
+
+    /// The groups and the person.
+    #[must_use]
+    pub fn profile(&self) -> &Profile {
+        &self.profile
     }
 
     /// The principal, such as `User:billing`.
@@ -66,7 +86,10 @@ impl ActFor {
             }),
             _ => None,
         };
-        Ok((Caller::new(principal, self.host), login))
+        Ok((
+            Caller::new(principal, self.host).with_profile(self.profile.clone()),
+            login,
+        ))
     }
 }
 

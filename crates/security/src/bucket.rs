@@ -1,4 +1,4 @@
-//! The bytes that clients with a common quota have left.
+//! The amount that clients with a common quota have left: bytes, time, partitions or connections.
 
 use std::time::Duration;
 
@@ -8,17 +8,22 @@ const SAVED_S: f64 = 10.0;
 /// Longest pause for one request. Clients give up on a request after 30 s.
 pub const MAX_PAUSE: Duration = Duration::from_secs(15);
 
-/// A count of bytes that grows with the rate of a quota.
+/// The longest time that Kafka's protocol can name, in seconds.
+const MAX_DEBT_S: f64 = i32::MAX as f64 / 1000.0;
+
+/// A balance that grows with the rate of a quota.
 ///
-/// A request may take more bytes than there are. The client then pauses until the debt is paid, at most [`MAX_PAUSE`]; its next
+/// A request may take more than there is. The client then pauses until the debt is paid, at most [`MAX_PAUSE`]; its next
 /// requests pay the rest.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bucket {
     /// Negative while there is a debt.
-    bytes: f64,
+    balance: f64,
     since_ms: i64,
-    /// The rate at the last request, in bytes per second.
+    /// The rate at the last request, per second.
     rate: f64,
+    /// The highest balance, in seconds of the rate.
+    saved_s: f64,
 }
 
 impl Bucket {
@@ -26,29 +31,74 @@ impl Bucket {
     #[must_use]
     pub fn new(now_ms: i64) -> Self {
         Self {
-            bytes: 0.0,
+            balance: 0.0,
             since_ms: now_ms,
             rate: 0.0,
+            saved_s: SAVED_S,
+        }
+    }
+
+    /// A bucket that begins with all its savings: this many seconds of its rate.
+    #[must_use]
+    pub fn full(saved_s: f64, now_ms: i64) -> Self {
+        Self {
+            balance: f64::MAX,
+            saved_s,
+            ..Self::new(now_ms)
         }
     }
 
     /// Takes bytes at a rate, in bytes per second. Returns how long the client has to pause.
     pub fn take(&mut self, bytes: usize, rate: f64, now_ms: i64) -> Duration {
-        let elapsed_s = (now_ms - self.since_ms).max(0) as f64 / 1000.0;
-        self.since_ms = self.since_ms.max(now_ms);
+        self.refill(rate, now_ms);
+        self.spend(bytes as f64).min(MAX_PAUSE)
+    }
+
+    /// Adds the amount for the time since the last call.
+    pub fn refill(&mut self, rate: f64, now_ms: i64) {
         self.rate = rate;
-        self.bytes = (self.bytes + elapsed_s * rate).min(SAVED_S * rate) - bytes as f64;
-        match self.bytes < 0.0 {
-            true => Duration::from_secs_f64((-self.bytes / rate).min(MAX_PAUSE.as_secs_f64())),
-            false => Duration::ZERO,
+        self.balance = self.balance_at(now_ms).min(self.saved_s * rate);
+        self.since_ms = self.since_ms.max(now_ms);
+    }
+
+    /// Takes an amount. Returns the time until the debt is paid.
+    pub fn spend(&mut self, amount: f64) -> Duration {
+        self.balance -= amount;
+        self.time_until(0.0)
+    }
+
+    /// Takes an amount if the balance is at least `needed`.
+    ///
+    /// # Errors
+    /// The time until the balance reaches that.
+    pub fn spend_from(&mut self, needed: f64, amount: f64) -> Result<(), Duration> {
+        if self.balance < needed {
+            return Err(self.time_until(needed));
         }
+        self.balance -= amount;
+        Ok(())
+    }
+
+    fn time_until(&self, amount: f64) -> Duration {
+        if self.balance >= amount {
+            return Duration::ZERO;
+        }
+        Duration::from_secs_f64(((amount - self.balance) / self.rate).min(MAX_DEBT_S))
+    }
+
+    /// Limits the debt to the size of the savings.
+    pub fn limit_debt(&mut self) {
+        self.balance = self.balance.max(-self.saved_s * self.rate);
     }
 
     /// Whether the bucket is the same as a new one, or better.
     #[must_use]
     pub fn is_idle(&self, now_ms: i64) -> bool {
-        let elapsed_s = (now_ms - self.since_ms).max(0) as f64 / 1000.0;
-        self.bytes + elapsed_s * self.rate >= SAVED_S * self.rate
+        self.balance_at(now_ms) >= self.saved_s * self.rate
+    }
+
+    fn balance_at(&self, now_ms: i64) -> f64 {
+        self.balance + (now_ms - self.since_ms).max(0) as f64 / 1000.0 * self.rate
     }
 }
 

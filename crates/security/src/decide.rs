@@ -65,8 +65,8 @@ impl fmt::Display for Decision<'_> {
 
 /// Decides whether a caller may do an operation on a resource.
 ///
-/// Nodes and super users may do everything. For all others, a matching DENY wins over each ALLOW, and without an ALLOW
-/// the operation is denied.
+/// Nodes and super users may do everything. For all others, a matching DENY for the user or one of its groups wins over each
+/// ALLOW. Without an ALLOW the operation is denied.
 #[must_use]
 pub fn decide<'a>(
     acls: &'a Acls,
@@ -82,7 +82,7 @@ pub fn decide<'a>(
         return Decision::Denied(DenyRule::NodesOnly);
     }
     let mut allow = None;
-    for acl in acls.matching(caller.principal(), on) {
+    for acl in acls.matching(caller, on) {
         if !acl.decides_on(caller, operation) {
             continue;
         }
@@ -119,7 +119,7 @@ pub fn decide_any_topic<'a>(
         return Decision::Denied(DenyRule::Acl(deny));
     }
     let mut allowing = acls
-        .of_type(caller.principal(), ResourceType::Topic)
+        .of_type(caller, ResourceType::Topic)
         .filter(|acl| acl.permission == Permission::Allow && acl.decides_on(caller, operation));
     let remaining = allowing.find(|allow| {
         let mut denying = denying(acls, caller, operation, &allow.name);
@@ -154,7 +154,7 @@ pub fn authorized_operations(
 fn unlimited(settings: &AccessSettings, caller: &Caller) -> Option<AllowRule<'static>> {
     if *caller.principal() == Principal::Node {
         Some(AllowRule::Node)
-    } else if settings.super_users.contains(caller.principal()) {
+    } else if settings.super_users.includes(caller) {
         Some(AllowRule::SuperUser)
     } else {
         None
@@ -168,7 +168,7 @@ fn denying<'a, 'b>(
     operation: Operation,
     name: &'b str,
 ) -> impl Iterator<Item = &'a Acl> + use<'a, 'b> {
-    acls.matching(caller.principal(), Resource::topic(name))
+    acls.matching(caller, Resource::topic(name))
         .filter(move |acl| acl.permission == Permission::Deny && acl.decides_on(caller, operation))
 }
 

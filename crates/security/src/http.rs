@@ -11,6 +11,9 @@ use crate::oauth::TokenMessage;
 use crate::plain::PlainMessage;
 use crate::secret::Secret;
 
+/// Size limit of the headers of a request. A token with 1,000 UUIDs as its groups has 53 kB.
+pub const MAX_HEADER_BYTES: usize = 64 << 10;
+
 /// The part of a request that its login depends on.
 #[derive(Clone, Debug)]
 pub struct HttpLogin {
@@ -36,7 +39,7 @@ pub enum Credentials {
 }
 
 /// The content of the console's form. Unlike the header `authorization`, it can have a user name with a colon.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum LoginForm {
     /// A user with a password.
     Password {

@@ -6,6 +6,7 @@
 //! | is the password right | [`sasl::SaslServer`], with the credentials in [`Users`] |
 //! | which user has this certificate | [`certificate::CertificateRules`] |
 //! | is the token valid | [`oauth::verify`] |
+//! | which groups has its user | [`Profile`] |
 //! | who sends a request to the gRPC or HTTP port | [`http::HttpLogin`] |
 //! | is the cookie of the console valid | [`session::Sessions`] |
 //! | may the caller do this | [`decide`], with the ACLs in [`acl::Acls`] and [`AccessSettings`] |
@@ -21,6 +22,7 @@
 
 pub mod acl;
 pub mod act_for;
+pub mod address_limits;
 pub mod bucket;
 pub mod certificate;
 mod decide;
@@ -29,6 +31,7 @@ pub mod login;
 pub mod oauth;
 pub mod plain;
 mod principal;
+pub mod profile;
 pub mod quota;
 mod rights;
 pub mod sasl;
@@ -36,12 +39,14 @@ pub mod scram;
 mod secret;
 pub mod session;
 mod settings;
+pub mod url;
 mod users;
 
 pub use decide::{AllowRule, Decision, DenyRule, authorized_operations, decide, decide_any_topic};
 pub use principal::{
     Caller, MAX_USER_NAME_BYTES, Principal, PrincipalError, UserName, UserNameError,
 };
+pub use profile::{GroupName, Identity, Profile};
 pub use rights::Rights;
 pub use secret::Secret;
 pub use settings::{AccessMode, AccessSettings, SuperUsers, SuperUsersError, UnknownMode};

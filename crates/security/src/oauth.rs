@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::principal::{UserName, UserNameError};
+use crate::profile::{Identity, Profile};
 use crate::sasl::Failure;
 use crate::secret::Secret;
 use crate::users::{Login, Proof};
@@ -369,10 +370,24 @@ pub fn verify(
     expected: &Expected<'_>,
     now_ms: i64,
 ) -> Result<Login, TokenError> {
+    verify_claims(token, keys, expected, now_ms).map(|(login, _)| login)
+}
+
+/// As [`verify`], and also returns all claims.
+///
+/// # Errors
+/// [`TokenError`].
+pub fn verify_claims(
+    token: &str,
+    keys: &TokenKeys,
+    expected: &Expected<'_>,
+    now_ms: i64,
+) -> Result<(Login, Map<String, Value>), TokenError> {
     let (claims, signer) = check_signature(token, keys)?;
-    let (user, ends_ms) = check_claims(&decode(claims)?, expected, now_ms)?;
+    let claims = decode(claims)?;
+    let (user, ends_ms) = check_claims(&claims, expected, now_ms)?;
     let proof = Proof::Token { ends_ms, signer };
-    Ok(Login { user, proof })
+    Ok((Login { user, proof }, claims))
 }
 
 /// Returns the encoded claims, and the key that signed them.
@@ -471,6 +486,23 @@ impl TokenMessage {
         }
     }
 
+    /// Returns the message with which a client sends a token, and extensions (KIP-342).
+    #[must_use]
+    pub fn encode(token: &Secret, extensions: &[(String, String)]) -> Secret {
+        let pairs: String = extensions
+            .iter()
+            .flat_map(|(name, value)| [name, "=", value, "\x01"])
+            .collect();
+        let parts = [
+            b"n,,\x01auth=Bearer ",
+            token.expose(),
+            b"\x01",
+            pairs.as_bytes(),
+            b"\x01",
+        ];
+        Secret::new(parts.concat())
+    }
+
     /// Reads a message. Extensions are ignored.
     pub(crate) fn parse(message: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(message).ok()?;
@@ -510,6 +542,21 @@ impl TokenMessage {
         expected: &Expected<'_>,
         now_ms: i64,
     ) -> Result<Login, Failure> {
+        self.identify(keys, expected, None, now_ms)
+            .map(|it| it.login)
+    }
+
+    /// As [`Self::check`], and reads the groups from a claim.
+    ///
+    /// # Errors
+    /// Also when the groups may be incomplete.
+    pub fn identify(
+        &self,
+        keys: &TokenKeys,
+        expected: &Expected<'_>,
+        groups_claim: Option<&str>,
+        now_ms: i64,
+    ) -> Result<Identity, Failure> {
         let refused = |reason: &dyn fmt::Display| {
             let cause = format!("the token is refused: {reason}");
             Failure {
@@ -518,15 +565,16 @@ impl TokenMessage {
             }
         };
         let token = std::str::from_utf8(self.token.expose()).map_err(|_| TokenError::Form);
-        let login = token.and_then(|token| verify(token, keys, expected, now_ms));
-        let login = login.map_err(|error| refused(&error))?;
+        let login = token.and_then(|token| verify_claims(token, keys, expected, now_ms));
+        let (login, claims) = login.map_err(|error| refused(&error))?;
+        let profile = Profile::of_claims(&claims, groups_claim).map_err(|error| refused(&error))?;
         let user = login.user.as_str();
         let claimed = user.strip_prefix(expected.user_prefix).unwrap_or(user);
         match &self.authzid {
             Some(other) if other != user && other != claimed => {
                 Err(refused(&"the authorization id is not its user"))
             }
-            _ => Ok(login),
+            _ => Ok(Identity { login, profile }),
         }
     }
 }

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::profile::{GROUP_PREFIX, GroupsError, Profile};
+
 /// Most bytes in the name of a user.
 pub const MAX_USER_NAME_BYTES: usize = 255;
 
@@ -142,22 +144,33 @@ pub(crate) fn strip_user_prefix(text: &str) -> Result<&str, PrincipalError> {
         .ok_or_else(|| PrincipalError::NotAUser(text.to_owned()))
 }
 
+fn group_hint(text: &str) -> String {
+    if !text.to_ascii_lowercase().starts_with("group:") {
+        return String::new();
+    }
+    format!(
+        ". ACLs and super.users also accept `{GROUP_PREFIX}NAME`, where {}",
+        GroupsError::Name
+    )
+}
+
 /// The reason why a text is not a principal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrincipalError {
     /// The text does not begin with `User:`.
-    #[error("`{0}` is not a user; users are written `User:NAME`")]
+    #[error("`{name}` is not a user; users are written `User:NAME`{hint}", name = .0, hint = group_hint(.0))]
     NotAUser(String),
     /// The text after `User:` is not the name of a user.
     #[error(transparent)]
     Name(#[from] UserNameError),
 }
 
-/// The principal and the host of a connection. Every decision is about a caller.
+/// The principal, the groups and the host of a connection. Every decision is about a caller.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Caller {
     principal: Principal,
     host: IpAddr,
+    profile: Profile,
 }
 
 impl Caller {
@@ -167,7 +180,21 @@ impl Caller {
         Self {
             principal,
             host: host.to_canonical(),
+            profile: Profile::default(),
         }
+    }
+
+    /// The same caller with the profile of its token.
+    #[must_use]
+    pub fn with_profile(self, profile: Profile) -> Self {
+        Self { profile, ..self }
+    }
+
+    /// The groups and the person.
+    #[must_use]
+    #[inline]
+    pub fn profile(&self) -> &Profile {
+        &self.profile
     }
 
     /// The identity of the connection.

@@ -1,18 +1,31 @@
-//! Quotas: how many bytes per second clients may send and receive.
+//! Quotas: the bytes, the time, the partitions and the connections that clients may use in a second.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::address_limits::parse_address;
 use crate::principal::{ANONYMOUS, UserName, UserNameError};
 
-/// The names of the quotas, as in Kafka: for the bytes of produce requests, and for those of fetched records.
+/// The quotas for the bytes of produce requests, and for those of fetched records. All releases with quotas obey them.
 pub const KEYS: [&str; 2] = ["producer_byte_rate", "consumer_byte_rate"];
+
+/// The quota for the time of requests, in percent of one thread (KIP-124).
+pub const REQUEST_PERCENTAGE: &str = "request_percentage";
+
+/// The quota for created and deleted partitions per second (KIP-599).
+pub const MUTATION_RATE: &str = "controller_mutation_rate";
+
+/// The quota for new connections per second (KIP-612). It is the only quota of an address.
+pub const CONNECTION_RATE: &str = "connection_creation_rate";
+
+/// The types of the parts of an entity, as Kafka's protocol names them.
+pub const ENTITY_TYPES: [&str; 3] = ["user", "client-id", "ip"];
 
 /// Most bytes of a client id. A request cannot have a longer one.
 const MAX_CLIENT_ID_BYTES: usize = i16::MAX as usize;
 
-/// The user or the client id of a quota.
+/// The user, the client id or the address of a quota.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaName {
@@ -44,9 +57,18 @@ impl QuotaName {
             len => Err(QuotaError::ClientId(len)),
         }
     }
+
+    /// The clients with this IP address.
+    ///
+    /// # Errors
+    /// When the text is no address.
+    pub fn ip(text: &str) -> Result<Self, EntityError> {
+        let address = parse_address(text).ok_or_else(|| EntityError::Address(text.to_owned()))?;
+        Ok(Self::Named(address.to_string()))
+    }
 }
 
-/// The clients that a quota applies to: a user, a client id, or the clients of a user with an id.
+/// The clients that a quota applies to: a user, a client id, the clients of a user with an id, or an address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct QuotaEntity {
     /// The user.
@@ -55,15 +77,103 @@ pub struct QuotaEntity {
     /// The client id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_id: Option<QuotaName>,
+    /// The IP address, in its shortest form. An entity with an address has no other part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip: Option<QuotaName>,
+}
+
+impl QuotaEntity {
+    /// Reads the parts of an entity: each has one of the [`ENTITY_TYPES`], and a name or `None` for any.
+    ///
+    /// # Errors
+    /// When no client can match the entity.
+    pub fn of_parts<'a>(
+        parts: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<Self, EntityError> {
+        let mut entity = Self::default();
+        for (kind, name) in parts {
+            let (place, name) = match kind {
+                "user" => (&mut entity.user, name.map(QuotaName::user).transpose()?),
+                "client-id" => (
+                    &mut entity.client_id,
+                    name.map(QuotaName::client_id).transpose()?,
+                ),
+                "ip" => (&mut entity.ip, name.map(QuotaName::ip).transpose()?),
+                _ => return Err(EntityError::Type(kind.to_owned())),
+            };
+            if place.replace(name.unwrap_or(QuotaName::Any)).is_some() {
+                return Err(EntityError::Twice(kind.to_owned()));
+            }
+        }
+        let has_client = entity.user.is_some() || entity.client_id.is_some();
+        if has_client == entity.ip.is_some() {
+            return Err(EntityError::Parts);
+        }
+        Ok(entity)
+    }
+
+    /// The parts that the entity has, with their types.
+    pub fn parts(&self) -> impl Iterator<Item = (&'static str, &QuotaName)> {
+        let parts = ENTITY_TYPES
+            .into_iter()
+            .zip([&self.user, &self.client_id, &self.ip]);
+        parts.filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
+    }
+
+    /// Checks a quota of this entity, and returns its value as text.
+    ///
+    /// # Errors
+    /// When the entity cannot have this quota, or the value is outside of its range.
+    pub fn check(&self, key: &str, value: f64) -> Result<String, EntityError> {
+        let (is_valid, range) = match (key, self.ip.is_some()) {
+            (CONNECTION_RATE, true) => (
+                (1.0..=f64::from(i32::MAX)).contains(&value) && value.fract() == 0.0,
+                "a whole number from 1 to 2147483647",
+            ),
+            (REQUEST_PERCENTAGE | MUTATION_RATE, false) => {
+                (value > 0.0 && value.is_finite(), "a number above 0")
+            }
+            (_, false) if is_byte_rate(key) => return Ok(check(key, value)?),
+            _ => return Err(EntityError::Key(key.to_owned())),
+        };
+        let wrong = || EntityError::Value(key.to_owned(), range, value);
+        is_valid.then(|| value.to_string()).ok_or_else(wrong)
+    }
+}
+
+/// The reason why an entity, or a quota for it, is refused.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[non_exhaustive]
+pub enum EntityError {
+    /// No entity has a part of this type.
+    #[error("there are no quotas for `{0}`")]
+    Type(String),
+    /// The entity has two parts of this type.
+    #[error("the entity contains {0} twice")]
+    Twice(String),
+    /// The entity is empty, or has an address and another part.
+    #[error("an entity has a user, a client-id or both, or else only an ip")]
+    Parts,
+    /// The name is no address.
+    #[error("`{0}` is not an IP address; the server looks up no host names")]
+    Address(String),
+    /// The entity cannot have this quota.
+    #[error(
+        "there is no quota `{0}` for this entity; users and client ids have producer_byte_rate, consumer_byte_rate, {REQUEST_PERCENTAGE} and {MUTATION_RATE}, and addresses have {CONNECTION_RATE}"
+    )]
+    Key(String),
+    /// The quota, its range, and the value outside of it.
+    #[error("{0} is {1}, and not {2}; to lift a limit, remove the quota")]
+    Value(String, &'static str, f64),
+    /// A name or a rate of bytes is refused.
+    #[error(transparent)]
+    Quota(#[from] QuotaError),
 }
 
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let parts = [("user", &self.user), ("client id", &self.client_id)];
-        let named = parts
-            .into_iter()
-            .filter_map(|(kind, name)| Some((kind, name.as_ref()?)));
-        for (at, (kind, name)) in named.enumerate() {
+        for (at, (kind, name)) in self.parts().enumerate() {
+            let kind = kind.replace('-', " ");
             if at > 0 {
                 f.write_str(" with ")?;
             }
@@ -95,14 +205,20 @@ pub enum QuotaError {
     ClientId(usize),
 }
 
-/// Checks a quota, and returns its value as text.
+/// Whether a quota is one of the [`KEYS`].
+#[must_use]
+pub fn is_byte_rate(key: &str) -> bool {
+    KEYS.contains(&key)
+}
+
+/// Checks one of the [`KEYS`], and returns its value as text.
 ///
 /// # Errors
 /// When there is no quota with this name, or the value is not a number of bytes.
 pub fn check(key: &str, bytes_per_second: f64) -> Result<String, QuotaError> {
     /// Kafka stores the value as a signed number with 64 bits.
     const MAX: f64 = i64::MAX as f64;
-    if !KEYS.contains(&key) {
+    if !is_byte_rate(key) {
         return Err(QuotaError::Key(key.to_owned()));
     }
     if !(1.0..=MAX).contains(&bytes_per_second) || bytes_per_second.fract() != 0.0 {
@@ -150,11 +266,13 @@ pub fn find<T>(
             let entity = QuotaEntity {
                 user: of_user.name(user),
                 client_id: of_client.name(client_id),
+                ip: None,
             };
             if let Some(found) = quota(&entity) {
                 let sharing = QuotaEntity {
                     user: own(entity.user, user),
                     client_id: own(entity.client_id, client_id),
+                    ip: None,
                 };
                 return Some((sharing, found));
             }
@@ -193,7 +311,9 @@ impl QuotaFilter {
             (Some(_), None) => false,
             (Some(Wanted::Only(wanted)), Some(name)) => wanted == name,
         };
-        selects(&self.user, &entity.user) && selects(&self.client_id, &entity.client_id)
+        selects(&self.user, &entity.user)
+            && selects(&self.client_id, &entity.client_id)
+            && selects(&None, &entity.ip)
     }
 }
 
@@ -213,6 +333,7 @@ mod tests {
         QuotaEntity {
             user: name(user),
             client_id: name(client_id),
+            ip: None,
         }
     }
 

@@ -12,4 +12,9 @@ pub trait Rights: Send + Sync {
 
     /// Whether the caller may do an operation on any topic, existing or not.
     fn may_on_any_topic(&self, operation: Operation) -> bool;
+
+    /// The name of the person in the caller's token, for the audit log.
+    fn person(&self) -> Option<&str> {
+        None
+    }
 }

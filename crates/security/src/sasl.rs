@@ -26,7 +26,7 @@ pub fn password_alternative(mechanisms: &[&str]) -> &'static str {
     if has(AMAZON_IAM) {
         "instead of IAM, turn SASL/SCRAM on at Amazon MSK, and use SCRAM-SHA-512 on its port 9096; IAM can stay on for other clients"
     } else if has(Mechanism::OAuthBearer.name()) {
-        "instead of OAuth, use a listener with SCRAM, PLAIN or client certificates; at Confluent Cloud, an API key with PLAIN"
+        "use sasl.mechanism=OAUTHBEARER with client credentials, or dlog login; instead of OAuth, a listener with SCRAM, PLAIN or client certificates works too"
     } else {
         "use a listener with SCRAM, PLAIN or client certificates"
     }

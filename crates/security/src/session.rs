@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::oauth::KeyFingerprint;
 use crate::principal::UserName;
+use crate::profile::Profile;
 use crate::scram::ScramMechanism;
 use crate::secret::Secret;
 use crate::users::{Login, Proof, Users};
@@ -86,6 +87,41 @@ impl OwnKeys {
     }
 }
 
+/// Largest profile that a cookie has itself, in bytes of JSON. By default nginx passes only 4 KiB of headers in an answer.
+const MAX_INLINE_BYTES: usize = 400;
+
+/// The profile of a session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SessionProfile {
+    /// The cookie has the profile.
+    Inline(Profile),
+    /// The cookie has its [`Profile::digest`], and the nodes keep the profile.
+    Digest(String),
+}
+
+impl SessionProfile {
+    /// Returns the form that fits into a cookie.
+    #[must_use]
+    pub fn of(profile: &Profile) -> Self {
+        match serde_json::to_vec(profile) {
+            Ok(json) if json.len() <= MAX_INLINE_BYTES => Self::Inline(profile.clone()),
+            _ => Self::Digest(profile.digest()),
+        }
+    }
+}
+
+/// The further content of a session that began with a token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenSession {
+    /// The groups and the person.
+    pub profile: SessionProfile,
+    /// A digest of the settings with which the token was read. The session is void under other settings.
+    pub rules: String,
+    /// Whether the token is the ID token of a sign-on.
+    pub is_sign_on: bool,
+}
+
 /// The readable part of a cookie.
 #[derive(Serialize, Deserialize)]
 struct Claims {
@@ -94,6 +130,8 @@ struct Claims {
     ends_ms: i64,
     /// The public key that checks the signature.
     key: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    token: Option<TokenSession>,
 }
 
 /// The login with which a session began.
@@ -119,6 +157,18 @@ impl Sessions<'_> {
     /// and for a removed user.
     #[must_use]
     pub fn begin(&self, login: &Login, own: &OwnKeys, now_ms: i64) -> Option<Session> {
+        self.begin_with(login, None, own, now_ms)
+    }
+
+    /// As [`Self::begin`], with the further content of a token.
+    #[must_use]
+    pub fn begin_with(
+        &self,
+        login: &Login,
+        token: Option<TokenSession>,
+        own: &OwnKeys,
+        now_ms: i64,
+    ) -> Option<Session> {
         let ((pair, _), key) = own.signing.as_ref().zip(own.keys.last())?;
         let latest_ms = now_ms.saturating_add(SESSION_MS);
         let (origin, ends_ms) = match login.proof {
@@ -133,6 +183,7 @@ impl Sessions<'_> {
             origin,
             ends_ms,
             key: key.public.clone(),
+            token,
         };
         let text = URL_SAFE_NO_PAD.encode(serde_json::to_vec(&claims).ok()?);
         let signature = pair.sign(self.signed(&text, &claims)?.expose());
@@ -152,6 +203,17 @@ impl Sessions<'_> {
         expiry_ms: impl FnOnce(&str) -> Option<i64>,
         now_ms: i64,
     ) -> Option<Login> {
+        self.open(cookie, expiry_ms, now_ms).map(|(login, _)| login)
+    }
+
+    /// As [`Self::check`], with the further content of a token.
+    #[must_use]
+    pub fn open(
+        &self,
+        cookie: &Secret,
+        expiry_ms: impl FnOnce(&str) -> Option<i64>,
+        now_ms: i64,
+    ) -> Option<(Login, Option<TokenSession>)> {
         let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).ok();
         let (text, signature) = str::from_utf8(cookie.expose()).ok()?.split_once('.')?;
         let claims: Claims = serde_json::from_slice(&decode(text)?).ok()?;
@@ -164,7 +226,7 @@ impl Sessions<'_> {
             Origin::Token(signer) => Proof::Token { ends_ms, signer },
         };
         let user = claims.user;
-        (now_ms < ends_ms).then_some(Login { user, proof })
+        (now_ms < ends_ms).then_some((Login { user, proof }, claims.token))
     }
 
     /// The bytes that the signature covers.

@@ -6,7 +6,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::principal::{Principal, PrincipalError, UserName, UserNameError};
+use crate::principal::{Caller, Principal, PrincipalError, UserName, UserNameError};
+use crate::profile::{GROUP_PREFIX, GroupName};
 
 /// What the settings say about permissions, next to the ACLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,30 +64,41 @@ impl FromStr for AccessMode {
     }
 }
 
-/// The users with all rights.
+/// The users and groups with all rights.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SuperUsers(BTreeSet<UserName>);
+pub struct SuperUsers {
+    users: BTreeSet<UserName>,
+    groups: BTreeSet<GroupName>,
+}
 
 impl SuperUsers {
     /// Whether this principal is a super user.
     #[must_use]
     pub fn contains(&self, principal: &Principal) -> bool {
-        matches!(principal, Principal::User(name) if self.0.contains(name))
+        matches!(principal, Principal::User(name) if self.users.contains(name))
+    }
+
+    /// Whether the caller is a super user, by its name or by one of its groups.
+    #[must_use]
+    #[inline]
+    pub fn includes(&self, caller: &Caller) -> bool {
+        let has = |group| caller.profile().groups().binary_search(group).is_ok();
+        self.contains(caller.principal()) || !self.groups.is_empty() && self.groups.iter().any(has)
     }
 
     /// Whether there is no super user.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.users.is_empty() && self.groups.is_empty()
     }
 
-    /// The names of all super users, sorted.
+    /// The names of the single users, sorted.
     pub fn iter(&self) -> impl Iterator<Item = &UserName> {
-        self.0.iter()
+        self.users.iter()
     }
 }
 
-/// Reads the value of `super.users`, such as `User:admin;User:CN=ops,O=Example`.
+/// Reads the value of `super.users`, such as `User:admin;User:CN=ops,O=Example;Group:platform`.
 impl FromStr for SuperUsers {
     type Err = SuperUsersError;
 
@@ -95,18 +107,26 @@ impl FromStr for SuperUsers {
             .split(';')
             .map(str::trim)
             .filter(|entry| !entry.is_empty());
-        entries.map(super_user).collect::<Result<_, _>>().map(Self)
+        let mut all = Self::default();
+        for entry in entries {
+            let is_principal = |part: &str| {
+                ["User:", GROUP_PREFIX]
+                    .iter()
+                    .any(|it| part.trim_start().starts_with(it))
+            };
+            if entry.split(',').skip(1).any(is_principal) {
+                return Err(SuperUsersError::Comma(entry.to_owned()));
+            }
+            match GroupName::of_principal(entry) {
+                Some(group) => all.groups.insert(group),
+                None => all.users.insert(super_user(entry)?),
+            };
+        }
+        Ok(all)
     }
 }
 
 fn super_user(entry: &str) -> Result<UserName, SuperUsersError> {
-    if entry
-        .split(',')
-        .skip(1)
-        .any(|part| part.trim_start().starts_with("User:"))
-    {
-        return Err(SuperUsersError::Comma(entry.to_owned()));
-    }
     match entry.parse() {
         Ok(Principal::User(name)) => Ok(name),
         Ok(_) | Err(PrincipalError::Name(UserNameError::Reserved(_))) => {
@@ -156,7 +176,9 @@ mod tests {
             ("User:a,User:b", "separate them by `;`"),
             ("User:a, User:b", "separate them by `;`"),
             ("admin", "users are written `User:NAME`"),
-            ("Group:ops", "users are written `User:NAME`"),
+            ("Role:ops", "users are written `User:NAME`"),
+            ("Group:*", "the name of a group"),
+            ("User:a, Group:b", "separate them by `;`"),
             ("User:", "the user name is empty"),
         ];
         for (value, reason) in cases {

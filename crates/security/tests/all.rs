@@ -3,6 +3,7 @@
 
 mod conversation;
 mod decide;
+mod groups;
 mod kafka_decisions;
 mod login;
 mod random_acls;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dlog_security::Caller;
 use dlog_security::acl::{Operation, Resource};
+use dlog_security::{Caller, Profile};
 use parking_lot::Mutex;
 
 use crate::cluster::audit;
@@ -19,8 +19,10 @@ const MAX_NAME_BYTES: usize = 1_000;
 /// Time in which one kind of denial is logged once, in ms.
 const LOG_INTERVAL_MS: i64 = 60_000;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Kept {
+    /// The groups of the last caller.
+    profile: Profile,
     times: Times,
     logged_ms: i64,
 }
@@ -79,7 +81,7 @@ impl Denials {
             resource_type: on.resource_type,
             resource: shortened(on.name),
         };
-        if !self.note(&denial, now_ms) {
+        if !self.note(&denial, caller.profile(), now_ms) {
             return;
         }
         let Denial {
@@ -92,6 +94,7 @@ impl Denials {
             target: "audit",
             event = "denied",
             principal = %principal.escape_debug(),
+            person = caller.profile().person(),
             host,
             client_id = %shortened(client_id).escape_debug(),
             %operation,
@@ -103,9 +106,10 @@ impl Denials {
     }
 
     /// Counts a denial. Returns whether it should be logged.
-    fn note(&self, denial: &Denial, now_ms: i64) -> bool {
+    fn note(&self, denial: &Denial, profile: &Profile, now_ms: i64) -> bool {
         let mut kinds = self.0.lock();
         if let Some(kept) = kinds.kept.get_mut(denial) {
+            kept.profile.clone_from(profile);
             kept.times.count += 1;
             kept.times.last_ms = now_ms;
             let is_due = now_ms - kept.logged_ms >= LOG_INTERVAL_MS;
@@ -122,6 +126,7 @@ impl Denials {
             last_ms: now_ms,
         };
         let kept = Kept {
+            profile: profile.clone(),
             times,
             logged_ms: now_ms,
         };
@@ -131,12 +136,19 @@ impl Denials {
 
     /// All kinds of denial that are kept.
     pub fn list(&self) -> Vec<(Denial, Times)> {
-        let kinds = self.0.lock();
-        kinds
-            .kept
-            .iter()
-            .map(|(denial, kept)| (denial.clone(), kept.times))
-            .collect()
+        self.select(|_, _| true)
+    }
+
+    /// The kinds that `is_wanted` accepts. It runs without the lock.
+    pub(super) fn select(
+        &self,
+        is_wanted: impl Fn(&Denial, &Profile) -> bool,
+    ) -> Vec<(Denial, Times)> {
+        let all = self.0.lock().kept.clone();
+        let wanted = all
+            .into_iter()
+            .filter(|(denial, kept)| is_wanted(denial, &kept.profile));
+        wanted.map(|(denial, kept)| (denial, kept.times)).collect()
     }
 }
 
@@ -159,7 +171,8 @@ mod tests {
     #[test]
     fn a_kind_is_logged_once_a_minute_and_counted_each_time() {
         let denials = Denials::default();
-        let logged = [0, 1, 59_999, 60_000, 60_001].map(|at| denials.note(&denial(1), at));
+        let logged = [0, 1, 59_999, 60_000, 60_001]
+            .map(|at| denials.note(&denial(1), &Profile::default(), at));
         assert_eq!(logged, [true, false, false, true, false]);
         let times = Times {
             count: 5,
@@ -172,7 +185,7 @@ mod tests {
     fn the_oldest_kind_makes_room() {
         let denials = Denials::default();
         for (at, now_ms) in (0..=MAX_KINDS).zip((0..).step_by(100)) {
-            denials.note(&denial(at), now_ms);
+            denials.note(&denial(at), &Profile::default(), now_ms);
         }
         let kept = denials.list();
         assert_eq!(kept.len(), MAX_KINDS);
@@ -184,7 +197,7 @@ mod tests {
         let denials = Denials::default();
         let logged = |names: std::ops::Range<usize>, now_ms| {
             names
-                .filter(|name| denials.note(&denial(*name), now_ms))
+                .filter(|name| denials.note(&denial(*name), &Profile::default(), now_ms))
                 .count()
         };
         assert_eq!(logged(0..50_000, 0), MAX_KINDS);

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_security::acl::{Acls, Operation, Resource, ResourceType};
-use dlog_security::{AccessSettings, AllowRule, Caller, Decision, decide, decide_any_topic};
+use dlog_security::{
+    AccessSettings, AllowRule, Caller, Decision, Profile, decide, decide_any_topic,
+};
 
 use crate::cluster::message::{Denial, DeniedRequests, Times};
 use crate::cluster::{PeerAnswer, PeerRequest};
@@ -19,7 +21,7 @@ pub async fn denied_requests(state: &Arc<BrokerState>) -> DeniedRequests {
     let others = state
         .cluster
         .ask_others(&PeerRequest::Denials, PEER_TIMEOUT);
-    let mut kinds: BTreeMap<_, _> = state.denials.list().into_iter().collect();
+    let mut kinds: BTreeMap<_, _> = still_denied(state).into_iter().collect();
     let mut silent = Vec::new();
     for (node, answer) in others.await {
         let Some(PeerAnswer::Denials(denials)) = answer else {
@@ -36,19 +38,32 @@ pub async fn denied_requests(state: &Arc<BrokerState>) -> DeniedRequests {
         }
     }
     let (image, settings) = (state.image(), state.settings());
-    kinds.retain(|denial, _| !is_allowed(&image.security().acls, &settings.access, denial));
+    let acls = &image.security().acls;
+    // Nodes of earlier releases send all their denials. A cluster with ACLs for groups has no such node.
+    if !acls.denies_groups() {
+        kinds.retain(|denial, _| !is_allowed(acls, &settings.access, denial, &Profile::default()));
+    }
     DeniedRequests {
         kinds: without_needless(kinds),
         silent,
     }
 }
 
+/// The denials of this node, without those that the ACLs allow by now. Only this node knows the groups of their callers.
+pub(crate) fn still_denied(state: &BrokerState) -> Vec<(Denial, Times)> {
+    let (image, settings) = (state.image(), state.settings());
+    let acls = &image.security().acls;
+    state
+        .denials
+        .select(|denial, profile| !is_allowed(acls, &settings.access, denial, profile))
+}
+
 /// Whether a request that was denied would be allowed now.
-fn is_allowed(acls: &Acls, settings: &AccessSettings, denial: &Denial) -> bool {
+fn is_allowed(acls: &Acls, settings: &AccessSettings, denial: &Denial, profile: &Profile) -> bool {
     let (Ok(principal), Ok(host)) = (denial.principal.parse(), denial.host.parse()) else {
         return false;
     };
-    let caller = Caller::new(principal, host);
+    let caller = Caller::new(principal, host).with_profile(profile.clone());
     let on = Resource {
         resource_type: denial.resource_type,
         name: &denial.resource,

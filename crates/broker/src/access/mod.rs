@@ -8,8 +8,9 @@
 //! * `changes`: changes of users, ACLs, the access mode and quotas.
 //! * `passwords`: those that arrive as text. `ports`: the clients of the gRPC and HTTP ports. `port_clients`: how these ports
 //!   reach the cluster.
-//! * `tokens`: those of an identity provider.
-//! * `quotas`: the bytes that clients have left. `charges`: counts the bytes of requests, and pauses clients.
+//! * `tokens`: those of an identity provider. `profiles`: the groups of sessions.
+//! * `quotas`: the amounts that clients have left. `charges`: counts the bytes and the time of requests. `mutations`: counts
+//!   created and deleted partitions.
 
 mod audit;
 mod changes;
@@ -17,9 +18,11 @@ mod charges;
 pub(crate) mod commit_lines;
 pub(crate) mod denials;
 mod denied;
+mod mutations;
 pub(crate) mod passwords;
 mod port_clients;
 mod ports;
+pub(crate) mod profiles;
 pub(crate) mod quotas;
 mod rights;
 pub(crate) mod tokens;
@@ -27,6 +30,8 @@ pub(crate) mod tokens;
 pub use commit_lines::CommitLines;
 pub use denials::{Denial, Denials, DeniedRequests, Times};
 pub use denied::denied_requests;
+pub(crate) use denied::still_denied;
+pub(crate) use mutations::Mutations;
 pub(crate) use passwords::Passwords;
 pub use port_clients::PortClients;
 pub use ports::{PortLogins, PortRights};

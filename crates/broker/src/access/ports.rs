@@ -11,10 +11,12 @@ use dlog_metadata::record::SECURITY_VERSION;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::act_for::ActFor;
 use dlog_security::http::{Credentials, HttpLogin, LoginForm, Refusal};
+use dlog_security::oauth::TokenMessage;
 use dlog_security::sasl::Step;
 use dlog_security::session::Session;
-use dlog_security::{AccessMode, Caller, Login, Principal, Proof, Rights, Secret};
+use dlog_security::{AccessMode, Caller, Identity, Login, Principal, Proof, Rights, Secret};
 
+use super::tokens::check_groups;
 use crate::config::Protocol;
 use crate::net::log_limit::LogLimit;
 use crate::settings::CurrentSettings;
@@ -60,6 +62,10 @@ impl PortRights {
 }
 
 impl Rights for PortRights {
+    fn person(&self) -> Option<&str> {
+        self.caller.as_ref()?.profile().person()
+    }
+
     fn may(&self, operation: Operation, on: Resource<'_>) -> bool {
         let (acls, access) = (&self.image.security().acls, &self.settings.access);
         self.allows(|caller| {
@@ -122,8 +128,8 @@ impl PortLogins {
                 false => Err(request.missing()),
             };
         };
-        let login = self.log_in(credentials, request.host).await?;
-        Ok(Some(ActFor::new(Some(&login), request.host)))
+        let identity = self.log_in(credentials, request.host).await?;
+        Ok(Some(ActFor::of(identity, request.host)))
     }
 
     /// Whether these ports check logins. Otherwise they ignore them.
@@ -147,13 +153,17 @@ impl PortLogins {
     ) -> Result<Option<ActFor>, Refusal> {
         let cookie = cookie.filter(|_| request.authorization.is_none());
         match self.session_login(request, cookie).await {
-            Some(login) => Ok(Some(ActFor::new(Some(&login), request.host))),
+            Some(identity) => Ok(Some(ActFor::of(identity, request.host))),
             None => self.admit(request).await,
         }
     }
 
     /// The login of a request's cookie, if its session is valid.
-    async fn session_login(&self, request: &HttpLogin, cookie: Option<&Secret>) -> Option<Login> {
+    async fn session_login(
+        &self,
+        request: &HttpLogin,
+        cookie: Option<&Secret>,
+    ) -> Option<Identity> {
         let cookie = cookie.filter(|_| request.is_private() && self.has_logins())?;
         self.sessions.check(&self.state, cookie).await
     }
@@ -170,24 +180,54 @@ impl PortLogins {
         let (host, read) = (request.host, request.read_form(form));
         let credentials =
             read.inspect_err(|refusal| self.log_failure(host, &refusal.to_string()))?;
-        let login = self.log_in(credentials, host).await?;
-        let session = self.sessions.begin(&self.state, &login).await;
+        let identity = self.log_in(credentials, host).await?;
+        let session = self.sessions.begin(&self.state, &identity, false).await;
         let session = session.ok_or(Refusal::NoLogin)?;
-        let with = match login.proof {
+        let with = match identity.login.proof {
             Proof::Password { .. } => "password",
             Proof::Token { .. } => "token",
             Proof::Certificate => "certificate",
         };
-        let principal = Principal::User(login.user).to_string();
-        tracing::info!(target: "audit", event = "console_login", principal = %principal.escape_debug(), %host, with, "a user logged in to the console");
+        log_login(&identity, host, with);
         Ok(session)
+    }
+
+    /// Begins a session for a person whose ID token the caller has checked. `first_from` is the address of a new sign-on, and
+    /// `None` for a renewal.
+    ///
+    /// # Errors
+    /// The reason why this node accepts no token.
+    pub async fn begin_sign_on(
+        &self,
+        identity: &Identity,
+        first_from: Option<IpAddr>,
+    ) -> Result<Session, &'static str> {
+        let state = &self.state;
+        check_groups(
+            &state.settings().security,
+            &state.image().security().acls,
+            &identity.profile,
+        )?;
+        let session = self.sessions.begin(state, identity, true).await;
+        let session = session.ok_or("the session cannot be signed")?;
+        if let Some(host) = first_from {
+            state.metrics.login(true);
+            log_login(identity, host, "sign-on");
+        }
+        Ok(session)
+    }
+
+    /// The reason why a token is refused. Its client may know it.
+    pub async fn token_problem(&self, token: &TokenMessage) -> Option<String> {
+        let checked = self.state.tokens.check(&self.state, token).await;
+        checked.err().map(|failure| failure.cause)
     }
 
     /// Logs that the browser of a request deletes its cookie, if the session is valid.
     pub async fn log_logout(&self, request: &HttpLogin, cookie: Option<&Secret>) {
-        if let Some(login) = self.session_login(request, cookie).await {
+        if let Some(Identity { login, profile }) = self.session_login(request, cookie).await {
             let (principal, host) = (Principal::User(login.user).to_string(), request.host);
-            tracing::info!(target: "audit", event = "console_logout", principal = %principal.escape_debug(), %host, "a user logged out of the console");
+            tracing::info!(target: "audit", event = "console_logout", principal = %principal.escape_debug(), person = profile.person(), %host, "a user logged out of the console");
         }
     }
 
@@ -198,12 +238,12 @@ impl PortLogins {
     }
 
     /// Checks credentials. A failure is logged, and is answered after a delay.
-    async fn log_in(&self, credentials: Credentials, host: IpAddr) -> Result<Login, Refusal> {
+    async fn log_in(&self, credentials: Credentials, host: IpAddr) -> Result<Identity, Refusal> {
         let state = &self.state;
         let checked = self.check(credentials).await;
         state.metrics.login(checked.is_ok());
         let (refusal, reason) = match checked {
-            Ok(login) => return Ok(login),
+            Ok(identity) => return Ok(identity),
             Err(failure) => failure,
         };
         // Before the delay: the request is dropped when its client disconnects.
@@ -216,7 +256,8 @@ impl PortLogins {
         Err(refusal)
     }
 
-    fn log_failure(&self, host: IpAddr, reason: &str) {
+    /// Writes a failed login to the audit log, unless there are too many.
+    pub fn log_failure(&self, host: IpAddr, reason: &str) {
         if self.state.connections.failed_logins.is_due() {
             tracing::warn!(target: "audit", event = "login_failed", peer = %host, reason = %reason.escape_debug(), "a client of the gRPC or HTTP port could not log in");
         }
@@ -228,19 +269,19 @@ impl PortLogins {
     }
 
     /// Checks credentials. The error has the answer for the client, and the reason for the log.
-    async fn check(&self, credentials: Credentials) -> Result<Login, (Refusal, String)> {
+    async fn check(&self, credentials: Credentials) -> Result<Identity, (Refusal, String)> {
         let state = &self.state;
         match credentials {
             Credentials::Password(message) => {
                 let check = message.check(&state.image().security().users);
                 match state.passwords.check(check).await {
-                    Step::Done { login, .. } => Ok(login),
+                    Step::Done { login, .. } => Ok(login.into()),
                     Step::Failed(failure) => Err((Refusal::WrongPassword, failure.cause)),
                     _ => Err((Refusal::WrongPassword, "it was not checked".to_owned())),
                 }
             }
             Credentials::Token(token) => {
-                let checked = state.tokens.check(&state.node, &token).await;
+                let checked = state.tokens.check(state, &token).await;
                 checked.map_err(|failure| (Refusal::WrongToken, failure.cause))
             }
             Credentials::Certificate(certificate) => {
@@ -248,7 +289,8 @@ impl PortLogins {
                 Ok(Login {
                     user: user.map_err(|error| (Refusal::WrongCertificate, error.to_string()))?,
                     proof: Proof::Certificate,
-                })
+                }
+                .into())
             }
         }
     }
@@ -283,4 +325,10 @@ impl PortLogins {
         }
         std::future::pending::<()>().await;
     }
+}
+
+fn log_login(identity: &Identity, host: IpAddr, with: &str) {
+    let principal = Principal::User(identity.login.user.clone()).to_string();
+    let person = identity.profile.person();
+    tracing::info!(target: "audit", event = "console_login", principal = %principal.escape_debug(), person, %host, with, "a user logged in to the console");
 }

@@ -227,8 +227,12 @@ impl Rights<'_> {
 
     /// Whether the caller is a super user or a node.
     pub fn is_super(&self) -> bool {
-        let principal = self.context.caller().principal();
-        *principal == Principal::Node || self.settings().access.super_users.contains(principal)
+        self.context.is_from_node()
+            || self
+                .settings()
+                .access
+                .super_users
+                .includes(self.context.caller())
     }
 
     /// The current mode.

@@ -13,9 +13,10 @@ use std::time::Duration;
 use dlog_env::https::Download;
 use dlog_env::task::boxed;
 use dlog_metadata::configs::broker::SecurityValues;
+use dlog_security::acl::Acls;
 use dlog_security::oauth::{Expected, KeySource, TokenKeys, TokenKeysError, TokenMessage};
 use dlog_security::sasl::{Failure, Mechanism};
-use dlog_security::{Login, Proof, Users};
+use dlog_security::{Identity, Login, Profile, Proof, Users};
 use dlog_storage::disk::{self, Disk};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -96,6 +97,64 @@ pub(crate) fn check(disk: &dyn Disk, values: &SecurityValues) -> Result<()> {
         name: SOURCE,
         reason,
     })
+}
+
+/// Checks that sign-on has all its settings or none, and that the secret can be read.
+///
+/// # Errors
+/// [`BrokerError::Config`] with the setting that is missing or wrong.
+pub(crate) fn check_sign_on(
+    disk: &dyn Disk,
+    values: &SecurityValues,
+    console_url: Option<&str>,
+) -> Result<()> {
+    const SECRET: &str = SecurityValues::console_oidc_client_secret_file.name;
+    let secret_file = values.console_oidc_client_secret_file.as_deref();
+    let own = [
+        ("console.oidc.issuer", values.console_oidc_issuer.as_deref()),
+        (
+            "console.oidc.client.id",
+            values.console_oidc_client_id.as_deref(),
+        ),
+        (SECRET, secret_file),
+    ];
+    if own.iter().all(|(_, value)| value.is_none()) {
+        return Ok(());
+    }
+    let wrong = |name, reason| Err(BrokerError::Config { name, reason });
+    let mut needed = own.into_iter().chain([("console.url", console_url)]);
+    if let Some((name, _)) = needed.find(|(_, value)| value.is_none_or(str::is_empty)) {
+        return wrong(
+            name,
+            "sign-on for the console needs this setting".to_owned(),
+        );
+    }
+    match read_file(disk, secret_file.unwrap_or_default()) {
+        Ok(secret) if secret.trim_ascii().is_empty() => {
+            wrong(SECRET, "the file is empty".to_owned())
+        }
+        Ok(_) => Ok(()),
+        Err(reason) => wrong(SECRET, reason),
+    }
+}
+
+/// Refuses a token whose user may escape a DENY, because its groups are unknown.
+pub(super) fn check_groups(
+    values: &SecurityValues,
+    acls: &Acls,
+    profile: &Profile,
+) -> Result<(), &'static str> {
+    if values.dlog_oauthbearer_groups_required && profile.groups().is_empty() {
+        return Err(
+            "the token has no groups in dlog.oauthbearer.groups.claim, and dlog.oauthbearer.groups.required is set",
+        );
+    }
+    if acls.denies_groups() && values.groups_claim().is_none() {
+        return Err(
+            "an ACL denies an operation to a group, and this node reads no groups: set dlog.oauthbearer.groups.claim",
+        );
+    }
+    Ok(())
 }
 
 fn is_enabled(values: &SecurityValues) -> bool {
@@ -261,7 +320,7 @@ pub(crate) async fn watch(state: Arc<HostState>, tokens: Arc<Tokens>) {
 
 /// A warning if a token can name a user that has a password or a certificate.
 fn shared_names(values: &SecurityValues, users: &Users) -> Option<String> {
-    if !is_enabled(values) {
+    if !is_enabled(values) && values.console_oidc_issuer.is_none() {
         return None;
     }
     let prefix = &values.dlog_oauthbearer_user_prefix;
@@ -364,39 +423,46 @@ impl Tokens {
     /// When the token is refused.
     pub(crate) async fn check(
         self: &Arc<Self>,
-        node: &Arc<NodeState>,
+        host: &HostState,
         message: &TokenMessage,
-    ) -> Result<Login, Failure> {
+    ) -> Result<Identity, Failure> {
         let known = self.keys();
-        let refusal = match Self::check_with(node, message, &known) {
-            Ok(login) => return Ok(login),
+        let refusal = match Self::check_with(host, message, &known) {
+            Ok(identity) => return Ok(identity),
             Err(refusal) => refusal,
         };
         let keys = self
-            .keys_for_login(node, |keys| message.lacks_signer(keys))
+            .keys_for_login(&host.node, |keys| message.lacks_signer(keys))
             .await;
         match Arc::ptr_eq(&keys, &known) {
             true => Err(refusal),
-            false => Self::check_with(node, message, &keys),
+            false => Self::check_with(host, message, &keys),
         }
     }
 
     fn check_with(
-        node: &NodeState,
+        host: &HostState,
         message: &TokenMessage,
         keys: &TokenKeys,
-    ) -> Result<Login, Failure> {
-        let settings = node.settings();
+    ) -> Result<Identity, Failure> {
+        let failure = |cause: &str| Failure {
+            answer: format!("Authentication failed: {cause}"),
+            cause: cause.to_owned(),
+        };
+        let settings = host.settings();
         let values = &settings.security;
         let issuer = values.sasl_oauthbearer_expected_issuer.as_deref();
         // The settings are checked before they apply.
         let Some(issuer) = issuer.filter(|_| is_enabled(values)) else {
-            let cause = "tokens need OAUTHBEARER in sasl.enabled.mechanisms".to_owned();
-            return Err(Failure {
-                answer: format!("Authentication failed: {cause}"),
-                cause,
-            });
+            return Err(failure(
+                "tokens need OAUTHBEARER in sasl.enabled.mechanisms",
+            ));
         };
+        if keys.count() == 0 {
+            return Err(failure(
+                "the token is refused: this node has no keys of sasl.oauthbearer.jwks.endpoint.url; its log has the reason",
+            ));
+        }
         let expected = Expected {
             issuer,
             audiences: &values.sasl_oauthbearer_expected_audience,
@@ -404,7 +470,9 @@ impl Tokens {
             user_prefix: &values.dlog_oauthbearer_user_prefix,
             clock_skew_s: values.sasl_oauthbearer_clock_skew_seconds,
         };
-        message.check(keys, &expected, node.now_ms())
+        let identity = message.identify(keys, &expected, values.groups_claim(), host.now_ms())?;
+        check_groups(values, &host.image().security().acls, &identity.profile).map_err(failure)?;
+        Ok(identity)
     }
 
     /// Whether the token of an earlier login still counts: the provider has its key, and its user has the current prefix. `true`

@@ -48,6 +48,10 @@ fn answer(
     if let Some(code) = believed.and_then(|believed| unexpected_ids(ctx, believed)) {
         return ApiVersionsResponse::default().with_error_code(code);
     }
+    let expected = request.unknown_tagged_fields.get(&dlog_client::CLUSTER_TAG);
+    if expected.is_some_and(|id| id != ctx.state.identity.cluster_id.as_bytes()) {
+        return refusal(ResponseError::InconsistentClusterId, ctx.version);
+    }
     if ctx.version >= 3 {
         let (name, version) = (
             &request.client_software_name,

@@ -1,9 +1,9 @@
-//! DescribeClientQuotas and AlterClientQuotas (keys 48 and 49, KIP-546): the bytes per second of users and client ids.
+//! DescribeClientQuotas and AlterClientQuotas (keys 48 and 49, KIP-546): the quotas of users, client ids and addresses.
 
 use dlog_security::acl::{Operation, Resource};
-use dlog_security::quota::{self, QuotaEntity, QuotaFilter, QuotaName, Wanted};
+use dlog_security::quota::{QuotaEntity, QuotaFilter, QuotaName, Wanted};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::alter_client_quotas_request::{EntryData, OpData};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
@@ -43,10 +43,7 @@ pub async fn describe(
         .rights()
         .check(Operation::DescribeConfigs, Resource::CLUSTER);
     let filter = allowed.and_then(|()| filter(&request.components, request.strict));
-    let entries = filter.as_ref().ok().map(|filter| match filter {
-        Some(filter) => selected(ctx, filter),
-        None => Vec::new(),
-    });
+    let entries = filter.as_ref().ok().map(|filter| selected(ctx, filter));
     let (code, message) = outcome(filter.map(drop));
     DescribeClientQuotasResponse::default()
         .with_error_code(code)
@@ -54,11 +51,23 @@ pub async fn describe(
         .with_entries(entries)
 }
 
-/// Reads a filter. `None` selects addresses, which have no quotas.
-fn filter(
-    components: &[ComponentData],
-    is_strict: bool,
-) -> Result<Option<QuotaFilter>, TopicError> {
+/// The entities that a request selects.
+enum Filter {
+    Clients(QuotaFilter),
+    Addresses(Wanted),
+}
+
+impl Filter {
+    fn selects(&self, entity: &QuotaEntity) -> bool {
+        match self {
+            Self::Clients(filter) => filter.selects(entity),
+            Self::Addresses(Wanted::All) => entity.ip.is_some(),
+            Self::Addresses(Wanted::Only(name)) => entity.ip.as_ref() == Some(name),
+        }
+    }
+}
+
+fn filter(components: &[ComponentData], is_strict: bool) -> Result<Filter, TopicError> {
     let mut filter = QuotaFilter {
         is_strict,
         ..QuotaFilter::default()
@@ -81,9 +90,15 @@ fn filter(
         }
     }
     match address {
-        None => Ok(Some(filter)),
-        Some(_) if components.len() == 1 => Ok(None),
-        Some(_) => Err(invalid("ip cannot be combined with user or client-id")),
+        None => Ok(Filter::Clients(filter)),
+        Some(_) if components.len() > 1 => {
+            Err(invalid("ip cannot be combined with user or client-id"))
+        }
+        Some(Wanted::Only(QuotaName::Named(text))) => {
+            let stored = QuotaName::ip(&text).unwrap_or(QuotaName::Named(text));
+            Ok(Filter::Addresses(Wanted::Only(stored)))
+        }
+        Some(wanted) => Ok(Filter::Addresses(wanted)),
     }
 }
 
@@ -100,23 +115,19 @@ fn wanted(component: &ComponentData) -> Result<Wanted, TopicError> {
     }
 }
 
-fn selected(
-    ctx: &Context,
-    filter: &QuotaFilter,
-) -> Vec<describe_client_quotas_response::EntryData> {
+fn selected(ctx: &Context, filter: &Filter) -> Vec<describe_client_quotas_response::EntryData> {
     use describe_client_quotas_response::{EntityData, EntryData, ValueData};
     let image = ctx.state.image();
     let quotas = image.security().quotas();
     let selected = quotas.filter(|(entity, _)| filter.selects(entity));
     let entries = selected.map(|(entity, quotas)| {
-        let parts = [(USER, &entity.user), (CLIENT_ID, &entity.client_id)];
-        let parts = parts.into_iter().filter_map(|(kind, name)| {
-            let name = match name.as_ref()? {
+        let parts = entity.parts().map(|(kind, name)| {
+            let name = match name {
                 QuotaName::Any => None,
                 QuotaName::Named(name) => Some(text(name)),
             };
             let part = EntityData::default().with_entity_type(text(kind));
-            Some(part.with_entity_name(name))
+            part.with_entity_name(name)
         });
         let values = quotas.iter().filter_map(|(key, value)| {
             let value = ValueData::default().with_value(value.parse().ok()?);
@@ -176,14 +187,18 @@ fn entity_key(entry: &EntryData) -> Vec<(String, Option<String>)> {
 
 /// The changes of one entity. A quota that does not exist can be removed: tools remove all that they know.
 fn plan(entry: &EntryData) -> Result<Vec<QuotaChange>, TopicError> {
-    let entity = entity(&entry.entity)?;
+    let parts = entry
+        .entity
+        .iter()
+        .map(|part| (&*part.entity_type, part.entity_name.as_deref()));
+    let entity = QuotaEntity::of_parts(parts).map_err(refused)?;
     let change = |(op, is_repeated): (&OpData, bool)| {
         if is_repeated {
             return Err(invalid(format!("{} is changed twice", &*op.key)));
         }
         let value = match op.remove {
             true => None,
-            false => Some(quota::check(&op.key, op.value).map_err(refused)?),
+            false => Some(entity.check(&op.key, op.value).map_err(refused)?),
         };
         Ok(QuotaChange {
             entity: entity.clone(),
@@ -194,30 +209,4 @@ fn plan(entry: &EntryData) -> Result<Vec<QuotaChange>, TopicError> {
     named_once(&entry.ops, |op| op.key.clone())
         .map(change)
         .collect()
-}
-
-fn entity(parts: &[EntityData]) -> Result<QuotaEntity, TopicError> {
-    let mut entity = QuotaEntity::default();
-    for part in parts {
-        let kind = &*part.entity_type;
-        let name = part.entity_name.as_deref();
-        let (place, name) = match kind {
-            USER => (&mut entity.user, name.map(QuotaName::user)),
-            CLIENT_ID => (&mut entity.client_id, name.map(QuotaName::client_id)),
-            IP => {
-                return Err(invalid(
-                    "there are no quotas for addresses; max.connections.per.ip limits their connections",
-                ));
-            }
-            _ => return Err(invalid(format!("there are no quotas for `{kind}`"))),
-        };
-        let name = name.transpose().map_err(refused)?;
-        if place.replace(name.unwrap_or(QuotaName::Any)).is_some() {
-            return Err(invalid(format!("the entity contains {kind} twice")));
-        }
-    }
-    match entity == QuotaEntity::default() {
-        true => Err(invalid("the entity has neither a user nor a client-id")),
-        false => Ok(entity),
-    }
 }

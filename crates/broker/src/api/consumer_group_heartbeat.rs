@@ -66,7 +66,12 @@ async fn heartbeat(
     let shard = shard_of(&ctx.state, &request.group_id).await?;
     let heartbeat = request_of(ctx, request);
     let is_limited = rights.mode() == AccessMode::On && !rights.is_super();
-    let principal = is_limited.then(|| ctx.caller().principal().to_string());
+    // Two tokens of one user may have different groups, and so see different topics.
+    let (user, profile) = (ctx.caller().principal(), ctx.caller().profile());
+    let principal = is_limited.then(|| match profile.groups() {
+        [] => user.to_string(),
+        _ => format!("{user}\t{}", profile.digest()),
+    });
     let asked = shard.ask(&ctx.state, |groups, time, token, effects| {
         let Some(principal) = &principal else {
             groups.consumer_heartbeat(time, &heartbeat, None, token, effects);

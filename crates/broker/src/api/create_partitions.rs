@@ -8,10 +8,13 @@ use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::parts::{named_once, text};
-use crate::access::Rights;
+use crate::access::{Mutations, Rights};
 use crate::context::Context;
 use crate::internal_topics;
 use crate::topics::TopicError;
+
+/// The first version with `THROTTLING_QUOTA_EXCEEDED`.
+const STRICT_QUOTA: i16 = 3;
 
 /// Answers CreatePartitions.
 pub async fn handle(ctx: &Context, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
@@ -21,11 +24,12 @@ pub async fn handle(ctx: &Context, request: CreatePartitionsRequest) -> CreatePa
         ..
     } = request;
     let rights = ctx.rights();
+    let mut mutations = Mutations::new(ctx, ctx.version >= STRICT_QUOTA);
     let mut results = Vec::with_capacity(topics.len());
     for (topic, repeated) in named_once(&topics, |topic| topic.name.clone()) {
         let grown = match repeated {
             true => Err(TopicError::duplicate_topic()),
-            false => grow(ctx, &rights, topic, validate_only).await,
+            false => grow(&mut mutations, &rights, topic, validate_only).await,
         };
         let answer = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
         results.push(match grown {
@@ -35,11 +39,13 @@ pub async fn handle(ctx: &Context, request: CreatePartitionsRequest) -> CreatePa
                 .with_error_message(Some(text(&error.message))),
         });
     }
-    CreatePartitionsResponse::default().with_results(results)
+    CreatePartitionsResponse::default()
+        .with_results(results)
+        .with_throttle_time_ms(mutations.throttle())
 }
 
 async fn grow(
-    ctx: &Context,
+    mutations: &mut Mutations<'_>,
     rights: &Rights<'_>,
     topic: &CreatePartitionsTopic,
     validate_only: bool,
@@ -52,8 +58,7 @@ async fn grow(
     let assignments = topic.assignments.as_ref();
     let assignments = assignments.map(|all| all.iter().map(replicas).collect());
     let (name, total) = (&topic.name, topic.count);
-    let growing = ctx
-        .state
-        .add_partitions(name, total, assignments, validate_only);
-    growing.await
+    mutations
+        .grow(name, total, assignments, validate_only)
+        .await
 }

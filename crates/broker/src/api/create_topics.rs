@@ -15,10 +15,13 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::configs::in_force;
 use super::parts::{named_once, text};
-use crate::access::Rights;
+use crate::access::{Mutations, Rights};
 use crate::context::Context;
 use crate::state::BrokerState;
 use crate::topics::{NewTopic, TopicError};
+
+/// The first version with `THROTTLING_QUOTA_EXCEEDED`.
+const STRICT_QUOTA: i16 = 6;
 
 /// Answers CreateTopics.
 pub async fn handle(ctx: &Context, request: CreateTopicsRequest) -> CreateTopicsResponse {
@@ -28,28 +31,31 @@ pub async fn handle(ctx: &Context, request: CreateTopicsRequest) -> CreateTopics
         ..
     } = request;
     let rights = ctx.rights();
+    let mut mutations = Mutations::new(ctx, ctx.version >= STRICT_QUOTA);
     let mut results = Vec::with_capacity(topics.len());
     for (topic, repeated) in named_once(&topics, |topic| topic.name.clone()) {
         results.push(match repeated {
             true => refused(topic, &TopicError::duplicate_topic()),
-            false => match create(ctx, &rights, topic, validate_only).await {
+            false => match create(&mut mutations, &rights, topic, validate_only).await {
                 Ok(image) => created(&ctx.state, &rights, &image),
                 Err(error) => refused(topic, &error),
             },
         });
     }
-    CreateTopicsResponse::default().with_topics(results)
+    CreateTopicsResponse::default()
+        .with_topics(results)
+        .with_throttle_time_ms(mutations.throttle())
 }
 
 async fn create(
-    ctx: &Context,
+    mutations: &mut Mutations<'_>,
     rights: &Rights<'_>,
     topic: &CreatableTopic,
     validate_only: bool,
 ) -> Result<Arc<TopicImage>, TopicError> {
     rights.check_cluster_or_topic(Operation::Create, &topic.name)?;
     let new = planned(topic)?;
-    ctx.state.create_topic(&new, validate_only).await
+    mutations.create(&new, validate_only).await
 }
 
 /// The request as the server's own type.

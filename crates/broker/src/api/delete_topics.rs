@@ -11,10 +11,13 @@ use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicN
 use uuid::Uuid;
 
 use super::parts::{named_once, text};
-use crate::access::Rights;
+use crate::access::{Mutations, Rights};
 use crate::context::Context;
 use crate::internal_topics;
 use crate::topics::TopicError;
+
+/// The first version with `THROTTLING_QUOTA_EXCEEDED`.
+const STRICT_QUOTA: i16 = 5;
 
 /// Answers DeleteTopics.
 pub async fn handle(ctx: &Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
@@ -37,16 +40,19 @@ pub async fn handle(ctx: &Context, request: DeleteTopicsRequest) -> DeleteTopics
         Ok(topic) => (None, topic.id),
         Err(_) => (asked.name.clone(), asked.topic_id),
     };
+    let mut mutations = Mutations::new(ctx, ctx.version >= STRICT_QUOTA);
     let mut responses = Vec::with_capacity(asked.len());
     for ((asked, found), repeated) in named_once(&found, meant) {
         let deleted = match (repeated, found) {
             (true, _) => Err(TopicError::duplicate_topic()),
             (false, Err(error)) => Err(error.clone()),
-            (false, Ok(topic)) => ctx.state.delete_topic(topic.id).await.map(|()| topic.id),
+            (false, Ok(topic)) => mutations.delete(topic).await.map(|()| topic.id),
         };
         responses.push(answer(&rights, asked, deleted));
     }
-    DeleteTopicsResponse::default().with_responses(responses)
+    DeleteTopicsResponse::default()
+        .with_responses(responses)
+        .with_throttle_time_ms(mutations.throttle())
 }
 
 /// An element of the request with the topic that it names, or the reason not to delete it.

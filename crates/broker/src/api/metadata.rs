@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::authorized;
 use super::current_leader::CurrentLeader;
 use super::parts::named_once;
-use crate::access::Rights;
+use crate::access::{Mutations, Rights};
 use crate::cluster::PEER_LISTENER;
 use crate::context::Context;
 use crate::internal_topics::is_internal;
@@ -211,8 +211,14 @@ async fn answer(
         replication_factor: -1,
         ..NewTopic::default()
     };
-    match ctx.state.create_topic(&new, false).await {
+    match Mutations::new(ctx, true).create(&new, false).await {
         Ok(topic) => describe(ctx, rights, request, &topic),
+        // The client asks again. Its other requests need no pause.
+        Err(error) if error.code == ResponseError::ThrottlingQuotaExceeded => refusal(
+            ResponseError::UnknownTopicOrPartition,
+            Some(name.clone()),
+            Uuid::nil(),
+        ),
         // Another client has created the topic in the meantime.
         Err(error) if error.code == ResponseError::TopicAlreadyExists => {
             match ctx.state.image().topic(name) {

@@ -8,7 +8,7 @@ use dlog_protocol::{FieldReader, RequestHead};
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
 
-use self::acls::{access_mode, check_acls, check_may_set_mode};
+use self::acls::{access_mode, check_acls, check_may_set_mode, decision};
 use crate::access::denied_requests;
 use crate::backup;
 use crate::cluster::{Answer, Command, SecurityChange};
@@ -63,7 +63,7 @@ fn encode(reply: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(reply).unwrap_or_default()
 }
 
-/// Each arm checks the caller's rights first.
+/// Each arm checks the caller's rights first. Questions about the caller itself need none.
 async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<u8>, TopicError> {
     let state = &ctx.state;
     match question {
@@ -73,6 +73,26 @@ async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<
                 Some(result) => Ok(encode(&FurtherReply::Store(result?))),
                 None => Ok(encode(&Reply::GoesOn)),
             }
+        }
+        FurtherQuestion::Caller => Ok(encode(&FurtherReply::Caller {
+            principal: ctx.caller().principal().to_string(),
+            profile: ctx.caller().profile().clone(),
+            is_super: ctx.rights().is_super(),
+        })),
+        FurtherQuestion::OwnCheck {
+            operation,
+            resource_type,
+            resource,
+        } => {
+            let on = Resource {
+                resource_type,
+                name: &resource,
+            };
+            Ok(encode(&decision(ctx, ctx.caller(), operation, on)))
+        }
+        FurtherQuestion::MemberCheck { check, groups } => {
+            ctx.rights().check(Operation::Describe, Resource::CLUSTER)?;
+            Ok(encode(&check_acls(ctx, &check, groups)?))
         }
         FurtherQuestion::RollBackRemoval { node } => {
             ctx.rights().check(Operation::Alter, Resource::CLUSTER)?;
@@ -184,7 +204,7 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
             return verified.map_or_else(refused, Reply::Verified);
         }
         Question::AclCheck(question) => {
-            return check_acls(ctx, &question).unwrap_or_else(refused);
+            return check_acls(ctx, &question, Vec::new()).unwrap_or_else(refused);
         }
         Question::AclDenied => return Reply::Denied(denied_requests(state).await),
         Question::AclMode => return access_mode(ctx),

@@ -73,18 +73,19 @@ pub(crate) fn log(caller: &Caller, subject: Subject, change: &str, effect: Effec
     let (principal, host) = (caller.principal().to_string(), caller.host());
     let change = shortened(change, MAX_CHANGE_BYTES);
     let (principal, change) = (principal.escape_debug(), change.escape_debug());
+    let person = caller.profile().person();
     match subject {
         Subject::Security => {
-            tracing::info!(target: "audit", event = "security_changed", %principal, %host, %change, result, "users, ACLs, the access mode or quotas were changed");
+            tracing::info!(target: "audit", event = "security_changed", %principal, person, %host, %change, result, "users, ACLs, the access mode or quotas were changed");
         }
         Subject::Cluster => {
-            tracing::info!(target: "audit", event = "cluster_changed", %principal, %host, %change, result, "topics, settings or nodes were changed");
+            tracing::info!(target: "audit", event = "cluster_changed", %principal, person, %host, %change, result, "topics, settings or nodes were changed");
         }
         Subject::Data => {
-            tracing::info!(target: "audit", event = "data_changed", %principal, %host, %change, result, "records, groups, offsets or transactions were changed");
+            tracing::info!(target: "audit", event = "data_changed", %principal, person, %host, %change, result, "records, groups, offsets or transactions were changed");
         }
         Subject::Store => {
-            tracing::info!(target: "audit", event = "store_changed", %principal, %host, %change, result, "a task in the object store was carried out");
+            tracing::info!(target: "audit", event = "store_changed", %principal, person, %host, %change, result, "a task in the object store was carried out");
         }
     }
 }

@@ -431,7 +431,10 @@ impl Planner<'_> {
                     format!("Unexpected broker id, expected {asked}, but received {node}"),
                 ));
             }
-            ConfigResource::Broker(_) => configs::check_broker_config,
+            ConfigResource::Broker(_) => {
+                readers::check_broker_settings(self.image, changes)?;
+                configs::check_broker_config
+            }
             ConfigResource::Group(id) => return self.configure_group(id, changes),
             ConfigResource::ClientMetrics(_) => configs::check_client_metrics_config,
         };

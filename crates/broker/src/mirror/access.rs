@@ -3,7 +3,8 @@
 use dlog_client::{Client, ClientError, ConfigResource, ListedAcl, QuotaTarget};
 use dlog_metadata::security::SecurityImage;
 use dlog_security::acl::{Acl, AclFields, Permission, import};
-use dlog_security::quota::{self, QuotaEntity, QuotaName};
+use dlog_security::profile::GROUP_PREFIX;
+use dlog_security::quota::QuotaEntity;
 use dlog_security::{AccessMode, UserName};
 use dlog_view::mirrors::CutoverCheck;
 use kafka_protocol::ResponseError;
@@ -39,10 +40,12 @@ pub(super) async fn compare(source: &SourceClient, own: &SecurityImage, check: &
         check.notes.push(HIDDEN_ACLS.to_owned());
     }
     let acls = listed("ACLs", acls, &mut check.notes);
-    let compares_text =
-        acls.iter().any(|it| import::differs_from_java(&it.host)) && !is_dlog(client).await;
+    let may_differ = |it: &ListedAcl| {
+        import::differs_from_java(&it.host) || it.principal.starts_with(GROUP_PREFIX)
+    };
+    let is_foreign = acls.iter().any(may_differ) && !is_dlog(client).await;
     let ignores_ranges = acls.iter().any(|it| it.host.contains('/')) && !knows_ranges(client).await;
-    compare_acls(&acls, compares_text, ignores_ranges, own, check);
+    compare_acls(&acls, is_foreign, ignores_ranges, own, check);
     for (target, values) in listed("quotas", client.quotas().await, &mut check.notes) {
         for (name, value) in values {
             match quota_of(&target, &name, value) {
@@ -94,17 +97,19 @@ async fn knows_ranges(client: &Client) -> bool {
 
 fn compare_acls(
     listed: &[ListedAcl],
-    compares_text: bool,
+    is_foreign: bool,
     ignores_ranges: bool,
     own: &SecurityImage,
     check: &mut CutoverCheck,
 ) {
     let listed: Vec<_> = listed.iter().map(ListedAcl::fields).collect();
+    let counterparts = if is_foreign {
+        import::counterparts(&listed, true)
+    } else {
+        import::own_counterparts(&listed)
+    };
     let mut left_out = Vec::new();
-    for (fields, found) in listed
-        .iter()
-        .zip(import::counterparts(&listed, compares_text))
-    {
+    for (fields, found) in listed.iter().zip(counterparts) {
         match found {
             _ if Acl::from_fields(fields).is_ok_and(|acl| own.acls.contains(&acl)) => {}
             Ok(acl) if own.acls.contains(&acl) => {}
@@ -140,23 +145,20 @@ fn name_of(target: &QuotaTarget) -> String {
 }
 
 fn quota_of(target: &QuotaTarget, name: &str, value: f64) -> Result<(QuotaEntity, String), String> {
-    let mut entity = QuotaEntity::default();
-    for (kind, name) in target {
-        if !name.as_deref().is_none_or(import::fits_argument) {
-            return Err(import::LeftOut::Name.to_string());
-        }
-        let (place, name) = match kind.as_str() {
-            "user" => (&mut entity.user, name.as_deref().map(QuotaName::user)),
-            "client-id" => (
-                &mut entity.client_id,
-                name.as_deref().map(QuotaName::client_id),
-            ),
-            _ => return Err(format!("there are no quotas for `{kind}`")),
-        };
-        let name = name.transpose().map_err(|error| error.to_string())?;
-        *place = Some(name.unwrap_or(QuotaName::Any));
+    if !target
+        .values()
+        .flatten()
+        .all(|it| import::fits_argument(it))
+    {
+        return Err(import::LeftOut::Name.to_string());
     }
-    let value = quota::check(name, value).map_err(|error| error.to_string())?;
+    let parts = target
+        .iter()
+        .map(|(kind, name)| (kind.as_str(), name.as_deref()));
+    let entity = QuotaEntity::of_parts(parts).map_err(|error| error.to_string())?;
+    let value = entity
+        .check(name, value)
+        .map_err(|error| error.to_string())?;
     Ok((entity, value))
 }
 

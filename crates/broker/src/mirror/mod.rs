@@ -66,7 +66,7 @@ use leader::Slot;
 use metrics::MirrorMetrics;
 pub use operator::{Cutover, MirrorQuestion, MirrorReply, MirrorTask};
 pub(crate) use source::allowlist;
-pub use source::{ReadSourceFile, SourceFile};
+pub use source::{ReadSourceFile, ReadSourceTokens, SourceFile, SourceWithTokens};
 
 /// Time limit of another node for a request. It may have to reach the source.
 const NODE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -76,6 +76,8 @@ pub struct Mirrors {
     state: Arc<CoordinatorState>,
     /// Reads the file of a source, if the program has set it.
     pub read_file: OnceLock<ReadSourceFile>,
+    /// As `read_file`, for files that may have client credentials. It takes precedence.
+    pub read_file_with_tokens: OnceLock<ReadSourceTokens>,
     /// What the node knows of the mirrored partitions that it leads or has led.
     slots: Mutex<BTreeMap<PartitionKey, Arc<Mutex<Slot>>>>,
     /// The findings of each mirror, while this node is the controller.
@@ -97,6 +99,7 @@ impl Mirrors {
         Arc::new(Self {
             state,
             read_file: OnceLock::new(),
+            read_file_with_tokens: OnceLock::new(),
             slots: Mutex::default(),
             findings: Mutex::default(),
             metrics,

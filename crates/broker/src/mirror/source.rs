@@ -5,7 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_client::{Client, ClientConfig, ClientError, ClientLogin, Connection, TopicInfo};
+use dlog_client::{
+    Client, ClientConfig, ClientError, ClientLogin, Connection, TokenSource, TopicInfo,
+};
 use dlog_env::tls::TlsClient;
 use dlog_env::{Allowlist, InvalidEntry, Limited, Net};
 use dlog_metadata::configs::broker::MirrorValues;
@@ -44,6 +46,12 @@ pub struct SourceFile {
 
 /// Reads such a file. An error has no secret.
 pub type ReadSourceFile = fn(&Path) -> Result<SourceFile, String>;
+
+/// Such a file, and the source of its tokens if it has client credentials.
+pub type SourceWithTokens = (SourceFile, Option<Arc<dyn TokenSource>>);
+
+/// As [`ReadSourceFile`], with the source of tokens.
+pub type ReadSourceTokens = fn(&Path) -> Result<SourceWithTokens, String>;
 
 /// The result for each topic that the source was asked for, by name.
 pub(super) type Topics = BTreeMap<String, Result<TopicInfo, ClientError>>;
@@ -85,7 +93,8 @@ pub(super) fn explain(error: &ClientError) -> String {
         _ => error.to_string(),
     };
     // The advice of the client is for a command's own connection.
-    text.replace("with --command-config", "in a file for --source")
+    text.replace(", or dlog login", "")
+        .replace("with --command-config", "in a file for --source")
 }
 
 pub(super) fn topic_name(name: &str) -> TopicName {
@@ -279,11 +288,14 @@ pub(super) async fn try_all(mirrors: &Mirrors, source: &Source) -> Result<String
 async fn connect(mirrors: &Mirrors, source: &Source) -> Result<Client, String> {
     let state = &mirrors.state;
     let settings = state.settings().mirror.clone();
-    let file = match source {
-        Source::Address(addresses) => SourceFile {
-            bootstrap: Some(addresses.clone()),
-            ..SourceFile::default()
-        },
+    let (file, tokens) = match source {
+        Source::Address(addresses) => {
+            let file = SourceFile {
+                bootstrap: Some(addresses.clone()),
+                ..SourceFile::default()
+            };
+            (file, None)
+        }
         Source::File(name) => read_file(mirrors, &settings, name).await?,
     };
     let limited = Limited {
@@ -305,7 +317,7 @@ async fn connect(mirrors: &Mirrors, source: &Source) -> Result<Client, String> {
         login: file.login,
         ..ClientConfig::new(bootstrap)
     };
-    Client::connect(config)
+    Client::connect_with_tokens(config, tokens)
         .await
         .map_err(|error| explain(&error))
 }
@@ -314,7 +326,7 @@ async fn read_file(
     mirrors: &Mirrors,
     settings: &MirrorValues,
     name: &str,
-) -> Result<SourceFile, String> {
+) -> Result<SourceWithTokens, String> {
     check_name("a source", name)?;
     let folder = settings
         .dlog_mirror_dir
@@ -323,12 +335,16 @@ async fn read_file(
     let folder = folder.ok_or_else(|| {
         format!("set dlog.mirror.dir to a folder with {name}.properties, and send the node SIGHUP")
     })?;
-    let read = *mirrors
-        .read_file
-        .get()
-        .ok_or("this node cannot read the files of sources yet")?;
+    let readers = (
+        mirrors.read_file_with_tokens.get().copied(),
+        mirrors.read_file.get().copied(),
+    );
     let path = Path::new(folder).join(format!("{name}.properties"));
-    let reading = mirrors.state.run_blocking(move || read(&path));
+    let reading = mirrors.state.run_blocking(move || match readers {
+        (Some(read), _) => read(&path),
+        (_, Some(read)) => Ok((read(&path)?, None)),
+        (None, None) => Err("this node cannot read the files of sources yet".to_owned()),
+    });
     reading.await.map_err(|error| error.to_string())?
 }
 

@@ -1,7 +1,9 @@
 //! Accepts connections within the configured limits. Goes on when the process runs out of file descriptors.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,6 +12,7 @@ use dlog_env::task::boxed;
 use dlog_env::tls::TlsServer;
 use dlog_env::{ReadHalf, Stream, WriteHalf};
 use dlog_metadata::Endpoint;
+use dlog_security::quota::CONNECTION_RATE;
 use dlog_security::{Caller, Principal};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -30,6 +33,9 @@ use crate::state::BrokerState;
 
 /// How long accepting pauses after an error such as "too many open files".
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Longest time for which a connection above its quota stays open.
+const MAX_THROTTLE: Duration = Duration::from_secs(1);
 
 /// Accepts until `stop`; every connection becomes a task of `tasks`.
 pub async fn accept(
@@ -107,6 +113,22 @@ fn admit(
     stream: Transport,
     peer: SocketAddr,
 ) {
+    if state.cluster.controller.has_quotas()
+        && let Err(wait) =
+            state
+                .quotas
+                .admit_connection(state.image().security(), peer.ip(), state.monotonic_ms())
+    {
+        note_refusal(state, peer, CONNECTION_RATE);
+        // As Kafka: the connection stays unanswered until the next one is allowed. That slows a client in a loop.
+        if let Ok(place) = state.connections.throttled.clone().try_acquire_owned() {
+            tasks.spawn(boxed(async move {
+                tokio::time::sleep(wait.min(MAX_THROTTLE)).await;
+                drop((stream, place));
+            }));
+        }
+        return;
+    }
     let entry = Entry {
         endpoint: listener.endpoint.clone(),
         protocol: listener.protocol,
@@ -177,7 +199,8 @@ impl Entry {
         peer: SocketAddr,
     ) -> Result<(ConnectionPermit, Option<PendingLogin>), &'static str> {
         let settings = &state.settings().clients;
-        let permit = state.connections.admit(peer.ip(), settings)?;
+        let address = (!self.is_node).then(|| peer.ip());
+        let permit = state.connections.admit_from(address, settings)?;
         // TLS is the beginning of a login. A node has shown its certificate already.
         let is_pending = self.protocol != Protocol::Plaintext && !self.is_node;
         let pending = is_pending.then(|| state.connections.await_login(settings));
@@ -265,19 +288,14 @@ fn admit_at(
     }
     let (permit, pending) = match entry.count(state, peer) {
         Ok(counted) => counted,
-        Err(limit) => {
-            state.metrics.connection_refused();
-            if state.connections.refusals.is_due() {
-                tracing::warn!(event = "connections_refused", %peer, limit, "connections are refused");
-            }
-            return;
-        }
+        Err(limit) => return note_refusal(state, peer, limit),
     };
     // The operating system sizes the buffers of encrypted connections between nodes.
     if let Transport::Plain(socket) = &stream {
         set_options(state, socket, peer);
     }
     let info = Arc::new(entry.info(state.connections.next_id(), peer, stop.child_token()));
+    info.meter.time.follow(state.image().security());
     let gate_entry = add_to_gate(&state.cluster.gate, &stream, info.clone());
     let (state, closers) = (state.clone(), tasks.clone());
     tasks.spawn(boxed(async move {
@@ -291,7 +309,13 @@ fn admit_at(
                     None if entry.is_node => Beginning::Node,
                     None => Beginning::Open,
                 };
-                connection::serve(state.clone(), stream, info.clone(), beginning).await
+                let mut serving = pin!(connection::serve(
+                    state.clone(),
+                    stream,
+                    info.clone(),
+                    beginning
+                ));
+                poll_fn(|cx| info.meter.time.measure(|| serving.as_mut().poll(cx))).await
             }
             Err(ended) => ended,
         };
@@ -302,6 +326,13 @@ fn admit_at(
         drop(permit);
         log_end(&state, &info, &ended);
     }));
+}
+
+fn note_refusal(state: &BrokerState, peer: SocketAddr, limit: &str) {
+    state.metrics.connection_refused();
+    if state.connections.refusals.is_due() {
+        tracing::warn!(event = "connections_refused", %peer, limit, "connections are refused");
+    }
 }
 
 fn set_options(state: &BrokerState, stream: &Stream, peer: SocketAddr) {

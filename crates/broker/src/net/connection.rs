@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dlog_env::transfer::Transfer;
+use dlog_security::act_for;
 use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::StrBytes;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
@@ -22,7 +24,7 @@ use super::frame::{FrameBuffer, FrameError};
 use super::login::{Beginning, LOGIN_TIMEOUT};
 use super::reply::{Outcome, Reply};
 use super::transport::Transport;
-use super::{ConnectionInfo, Next, outdated, writer};
+use super::{ConnectionInfo, Next, outdated, request_time, writer};
 use crate::api::served::SERVED;
 use crate::api::{self, operator};
 use crate::context::Context;
@@ -64,7 +66,8 @@ pub enum Ended {
     /// The client did not log in again in time.
     #[error("the login has expired")]
     Expired,
-    /// The user of the connection was removed, nodes must use TLS now, or this node is degraded and sends its clients away.
+    /// The user of the connection was removed or has other groups, nodes must use TLS now, or this node is degraded and sends its
+    /// clients away.
     #[error("the caller is no longer admitted")]
     Revoked,
     /// The bytes are no frame.
@@ -268,6 +271,11 @@ impl Reading<'_> {
         {
             reply.waits.clients = timer.elapsed();
         }
+        self.charge_time(
+            (raw.api as i16, raw.version),
+            raw.client_id.as_ref(),
+            &mut outcome,
+        );
         match outcome {
             Outcome::Silent => {
                 self.state.metrics.finished(timer, &Waits::default(), &[]);
@@ -278,6 +286,27 @@ impl Reading<'_> {
                 room.send(Queued::new(outcome, timer, self.backlog));
                 Ok(())
             }
+        }
+    }
+
+    /// Applies `request_percentage` after a request with this key and version. A request without a client id counts for the first
+    /// id of its connection.
+    #[inline]
+    fn charge_time(
+        &self,
+        (key, version): (i16, i16),
+        client_id: Option<&StrBytes>,
+        outcome: &mut Outcome,
+    ) {
+        if self.state.cluster.controller.has_quotas() || self.info.meter.time.is_measured() {
+            let first_id = || self.info.client_id.get().cloned().map(StrBytes::from);
+            let ctx = Context::new(
+                self.state.clone(),
+                self.info.clone(),
+                version,
+                client_id.cloned().or_else(first_id),
+            );
+            request_time::charge(&ctx, key, outcome);
         }
     }
 
@@ -311,7 +340,12 @@ impl Reading<'_> {
             raw.client_id.clone(),
         );
         let answer = api::streams_group::dispatch(&ctx, &raw);
-        let outcome = self.with_id(raw.head.correlation_id, answer).await?;
+        let mut outcome = self.with_id(raw.head.correlation_id, answer).await?;
+        self.charge_time(
+            (raw.api.key, raw.head.version),
+            raw.client_id.as_ref(),
+            &mut outcome,
+        );
         room.send(Queued::new(outcome, timer, self.backlog));
         Ok(())
     }
@@ -334,19 +368,20 @@ impl Reading<'_> {
             let context = Context::new(self.state.clone(), self.info.clone(), 0, client_id);
             (self.state.metrics.request(ApiKey::Envelope), context)
         };
-        let (timer, outcome) = if let Some((correlation_id, question)) = operator::request_in(frame)
-        {
-            let (timer, context) = begin(None);
-            let answer = Box::pin(outdated::answer_operator(&context, question));
-            let answer = self.with_id(correlation_id, answer).await;
-            (timer, Outcome::Ready(own_reply(correlation_id, &answer)?))
-        } else if let Some(request) = UnregisterController::parse(frame)? {
-            let (timer, context) = begin(request.client_id.clone());
-            let response = api::voters::unregister_controller(&context, &request)?;
-            (timer, Outcome::Ready(Reply::bytes(response)))
-        } else {
-            return Ok(None);
-        };
+        let (timer, mut outcome) =
+            if let Some((correlation_id, question)) = operator::request_in(frame) {
+                let (timer, context) = begin(None);
+                let answer = Box::pin(outdated::answer_operator(&context, question));
+                let answer = self.with_id(correlation_id, answer).await;
+                (timer, Outcome::Ready(own_reply(correlation_id, &answer)?))
+            } else if let Some(request) = UnregisterController::parse(frame)? {
+                let (timer, context) = begin(request.client_id.clone());
+                let response = api::voters::unregister_controller(&context, &request)?;
+                (timer, Outcome::Ready(Reply::bytes(response)))
+            } else {
+                return Ok(None);
+            };
+        self.charge_time((ApiKey::Envelope as i16, 0), None, &mut outcome);
         Ok(Some(Queued::new(outcome, timer, self.backlog)))
     }
 
@@ -381,7 +416,9 @@ impl Reading<'_> {
     ) -> Result<(), Ended> {
         let reply = api::api_versions::unsupported(correlation_id)?;
         let timer = self.state.metrics.request(ApiKey::ApiVersions);
-        let queued = Queued::new(Outcome::Ready(reply), timer, self.backlog);
+        let mut outcome = Outcome::Ready(reply);
+        self.charge_time((ApiKey::ApiVersions as i16, 0), None, &mut outcome);
+        let queued = Queued::new(outcome, timer, self.backlog);
         replies.send(queued).await.map_err(|_| Ended::ByPeer)
     }
 
@@ -434,8 +471,12 @@ impl Reading<'_> {
     /// Whether the first frame that arrives is not a request. Clients that ask one node for the versions of all may begin with a
     /// large produce request, so a valid head is enough to be accepted as a client.
     fn has_invalid_head(&self) -> bool {
-        let is_refused =
-            |head: RequestHead| head.api(SERVED).is_err() && ExtraApi::requested(head).is_none();
+        let is_refused = |head: RequestHead| {
+            // This frame has all groups of a caller.
+            let names_caller =
+                head.key == act_for::KEY && matches!(self.beginning, Beginning::Node);
+            !names_caller && head.api(SERVED).is_err() && ExtraApi::requested(head).is_none()
+        };
         !self.trusted && self.buffer.head().is_some_and(is_refused)
     }
 

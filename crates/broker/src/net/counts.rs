@@ -7,8 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dlog_metadata::configs::broker::ClientValues;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use super::log_limit::LogLimit;
+
+/// Most connections that wait for their end because of a quota. Further ones end at once.
+const MAX_THROTTLED: u32 = 256;
 
 /// Counts connections, in total and by client address.
 #[derive(Debug)]
@@ -17,6 +21,8 @@ pub struct ConnectionCounts {
     most: u32,
     inner: Mutex<Counts>,
     last_id: AtomicU64,
+    /// Places for the connections above `connection_creation_rate`.
+    pub(super) throttled: Arc<Semaphore>,
     /// Limits the log lines about refused connections.
     pub(super) refusals: LogLimit,
     /// The same for failed logins, on all ports.
@@ -37,7 +43,8 @@ struct Counts {
 #[derive(Debug)]
 pub struct ConnectionPermit {
     counts: Arc<ConnectionCounts>,
-    address: IpAddr,
+    /// `None` for a node.
+    address: Option<IpAddr>,
 }
 
 /// Counts as one connection without a login until it is dropped.
@@ -56,6 +63,7 @@ impl ConnectionCounts {
         Self {
             most,
             inner: Mutex::default(),
+            throttled: Arc::new(Semaphore::new(MAX_THROTTLED.min(most / 8) as usize)),
             last_id: AtomicU64::default(),
             refusals: LogLimit::default(),
             failed_logins: LogLimit::default(),
@@ -72,6 +80,15 @@ impl ConnectionCounts {
         address: IpAddr,
         settings: &ClientValues,
     ) -> Result<ConnectionPermit, &'static str> {
+        self.admit_from(Some(address), settings)
+    }
+
+    /// As [`Self::admit`]. The connection of a node has no address, so that a limit for clients never stops replication.
+    pub(super) fn admit_from(
+        self: &Arc<Self>,
+        address: Option<IpAddr>,
+        settings: &ClientValues,
+    ) -> Result<ConnectionPermit, &'static str> {
         let mut counts = self.inner.lock();
         if counts.total >= settings.max_connections {
             return Err("max_connections");
@@ -79,11 +96,16 @@ impl ConnectionCounts {
         if counts.total >= self.most {
             return Err("open_files");
         }
-        let of_address = counts.by_address.entry(address).or_insert(0);
-        if *of_address >= settings.max_connections_per_ip {
-            return Err("max_connections_per_ip");
+        if let Some(address) = address {
+            let (limit, name) = match settings.max_connections_per_ip_overrides.of(address) {
+                Some(own) => (own, "max_connections_per_ip_overrides"),
+                None => (settings.max_connections_per_ip, "max_connections_per_ip"),
+            };
+            if counts.by_address.get(&address).copied().unwrap_or(0) >= limit {
+                return Err(name);
+            }
+            *counts.by_address.entry(address).or_insert(0) += 1;
         }
-        *of_address += 1;
         counts.total += 1;
         Ok(ConnectionPermit {
             counts: self.clone(),
@@ -121,10 +143,12 @@ impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut counts = self.counts.inner.lock();
         counts.total -= 1;
-        if let Some(of_address) = counts.by_address.get_mut(&self.address) {
+        if let Some(address) = self.address
+            && let Some(of_address) = counts.by_address.get_mut(&address)
+        {
             *of_address -= 1;
             if *of_address == 0 {
-                counts.by_address.remove(&self.address);
+                counts.by_address.remove(&address);
             }
         }
     }

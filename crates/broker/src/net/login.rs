@@ -10,7 +10,7 @@ use dlog_protocol::{FieldReader, RawRequest, RequestHead, parse_request};
 use dlog_security::act_for::{self, ActFor};
 use dlog_security::login::{Frame, LoginState, Reaction, login_lifetime_ms};
 use dlog_security::sasl::{Failure, Mechanism, SaslServer, Step};
-use dlog_security::{Caller, Principal};
+use dlog_security::{Caller, Principal, Profile};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
@@ -256,12 +256,16 @@ impl Reading<'_> {
         let Some(conversation) = &mut login.conversation else {
             return Err(Ended::Login("a token without a mechanism".to_owned()));
         };
+        let mut profile = Profile::default();
         let step = match conversation.step(token, users) {
             Step::CheckPassword(check) => self.state.passwords.check(*check).await,
             Step::CheckToken(message) => {
                 // In a box, or the future of each connection grows by this one.
-                let checked = Box::pin(self.state.tokens.check(&self.state.node, &message)).await;
-                conversation.token_checked(checked)
+                let checked = Box::pin(self.state.tokens.check(self.state, &message)).await;
+                conversation.token_checked(checked.map(|identity| {
+                    profile = identity.profile;
+                    identity.login
+                }))
             }
             step => step,
         };
@@ -281,7 +285,8 @@ impl Reading<'_> {
                     done.rest_ms(self.state.now_ms()),
                 );
                 let principal = Principal::User(done.user.clone());
-                let caller = Caller::new(principal.clone(), self.info.peer.ip());
+                let caller =
+                    Caller::new(principal.clone(), self.info.peer.ip()).with_profile(profile);
                 let now_ms = self.state.monotonic_ms();
                 let lifetime_ms = match login.state.complete(principal, lifetime, now_ms) {
                     Ok(lifetime_ms) => lifetime_ms,
@@ -295,7 +300,8 @@ impl Reading<'_> {
                 };
                 login.pending = None;
                 // A later login of the connection has the same principal.
-                let _ = self.info.caller.set(caller);
+                let first = self.info.caller.get_or_init(|| caller.clone());
+                let has_other_groups = first.profile().groups() != caller.profile().groups();
                 *self.info.login.lock() = Some(done);
                 // The user may have been removed since the first token.
                 if !self.has_valid_user() {
@@ -304,6 +310,10 @@ impl Reading<'_> {
                 self.state.metrics.login(true);
                 self.answer_token(&form, answer, lifetime_ms, replies)
                     .await?;
+                if has_other_groups {
+                    // Clients give up after a failed login, but connect again after the end of a connection.
+                    return Err(Ended::Revoked);
+                }
                 if lifetime_ms != 0 {
                     self.beginning = Beginning::Login(login);
                 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dlog_security::Proof;
 use parking_lot::Mutex;
 
 use super::ConnectionInfo;
@@ -71,6 +72,16 @@ impl Clients {
     /// Number of connections of other nodes that speak Kafka's protocol without TLS.
     pub(crate) fn count_plaintext_peers(&self) -> usize {
         self.plaintext_peers().len()
+    }
+
+    /// Ends the connections that have logged in with a token, so that their groups are read again.
+    pub(crate) fn end_token_logins(&self) {
+        for connection in self.all() {
+            let proof = connection.login.lock().as_ref().map(|login| login.proof);
+            if matches!(proof, Some(Proof::Token { .. })) {
+                connection.revoke();
+            }
+        }
     }
 
     /// Ends these connections.

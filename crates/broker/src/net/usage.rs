@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::request_time::RequestTime;
 use crate::partitions::HostedTopic;
 
 /// Maximum number of topics that are remembered for a connection.
@@ -22,11 +23,12 @@ pub struct TransferredBytes {
     pub sent: u64,
 }
 
-/// Counts the bytes of a connection.
+/// Counts the bytes and the time of a connection.
 #[derive(Debug, Default)]
 pub struct Meter {
     received: AtomicU64,
     sent: AtomicU64,
+    pub(super) time: RequestTime,
 }
 
 impl Meter {

@@ -4,8 +4,8 @@
 
 use std::net::IpAddr;
 
-use dlog_security::AccessMode;
 use dlog_security::acl::{Acl, Operation, ResourceType};
+use dlog_security::{AccessMode, GroupName, Profile};
 use dlog_view::why::Explanation;
 use serde::{Deserialize, Serialize};
 
@@ -167,6 +167,24 @@ pub enum FurtherQuestion {
         /// `false` ends its demotion and its verdict.
         is_demoted: bool,
     },
+    /// Asks for the user and the groups of the caller.
+    Caller,
+    /// As [`Question::AclCheck`], for the caller. It needs no right.
+    OwnCheck {
+        /// The operation.
+        operation: Operation,
+        /// Type of the resource.
+        resource_type: ResourceType,
+        /// Name of the resource.
+        resource: String,
+    },
+    /// As [`Question::AclCheck`], for a user with groups.
+    MemberCheck {
+        /// The user and the request.
+        check: AclCheck,
+        /// The groups.
+        groups: Vec<GroupName>,
+    },
     /// Cancels the removal of a node, and the moves away from it.
     RollBackRemoval {
         /// The node.
@@ -181,6 +199,15 @@ pub enum FurtherQuestion {
 pub enum FurtherReply {
     /// To `Store`.
     Store(FurtherStoreResult),
+    /// To `Caller`.
+    Caller {
+        /// The principal, such as `User:billing`.
+        principal: String,
+        /// The groups and the person.
+        profile: Profile,
+        /// Whether `super.users` names the user or one of its groups.
+        is_super: bool,
+    },
 }
 
 #[cfg(test)]

@@ -403,8 +403,13 @@ impl PeerPort {
                 Some(state) => PeerAnswer::Mirror(state.mirrors.answer_node(request).await),
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },
+            (PeerRequest::Profile(digest), Some(_)) => PeerAnswer::Profile(
+                self.state
+                    .get()
+                    .and_then(|state| state.profiles.get(&digest)),
+            ),
             (PeerRequest::Denials, Some(_)) => match self.state.get() {
-                Some(state) => PeerAnswer::Denials(state.denials.list()),
+                Some(state) => PeerAnswer::Denials(crate::access::still_denied(state)),
                 None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),
             },
             (PeerRequest::ReplaceReplica { topic, partition }, Some(_)) => {

@@ -1,4 +1,4 @@
-//! `dlog quota`: how many bytes a second clients may send and receive, on each broker of any Kafka cluster.
+//! `dlog quota`: the limits of clients, on each broker of any Kafka cluster.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use dlog_client::{Client, QuotaTarget, QuotaValues};
-use dlog_security::quota::{QuotaError, QuotaName};
+use dlog_security::quota::{QuotaError, QuotaName, REQUEST_PERCENTAGE};
 use serde_json::json;
 
 use super::connection::{self, EXIT_CODES, NotFound, RemoteArgs, key_value};
@@ -17,6 +17,8 @@ use crate::units;
 const EXAMPLES: &str = "Examples:
   dlog quota set --user billing consumer_byte_rate=20MB producer_byte_rate=5MB
   dlog quota set --any-client consumer_byte_rate=1MB   # each client id without a quota of its own
+  dlog quota set --any-user request_percentage=50 controller_mutation_rate=10
+  dlog quota set --any-ip connection_creation_rate=100
   dlog quota remove --user billing";
 
 /// Options of `dlog quota`.
@@ -35,7 +37,8 @@ enum QuotaCommand {
     Set {
         #[command(flatten)]
         target: TargetArgs,
-        /// producer_byte_rate or consumer_byte_rate in bytes a second, such as 10MB; Kafka has further quotas.
+        /// producer_byte_rate or consumer_byte_rate in bytes a second, such as 10MB; request_percentage of one thread;
+        /// controller_mutation_rate in partitions a second; for addresses, connection_creation_rate in connections a second.
         #[arg(required = true, value_name = "NAME=RATE", value_parser = rate)]
         quotas: Vec<(String, f64)>,
     },
@@ -68,6 +71,12 @@ struct TargetArgs {
     /// The clients with each id without a quota of its own.
     #[arg(long, conflicts_with = "client_id")]
     any_client: bool,
+    /// The clients with this IP address.
+    #[arg(long, value_name = "ADDRESS")]
+    ip: Option<String>,
+    /// The clients with each address without a quota of its own.
+    #[arg(long, conflicts_with = "ip")]
+    any_ip: bool,
 }
 
 impl TargetArgs {
@@ -80,9 +89,10 @@ impl TargetArgs {
         };
         add("user", self.user, self.any_user);
         add("client-id", self.client_id, self.any_client);
+        add("ip", self.ip, self.any_ip);
         ensure!(
             !target.is_empty(),
-            "name the clients: --user, --any-user, --client-id or --any-client"
+            "name the clients: --user, --any-user, --client-id or --any-client; or their address: --ip or --any-ip"
         );
         Ok(target)
     }
@@ -97,7 +107,10 @@ fn user_name(text: &str) -> Result<String, QuotaError> {
 /// `NAME=RATE`, for clap.
 fn rate(text: &str) -> Result<(String, f64), String> {
     let (name, value) = key_value(text)?;
-    let rate = match value.parse::<f64>() {
+    let percent = value
+        .strip_suffix('%')
+        .filter(|_| name == REQUEST_PERCENTAGE);
+    let rate = match percent.unwrap_or(&value).parse::<f64>() {
         Ok(rate) => rate,
         // Precise up to 8 PB a second.
         Err(_) if name.ends_with("_byte_rate") => units::bytes(&value)? as f64,
@@ -106,7 +119,7 @@ fn rate(text: &str) -> Result<(String, f64), String> {
     match rate.is_finite() && rate > 0.0 {
         true => Ok((name, rate)),
         false => Err(format!(
-            "{value:?} is not more than 0; remove the quota to have no limit"
+            "{value:?} is not a number above 0; remove the quota to have no limit"
         )),
     }
 }

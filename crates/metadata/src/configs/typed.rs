@@ -67,6 +67,14 @@ impl SettingValue for Vec<String> {
     }
 }
 
+impl SettingValue for dlog_security::address_limits::AddressLimits {
+    const KIND: ConfigKind = ConfigKind::String;
+
+    fn read(resolved: &Resolved) -> Option<Self> {
+        text(resolved)?.parse().ok()
+    }
+}
+
 /// A setting that may have no value.
 impl SettingValue for Option<String> {
     const KIND: ConfigKind = ConfigKind::String;

@@ -256,6 +256,32 @@ fn fits(
     rest.map(<[u8]>::len).map_err(|error| error.to_string())
 }
 
+/// Returns the position of `ThrottleTimeMs` in a response with its length prefix, or `None` if this version lacks the field.
+/// `frame` may end after the field.
+pub fn throttle_position(key: i16, version: i16, frame: &[u8]) -> Option<usize> {
+    let shape = TABLE.response(key)?;
+    let mut reader = FieldReader::plain(frame);
+    reader.raw(8, "length and correlation id").ok()?;
+    reader.set_flexible(version >= shape.flexible_from);
+    if key != ApiKey::ApiVersions as i16 {
+        reader.end().ok()?;
+    }
+    let mut walk = Walk {
+        reader,
+        version,
+        elements: 0,
+        max_elements: MAX_RESPONSE_ELEMENTS,
+    };
+    for field in shape.fields.iter().filter(|field| field.is_plain(version)) {
+        let position = frame.len() - walk.reader.rest().len();
+        walk.field(field).ok()?;
+        if field.name == "ThrottleTimeMs" {
+            return Some(position);
+        }
+    }
+    None
+}
+
 /// Loads the table, so that the first message is not delayed.
 pub fn prepare() {
     LazyLock::force(&TABLE);

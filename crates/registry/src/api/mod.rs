@@ -400,5 +400,5 @@ fn audit(caller: &Caller, change: &str, result: &str) {
         caller.host,
         change.escape_debug(),
     );
-    tracing::info!(target: "audit", event = "schemas_changed", %principal, %host, %change, result, "the schema registry was changed");
+    tracing::info!(target: "audit", event = "schemas_changed", %principal, person = caller.rights.person(), %host, %change, result, "the schema registry was changed");
 }

@@ -10,7 +10,6 @@ use super::{
     Permission, ResourceType,
 };
 use crate::decide::{implies, is_any};
-use crate::principal::PrincipalError;
 
 /// The reason why an ACL of another cluster is left out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,6 +27,11 @@ pub enum LeftOut {
     /// An ALLOW has no effect in Kafka, and would have one here.
     #[error("Kafka matches no client with an address in this form, and this cluster would")]
     AddressForm,
+    /// The other cluster may take its groups from another place, such as LDAP.
+    #[error(
+        "only tokens have groups here: add this ACL yourself if the members log in with tokens"
+    )]
+    Group,
     /// An ALLOW overlaps this DENY, which is left out.
     #[error("it would allow too much without {0}; add ACLs that deny the same, and then this one")]
     NeedsDeny(String),
@@ -37,6 +41,23 @@ pub enum LeftOut {
 /// text, as Kafka does.
 #[must_use]
 pub fn counterparts(listed: &[AclFields<'_>], compares_text: bool) -> Vec<Result<Acl, LeftOut>> {
+    select(listed, compares_text, |fields| match counterpart(fields)? {
+        acl if acl.has_group() => Err(LeftOut::Group),
+        acl => Ok(acl),
+    })
+}
+
+/// As [`counterparts`], for another DistributedLog. Its addresses and groups mean the same as here.
+#[must_use]
+pub fn own_counterparts(listed: &[AclFields<'_>]) -> Vec<Result<Acl, LeftOut>> {
+    select(listed, false, counterpart)
+}
+
+fn select(
+    listed: &[AclFields<'_>],
+    compares_text: bool,
+    counterpart: fn(&AclFields<'_>) -> Result<Acl, LeftOut>,
+) -> Vec<Result<Acl, LeftOut>> {
     let lost_denies: Vec<_> = listed
         .iter()
         .filter(|it| it.permission != Permission::Allow.code() && counterpart(it).is_err())
@@ -97,7 +118,7 @@ fn widest_meaning(deny: &AclFields<'_>) -> Option<Acl> {
         ..*deny
     };
     // Any user may have a group or a role.
-    if let Err(PrincipalError::NotAUser(_)) = deny.principal?.parse::<AclPrincipal>() {
+    if !deny.principal?.starts_with("User:") {
         widest.principal = Some("User:*");
     }
     // Java reads more forms of ranges, and its IPv6 addresses may have a zone.
@@ -119,7 +140,9 @@ fn limits(deny: &Acl, allow: &Acl) -> bool {
     };
     deny.resource_type == allow.resource_type
         && either(has_name)
-        && either(|a, b| a.principal == AclPrincipal::Everyone || a.principal == b.principal)
+        && either(|a, b| {
+            a.principal == AclPrincipal::Everyone || a.has_group() || a.principal == b.principal
+        })
         && (either(|a, b| a.operation == Operation::All || a.operation == b.operation)
             || implies(allow.operation, deny.operation))
 }

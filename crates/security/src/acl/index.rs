@@ -1,6 +1,6 @@
 //! All ACLs, indexed by principal and pattern.
 //!
-//! A lookup reads only the ACLs of the caller and of `User:*` whose pattern matches the resource. So its time does not
+//! A lookup reads only the ACLs of the caller, its groups and `User:*` whose pattern matches the resource. So its time does not
 //! depend on the number of the other ACLs. The maps are persistent: a copy takes constant time and shares its content.
 
 use std::ops::Bound;
@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
-use super::{ANY_NAME, Acl, AclFilter, PatternType, Resource, ResourceType};
-use crate::principal::{EVERYONE, Principal};
+use super::{ANY_NAME, Acl, AclFilter, PatternType, Permission, Resource, ResourceType};
+use crate::principal::{Caller, EVERYONE};
 
 type NameMap<V> = RedBlackTreeMapSync<Arc<str>, V>;
 type AclSet = RedBlackTreeSetSync<Acl>;
@@ -20,13 +20,15 @@ pub struct Acls {
     /// One index for each resource type, in the order of their codes.
     types: [TypeIndex; ResourceType::ALL.len()],
     len: usize,
+    /// The number of ACLs that deny an operation to a group.
+    group_denials: usize,
 }
 
 /// The ACLs of one resource type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct TypeIndex {
-    /// The ACLs by [`AclPrincipal::key`](super::AclPrincipal::key).
-    by_principal: NameMap<Patterns<AclSet>>,
+    /// The ACLs of users, and those of groups, each by [`AclPrincipal::key`](super::AclPrincipal::key).
+    by_principal: [NameMap<Patterns<AclSet>>; 2],
     /// The number of ACLs of all principals for each pattern.
     counts: Patterns<usize>,
 }
@@ -63,14 +65,19 @@ impl Acls {
             *count += 1;
             true
         });
-        update(&mut index.by_principal, acl.principal.key(), |patterns| {
-            update(patterns.of_type(acl.pattern_type), &acl.name, |acls| {
-                acls.insert_mut(acl.clone());
+        update(
+            &mut index.by_principal[side(acl)],
+            acl.principal.key(),
+            |patterns| {
+                update(patterns.of_type(acl.pattern_type), &acl.name, |acls| {
+                    acls.insert_mut(acl.clone());
+                    true
+                });
                 true
-            });
-            true
-        });
+            },
+        );
         self.len += 1;
+        self.group_denials += usize::from(denies_group(acl));
         true
     }
 
@@ -84,14 +91,19 @@ impl Acls {
             *count -= 1;
             *count > 0
         });
-        update(&mut index.by_principal, acl.principal.key(), |patterns| {
-            update(patterns.of_type(acl.pattern_type), &acl.name, |acls| {
-                acls.remove_mut(acl);
-                !acls.is_empty()
-            });
-            !patterns.is_empty()
-        });
+        update(
+            &mut index.by_principal[side(acl)],
+            acl.principal.key(),
+            |patterns| {
+                update(patterns.of_type(acl.pattern_type), &acl.name, |acls| {
+                    acls.remove_mut(acl);
+                    !acls.is_empty()
+                });
+                !patterns.is_empty()
+            },
+        );
         self.len -= 1;
+        self.group_denials -= usize::from(denies_group(acl));
         true
     }
 
@@ -99,7 +111,7 @@ impl Acls {
     #[must_use]
     pub fn contains(&self, acl: &Acl) -> bool {
         let principals = &self.types[position(acl.resource_type)].by_principal;
-        let patterns = principals.get(acl.principal.key());
+        let patterns = principals[side(acl)].get(acl.principal.key());
         patterns
             .and_then(|patterns| match acl.pattern_type {
                 PatternType::Literal => patterns.literal.get(&acl.name),
@@ -120,12 +132,19 @@ impl Acls {
         self.len == 0
     }
 
+    /// Whether any ACL denies an operation to a group.
+    #[must_use]
+    pub fn denies_groups(&self) -> bool {
+        self.group_denials > 0
+    }
+
     /// All ACLs, always in the same order.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         let principals = self
             .types
             .iter()
-            .flat_map(|index| index.by_principal.values());
+            .flat_map(|index| &index.by_principal)
+            .flat_map(NameMap::values);
         principals.flat_map(Patterns::all).flatten()
     }
 
@@ -134,25 +153,25 @@ impl Acls {
         self.iter().filter(|acl| filter.selects(acl))
     }
 
-    /// The ACLs for this principal or `User:*` that match the resource.
+    /// The ACLs for this caller, its groups or `User:*` that match the resource.
     pub(crate) fn matching<'a, 'b>(
         &'a self,
-        principal: &'b Principal,
+        caller: &'b Caller,
         on: Resource<'b>,
     ) -> impl Iterator<Item = &'a Acl> + use<'a, 'b> {
-        let patterns = self.patterns_for(principal, on.resource_type);
+        let patterns = self.patterns_for(caller, on.resource_type);
         patterns
             .flat_map(move |patterns| patterns.matching(on.name))
             .flatten()
     }
 
-    /// The ACLs for this principal or `User:*` on resources of this type.
-    pub(crate) fn of_type<'a>(
+    /// The ACLs for this caller, its groups or `User:*` on resources of this type.
+    pub(crate) fn of_type<'a, 'b>(
         &'a self,
-        principal: &Principal,
+        caller: &'b Caller,
         resource_type: ResourceType,
-    ) -> impl Iterator<Item = &'a Acl> + use<'a> {
-        self.patterns_for(principal, resource_type)
+    ) -> impl Iterator<Item = &'a Acl> + use<'a, 'b> {
+        self.patterns_for(caller, resource_type)
             .flat_map(Patterns::all)
             .flatten()
     }
@@ -163,16 +182,31 @@ impl Acls {
         counts.matching(on.name).next().is_some()
     }
 
-    fn patterns_for<'a>(
+    fn patterns_for<'a, 'b>(
         &'a self,
-        principal: &Principal,
+        caller: &'b Caller,
         resource_type: ResourceType,
-    ) -> impl Iterator<Item = &'a Patterns<AclSet>> + use<'a> {
-        let index = &self.types[position(resource_type)].by_principal;
-        let own = principal.user_name().and_then(|name| index.get(name));
-        let everyone = principal.user_name().and_then(|_| index.get(EVERYONE));
-        own.into_iter().chain(everyone)
+    ) -> impl Iterator<Item = &'a Patterns<AclSet>> + use<'a, 'b> {
+        let [users, groups] = &self.types[position(resource_type)].by_principal;
+        let principal = caller.principal();
+        let own = principal.user_name().and_then(|name| users.get(name));
+        let everyone = principal.user_name().and_then(|_| users.get(EVERYONE));
+        let of_groups = caller
+            .profile()
+            .groups()
+            .iter()
+            .filter_map(move |name| groups.get(name.as_str()));
+        own.into_iter().chain(everyone).chain(of_groups)
     }
+}
+
+/// Index of an ACL's map in [`TypeIndex::by_principal`].
+fn side(acl: &Acl) -> usize {
+    usize::from(acl.has_group())
+}
+
+fn denies_group(acl: &Acl) -> bool {
+    acl.has_group() && acl.permission == Permission::Deny
 }
 
 /// Index of a resource type in [`Acls::types`].
@@ -268,7 +302,7 @@ mod tests {
             principal: principal.parse().unwrap(),
             host: super::super::AclHost::Any,
             operation: super::super::Operation::Read,
-            permission: super::super::Permission::Allow,
+            permission: Permission::Allow,
         };
         let all = [acl("a", "User:x"), acl("a", "User:y"), acl("b", "User:x")];
         let mut acls = Acls::default();

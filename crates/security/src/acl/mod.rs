@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::principal::{
     ANONYMOUS, EVERYONE, Principal, PrincipalError, UserName, strip_user_prefix,
 };
+use crate::profile::{GROUP_PREFIX, GroupName};
 
 pub use check::AclError;
 pub use filter::AclFilter;
@@ -102,6 +103,12 @@ impl Acl {
     pub fn has_range(&self) -> bool {
         matches!(self.host, AclHost::Range(_))
     }
+
+    /// Whether the principal is a group. Older releases cannot read such an ACL.
+    #[must_use]
+    pub fn has_group(&self) -> bool {
+        matches!(self.principal, AclPrincipal::Group(_))
+    }
 }
 
 impl fmt::Display for Acl {
@@ -130,23 +137,27 @@ pub enum AclPrincipal {
     Anonymous,
     /// `User:NAME`: one user.
     User(UserName),
+    /// `Group:NAME`: the users whose tokens have this group.
+    Group(GroupName),
 }
 
 impl AclPrincipal {
-    /// The text after `User:`. It differs for each value, because no user is named `*` or `ANONYMOUS`.
+    /// The text after `User:` or `Group:`. It differs for all users, because none is named `*` or `ANONYMOUS`.
     pub(crate) fn key(&self) -> &str {
         match self {
             Self::Everyone => EVERYONE,
             Self::Anonymous => ANONYMOUS,
             Self::User(name) => name.as_str(),
+            Self::Group(name) => name.as_str(),
         }
     }
 
-    /// Whether the ACL applies to this principal.
+    /// Whether the ACL applies to this principal, whatever its groups are.
     #[must_use]
     pub fn includes(&self, principal: &Principal) -> bool {
         match principal.user_name() {
             None => false,
+            Some(_) if matches!(self, Self::Group(_)) => false,
             Some(name) => *self == Self::Everyone || self.key() == name,
         }
     }
@@ -156,6 +167,9 @@ impl std::str::FromStr for AclPrincipal {
     type Err = PrincipalError;
 
     fn from_str(text: &str) -> Result<Self, PrincipalError> {
+        if let Some(group) = GroupName::of_principal(text) {
+            return Ok(Self::Group(group));
+        }
         match strip_user_prefix(text)? {
             EVERYONE => Ok(Self::Everyone),
             ANONYMOUS => Ok(Self::Anonymous),
@@ -166,7 +180,10 @@ impl std::str::FromStr for AclPrincipal {
 
 impl fmt::Display for AclPrincipal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "User:{}", self.key())
+        match self {
+            Self::Group(name) => write!(f, "{GROUP_PREFIX}{name}"),
+            _ => write!(f, "User:{}", self.key()),
+        }
     }
 }
 

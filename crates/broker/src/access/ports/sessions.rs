@@ -6,13 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_env::task::boxed;
+use dlog_metadata::configs::broker::SecurityValues;
 use dlog_metadata::session_keys;
-use dlog_security::session::{OwnKeys, Session, SessionKey, Sessions};
-use dlog_security::{Login, Secret};
+use dlog_security::profile::digest_of;
+use dlog_security::session::{
+    OwnKeys, Session, SessionKey, SessionProfile, Sessions, TokenSession,
+};
+use dlog_security::{Identity, Profile, Proof, Secret};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::access::tokens::check_groups;
 use crate::cluster::{Command, PeerAnswer, SecurityChange};
 use crate::state::BrokerState;
 
@@ -36,7 +41,21 @@ struct Keys {
 
 impl NodeSessions {
     /// Begins a session; see [`Sessions::begin`].
-    pub(super) async fn begin(&self, state: &Arc<BrokerState>, login: &Login) -> Option<Session> {
+    pub(super) async fn begin(
+        &self,
+        state: &Arc<BrokerState>,
+        identity: &Identity,
+        is_sign_on: bool,
+    ) -> Option<Session> {
+        let (login, profile) = (&identity.login, SessionProfile::of(&identity.profile));
+        if matches!(profile, SessionProfile::Digest(_)) {
+            state.profiles.keep(identity.profile.clone());
+        }
+        let token = matches!(login.proof, Proof::Token { .. }).then(|| TokenSession {
+            profile,
+            rules: rules(&state.settings().security, is_sign_on),
+            is_sign_on,
+        });
         let (session, spread) = {
             // The lock comes first, so that the keys never see older metadata or an earlier time.
             let mut keys = self.0.lock();
@@ -46,7 +65,8 @@ impl NodeSessions {
                 let login_secret = users.login_secret().clone();
                 keys.spread = publish(state.clone(), key, login_secret);
             }
-            let session = Sessions { cluster_id, users }.begin(login, &keys.own, now_ms);
+            let session =
+                Sessions { cluster_id, users }.begin_with(login, token, &keys.own, now_ms);
             (session, keys.spread.clone())
         };
         if timeout(SPREAD_TIMEOUT, spread.cancelled()).await.is_err() {
@@ -56,20 +76,56 @@ impl NodeSessions {
     }
 
     /// The login of a cookie, if its session is valid.
-    pub(super) async fn check(&self, state: &Arc<BrokerState>, cookie: &Secret) -> Option<Login> {
+    pub(super) async fn check(
+        &self,
+        state: &Arc<BrokerState>,
+        cookie: &Secret,
+    ) -> Option<Identity> {
         let image = state.image();
         let (cluster_id, users) = (&state.identity.cluster_id, &image.security().users);
         let expiry_ms = |public: &str| {
             let stored = session_keys::expiry_ms(&image, public);
             stored.or_else(|| self.0.lock().own.expiry_ms(users, public))
         };
-        let login = Sessions { cluster_id, users }.check(cookie, expiry_ms, state.now_ms())?;
-        state
-            .tokens
-            .accepts(&state.node, &login)
-            .await
-            .then_some(login)
+        let (login, token) =
+            Sessions { cluster_id, users }.open(cookie, expiry_ms, state.now_ms())?;
+        if !matches!(login.proof, Proof::Token { .. }) {
+            return Some(login.into());
+        }
+        let settings = state.settings().clone();
+        let values = &settings.security;
+        let is_sign_on = token.as_ref().is_some_and(|it| it.is_sign_on);
+        if !is_sign_on && !state.tokens.accepts(&state.node, &login).await {
+            return None;
+        }
+        let profile = match token {
+            // An earlier release has begun the session, and has read no groups.
+            None if values.groups_claim().is_none() => Profile::default(),
+            Some(token) if token.rules == rules(values, is_sign_on) => match token.profile {
+                SessionProfile::Inline(profile) => profile,
+                SessionProfile::Digest(digest) => {
+                    state.profiles.find(&state.cluster, &digest).await?
+                }
+            },
+            _ => return None,
+        };
+        check_groups(values, &image.security().acls, &profile).ok()?;
+        Some(Identity { login, profile })
     }
+}
+
+/// Returns [`TokenSession::rules`].
+fn rules(values: &SecurityValues, is_sign_on: bool) -> String {
+    let mut settings = vec![values.groups_claim()];
+    if is_sign_on {
+        settings.extend([
+            values.console_oidc_issuer.as_deref(),
+            values.console_oidc_client_id.as_deref(),
+            Some(&values.sasl_oauthbearer_sub_claim_name),
+            Some(&values.dlog_oauthbearer_user_prefix),
+        ]);
+    }
+    digest_of(settings.into_iter().map(Option::unwrap_or_default))
 }
 
 /// Begins to store a key in the metadata. The result is cancelled when the other nodes have the key, or the cluster refuses it.

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use dlog_security::acl::{Operation, Resource};
-use dlog_security::{Caller, Principal};
+use dlog_security::{Caller, GroupName, Principal, Profile};
 use kafka_protocol::ResponseError;
 
 use crate::context::Context;
@@ -31,7 +31,11 @@ pub(super) fn check_may_set_mode(ctx: &Context) -> Result<(), TopicError> {
 }
 
 /// Returns the decision of the ACLs, in any access mode.
-pub(super) fn check_acls(ctx: &Context, question: &AclCheck) -> Result<Reply, TopicError> {
+pub(super) fn check_acls(
+    ctx: &Context,
+    question: &AclCheck,
+    groups: Vec<GroupName>,
+) -> Result<Reply, TopicError> {
     let principal: Principal =
         question
             .principal
@@ -44,13 +48,23 @@ pub(super) fn check_acls(ctx: &Context, question: &AclCheck) -> Result<Reply, To
         resource_type: question.resource_type,
         name: &question.resource,
     };
+    let caller = Caller::new(principal, host).with_profile(Profile::of_groups(groups));
+    Ok(decision(ctx, &caller, question.operation, on))
+}
+
+pub(super) fn decision(
+    ctx: &Context,
+    caller: &Caller,
+    operation: Operation,
+    on: Resource<'_>,
+) -> Reply {
     let rights = ctx.rights();
-    let decision = rights.decision_about(&Caller::new(principal, host), question.operation, on);
-    Ok(Reply::Decision {
+    let decision = rights.decision_about(caller, operation, on);
+    Reply::Decision {
         is_allowed: decision.is_allowed(),
         rule: decision.to_string(),
         mode: rights.mode(),
-    })
+    }
 }
 
 pub(super) fn access_mode(ctx: &Context) -> Reply {

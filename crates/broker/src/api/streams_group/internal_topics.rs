@@ -8,6 +8,7 @@ use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
+use crate::access::Mutations;
 use crate::access::Rights;
 use crate::context::Context;
 use crate::topics::NewTopic;
@@ -68,7 +69,7 @@ async fn try_create(
                 .collect(),
         };
         // Another member may have been faster.
-        if let Err(error) = ctx.state.create_topic(&new, false).await
+        if let Err(error) = Mutations::new(ctx, true).create(&new, false).await
             && error.code != ResponseError::TopicAlreadyExists
         {
             // The message may repeat a long value.

@@ -95,6 +95,8 @@ pub enum PeerRequest {
     Offline,
     /// List the requests that the asked node has denied.
     Denials,
+    /// Return the groups of a console's session, by their digest.
+    Profile(String),
     /// Return the counters and groups of the asked node, for the console.
     Figures,
     /// A question for one page of the console.
@@ -204,6 +206,8 @@ pub enum PeerAnswer {
     Offline(Offline),
     /// The answer to `Denials`.
     Denials(Vec<(Denial, Times)>),
+    /// The answer to `Profile`.
+    Profile(Option<dlog_security::Profile>),
     /// The answer to `Figures`; `None` from a node that is still starting.
     Figures(Option<Box<Figures>>),
     /// The answer to `View`.

@@ -13,14 +13,15 @@ use dlog_metadata::configs::group::queue::{
 use dlog_metadata::image::Configs;
 use dlog_metadata::record::QUEUE_VERSION;
 use dlog_metadata::{ConfigResource, MetadataImage, MetadataRecord};
-use dlog_security::{Caller, Principal};
+use dlog_security::{Caller, GroupName, Principal, Profile};
 use kafka_protocol::ResponseError;
 
 use super::{Planner, TopicError, changed, check_name, check_readers};
 
 const TARGET: &str = QueueValues::errors_deadletterqueue_topic_name.name;
 
-/// The caller that set the dead letter topic of a group. Letters have copies only of the records that it may read.
+/// The caller that set the dead letter topic of a group. Letters have copies only of the records that it may read, with the
+/// groups of users that it had then.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Author(pub(crate) Caller);
 
@@ -36,13 +37,16 @@ impl Author {
     /// The author in the own settings of a group.
     pub(crate) fn of(own: &Configs) -> Option<Self> {
         let parse = |text: &str| {
-            let (host, principal) = text.split_once(' ')?;
+            let mut parts = text.split('\t');
+            let (host, principal) = parts.next()?.split_once(' ')?;
+            let groups: Option<Vec<_>> = parts.map(|name| GroupName::new(name).ok()).collect();
             let is_node = principal == Principal::Node.to_string();
             let principal = principal
                 .parse()
                 .ok()
                 .or(is_node.then_some(Principal::Node))?;
-            Some(Self(Caller::new(principal, host.parse().ok()?)))
+            let caller = Caller::new(principal, host.parse().ok()?);
+            Some(Self(caller.with_profile(Profile::of_groups(groups?))))
         };
         Some(parse(own.get(AUTHOR)?).unwrap_or_else(Self::unknown))
     }
@@ -50,7 +54,9 @@ impl Author {
 
 impl fmt::Display for Author {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.0.host(), self.0.principal())
+        write!(f, "{} {}", self.0.host(), self.0.principal())?;
+        let mut groups = self.0.profile().groups().iter();
+        groups.try_for_each(|group| write!(f, "\t{group}"))
     }
 }
 
@@ -185,7 +191,9 @@ mod tests {
             Principal::Anonymous,
             "User:CN=a b".parse().unwrap(),
         ] {
-            let author = Author(Caller::new(principal, "::1".parse().unwrap()));
+            let groups = ["a b", "c"].map(|it| GroupName::new(it).unwrap());
+            let caller = Caller::new(principal, "::1".parse().unwrap());
+            let author = Author(caller.with_profile(Profile::of_groups(groups)));
             let own = Configs::from([(AUTHOR.to_owned(), author.to_string())]);
             assert_eq!(Author::of(&own), Some(author));
         }

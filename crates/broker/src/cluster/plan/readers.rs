@@ -1,12 +1,15 @@
 //! Keeps features of newer releases away from nodes that would misread or ignore them.
 
+use dlog_metadata::configs::broker::ClientValues;
 use dlog_metadata::configs::group::queue::needs_queue_version;
 use dlog_metadata::configs::topic::needed_version;
 use dlog_metadata::record::{
     ACL_RANGE_VERSION, MIRROR_VERSION, QUEUE_VERSION, RESTORE_VERSION, SECURITY_VERSION,
+    TEAMS_VERSION,
 };
 use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataImage, TopicImage};
+use dlog_security::quota::is_byte_rate;
 use kafka_protocol::ResponseError;
 
 use super::TopicError;
@@ -52,6 +55,10 @@ pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), Topi
         let message = "the cluster has ACLs for address ranges, which this release cannot read: start the release of the other nodes";
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
+    if reads < TEAMS_VERSION && needs_teams_version(image.security()) {
+        let message = "the cluster has ACLs for groups of users, or quotas for time, partitions or connections, which this release cannot read: start the release of the other nodes";
+        return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
+    }
     let is_queue = |id: &&str| {
         let mut names = image
             .group_config(id)
@@ -79,6 +86,11 @@ pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), Topi
     Err(TopicError::new(ResponseError::UnsupportedVersion, message))
 }
 
+fn needs_teams_version(security: &SecurityImage) -> bool {
+    let mut keys = security.quotas().flat_map(|(_, quotas)| quotas.keys());
+    security.acls.iter().any(|acl| acl.has_group()) || keys.any(|key| !is_byte_rate(key))
+}
+
 /// Checks that all brokers obey this setting of a topic.
 pub(super) fn check_topic_setting(
     image: &MetadataImage,
@@ -89,6 +101,21 @@ pub(super) fn check_topic_setting(
         Some(version) => check_readers(image, version, &format!("topics with {name}")),
         None => Ok(()),
     }
+}
+
+/// Checks that all brokers obey the dynamic settings that these changes set.
+pub(super) fn check_broker_settings(
+    image: &MetadataImage,
+    changes: &[(String, Option<String>)],
+) -> Result<(), TopicError> {
+    let overrides = ClientValues::max_connections_per_ip_overrides.name;
+    if changes
+        .iter()
+        .any(|(name, value)| name == overrides && value.is_some())
+    {
+        check_readers(image, TEAMS_VERSION, overrides)?;
+    }
+    Ok(())
 }
 
 /// Returns a setting of a topic that a broker which `reads` this version would ignore.

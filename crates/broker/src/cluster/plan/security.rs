@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use dlog_env::Random;
-use dlog_metadata::record::{ACL_RANGE_VERSION, SECURITY_VERSION};
+use dlog_metadata::record::{ACL_RANGE_VERSION, SECURITY_VERSION, TEAMS_VERSION};
 use dlog_metadata::security::SecurityImage;
 use dlog_metadata::{MetadataRecord, session_keys};
 use dlog_security::acl::Acl;
-use dlog_security::quota::QuotaEntity;
+use dlog_security::quota::{QuotaEntity, is_byte_rate};
 use dlog_security::sasl::Mechanism;
 use dlog_security::scram::{Credential, ScramMechanism};
 use dlog_security::session::SessionKey;
@@ -203,6 +203,17 @@ impl SecurityChange {
         if matches!(self, Self::AddAcls(acls) if acls.iter().any(Acl::has_range)) {
             check_readers(planner.image, ACL_RANGE_VERSION, "ACLs for address ranges")?;
         }
+        if matches!(self, Self::AddAcls(acls) if acls.iter().any(Acl::has_group)) {
+            check_readers(planner.image, TEAMS_VERSION, "ACLs for groups of users")?;
+        }
+        let is_newer = |it: &QuotaChange| it.value.is_some() && !is_byte_rate(&it.key);
+        if matches!(self, Self::Quotas(changes) if changes.iter().any(is_newer)) {
+            check_readers(
+                planner.image,
+                TEAMS_VERSION,
+                "quotas for time, partitions and connections",
+            )?;
+        }
         check_readers(planner.image, SECURITY_VERSION, "users, ACLs and quotas")
     }
 
@@ -319,7 +330,8 @@ fn end_sessions(planner: &Planner<'_>, login_secret: &Secret) -> Vec<MetadataRec
     }
     let mut records = session_keys::remove_all(image);
     let mut mechanisms = planner.settings.security.sasl_enabled_mechanisms.iter();
-    let has_tokens = mechanisms.any(|name| name == Mechanism::OAuthBearer.name());
+    let has_tokens = mechanisms.any(|name| name == Mechanism::OAuthBearer.name())
+        || planner.settings.security.console_oidc_issuer.is_some();
     if has_tokens || !records.is_empty() || *security != SecurityImage::default() {
         records.push(MetadataRecord::LoginSecretSet {
             secret: login_secret.clone(),
@@ -422,6 +434,48 @@ mod tests {
         apply(&mut image, [registered(2, None)]);
         assert_eq!(carry_out(&mut image, &deny("10.0.0.0/8")), Ok(1));
         assert!(check_reader(&image, ACL_RANGE_VERSION - 1).is_err());
+    }
+
+    #[test]
+    fn only_the_first_group_or_newer_quota_excludes_older_nodes() {
+        use serde_json::json;
+        let acl = |principal| {
+            json!({ "add_acls": [{
+            "resource_type": "topic", "pattern_type": "literal", "name": "t", "principal": principal,
+            "host": "*", "operation": "write", "permission": "deny",
+        }] })
+        };
+        let quota = |part: &str, key, value| json!({ "quotas": [{ "entity": { part: "any" }, "key": key, "value": value }] });
+        let change = |json| serde_json::from_value::<SecurityChange>(json).unwrap();
+        for (known, newer) in [
+            (acl("User:a"), acl("Group:a")),
+            (
+                quota("user", "producer_byte_rate", Some("5")),
+                quota("user", "request_percentage", Some("5")),
+            ),
+            (
+                quota("user", "controller_mutation_rate", None),
+                quota("user", "controller_mutation_rate", Some("5")),
+            ),
+            (
+                quota("ip", "producer_byte_rate", None),
+                quota("ip", "connection_creation_rate", Some("5")),
+            ),
+        ] {
+            let (mut image, mut old, newer) = (one_node(), registered(2, None), change(newer));
+            if let MetadataRecord::BrokerRegistered { reads, .. } = &mut old {
+                *reads = TEAMS_VERSION - 1;
+            }
+            apply(&mut image, [old]);
+            carry_out(&mut image, &change(known)).unwrap();
+            let error = carry_out(&mut image, &newer).unwrap_err();
+            assert!(error.message.contains("newer release on node 2"), "{error}");
+
+            apply(&mut image, [registered(2, None)]);
+            assert_eq!(check_reader(&image, TEAMS_VERSION - 1), Ok(()));
+            assert_eq!(carry_out(&mut image, &newer), Ok(1));
+            assert!(check_reader(&image, TEAMS_VERSION - 1).is_err());
+        }
     }
 
     #[test]

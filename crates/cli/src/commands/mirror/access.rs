@@ -69,8 +69,9 @@ fn quota(entity: &QuotaEntity, name: &str, value: &str) -> String {
         option(&entity.user, "any-user", "user", user),
         option(&entity.client_id, "any-client", "client-id", quoted),
     );
+    let ip = option(&entity.ip, "any-ip", "ip", quoted);
     format!(
-        "dlog quota set{user}{client} {}={}",
+        "dlog quota set{user}{client}{ip} {}={}",
         quoted(name),
         quoted(value)
     )

@@ -1,7 +1,9 @@
 //! Connections of clients and their requests.
 
+use dlog_security::address_limits::AddressLimits;
+
 use super::setting;
-use crate::configs::Check::{AtLeast, Between, OneOf};
+use crate::configs::Check::{AtLeast, Between, By, OneOf};
 use crate::configs::Section::Clients;
 use crate::configs::Update::{ClusterWide, ReadOnly};
 use crate::configs::typed::{IfSet, settings};
@@ -21,6 +23,9 @@ settings! {
 
     /// Most connections from one address to the listeners for Kafka clients.
     max_connections_per_ip: u32 = ("max.connections.per.ip", Some("2147483647"), AtLeast(0), ClusterWide);
+
+    /// Limits for single addresses in place of max.connections.per.ip, each ADDRESS:COUNT, separated by commas.
+    max_connections_per_ip_overrides: AddressLimits = ("max.connections.per.ip.overrides", Some(""), By(check_address_limits), ClusterWide);
 
     /// Most connections from one address to the HTTP port; without it no limit. Further connections can only check the health.
     http_max_connections_per_ip: IfSet<u32> = ("http.max.connections.per.ip", None, AtLeast(1), ReadOnly);
@@ -55,4 +60,11 @@ settings! {
 
     /// Time after which an unused fetch session may be replaced by a new one, in ms.
     min_incremental_fetch_session_eviction_ms: i64 = ("min.incremental.fetch.session.eviction.ms", Some("120000"), AtLeast(0), ReadOnly);
+}
+
+fn check_address_limits(value: &str) -> Result<(), String> {
+    value
+        .parse::<AddressLimits>()
+        .map(drop)
+        .map_err(|error| error.to_string())
 }

@@ -1,7 +1,7 @@
 //! TLS, logins and permissions.
 
 use super::setting;
-use crate::configs::Check::{Any, AtLeast, By, ListOf, OneOf, Path};
+use crate::configs::Check::{Any, AtLeast, Between, By, ListOf, OneOf, Path};
 use crate::configs::Section::Security;
 use crate::configs::Update::{OnReload, ReadOnly};
 use crate::configs::typed::settings;
@@ -51,7 +51,7 @@ settings! {
     /// Time between two downloads of the keys from an HTTPS URL, in ms. A key that the provider removes is accepted that long.
     sasl_oauthbearer_jwks_endpoint_refresh_ms: u64 = ("sasl.oauthbearer.jwks.endpoint.refresh.ms", Some("300000"), AtLeast(1000), OnReload);
 
-    /// PEM file with the certificate authorities that the download of the keys trusts, in place of those of the operating system.
+    /// PEM file with the certificate authorities that requests to the identity provider trust, in place of those of the operating system.
     dlog_oauthbearer_jwks_ca_file: Option<String> = ("dlog.oauthbearer.jwks.ca.file", None, Path, OnReload);
 
     /// Issuer (iss) that a token must have.
@@ -67,6 +67,28 @@ settings! {
     /// ACLs and super.users need the name with this prefix; the same on all nodes.
     dlog_oauthbearer_user_prefix: String = ("dlog.oauthbearer.user.prefix", Some(""), By(check_user_prefix), OnReload);
 
+    /// Claim of a token that has the groups of the user, such as groups or realm_access.roles; the same on all nodes. ACLs and
+    /// super.users name them as Group:NAME.
+    dlog_oauthbearer_groups_claim: Option<String> = ("dlog.oauthbearer.groups.claim", None, Any, OnReload);
+
+    /// Whether a token without groups is refused. Otherwise a client that leaves out the scope for groups escapes their DENY.
+    dlog_oauthbearer_groups_required: bool = ("dlog.oauthbearer.groups.required", Some("false"), Any, OnReload);
+
+    /// Issuer of the OpenID Connect provider with which people sign in to the console.
+    console_oidc_issuer: Option<String> = ("console.oidc.issuer", None, By(check_private_url), OnReload);
+
+    /// Client id of the console at that provider.
+    console_oidc_client_id: Option<String> = ("console.oidc.client.id", None, Any, OnReload);
+
+    /// File with the client secret of the console; the same secret on all nodes. The server reads it for each sign-on.
+    console_oidc_client_secret_file: Option<String> = ("console.oidc.client.secret.file", None, Path, OnReload);
+
+    /// Scopes that the console asks for besides openid.
+    console_oidc_scopes: Vec<String> = ("console.oidc.scopes", Some("profile,email"), Any, OnReload);
+
+    /// Time after which the console asks the provider again about a person, in ms. A removed person or group has access that long.
+    console_oidc_recheck_ms: i64 = ("console.oidc.recheck.ms", Some("300000"), Between(1000, 28_800_000), OnReload);
+
     /// How far the clocks of the issuer and of this server may differ, in seconds.
     sasl_oauthbearer_clock_skew_seconds: u32 = ("sasl.oauthbearer.clock.skew.seconds", Some("30"), AtLeast(0), OnReload);
 
@@ -79,7 +101,7 @@ settings! {
     /// Time after which a client has to log in again on its connection, in ms; 0 is no limit.
     connections_max_reauth_ms: i64 = ("connections.max.reauth.ms", Some("0"), AtLeast(0), OnReload);
 
-    /// Users with all rights, User:NAME, separated by semicolons; the same on all nodes.
+    /// Users with all rights, User:NAME or Group:NAME, separated by semicolons; the same on all nodes.
     super_users: String = ("super.users", Some(""), By(check_super_users), OnReload);
 
     /// Whether all clients may use a resource that no ACL matches.
@@ -88,6 +110,22 @@ settings! {
     /// File with NAME:PASSWORD of one of the super.users, or a folder with the files username and password. The server creates
     /// that user while none of them has a password.
     dlog_admin_file: Option<String> = ("dlog.admin.file", None, Path, OnReload);
+}
+
+impl SecurityValues {
+    /// The claim with the groups, unless it is unset or empty.
+    pub fn groups_claim(&self) -> Option<&str> {
+        self.dlog_oauthbearer_groups_claim
+            .as_deref()
+            .filter(|it| !it.is_empty())
+    }
+}
+
+pub(super) fn check_private_url(value: &str) -> Result<(), String> {
+    if value.contains(['?', '#']) {
+        return Err("the address must have no ? and no #".to_owned());
+    }
+    dlog_security::url::check_private(value).map_err(|error| error.to_string())
 }
 
 fn check_tls_versions(value: &str) -> Result<(), String> {

@@ -1,7 +1,8 @@
 //! The process: its data, its ports, its logs.
 
+use super::security::check_private_url;
 use super::setting;
-use crate::configs::Check::{Address, Any, AtLeast, OneOf, Path};
+use crate::configs::Check::{Address, Any, AtLeast, By, OneOf, Path};
 use crate::configs::Section::Server;
 use crate::configs::Update::ReadOnly;
 use crate::configs::typed::settings;
@@ -31,6 +32,10 @@ settings! {
     /// Host names under which browsers open the console, besides localhost and IP addresses; for example that of a proxy.
     /// `<local>` stands for all names that no public DNS has.
     console_hosts: Vec<String> = ("console.hosts", None, Any, ReadOnly);
+
+    /// Address at which browsers open the console, such as `https://dlog.example/`. The identity provider sends people back to it.
+    /// Its host counts as one of console.hosts.
+    console_url: Option<String> = ("console.url", None, By(check_private_url), ReadOnly);
 
     /// Address of the gRPC port, for clients without a Kafka library, tls://host:port for one with TLS, or off.
     grpc: String = ("grpc", Some("off"), Address, ReadOnly);

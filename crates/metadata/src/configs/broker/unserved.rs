@@ -58,7 +58,7 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         ClusterWide,
         (
             "Most connections accepted in a second.",
-            "max.connections and max.connections.per.ip bound connections",
+            "the quota connection_creation_rate limits each address",
         ),
     ),
     unserved(

@@ -1,0 +1,117 @@
+//! Creates and deletes partitions for a client, within its `controller_mutation_rate` (KIP-599).
+//!
+//! A client without a debt may make a change of any size. An invalid change costs nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_metadata::TopicImage;
+use dlog_security::bucket::MAX_PAUSE;
+use kafka_protocol::ResponseError;
+
+use super::quotas::Kind;
+use crate::context::Context;
+use crate::topics::{NewTopic, TopicError};
+
+/// The changes of one request.
+pub(crate) struct Mutations<'a> {
+    context: &'a Context,
+    /// Whether a change above the quota is refused. Clients with older versions do not know that error, and only pause.
+    is_strict: bool,
+    /// The time until the debt is paid, if the client must learn it.
+    wait: Duration,
+}
+
+impl<'a> Mutations<'a> {
+    pub(crate) fn new(context: &'a Context, is_strict: bool) -> Self {
+        Self {
+            context,
+            is_strict,
+            wait: Duration::ZERO,
+        }
+    }
+
+    pub(crate) async fn create(
+        &mut self,
+        new: &NewTopic,
+        validate_only: bool,
+    ) -> Result<Arc<TopicImage>, TopicError> {
+        let state = &self.context.state;
+        if self.has_quota() {
+            let planned = self.validate(|| state.create_topic(new, true)).await?;
+            self.charge(planned.partitions.len())?;
+        }
+        state.create_topic(new, validate_only).await
+    }
+
+    pub(crate) async fn grow(
+        &mut self,
+        name: &str,
+        total: i32,
+        assignments: Option<Vec<Vec<i32>>>,
+        validate_only: bool,
+    ) -> Result<(), TopicError> {
+        let state = &self.context.state;
+        if self.has_quota() {
+            self.validate(|| state.add_partitions(name, total, assignments.clone(), true))
+                .await?;
+            let before = state
+                .image()
+                .topic(name)
+                .map_or(0, |it| it.partitions.len());
+            self.charge(usize::try_from(total).unwrap_or(0).saturating_sub(before))?;
+        }
+        state
+            .add_partitions(name, total, assignments, validate_only)
+            .await
+    }
+
+    pub(crate) async fn delete(&mut self, topic: &TopicImage) -> Result<(), TopicError> {
+        self.charge(topic.partitions.len())?;
+        self.context.state.delete_topic(topic.id).await
+    }
+
+    /// Pauses a client that is above its quota. Returns `throttle_time_ms` for the answer.
+    pub(crate) fn throttle(self) -> i32 {
+        self.context.connection.mute(self.wait.min(MAX_PAUSE));
+        i32::try_from(self.wait.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    fn has_quota(&self) -> bool {
+        self.context
+            .with_bucket(Kind::Partitions, |_, _| ())
+            .is_some()
+    }
+
+    /// Checks a change on this node. Only current metadata may refuse it.
+    async fn validate<T, F>(&self, check: impl Fn() -> F) -> Result<T, TopicError>
+    where
+        F: Future<Output = Result<T, TopicError>>,
+    {
+        if let Ok(valid) = check().await {
+            return Ok(valid);
+        }
+        if !self.context.state.cluster.catch_up().await {
+            let reason = "no controller answers: a majority of the voters must be running";
+            return Err(TopicError::new(ResponseError::RequestTimedOut, reason));
+        }
+        check().await
+    }
+
+    fn charge(&mut self, partitions: usize) -> Result<(), TopicError> {
+        let charged = self.context.with_bucket(Kind::Partitions, |bucket, rate| {
+            if !self.is_strict {
+                self.wait = bucket.spend(partitions as f64);
+                return Ok(());
+            }
+            bucket.spend_from(0.0, partitions as f64).map_err(|wait| {
+                // Rounded up, so that the next attempt succeeds.
+                self.wait = wait + Duration::from_millis(1);
+                let seconds = wait.as_secs() + 1;
+                let reason = format!("the quota controller_mutation_rate allows {rate} partitions a second: try again in {seconds} s");
+                TopicError::new(ResponseError::ThrottlingQuotaExceeded, reason)
+            })
+        });
+        charged.unwrap_or(Ok(()))
+    }
+}
