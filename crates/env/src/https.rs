@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, ClientBuilder, StatusCode, Url};
+use reqwest::{Certificate, Client, ClientBuilder, Response, StatusCode, Url};
 
 use crate::tls::{CertificateError, is_usable_authority, read_authorities, system_authorities};
 use crate::transfer::{self, Transfer};
@@ -96,18 +96,26 @@ impl Download {
     }
 
     async fn receive(self, max_bytes: u64) -> Result<Vec<u8>, DownloadError> {
-        let mut response = self.client.get(self.url).send().await?;
+        let response = self.client.get(self.url).send().await?;
         if response.status() != StatusCode::OK {
             return Err(DownloadError::Status(response.status()));
         }
-        let (mut document, mut transfer) = (Vec::new(), Transfer::default());
-        while let Some(chunk) = response.chunk().await? {
-            if (document.len() + chunk.len()) as u64 > max_bytes {
-                return Err(DownloadError::TooLarge(max_bytes));
-            }
-            transfer.report(chunk.len());
-            document.extend_from_slice(&chunk);
-        }
-        Ok(document)
+        read_body(response, max_bytes).await
     }
+}
+
+/// Receives the body of a response.
+///
+/// # Errors
+/// When the connection breaks, or the body has more than `max_bytes`.
+pub async fn read_body(mut response: Response, max_bytes: u64) -> Result<Vec<u8>, DownloadError> {
+    let (mut document, mut transfer) = (Vec::new(), Transfer::default());
+    while let Some(chunk) = response.chunk().await? {
+        if (document.len() + chunk.len()) as u64 > max_bytes {
+            return Err(DownloadError::TooLarge(max_bytes));
+        }
+        transfer.report(chunk.len());
+        document.extend_from_slice(&chunk);
+    }
+    Ok(document)
 }

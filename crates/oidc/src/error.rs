@@ -1,0 +1,62 @@
+//! The errors of all flows.
+
+/// The result of a step of a flow.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Most characters of a foreign text in an error.
+const MAX_QUOTED: usize = 300;
+
+/// The reason why a flow has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The provider has given no usable answer. A later attempt may succeed.
+    #[error("the request to the identity provider at {url} failed: {reason}")]
+    Unavailable {
+        /// The URL of the request.
+        url: String,
+        /// The cause.
+        reason: String,
+    },
+    /// The provider has answered with an error of OAuth.
+    #[error("the identity provider refuses with {code}{}{description}", if description.is_empty() { "" } else { ": " })]
+    Refused {
+        /// The code, such as `invalid_grant`.
+        code: String,
+        /// The words of the provider; may be empty.
+        description: String,
+    },
+    /// A setting, or an answer of the provider or the browser, is wrong.
+    #[error("{0}")]
+    Invalid(String),
+    /// The ID token is refused.
+    #[error("the ID token is refused: {0}")]
+    Token(String),
+    /// Only the browser can get a new ID token.
+    #[error("the identity provider must confirm the session in the browser")]
+    NeedsBrowser {
+        /// The end of the session, Unix ms.
+        ends_ms: i64,
+    },
+}
+
+impl Error {
+    pub(crate) fn invalid(reason: impl Into<String>) -> Self {
+        Self::Invalid(reason.into())
+    }
+
+    pub(crate) fn refused(code: &str, description: &str) -> Self {
+        Self::Refused {
+            code: quoted(code),
+            description: quoted(description),
+        }
+    }
+}
+
+/// The beginning of a foreign text, on one line.
+pub(crate) fn quoted(text: &str) -> String {
+    let letters = text.chars().take(MAX_QUOTED);
+    letters
+        .map(|it| if it.is_control() { ' ' } else { it })
+        .collect()
+}

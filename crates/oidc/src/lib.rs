@@ -1,0 +1,30 @@
+//! DistributedLog as a client of an identity provider. [`dlog_security::oauth`] checks the tokens.
+//!
+//! | flow | for | go to |
+//! |---|---|---|
+//! | authorization code with PKCE (OpenID Connect) | the console | [`SignOn`] |
+//! | device (RFC 8628) | `dlog login` | [`Provider::begin_device`] |
+//! | client credentials (RFC 6749, 4.4) | commands and mirrors | [`ClientCredentials`] |
+//!
+//! # Invariants
+//! - A request has TLS or stays on this machine, and follows no redirect.
+//! - Each answer has limits of size and time.
+//! - No error has a token, a code or a secret.
+
+mod credentials;
+mod device;
+mod error;
+mod grant;
+mod http;
+mod id_token;
+mod provider;
+mod seal;
+mod sign_on;
+
+pub use credentials::ClientCredentials;
+pub use device::DeviceRequest;
+pub use error::{Error, Result};
+pub use grant::{ClientAuth, Refresh, Tokens, lifetime};
+pub use id_token::TokenRules;
+pub use provider::Provider;
+pub use sign_on::{ATTEMPT_MS, Callback, ProviderCache, SignOn, SignedOn, random_text};
