@@ -78,7 +78,13 @@ enum Command {
     User(commands::user::UserArgs),
     /// Allow and deny operations, and show what was denied.
     Acl(commands::acl::AclArgs),
-    /// Limit the bytes that clients send and receive.
+    /// Sign in to a cluster with your identity provider.
+    Login(commands::login::LoginArgs),
+    /// Remove the token of `dlog login`.
+    Logout(commands::login::ClusterArg),
+    /// Show your user and your groups, or the ACL that decides a request of yours.
+    Whoami(commands::whoami::WhoamiArgs),
+    /// Limit the bytes, the time, the partitions and the connections of clients.
     Quota(commands::quota::QuotaArgs),
     /// Check, show and verify the copies in object storage.
     Remote(commands::remote::StoreArgs),
@@ -160,6 +166,9 @@ fn run(command: Option<Command>) -> anyhow::Result<ExitCode> {
         Some(Command::Schema(arguments)) => return commands::schema::run(arguments),
         Some(Command::User(arguments)) => return commands::user::run(arguments),
         Some(Command::Acl(arguments)) => return commands::acl::run(arguments),
+        Some(Command::Login(arguments)) => return commands::login::run(arguments),
+        Some(Command::Logout(arguments)) => return commands::login::log_out(&arguments),
+        Some(Command::Whoami(arguments)) => return commands::whoami::run(arguments),
         Some(Command::Quota(arguments)) => return commands::quota::run(arguments),
         Some(Command::Remote(arguments)) => return commands::remote::run(arguments),
         Some(Command::Backup(arguments)) => return commands::backup::run(arguments),

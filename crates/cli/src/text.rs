@@ -273,6 +273,19 @@ impl<R: AsyncBufRead + Unpin> AsyncRead for FromUtf16<R> {
     }
 }
 
+/// Reads a file with one secret, without the spaces and line ends around it.
+///
+/// # Errors
+/// The reason, without the path.
+pub fn read_secret(path: &std::path::Path) -> Result<dlog_security::Secret, String> {
+    const MAX_BYTES: u64 = 1 << 20;
+    let bytes = dlog_storage::disk::read_file(&*dlog_env::Env::real().disk, path, MAX_BYTES);
+    match decode(bytes.map_err(|error| error.to_string())?)?.trim() {
+        "" => Err("the file is empty".to_owned()),
+        secret => Ok(secret.into()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, BufReader};

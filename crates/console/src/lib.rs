@@ -37,5 +37,5 @@ pub use dlog_security::Rights;
 pub use health::{
     CatchUp, CheckLogin, ConsoleState, HasLostMajority, Health, ReasonsToKeep, StartProgress,
 };
-pub use node::{Admitted, Answer, Node, NodeChange, NodeInfo};
+pub use node::{Admitted, Answer, Node, NodeChange, NodeInfo, SignOnNode};
 pub use server::{Console, ConsoleError, ConsolePort, Limits};

@@ -1,6 +1,7 @@
 //! The interface to the broker of this process.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +9,12 @@ use std::time::Duration;
 use dlog_client::{Client, ClientConfig, ClientError};
 use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{MetadataImage, PartitionImage, TopicImage};
+use dlog_oidc::SignOn;
+use dlog_security::AccessSettings;
 use dlog_security::http::{HttpLogin, LoginForm, Refusal};
+use dlog_security::oauth::TokenMessage;
 use dlog_security::session::Session;
-use dlog_security::{Rights, Secret};
+use dlog_security::{Identity, Rights, Secret};
 use dlog_view::Snapshot;
 use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
 use dlog_view::events::Event;
@@ -53,6 +57,21 @@ pub trait Node: Send + Sync + 'static {
         login: &'a HttpLogin,
         form: LoginForm,
     ) -> Answer<'a, Result<Session, Refusal>>;
+
+    /// The part of this node for sign-on, if that is configured.
+    fn sign_on(&self) -> Option<&dyn SignOnNode> {
+        None
+    }
+
+    /// The reason why a token is refused.
+    fn token_problem<'a>(&'a self, _: &'a TokenMessage) -> Answer<'a, Option<String>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// The settings that decide together with the ACLs.
+    fn access_settings(&self) -> AccessSettings {
+        AccessSettings::default()
+    }
 
     /// Writes the logout of a session to the audit log.
     fn log_logout<'a>(&'a self, login: &'a HttpLogin, cookie: Option<&'a Secret>)
@@ -147,6 +166,25 @@ pub trait Node: Send + Sync + 'static {
     /// # Errors
     /// The reason why the value does not fit the setting.
     fn plain_setting(&self, name: &str, value: &str) -> Result<String, String>;
+}
+
+/// The part of a node for sign-on with an identity provider.
+pub trait SignOnNode: Send + Sync {
+    /// The setting `console.url`, with a slash at its end.
+    fn console_url(&self) -> String;
+
+    /// The current settings, or the reason why the secret cannot be read.
+    fn settings(&self) -> Answer<'_, Result<SignOn, String>>;
+
+    /// Begins a session. `first_from` is the address of a new sign-on, and `None` for a renewal.
+    fn begin<'a>(
+        &'a self,
+        identity: &'a Identity,
+        first_from: Option<IpAddr>,
+    ) -> Answer<'a, Result<Session, &'static str>>;
+
+    /// Writes a failed sign-on to the audit log.
+    fn log_failure(&self, host: IpAddr, reason: &str);
 }
 
 /// A change that Kafka's protocol has no request for.

@@ -4,7 +4,7 @@
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
 /// The checksum of the page's sources.
@@ -47,6 +47,33 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
                 get(move |headers: HeaderMap| async move { file(&headers, kind, content) }),
             )
         })
+}
+
+/// The answer of `/api/v1/signed-on` to a browser without a session.
+pub(crate) fn sign_on_failure(cause: &str) -> Response {
+    let cause = cause.replace('&', "&amp;").replace('<', "&lt;");
+    let page = format!(
+        r#"<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>The sign-on failed</title>
+<link rel="icon" href="../../icon.svg">
+<link rel="stylesheet" href="../../console.css">
+<main class="alone">
+<h1>The sign-on failed.</h1>
+<p class="note bad" role="alert">Cause: <bdi>{cause}</bdi></p>
+<p><a href="../../">Back to the console</a></p>
+</main>
+</html>
+"#
+    );
+    // The address of this page has the code.
+    let headers = [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::REFERRER_POLICY, "no-referrer"),
+    ];
+    (StatusCode::BAD_REQUEST, headers, Html(page)).into_response()
 }
 
 fn file(request: &HeaderMap, kind: &'static str, content: &'static [u8]) -> Response {

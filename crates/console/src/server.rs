@@ -58,7 +58,7 @@ impl Default for Limits {
         Self {
             max_connections: 256,
             max_connections_per_address: None,
-            max_head_bytes: 16 << 10,
+            max_head_bytes: dlog_security::http::MAX_HEADER_BYTES,
             max_headers: 64,
             head_timeout: Duration::from_secs(60),
             max_age: Duration::from_secs(600),

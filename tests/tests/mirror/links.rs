@@ -148,7 +148,7 @@ fn iam_and_oauth_get_a_way_out() {
             "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler",
             "instead of IAM",
         ),
-        ("OAUTHBEARER", "", "instead of OAuth"),
+        ("OAUTHBEARER", "", "token.endpoint.url is missing"),
     ] {
         let settings = format!(
             "security.protocol=SASL_SSL\nsasl.mechanism={mechanism}\nsasl.client.callback.handler.class={handler}"

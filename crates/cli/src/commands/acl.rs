@@ -8,10 +8,11 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use dlog_broker::observe::admin::{AclCheck, Question, Reply};
+use dlog_broker::observe::admin::{AclCheck, FurtherQuestion, Question, Reply};
 use dlog_client::{Client, ListedAcl};
-use dlog_security::AccessMode;
 use dlog_security::acl::{AclPrincipal, CLUSTER_NAME, Operation, ResourceType};
+use dlog_security::profile::GROUP_PREFIX;
+use dlog_security::{AccessMode, GroupName};
 use serde_json::json;
 
 use super::cluster::ask;
@@ -24,7 +25,9 @@ const EXAMPLES: &str = "Examples:
   dlog acl add --allow billing --consumer --topic orders --group billing
   dlog acl add --allow shop --producer --topic orders- --prefixed
   dlog acl add --deny '*' --operation delete,alter --topic audit
-  dlog acl check billing read orders";
+  dlog acl add --allow Group:finance --operation read --topic invoices
+  dlog acl check billing read orders
+  dlog acl check ada read invoices --member-of finance";
 
 /// Options of `dlog acl`.
 #[derive(Args, Debug)]
@@ -75,10 +78,13 @@ enum AclCommand {
         /// Address of the client. Without it, only ACLs for all addresses count.
         #[arg(long, value_name = "ADDRESS")]
         host: Option<std::net::IpAddr>,
+        /// A group that the token of the user has; may be repeated.
+        #[arg(long, value_name = "GROUP", value_parser = |it: &str| GroupName::new(it.strip_prefix(GROUP_PREFIX).unwrap_or(it)))]
+        member_of: Vec<GroupName>,
     },
 }
 
-/// A user in an ACL, with or without `User:` before it.
+/// A user in an ACL, with or without `User:` before it, or `Group:NAME`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct AclUser(AclPrincipal);
 
@@ -86,15 +92,20 @@ impl std::str::FromStr for AclUser {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let name = text.strip_prefix("User:").unwrap_or(text);
-        let principal = format!("User:{name}").parse();
+        // A DENY for the user `group:ops` would deny nothing, so that text is refused.
+        let has_type = text.starts_with("User:") || text.to_ascii_lowercase().starts_with("group:");
+        let principal = if has_type {
+            text.parse()
+        } else {
+            format!("User:{text}").parse()
+        };
         principal
             .map(Self)
             .map_err(|error: dlog_security::PrincipalError| error.to_string())
     }
 }
 
-fn resource(text: &str) -> Result<(ResourceType, String), String> {
+pub(super) fn resource(text: &str) -> Result<(ResourceType, String), String> {
     if text.eq_ignore_ascii_case("cluster") {
         return Ok((ResourceType::Cluster, CLUSTER_NAME.to_owned()));
     }
@@ -138,7 +149,11 @@ pub fn run(arguments: AclArgs) -> Result<ExitCode> {
                 operation,
                 resource,
                 host,
+                member_of,
             } => {
+                if let AclPrincipal::Group(group) = &user.0 {
+                    bail!("name a user, and add --member-of {group}");
+                }
                 let question = AclCheck {
                     principal: user.0.to_string(),
                     host,
@@ -146,7 +161,14 @@ pub fn run(arguments: AclArgs) -> Result<ExitCode> {
                     resource_type: resource.0,
                     resource: resource.1,
                 };
-                return check(&remote, &client, question).await;
+                if member_of.is_empty() {
+                    return check(&remote, &client, &Question::AclCheck(question)).await;
+                }
+                let question = FurtherQuestion::MemberCheck {
+                    check: question,
+                    groups: member_of,
+                };
+                return check(&remote, &client, &question).await;
             }
         }
         Ok(ExitCode::SUCCESS)
@@ -273,13 +295,17 @@ async fn change_mode(
     }
 }
 
-async fn check(remote: &RemoteArgs, client: &Client, question: AclCheck) -> Result<ExitCode> {
-    let question = Question::AclCheck(question);
+/// Prints the decision that a question asks for.
+pub(super) async fn check(
+    remote: &RemoteArgs,
+    client: &Client,
+    question: &impl serde::Serialize,
+) -> Result<ExitCode> {
     let Reply::Decision {
         is_allowed,
         rule,
         mode,
-    } = ask(client, &question).await?
+    } = ask(client, question).await?
     else {
         bail!("unexpected answer");
     };

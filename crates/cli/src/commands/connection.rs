@@ -1,6 +1,7 @@
 //! Shared parts of the commands that talk to a broker: options, the runtime, exit codes, JSON.
 
 pub mod client_file;
+pub mod saved_login;
 
 use std::io::{self, IsTerminal as _, Write};
 use std::path::PathBuf;
@@ -82,18 +83,19 @@ impl RemoteArgs {
     pub async fn connect(&self) -> Result<Client, ClientError> {
         let file = match &self.command_config {
             Some(path) => client_file::read(path).map_err(ClientError::Usage)?,
-            None => client_file::ClientFile::default(),
+            None => saved_login::settings(self.bootstrap.as_deref().unwrap_or(DEFAULT_BROKER))
+                .map_err(|error| ClientError::Usage(sentence(&error)))?,
         };
         let bootstrap = self.bootstrap.clone().or(file.bootstrap);
         let defaults = ClientConfig::new(bootstrap.unwrap_or_else(|| DEFAULT_BROKER.to_owned()));
-        Client::connect(ClientConfig {
+        let config = ClientConfig {
             client_id: file.client_id.unwrap_or(defaults.client_id),
             timeout: self.timeout,
             net: file.net,
             login: file.login,
             ..defaults
-        })
-        .await
+        };
+        Client::connect_with_tokens(config, file.tokens).await
     }
 }
 

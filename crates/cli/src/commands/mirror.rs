@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use dlog_broker::cluster::mirror::PlanChange;
-use dlog_broker::mirror::{Cutover, MirrorQuestion, MirrorReply, MirrorTask, SourceFile};
+use dlog_broker::mirror::{
+    Cutover, MirrorQuestion, MirrorReply, MirrorTask, SourceFile, SourceWithTokens,
+};
 use dlog_broker::observe::admin::{Question, Reply};
 use dlog_client::Client;
 use dlog_env::Net;
@@ -175,9 +177,9 @@ struct CutoverArgs {
 ///
 /// # Errors
 /// As [`client_file::read`].
-pub fn read_source_file(path: &Path) -> Result<SourceFile, String> {
+pub fn read_source_file(path: &Path) -> Result<SourceWithTokens, String> {
     let file = client_file::read(path)?;
-    Ok(SourceFile {
+    let source = SourceFile {
         bootstrap: file.bootstrap,
         client_id: file.client_id,
         tls: match file.net {
@@ -185,7 +187,8 @@ pub fn read_source_file(path: &Path) -> Result<SourceFile, String> {
             _ => None,
         },
         login: file.login,
-    })
+    };
+    Ok((source, file.tokens))
 }
 
 /// Runs `dlog mirror`.

@@ -13,6 +13,7 @@ mod pid_file;
 mod registry;
 mod reload;
 mod server;
+mod sign_on;
 mod signals;
 
 use std::io::Write as _;

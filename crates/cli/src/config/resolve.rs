@@ -189,6 +189,7 @@ fn console(values: &ServerValues) -> Result<Access, String> {
     let hosts = values
         .console_hosts
         .iter()
+        .chain(&values.console_url)
         .map(|entry| Access::host_name(entry));
     Ok(Access {
         reach: match values.console_access.as_str() {

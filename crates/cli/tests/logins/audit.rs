@@ -11,12 +11,16 @@ use super::console::{Node, password, three_nodes, until};
 use super::*;
 
 /// Routes that change nothing, in spite of their method.
-const READING: [&str; 5] = [
+const READING: [&str; 8] = [
     "POST /mirror/cutover/plan",
     "POST /topics/{topic}/records/{partition}/{offset}/decoded",
     "POST /topics/{topic}/trim/plan",
     "POST /topics/{topic}/records/query",
     "POST /group/offsets/plan",
+    "POST /acls/check",
+    // `GET /signed-on` writes the line of a sign-on.
+    "POST /sign-on",
+    "PUT /sign-on",
 ];
 
 /// Sends changes as the administrator, and finds the routes without a line.

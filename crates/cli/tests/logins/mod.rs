@@ -3,6 +3,7 @@
 mod audit;
 mod changes;
 mod console;
+mod groups;
 mod matrix;
 mod port_limits;
 mod provider_url;

@@ -49,8 +49,11 @@ impl Provider {
 
     pub fn token(&self, user: &str, audience: &str, lifetime_s: i64) -> String {
         let end = system_time_ms() / 1000 + lifetime_s;
+        self.sign(json!({ "iss": "test", "aud": audience, "sub": user, "exp": end }))
+    }
+
+    pub fn sign(&self, claims: serde_json::Value) -> String {
         let header = json!({ "alg": "EdDSA", "kid": self.key_id });
-        let claims = json!({ "iss": "test", "aud": audience, "sub": user, "exp": end });
         let signed = [header, claims]
             .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
             .join(".");

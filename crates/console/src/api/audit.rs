@@ -64,7 +64,7 @@ impl Audited {
     /// Logs that a user wrote records, unless they were refused.
     pub(super) fn log_records<T>(
         &self,
-        principal: Option<&str>,
+        caller: &dlog_security::Caller,
         (topic, records): (&str, usize),
         result: &Result<T>,
     ) {
@@ -73,8 +73,8 @@ impl Audited {
             Err(error) if error.is_refusal() => return,
             Err(_) => "unknown",
         };
-        let principal = principal.unwrap_or(ANONYMOUS).escape_debug();
-        let topic = topic.escape_debug();
-        tracing::info!(target: "audit", event = "records_written", %principal, host = %self.host, %topic, records, result, "records were written through the REST API");
+        let (principal, person) = (caller.principal().to_string(), caller.profile().person());
+        let (principal, topic) = (principal.escape_debug(), topic.escape_debug());
+        tracing::info!(target: "audit", event = "records_written", %principal, person, host = %self.host, %topic, records, result, "records were written through the REST API");
     }
 }

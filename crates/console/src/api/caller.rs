@@ -13,6 +13,7 @@ use dlog_client::{Client, ClientError, Lease};
 use dlog_env::transfer::timeout;
 use dlog_metadata::{BrokerImage, TopicImage};
 use dlog_registry::Registry;
+use dlog_security::Principal;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, Refusal};
 use dlog_sort::ColdSort;
@@ -20,8 +21,9 @@ use dlog_view::answers::{Ahead, Position};
 use tokio::sync::MutexGuard;
 
 use super::audit::Audited;
+use super::cookies::Cookie;
 use super::error::{ApiError, Result};
-use super::{Api, registry, session};
+use super::{Api, registry, session, sign_on};
 use crate::node::{Admitted, Node};
 use crate::server::Peer;
 
@@ -78,14 +80,22 @@ impl<S: Sync> FromRequestParts<S> for Caller {
             login,
             audited,
         } = Stranger::from_request_parts(parts, state).await?;
-        let cookie = session::cookie(&parts.headers, api.node.info());
+        let cookie = Cookie::Session.read(&parts.headers, api.node.info());
         let admitted = api.node.admit(&login, cookie.as_ref()).await;
-        let admitted = admitted.map_err(|refusal| {
-            if audited.is_probe() {
-                return refusal.into();
+        if sign_on::is_due(&*api.node, &parts.headers, &admitted) {
+            return Err(sign_on::expired());
+        }
+        let admitted = match admitted {
+            Ok(admitted) => admitted,
+            Err(refusal) => {
+                let error =
+                    session::explain(&*api.node, refusal, login.read().ok().flatten()).await;
+                if audited.is_probe() {
+                    return Err(error);
+                }
+                return Err(audited.refuse(&*api.node, None, error));
             }
-            audited.refuse(&*api.node, None, refusal.into())
-        })?;
+        };
         let is_private = login.is_private();
         Ok(Self {
             api,
@@ -109,6 +119,20 @@ impl Caller {
             .act_for
             .as_ref()
             .map(|it| it.principal())
+    }
+
+    /// The principal, the groups and the address, as the ACLs see them.
+    pub(super) fn identity(&self) -> dlog_security::Caller {
+        let known = self
+            .admitted
+            .config
+            .act_for
+            .as_ref()
+            .and_then(|it| it.caller().ok());
+        known.map_or_else(
+            || dlog_security::Caller::new(Principal::Anonymous, self.audited.host),
+            |(caller, _)| caller,
+        )
     }
 
     /// The schema registry, and the caller as it knows it.
@@ -266,7 +290,7 @@ impl Changer {
     /// Logs the result of writing records to a topic.
     pub(super) fn log_records<T>(&self, topic: &str, records: usize, result: &Result<T>) {
         self.audited
-            .log_records(self.principal(), (topic, records), result);
+            .log_records(&self.identity(), (topic, records), result);
     }
 
     /// Waits for other changes with expected values on this node, so that only one of them finds these values. Afterwards

@@ -5,8 +5,9 @@ use utoipa::OpenApi;
 
 use super::error::ApiError;
 use super::{
-    clients, events, group, groups, history, mirrors, moves, nodes, overview, records, reset,
-    security, session, settings, timeline, topic, topic_changes, topics, transactions, trim, why,
+    clients, decision, events, group, groups, history, mirrors, moves, nodes, overview, records,
+    reset, security, session, settings, sign_on, timeline, topic, topic_changes, topics,
+    transactions, trim, why,
 };
 
 #[derive(OpenApi)]
@@ -51,6 +52,7 @@ use super::{
  reset::plan, reset::execute,
         security::users, security::set_password, security::remove_user,
         security::acls, security::add_acl, security::remove_acl,
+        decision::check, sign_on::read, sign_on::begin, sign_on::finish, sign_on::renew,
         security::quotas, security::set_quota, security::denials,
     ),
     components(schemas(ApiError, topics::TopicOrder, groups::GroupOrder, history::HistorySpan, records::download::Part))

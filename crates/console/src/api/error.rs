@@ -63,6 +63,10 @@ impl ApiError {
         self.error
     }
 
+    pub(super) fn with_message(self, message: String) -> Self {
+        Self { message, ..self }
+    }
+
     pub(super) fn into_message(self) -> String {
         self.message
     }
@@ -164,6 +168,12 @@ impl ApiError {
                 | Code::TransactionalIdNotFound
                 | Code::BrokerIdNotRegistered,
             ) => Self::not_found(error, "Check the name. It may have been deleted."),
+            Some(Code::ThrottlingQuotaExceeded) => Self::new(
+                StatusCode::TOO_MANY_REQUESTS,
+                "quota",
+                error,
+                "Wait, or ask for a higher quota.",
+            ),
             Some(Code::TopicAlreadyExists) => conflict("exists", "Choose another name."),
             Some(Code::NonEmptyGroup | Code::UnknownMemberId | Code::GroupSubscribedToTopic) => {
                 conflict("has_members", "Stop the consumers of the group first.")

@@ -1,12 +1,13 @@
 //! The REST API below `/api/v1`.
 //!
-//! * `caller`: the login and the rights of a request. `session`: logins of browsers. `audit`: lines of the audit log.
+//! * `caller`: the login and the rights of a request. `audit`: lines of the audit log.
+//! * `session`: logins of browsers. `sign_on`: those with an identity provider. `cookies`: their cookies.
 //! * `overview`, `topics`, `groups`, `nodes`: lists, which come from the shared snapshot. `problems`: the findings of the overview.
 //! * `topic`, `group`: details, which are read for each request. `topic_changes`, `trim`, `reset`: their changes.
 //! * `clients`, `transactions`, `settings`, `moves`, `mirrors`: the pages for operations.
 //! * `history`, `events`, `why`, `timeline`: answers that all nodes contribute to.
 //! * `records`: reads and writes records.
-//! * `security`: users, ACLs, quotas and denied requests.
+//! * `security`: users, ACLs, quotas and denied requests. `decision`: the rule that decides a request.
 //! * `registry`: passes requests to the schema registry, whose paths and errors are those of Confluent.
 //! * `wire`, `error`: the forms of requests and answers.
 //!
@@ -15,6 +16,8 @@
 mod audit;
 mod caller;
 mod clients;
+mod cookies;
+mod decision;
 #[cfg(test)]
 mod description;
 mod error;
@@ -33,6 +36,7 @@ mod reset;
 mod security;
 mod session;
 mod settings;
+mod sign_on;
 mod timeline;
 mod topic;
 mod topic_changes;
@@ -75,6 +79,8 @@ pub(crate) struct Api {
     clients: Pool,
     reading: records::ReadLimits,
     logins: Semaphore,
+    sign_ons: Semaphore,
+    renewals: Semaphore,
     densities: Semaphore,
     /// Held by a change from the check of its expected values to its end.
     changing: Mutex<()>,
@@ -89,6 +95,8 @@ impl Api {
             reading: records::ReadLimits::default(),
             changing: Mutex::new(()),
             logins: Semaphore::new(session::MAX_LOGINS),
+            sign_ons: Semaphore::new(sign_on::MAX_REQUESTS),
+            renewals: Semaphore::new(sign_on::MAX_REQUESTS),
             densities: Semaphore::new(timeline::MAX_REQUESTS),
         }
     }
@@ -102,6 +110,12 @@ pub(crate) fn router(state: &Arc<ConsoleState>) -> Router<Arc<ConsoleState>> {
             "/session",
             get(session::read).post(session::begin).delete(session::end),
         )
+        .route(
+            "/sign-on",
+            get(sign_on::read).post(sign_on::begin).put(sign_on::renew),
+        )
+        .route("/signed-on", get(sign_on::finish))
+        .route("/acls/check", post(decision::check))
         .merge(of_topics())
         .merge(of_groups())
         .merge(of_cluster())

@@ -18,7 +18,8 @@ use dlog_security::http::Refusal;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::audit::{ANONYMOUS, Audited};
-use super::{Api, session};
+use super::cookies::Cookie;
+use super::{Api, sign_on};
 use crate::health::{ConsoleState, Health};
 use crate::node::Admitted;
 use crate::server::Peer;
@@ -200,12 +201,15 @@ fn check_origin(port: Port, state: &ConsoleState, peer: &Peer, parts: &Parts) ->
 async fn admit(port: Port, api: &Api, peer: &Peer, parts: &Parts) -> Result<Caller, Error> {
     let is_console = port != Port::Registry;
     let cookie = is_console
-        .then(|| session::cookie(&parts.headers, api.node.info()))
+        .then(|| Cookie::Session.read(&parts.headers, api.node.info()))
         .flatten();
     let admitted = api
         .node
         .admit(&peer.login(&parts.headers), cookie.as_ref())
         .await;
+    if is_console && sign_on::is_due(&*api.node, &parts.headers, &admitted) {
+        return Err(Code::NoLogin.error(sign_on::expired().into_message()));
+    }
     let admitted = admitted.map_err(|refusal| match refusal {
         Refusal::NoTls | Refusal::Forbidden => Code::Forbidden.error(refusal.to_string()),
         _ => Code::NoLogin.error(refusal.to_string()),

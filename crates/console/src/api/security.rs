@@ -8,9 +8,10 @@ use axum::{Json, Router};
 use dlog_client::{Client, ListedAcl, QuotaTarget};
 use dlog_env::Random;
 use dlog_security::acl::{AclFields, Operation, PatternType, Permission, Resource, ResourceType};
+use dlog_security::quota::{CONNECTION_RATE, ENTITY_TYPES, MUTATION_RATE, REQUEST_PERCENTAGE};
 use dlog_security::{AccessMode, Secret, UserName};
 use dlog_sort::ColdSort;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::caller::{Caller, Changer};
 use super::error::{ApiError, Result};
@@ -127,7 +128,7 @@ pub(super) struct AclList {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema, utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct Acl {
-    /// For example `User:billing`.
+    /// For example `User:billing` or `Group:finance`.
     principal: String,
     /// An address, or `*`.
     host: String,
@@ -238,18 +239,49 @@ pub(super) struct QuotaList {
     page: Page,
 }
 
-/// The limits of a user, a client id, or the clients of a user with an id. The empty name stands for each one without limits of
-/// its own.
+/// The limits of a user, a client id, the clients of a user with an id, or an address. The empty name stands for each one without
+/// limits of its own.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct Quota {
     user: Option<String>,
     client_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ip: Option<String>,
     /// Bytes per second and node; null for no limit.
     producer_byte_rate: Option<f64>,
     /// Bytes per second and node; null for no limit.
     consumer_byte_rate: Option<f64>,
+    /// Percent of one thread on each node; null for no limit.
+    #[serde(
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[cfg_attr(test, schema(value_type = Option<f64>))]
+    request_percentage: Option<Option<f64>>,
+    /// Created and deleted partitions per second and node; null for no limit.
+    #[serde(
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[cfg_attr(test, schema(value_type = Option<f64>))]
+    controller_mutation_rate: Option<Option<f64>>,
+    /// New connections of an address per second and node; null for no limit.
+    #[serde(
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[cfg_attr(test, schema(value_type = Option<f64>))]
+    connection_creation_rate: Option<Option<f64>>,
+}
+
+/// Tells null from a missing field.
+fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<f64>>, D::Error> {
+    Option::deserialize(field).map(Some)
 }
 
 /// Lists the quotas.
@@ -266,27 +298,46 @@ pub(super) async fn quotas(
         client_id: target.remove("client-id").map(Option::unwrap_or_default),
         producer_byte_rate: values.get("producer_byte_rate").copied(),
         consumer_byte_rate: values.get("consumer_byte_rate").copied(),
+        ip: target.remove("ip").map(Option::unwrap_or_default),
+        request_percentage: values.get(REQUEST_PERCENTAGE).copied().map(Some),
+        controller_mutation_rate: values.get(MUTATION_RATE).copied().map(Some),
+        connection_creation_rate: values.get(CONNECTION_RATE).copied().map(Some),
     });
     let (quotas, page) = query.cut(rows, |it| {
-        [&it.user, &it.client_id].map(|name| name.as_deref().unwrap_or_default())
+        [
+            it.user.as_deref().or(it.ip.as_deref()),
+            it.client_id.as_deref(),
+        ]
+        .map(Option::unwrap_or_default)
     });
     Ok(Json(QuotaList { quotas, page }))
 }
 
-/// Sets both limits of a quota. Without limits the quota is removed.
+/// Sets the limits of a quota. A missing rate of bytes is removed, and another missing limit stays.
 #[cfg_attr(test, utoipa::path(put, path = "/quotas", request_body = Quota, responses((status = 204))))]
 pub(super) async fn set_quota(caller: Changer, Body(quota): Body<Quota>) -> Result<StatusCode> {
     let mut target = QuotaTarget::new();
-    for (kind, name) in [("user", quota.user), ("client-id", quota.client_id)] {
+    for (kind, name) in ENTITY_TYPES
+        .into_iter()
+        .zip([quota.user, quota.client_id, quota.ip])
+    {
         if let Some(name) = name {
             check_name(kind, &name)?;
             target.insert(kind.to_owned(), Some(name).filter(|name| !name.is_empty()));
         }
     }
-    let rates = BTreeMap::from([
-        ("producer_byte_rate".to_owned(), quota.producer_byte_rate),
-        ("consumer_byte_rate".to_owned(), quota.consumer_byte_rate),
-    ]);
+    let rates = [
+        ("producer_byte_rate", Some(quota.producer_byte_rate)),
+        ("consumer_byte_rate", Some(quota.consumer_byte_rate)),
+        (REQUEST_PERCENTAGE, quota.request_percentage),
+        (MUTATION_RATE, quota.controller_mutation_rate),
+        (CONNECTION_RATE, quota.connection_creation_rate),
+    ];
+    let rates = BTreeMap::from_iter(
+        rates
+            .into_iter()
+            .filter_map(|(key, rate)| Some((key.to_owned(), rate?))),
+    );
     let set = |client: Client| async move { client.change_quotas(&target, &rates).await };
     caller.change(set).await.map(|()| StatusCode::NO_CONTENT)
 }

@@ -1,18 +1,19 @@
 //! Logins of browsers, and the facts that each page needs about its node and its user.
 
 use axum::Json;
-use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::AppendHeaders;
 use dlog_security::Secret;
 use dlog_security::acl::Resource;
-use dlog_security::http::{HttpLogin, LoginForm};
+use dlog_security::http::{Credentials, HttpLogin, LoginForm, Refusal};
 use serde::{Deserialize, Serialize};
 
 use super::caller::{Caller, Stranger};
+use super::cookies::{Cookie, CookieWriter, SetCookies};
 use super::error::{ApiError, Result};
 use super::nodes::address;
-use super::now_ms;
 use super::wire::Body;
-use crate::node::NodeInfo;
+use crate::node::Node;
 
 /// Limit of logins in progress that begin a session. The broker limits the hashing of all passwords.
 pub(super) const MAX_LOGINS: usize = 10;
@@ -33,6 +34,10 @@ pub(super) struct Session {
     has_logins: bool,
     /// The user; null without a login.
     user: Option<String>,
+    /// The name of the person in the token, if it has one.
+    person: Option<String>,
+    /// The groups of the user.
+    groups: Vec<String>,
     /// The operations that the user may not do on the cluster.
     missing_rights: Vec<&'static str>,
     /// Whether the user may create topics with some name.
@@ -57,7 +62,7 @@ pub(super) struct Login {
 #[cfg_attr(test, utoipa::path(get, path = "/session", responses((status = 200, body = Session))))]
 pub(super) async fn read(caller: Caller) -> Json<Session> {
     let (node, image) = (caller.node(), caller.node().image());
-    let info = node.info();
+    let (info, profile) = (node.info(), caller.identity().profile().clone());
     let user = caller.principal().and_then(|it| it.strip_prefix("User:"));
     let (default_partitions, default_replicas) = node.topic_defaults().unzip();
     Json(Session {
@@ -72,6 +77,8 @@ pub(super) async fn read(caller: Caller) -> Json<Session> {
         is_read_only: caller.api.is_read_only,
         has_logins: node.has_logins(),
         user: user.filter(|user| *user != "ANONYMOUS").map(str::to_owned),
+        person: profile.person().map(str::to_owned),
+        groups: profile.groups().iter().map(ToString::to_string).collect(),
         missing_rights: caller.missing_rights(Resource::CLUSTER),
         may_create_topics: caller.may_create_topics(),
     })
@@ -79,7 +86,11 @@ pub(super) async fn read(caller: Caller) -> Json<Session> {
 
 /// Logs in. The answer sets a cookie.
 #[cfg_attr(test, utoipa::path(post, path = "/session", request_body = Login, responses((status = 204))))]
-pub(super) async fn begin(stranger: Stranger, Body(given): Body<Login>) -> Result<SetCookie> {
+pub(super) async fn begin(
+    stranger: Stranger,
+    headers: HeaderMap,
+    Body(given): Body<Login>,
+) -> Result<(StatusCode, SetCookies)> {
     let Stranger { api, login, .. } = stranger;
     if !api.node.has_logins() {
         return Err(ApiError::invalid("this cluster has no logins"));
@@ -98,48 +109,54 @@ pub(super) async fn begin(stranger: Stranger, Body(given): Body<Login>) -> Resul
     };
     let busy = |_| ApiError::busy(format!("{MAX_LOGINS} other logins are in progress"));
     let _place = api.logins.try_acquire().map_err(busy)?;
-    let session = api.node.begin_session(&login, form).await?;
-    let value = String::from_utf8_lossy(session.cookie.expose());
-    let seconds = (session.ends_ms - now_ms()) / 1000;
-    Ok(set_cookie(api.node.info(), &login, &value, seconds))
+    match api.node.begin_session(&login, form.clone()).await {
+        Ok(session) => Ok(replace(
+            &*api.node,
+            &login,
+            &headers,
+            (&session.cookie, session.ends_ms),
+        )),
+        Err(refusal) => Err(explain(&*api.node, refusal, login.read_form(form).ok()).await),
+    }
 }
 
 /// Logs out: the browser deletes its cookie.
 #[cfg_attr(test, utoipa::path(delete, path = "/session", responses((status = 204))))]
-pub(super) async fn end(stranger: Stranger, headers: HeaderMap) -> SetCookie {
+pub(super) async fn end(stranger: Stranger, headers: HeaderMap) -> (StatusCode, SetCookies) {
     let Stranger { api, login, .. } = stranger;
-    let cookie = cookie(&headers, api.node.info());
+    let cookie = Cookie::Session.read(&headers, api.node.info());
     api.node.log_logout(&login, cookie.as_ref()).await;
-    set_cookie(api.node.info(), &login, "", 0)
+    replace(&*api.node, &login, &headers, (&Secret::default(), 0))
 }
 
-type SetCookie = (StatusCode, [(HeaderName, String); 1]);
-
-/// The cookie has no `Path`, so browsers send it to the folder of this request only, also behind a proxy.
-fn set_cookie(node: &NodeInfo, login: &HttpLogin, value: &str, seconds: i64) -> SetCookie {
-    let (name, secure) = (
-        cookie_name(node),
-        if login.is_encrypted { "; Secure" } else { "" },
-    );
-    let cookie = format!("{name}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
-    (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)])
+/// Sets the session of a browser, and ends the renewal of an earlier sign-on.
+fn replace(
+    node: &dyn Node,
+    login: &HttpLogin,
+    headers: &HeaderMap,
+    (value, ends_ms): (&Secret, i64),
+) -> (StatusCode, SetCookies) {
+    let writer = CookieWriter {
+        node: node.info(),
+        is_secure: login.is_encrypted,
+    };
+    let mut cookies = vec![writer.set(Cookie::Session, value, ends_ms)];
+    if Cookie::Renewal.read(headers, node.info()).is_some() {
+        cookies.push(writer.delete(Cookie::Renewal));
+    }
+    (StatusCode::NO_CONTENT, AppendHeaders(cookies))
 }
 
-/// Browsers share cookies between the ports of a host, so each cluster has its own name.
-fn cookie_name(node: &NodeInfo) -> String {
-    let is_allowed = |c: &char| c.is_ascii_alphanumeric() || ['-', '_'].contains(c);
-    "dlog-"
-        .chars()
-        .chain(node.cluster_id.chars().filter(is_allowed))
-        .collect()
-}
-
-/// The session cookie of a request.
-pub(super) fn cookie(headers: &HeaderMap, node: &NodeInfo) -> Option<Secret> {
-    let prefix = cookie_name(node) + "=";
-    // The cookies of other programs on this host need not be ASCII.
-    let lines = headers.get_all(header::COOKIE).iter();
-    let mut cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    let value = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(prefix.as_bytes()))?;
-    Some(Secret::new(value.to_vec()))
+/// The error for a refused login. That for a token names the cause.
+pub(super) async fn explain(
+    node: &dyn Node,
+    refusal: Refusal,
+    shown: Option<Credentials>,
+) -> ApiError {
+    if let (Refusal::WrongToken, Some(Credentials::Token(token))) = (refusal, shown)
+        && let Some(cause) = node.token_problem(&token).await
+    {
+        return ApiError::from(refusal).with_message(cause);
+    }
+    refusal.into()
 }

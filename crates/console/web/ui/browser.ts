@@ -52,7 +52,8 @@ export async function open(
   );
   page.on(
     "request",
-    (sent) => /^http/.test(sent.url()) && new URL(sent.url()).hostname !== "127.0.0.1" && faults.push(sent.url()),
+    (sent) =>
+      /^http/.test(sent.url()) && !["127.0.0.1", "localhost"].includes(new URL(sent.url()).hostname) && faults.push(sent.url()),
   );
   onTestFinished(async () => {
     await context.close();
@@ -111,20 +112,24 @@ export async function check(page: Page, name: string): Promise<void> {
 }
 
 /** A proxy that serves the console at `/tools/dlog/`, from the node that `target` names at each request. Returns that address. */
-export async function proxy(target: () => string): Promise<string> {
+export async function proxy(target: () => string, port = 0): Promise<string> {
   const server = createServer((incoming, outgoing) => {
     const [, path] = /^\/tools\/dlog\/(.*)$/.exec(incoming.url ?? "") ?? [];
     if (path === undefined) return outgoing.writeHead(404).end();
     const headers = { ...incoming.headers, "x-forwarded-for": "192.0.2.1" };
-    const passed = request(target() + path, { method: incoming.method, headers, agent: false }, (answer) => {
+    // By default nginx has the same limit for the headers of an answer.
+    const passed = request(target() + path, { method: incoming.method, headers, agent: false, maxHeaderSize: 4096 }, (answer) => {
       answer.pipe(outgoing.writeHead(answer.statusCode ?? 502, answer.headers));
     });
     incoming.pipe(
       passed.on("error", () => (outgoing.headersSent ? outgoing.destroy() : outgoing.writeHead(502).end("Bad Gateway"))),
     );
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  onTestFinished(() => void server.close().closeAllConnections());
+  await once(server.listen(port, "127.0.0.1"), "listening");
+  onTestFinished(async () => {
+    server.close().closeAllConnections();
+    await once(server, "close");
+  });
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}/tools/dlog/`;
 }
 

@@ -13,14 +13,14 @@ import { promisify } from "node:util";
 import { expect, vi } from "vitest";
 import type { Overview } from "../src/api/types";
 
-const DLOG = resolve(process.env.DLOG_BIN ?? "../../../target/debug/dlog");
+export const DLOG = resolve(process.env.DLOG_BIN ?? "../../../target/debug/dlog");
 /** The long version of the tests: longer loads, the large cluster, and an older release. */
 export const IS_FULL = Boolean(process.env.UI_FULL);
 
 const WAIT = { timeout: 120_000, interval: 200 };
 
 /** Reserves an address that stays free while its node is down. `tests/launch/src/addresses.rs` has the rules. */
-async function reserve(): Promise<string> {
+export async function reserve(): Promise<string> {
   for (let tries = 0; tries < 100; tries++) {
     const port = randomInt(12_000, 19_000);
     const reservation = createSocket("udp4").unref();

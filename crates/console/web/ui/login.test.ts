@@ -2,39 +2,15 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import description from "../../openapi.json";
 import type { History, NodeList, Overview, Produced, TopicDetails } from "../src/api/types";
 import { button, check, go, open, proxy, rows, shows } from "./browser";
 import { api, Cluster, request } from "./cluster";
+import { LISTENER, logIn, PASSWORD, secure } from "./secured";
 import { openShop } from "./shop";
 
-const PASSWORD = "a long test password";
-const LISTENER = "SASL_PLAINTEXT://";
 const cluster = new Cluster();
-
-/** Returns the flags of a node with logins, whose administrator runs the commands of the cluster. */
-function secure(of: Cluster): string[] {
-  const [admin, client] = [join(of.folder, "admin"), join(of.folder, "client.properties")];
-  writeFileSync(admin, `admin:${PASSWORD}\n`, { mode: 0o600 });
-  writeFileSync(
-    client,
-    `security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.username=admin\nsasl.password=${PASSWORD}\n`,
-    { mode: 0o600 },
-  );
-  of.clientFlags = ["--command-config", client];
-  return [
-    "--super-users",
-    "User:admin",
-    "--dlog-admin-file",
-    admin,
-    "--console-access",
-    "open",
-    "--broker-session-timeout-ms",
-    "30000",
-  ];
-}
 
 function as(user: string): Record<string, string> {
   return { authorization: `Basic ${btoa(`${user}:${PASSWORD}`)}` };
@@ -51,12 +27,6 @@ function acl(verb: string, user: string, operations: string, ...resources: strin
     ...resources,
     ...(verb === "remove" ? ["--yes"] : []),
   ]);
-}
-
-async function logIn(page: Page, user: string, password = PASSWORD): Promise<void> {
-  await page.getByLabel("User").fill(user);
-  await page.getByLabel("Password").fill(password);
-  await button(page, "Log in").click();
 }
 
 beforeAll(async () => {
@@ -168,6 +138,15 @@ test("an administrator manages users, ACLs and quotas, and allows a denied reque
   await shows(rows(page, "Quotas"), /bob\s+any\s+2\.0 MiB\/s\s+no limit/);
   await check(page, "quotas");
   expect(await cluster.run(["quota", "list", "--json"])).toContain("2097152");
+  await button(page, "Set quota…").click();
+  await page.getByLabel("Or an IP address").fill("127.0.0.9");
+  await page.getByLabel("New connections").fill("7");
+  await button(page, "Save").click();
+  await shows(rows(page, "Quotas"), /127\.0\.0\.9\s+7 connections\/s/);
+  // A program for an earlier release knows only the rates of bytes.
+  await cluster.run(["quota", "set", "--user", "bob", "request_percentage=50%"]);
+  await request(cluster.node(1), "PUT", "quotas", { user: "bob" }, as("admin"));
+  expect(await cluster.run(["quota", "list"])).toContain("user bob: request_percentage=50\n");
 });
 
 test("a session continues on another node behind a proxy, beside another cluster, until its password changes", async () => {
@@ -267,6 +246,11 @@ const MATRIX: [string, unknown, ...string[][]][] = [
   ["get /acls", undefined, ["describe", ...CLUSTER]],
   ["post /acls", SOME_ACL, ["alter", ...CLUSTER]],
   [`delete /acls?${new URLSearchParams(SOME_ACL)}`, undefined, ["alter", ...CLUSTER]],
+  [
+    "post /acls/check",
+    { operation: "READ", resource_type: "TOPIC", name: "t", other: { principal: "User:x", groups: [] } },
+    ["describe", ...CLUSTER],
+  ],
   ["get /quotas", undefined, ["describe_configs", ...CLUSTER]],
   ["put /quotas", { user: "x", producer_byte_rate: 5000 }, ["alter_configs", ...CLUSTER]],
   ["get /denials", undefined, ["describe", ...CLUSTER]],
@@ -283,6 +267,8 @@ const LISTS = [
   "get /events",
   "get /failover",
 ];
+/** These need no login. sign-on.test.ts has them. */
+const SIGN_ON = ["get /sign-on", "post /sign-on", "put /sign-on", "get /signed-on"];
 /** With their rights, these get as far as the check of their values. Other tests make their changes. */
 const REFUSED = /^(post \/(moves|mirror\/.*|topics\/t\/trim|transaction\/abort)|delete \/group\?.*|\w+ \/nodes\/0\/removal)$/;
 
@@ -301,7 +287,7 @@ test("a user without READ writes a tombstone, and gets a warning", async () => {
 });
 
 test("the matrix has each request of the API", () => {
-  const tested = [...MATRIX.map(([line]) => line.split("?")[0]), ...LISTS, "post /session", "delete /session"];
+  const tested = [...MATRIX.map(([line]) => line.split("?")[0]), ...LISTS, "post /session", "delete /session", ...SIGN_ON];
   for (const [path, methods] of Object.entries(description.paths)) {
     for (const method of Object.keys(methods))
       expect(tested).toContain(`${method} ${path.replace("{topic}", "t").replace(/\{\w+\}/g, "0")}`);

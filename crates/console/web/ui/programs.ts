@@ -7,7 +7,7 @@ import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import type { Cluster } from "./cluster";
 
-const TOOLS = resolve("../../../target/tools/console-clients");
+export const TOOLS = resolve("../../../target/tools/console-clients");
 const run = promisify(execFile);
 
 export interface ConsumeTask {
@@ -50,16 +50,26 @@ function begin(cluster: Cluster, words: string[], tasks: Task[]): Program {
   return program;
 }
 
-export async function librdkafka(cluster: Cluster, tasks: Task[]): Promise<Program> {
+/** The command that runs Python with librdkafka. */
+export async function pythonCommand(): Promise<string[]> {
   const [wanted = ""] =
     /^confluent-kafka==.*$/m.exec(readFileSync("../../../tests/compat/python/requirements.txt", "utf8")) ?? [];
   const folder = `${TOOLS}/${wanted}`;
   if (!existsSync(folder)) await run("python3", ["-m", "pip", "install", "--quiet", "--target", folder, wanted]);
-  return begin(cluster, ["env", `PYTHONPATH=${folder}`, "python3", "ui/clients/shop.py"], tasks);
+  return ["env", `PYTHONPATH=${folder}`, "python3"];
+}
+
+/** The command that runs Java with Kafka's client. */
+export async function javaCommand(): Promise<string[]> {
+  const file = `${TOOLS}/classpath`;
+  await run("mvn", ["-q", "-B", "-f", "ui/clients/pom.xml", "dependency:build-classpath", `-Dmdep.outputFile=${file}`]);
+  return ["java", "-XX:TieredStopAtLevel=1", "-cp", readFileSync(file, "utf8")];
+}
+
+export async function librdkafka(cluster: Cluster, tasks: Task[]): Promise<Program> {
+  return begin(cluster, [...(await pythonCommand()), "ui/clients/shop.py"], tasks);
 }
 
 export async function java(cluster: Cluster, tasks: Task[]): Promise<Program> {
-  const file = `${TOOLS}/classpath`;
-  await run("mvn", ["-q", "-B", "-f", "ui/clients/pom.xml", "dependency:build-classpath", `-Dmdep.outputFile=${file}`]);
-  return begin(cluster, ["java", "-XX:TieredStopAtLevel=1", "-cp", readFileSync(file, "utf8"), "ui/clients/Shop.java"], tasks);
+  return begin(cluster, [...(await javaCommand()), "ui/clients/Shop.java"], tasks);
 }

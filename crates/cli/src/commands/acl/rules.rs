@@ -16,10 +16,10 @@ const MATCH: i8 = 2;
 /// Who may do what.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct RuleArgs {
-    /// User who may do the operations; * stands for all users, ANONYMOUS for clients without a login. May be repeated.
+    /// User, or Group:NAME, that may do the operations; * stands for all users, ANONYMOUS for clients without a login. May be repeated.
     #[arg(long, visible_alias = "allow-principal", value_name = "USER")]
     allow: Vec<AclUser>,
-    /// User who may not do the operations, whatever other ACLs allow. May be repeated.
+    /// User, or Group:NAME, that may not do the operations, whatever other ACLs allow. May be repeated.
     #[arg(long, visible_alias = "deny-principal", value_name = "USER")]
     deny: Vec<AclUser>,
     /// Only for clients with this IP address, or in a range such as 10.0.0.0/8; may be repeated.
@@ -55,7 +55,7 @@ pub(super) struct RuleArgs {
 /// Options that select existing ACLs.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct Selection {
-    /// Those that allow or deny something to this user; may be repeated.
+    /// Those that allow or deny something to this user or Group:NAME; may be repeated.
     #[arg(long, visible_alias = "principal", value_name = "USER", conflicts_with_all = ["allow", "deny"])]
     user: Vec<AclUser>,
     #[command(flatten)]

@@ -2,11 +2,14 @@
 //!
 //! Other settings in such a file, for example of producers, have no effect.
 
+mod tokens;
+
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use dlog_broker::login_folder;
-use dlog_client::ClientLogin;
+use dlog_client::{ClientLogin, TokenSource};
 use dlog_env::tls::{CertificateError, Identity, Pem, TlsClient, TrustedRoots};
 use dlog_env::{Env, Net};
 use dlog_security::sasl::{AMAZON_IAM, Mechanism, password_alternative};
@@ -16,9 +19,11 @@ use crate::config::{jaas, properties};
 use crate::text;
 
 /// Names that only files of librdkafka have. Their values have no escapes: a backslash in a password is a backslash.
-const OF_LIBRDKAFKA: [&str; 10] = [
+const OF_LIBRDKAFKA: [&str; 12] = [
     "metadata.broker.list",
     "sasl.mechanisms",
+    "sasl.oauthbearer.client.secret",
+    "sasl.oauthbearer.method",
     "sasl.username",
     "sasl.password",
     "ssl.ca.location",
@@ -60,6 +65,8 @@ pub struct ClientFile {
     pub net: Net,
     /// User and password.
     pub login: Option<ClientLogin>,
+    /// The tokens for OAUTHBEARER.
+    pub tokens: Option<Arc<dyn TokenSource>>,
 }
 
 /// Reads a file.
@@ -86,7 +93,7 @@ fn parse(text: &str) -> Result<ClientFile, String> {
             ));
         }
     };
-    // IAM and OAuth come with a callback handler, and the advice for that would not help.
+    // IAM comes with a callback handler, and the advice for that would not help.
     let mechanism = has_login.then(|| settings.mechanism()).transpose()?;
     for (name, instead) in UNSUPPORTED {
         if settings.get(&[name]).is_some() {
@@ -101,7 +108,13 @@ fn parse(text: &str) -> Result<ClientFile, String> {
             true => Net::Tls(settings.tls()?),
             false => Net::Tcp,
         },
-        login: mechanism.map(|it| settings.login(it)).transpose()?,
+        login: mechanism
+            .filter(|it| it.has_password())
+            .map(|it| settings.login(it))
+            .transpose()?,
+        tokens: (mechanism == Some(Mechanism::OAuthBearer))
+            .then(|| tokens::source(&settings))
+            .transpose()?,
     })
 }
 
@@ -137,22 +150,24 @@ impl Settings {
     }
 
     fn mechanism(&self) -> Result<Mechanism, String> {
-        const THERE_ARE: &str = "there are SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN";
+        const THERE_ARE: &str = "there are SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER";
         let mechanism = self
             .get(&["sasl.mechanism", "sasl.mechanisms"])
             .ok_or_else(|| {
                 format!("sasl.mechanism is missing, and its default GSSAPI is not supported; {THERE_ARE}")
             })?;
         let known = mechanism.parse::<Mechanism>().ok();
-        known.filter(|known| known.has_password()).ok_or_else(|| {
-            // Amazon's library also sends its tokens with OAUTHBEARER.
-            let is_iam = self
-                .0
-                .values()
-                .any(|it| it.starts_with("software.amazon.msk."));
-            let instead = password_alternative(&[if is_iam { AMAZON_IAM } else { mechanism }]);
-            format!("sasl.mechanism `{mechanism}` is not supported ({THERE_ARE}): {instead}")
-        })
+        // Amazon's library also sends its tokens with OAUTHBEARER.
+        let is_iam = self
+            .0
+            .values()
+            .any(|it| it.starts_with("software.amazon.msk."));
+        known
+            .filter(|known| known.has_password() || !is_iam)
+            .ok_or_else(|| {
+                let instead = password_alternative(&[if is_iam { AMAZON_IAM } else { mechanism }]);
+                format!("sasl.mechanism `{mechanism}` is not supported ({THERE_ARE}): {instead}")
+            })
     }
 
     fn login(&self, mechanism: Mechanism) -> Result<ClientLogin, String> {
@@ -331,7 +346,7 @@ mod tests {
             (
                 SASL,
                 "sasl.mechanism=OAUTHBEARER",
-                "there are SCRAM-SHA-256",
+                "sasl.oauthbearer.token.endpoint.url is missing",
             ),
             (SCRAM, "", "set sasl.jaas.config (Java)"),
             (SCRAM, "sasl.username=a", "sasl.password is missing"),

@@ -11,13 +11,14 @@ use dlog_broker::observe::admin::{KEY, Question, Reply};
 use dlog_broker::observe::lag::ask_leaders;
 use dlog_broker::{Broker, BrokerState, view};
 use dlog_client::{Client, ClientError};
-use dlog_console::{Admitted, Answer, ConsoleState, Node, NodeChange, NodeInfo};
+use dlog_console::{Admitted, Answer, ConsoleState, Node, NodeChange, NodeInfo, SignOnNode};
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{MetadataImage, PartitionImage, TopicImage};
-use dlog_security::Secret;
 use dlog_security::http::{HttpLogin, LoginForm, Refusal};
+use dlog_security::oauth::TokenMessage;
 use dlog_security::session::Session;
+use dlog_security::{AccessSettings, Secret};
 use dlog_view::Snapshot;
 use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
 use dlog_view::events::Event;
@@ -26,6 +27,7 @@ use dlog_view::mirrors::{CutoverCheck, MirrorStatus};
 use dlog_view::transactions::Transactions;
 use dlog_view::why::Explanation;
 
+use super::sign_on::NodeSignOn;
 use crate::units;
 
 /// Time limit of other nodes for their clients. The page waits 5 s.
@@ -41,6 +43,7 @@ pub fn connect(console: &ConsoleState, broker: &Broker) {
         return;
     };
     let state = broker.state();
+    let logins = PortLogins::new(state);
     console.set_node(ThisNode {
         info: NodeInfo {
             cluster_id: state.identity.cluster_id.clone(),
@@ -48,7 +51,12 @@ pub fn connect(console: &ConsoleState, broker: &Broker) {
             listener: listener.clone(),
         },
         broker: state.clone(),
-        logins: PortLogins::new(state),
+        sign_on: NodeSignOn {
+            broker: state.clone(),
+            logins: logins.clone(),
+            cache: Arc::default(),
+        },
+        logins,
         clients,
     });
 }
@@ -57,6 +65,7 @@ struct ThisNode {
     info: NodeInfo,
     broker: Arc<BrokerState>,
     logins: PortLogins,
+    sign_on: NodeSignOn,
     clients: PortClients,
 }
 
@@ -99,6 +108,24 @@ impl Node for ThisNode {
         form: LoginForm,
     ) -> Answer<'a, Result<Session, Refusal>> {
         Box::pin(self.logins.begin_session(login, form))
+    }
+
+    fn sign_on(&self) -> Option<&dyn SignOnNode> {
+        let is_set = self
+            .broker
+            .settings()
+            .security
+            .console_oidc_issuer
+            .is_some();
+        is_set.then_some(&self.sign_on)
+    }
+
+    fn token_problem<'a>(&'a self, token: &'a TokenMessage) -> Answer<'a, Option<String>> {
+        Box::pin(self.logins.token_problem(token))
+    }
+
+    fn access_settings(&self) -> AccessSettings {
+        self.broker.settings().access.clone()
     }
 
     fn log_logout<'a>(

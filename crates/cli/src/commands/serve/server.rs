@@ -195,7 +195,7 @@ fn connect(state: &Arc<ConsoleState>, broker: &Broker, loggers: Arc<Loggers>) {
     logging::set_broker_id(broker.state().node_id());
     // These fail only if they were set before, and this server is new.
     drop(broker.state().loggers.set(loggers));
-    let read_file = &broker.state().mirrors.read_file;
+    let read_file = &broker.state().mirrors.read_file_with_tokens;
     _ = read_file.set(crate::commands::mirror::read_source_file);
     http::show(state, broker.state());
     console::connect(state, broker);

@@ -3,7 +3,7 @@
 import { signal } from "@preact/signals";
 import { type Query, queryText } from "../lib/address";
 import { transfer } from "../lib/transfer";
-import type { ApiError } from "./types";
+import type { ApiError, SignOnStart } from "./types";
 
 /** The limit of silence in a request that only reads. */
 const READ_TIMEOUT_MS = 5000;
@@ -19,7 +19,10 @@ export const isLost = signal(false);
 export const isOutdated = signal(false);
 /** Whether the node has asked for a login. */
 export const needsLogin = signal(false);
+/** The reason why the session of a sign-on has ended. */
+export const sessionEnd = signal<Failure>();
 
+let renewing: Promise<boolean> | undefined;
 let clockOffsetMs = 0;
 let pageVersion: string | undefined;
 
@@ -90,7 +93,7 @@ function failureOf(status: number, body: ArrayBuffer): Failure {
   return new Failure({ error, message: details.message, help: "" });
 }
 
-async function send(method: string, path: string, options: Options): Promise<ArrayBuffer> {
+async function exchange(method: string, path: string, options: Options): Promise<[Response, ArrayBuffer]> {
   const hasBody = options.body !== undefined;
   let answer: Response | undefined;
   let body: ArrayBuffer | undefined;
@@ -111,6 +114,42 @@ async function send(method: string, path: string, options: Options): Promise<Arr
   }
   isLost.value = false;
   noteClockAndRelease(answer);
+  return [answer, body];
+}
+
+/** Goes to the identity provider, which sends the browser back to this page. */
+export async function signOn(): Promise<void> {
+  const { url } = await change<SignOnStart>("POST", "sign-on", { body: { page: location.hash.slice(1) } });
+  location.assign(url);
+}
+
+/** Changes the cookies in one tab at a time. A provider may accept each refresh token only once, and no renewal may undo a logout. */
+export function withSessionLock<T>(work: () => Promise<T>): Promise<T> {
+  return navigator.locks?.request("dlog-session", work) ?? work();
+}
+
+/** Renews the session of a sign-on. Returns whether that has worked. */
+async function renew(): Promise<boolean> {
+  const options = { body: { page: location.hash.slice(1) }, timeoutMs: LONG_TIMEOUT_MS };
+  const [answer, body] = await withSessionLock(() => exchange("PUT", "sign-on", options));
+  if (answer.status === 204) return true;
+  if (answer.ok) {
+    location.assign(parsed<SignOnStart>(body).url);
+    return false;
+  }
+  const failure = failureOf(answer.status, body);
+  if (failure.isTemporary) throw failure;
+  if (failure.code !== "no_login") sessionEnd.value = failure;
+  return false;
+}
+
+async function send(method: string, path: string, options: Options): Promise<ArrayBuffer> {
+  let [answer, body] = await exchange(method, path, options);
+  // The errors of the registry do not tell an expired session from a missing one.
+  if (answer.status === 401 && (failureOf(401, body).code === "expired" || path.startsWith("registry/"))) {
+    renewing ??= renew().finally(() => (renewing = undefined));
+    if (await renewing) [answer, body] = await exchange(method, path, options);
+  }
   if (answer.ok) return body;
   if (answer.status === 401) needsLogin.value = true;
   throw failureOf(answer.status, body);

@@ -136,6 +136,11 @@ export interface Acl {
   principal: string;
   resource_type: string;
 }
+export interface AclDecision {
+  is_allowed: boolean;
+  mode: string;
+  rule: string;
+}
 export interface AclList {
   acls: Acl[];
   mode: string;
@@ -144,6 +149,17 @@ export interface AclList {
 export interface Page {
   next?: number | null;
   total: number;
+}
+export interface AclQuestion {
+  name: string;
+  operation: string;
+  other?: OtherCaller | null;
+  resource_type: string;
+}
+export interface OtherCaller {
+  groups: string[];
+  host?: string | null;
+  principal: string;
 }
 export interface Affected {
   partitions: number;
@@ -533,6 +549,9 @@ export interface NewRecords {
   partitioner?: KeyHash | null;
   records: NewRecord[];
 }
+export interface NewSignOn {
+  page: string;
+}
 export interface NewTopic {
   name: string;
   partitions?: number | null;
@@ -680,8 +699,12 @@ export interface ProducedBatch {
 }
 export interface Quota {
   client_id?: string | null;
+  connection_creation_rate?: number | null;
   consumer_byte_rate?: number | null;
+  controller_mutation_rate?: number | null;
+  ip?: string | null;
   producer_byte_rate?: number | null;
+  request_percentage?: number | null;
   user?: string | null;
 }
 export interface QuotaList {
@@ -772,11 +795,13 @@ export interface Session {
   cluster_name?: string | null;
   default_partitions?: number | null;
   default_replicas?: number | null;
+  groups: string[];
   has_logins: boolean;
   is_read_only: boolean;
   may_create_topics: boolean;
   missing_rights: string[];
   node: number;
+  person?: string | null;
   user?: string | null;
 }
 export interface SettingChange {
@@ -790,6 +815,12 @@ export interface SettingRow {
   is_set: boolean;
   name: string;
   value?: string | null;
+}
+export interface SignOnOffer {
+  console_url?: string | null;
+}
+export interface SignOnStart {
+  url: string;
 }
 export interface TopicDetails {
   id: string;

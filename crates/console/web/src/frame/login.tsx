@@ -1,6 +1,8 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { change, Failure, needsLogin } from "../api/client";
+import { change, Failure, needsLogin, sessionEnd, signOn, withSessionLock } from "../api/client";
+import { usePoll } from "../api/poll";
+import type { SignOnOffer } from "../api/types";
 import { Field } from "../parts/dialog";
 import { Failed, Head, Pick } from "../parts/layout";
 
@@ -14,18 +16,44 @@ export function askForLogin(): void {
 }
 
 export async function logOut(): Promise<void> {
-  await change("DELETE", "session");
+  await withSessionLock(() => change("DELETE", "session"));
   location.reload();
 }
 
+function SignOn({ address }: { address: string }): JSX.Element {
+  const [failure, setFailure] = useState<Failure>();
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault();
+    sessionEnd.value = undefined;
+    setFailure(undefined);
+    signOn().catch((error) => setFailure(Failure.of(error)));
+  };
+  // The provider sends the browser to that address, and only there can it have the cookie of its sign-on.
+  const isHere = new URL(address).href === new URL(".", location.href).href;
+  return (
+    <form class="panel" onSubmit={submit}>
+      <Failed action="You are signed out" failure={sessionEnd.value} />
+      <Failed action="The sign-on failed" failure={failure} />
+      {isHere ? (
+        <button type="submit" class="main">
+          Sign in with your company account
+        </button>
+      ) : (
+        <a href={address + location.hash}>Sign in with your company account at {address}</a>
+      )}
+    </form>
+  );
+}
+
 export function Login(): JSX.Element {
+  const address = usePoll<SignOnOffer>("sign-on").data?.console_url;
   const [kind, setKind] = useState<"password" | "token">("password");
   const [failure, setFailure] = useState<Failure>();
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     const body = Object.fromEntries(new FormData(event.currentTarget as HTMLFormElement));
     setFailure(undefined);
-    change("POST", "session", { body }).then(
+    withSessionLock(() => change("POST", "session", { body })).then(
       () => location.reload(),
       (error) => setFailure(new Failure({ ...Failure.of(error).details, error: "no_login" })),
     );
@@ -33,6 +61,7 @@ export function Login(): JSX.Element {
   return (
     <main class="alone">
       <Head title="Log in" facts="The console has the users and the rights of the cluster." />
+      {address && <SignOn address={address} />}
       <form class="panel" onSubmit={submit}>
         <Pick label="Kind of login" options={KINDS} value={kind} onPick={setKind} />
         {kind === "password" && (
@@ -51,7 +80,7 @@ export function Login(): JSX.Element {
           </Field>
         )}
         <Failed action="The login failed" failure={failure} />
-        <button type="submit" class="main">
+        <button type="submit" class={address ? undefined : "main"}>
           Log in
         </button>
       </form>

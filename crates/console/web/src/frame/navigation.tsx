@@ -43,7 +43,11 @@ export function User(): JSX.Element {
   return (
     <span class="row dim">
       {is_read_only && <span class="chip">read only</span>}
-      {user && <Name of={user} />}
+      {user && (
+        <a href="#/access/rights">
+          <Name of={session.value?.person ?? user} />
+        </a>
+      )}
       {has_logins && (
         <button type="button" class="small" onClick={() => (user ? logOut() : askForLogin())}>
           {user ? "Log out" : "Log in"}

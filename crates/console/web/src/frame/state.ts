@@ -66,12 +66,13 @@ effect(() => {
 
 /** A `dlog` command for this cluster. */
 export function dlog(words: string, names: string[] = [], flags: Flags = {}): string | undefined {
-  const { bootstrap, user } = session.value ?? {};
+  const { bootstrap, user, person } = session.value ?? {};
   const broker = bootstrap && bootstrap !== "127.0.0.1:9092" ? bootstrap : undefined;
   return commandLine(`dlog ${words}`, names, {
     ...flags,
     "-b": broker,
-    "--command-config": user ? "client.properties" : undefined,
+    // A person with a token uses `dlog login`.
+    "--command-config": user && !person ? "client.properties" : undefined,
   });
 }
 

@@ -12,7 +12,7 @@ import { List, useList } from "../../parts/list";
 import { type Column, Table } from "../../parts/table";
 import { Name } from "../../parts/values";
 
-const CHOICES = {
+export const CHOICES = {
   permission: ["ALLOW", "DENY"],
   operation: [
     "READ",
@@ -113,7 +113,7 @@ function AddDialog({ start, onClose }: { start: Acl; onClose: () => void }): JSX
   const prepare = (field: (name: string) => string): Change => {
     const given = field("principal").trim();
     const acl: Acl = {
-      principal: given.startsWith("User:") ? given : `User:${given}`,
+      principal: /^(User|Group):/i.test(given) ? given : `User:${given}`,
       host: field("address").trim(),
       permission: field("permission"),
       operation: field("operation"),
@@ -139,7 +139,7 @@ function AddDialog({ start, onClose }: { start: Acl; onClose: () => void }): JSX
   return (
     <ChangeDialog title="Add an ACL" submit="Add" prepare={prepare} onClose={onClose}>
       <div class="halves">
-        <Field label="User" hint="* for all users.">
+        <Field label="User" hint="* for all users, or Group:NAME.">
           <input name="principal" required defaultValue={start.principal} autocapitalize="none" />
         </Field>
         <Field label="From address" hint="* for all addresses.">

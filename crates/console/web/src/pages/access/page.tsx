@@ -4,9 +4,10 @@ import { href } from "../../lib/address";
 import { Head, Tabs } from "../../parts/layout";
 import { Acls, Denials } from "./acls";
 import { Quotas } from "./quotas";
+import { Rights } from "./rights";
 import { Users } from "./users";
 
-const TABS = ["Users", "ACLs", "Quotas", "Denials"];
+const TABS = ["Users", "ACLs", "Quotas", "Denials", "Rights"];
 
 export function AccessPage({ tab }: { tab: string }): JSX.Element {
   const { user, has_logins } = session.value ?? {};
@@ -23,7 +24,17 @@ export function AccessPage({ tab }: { tab: string }): JSX.Element {
         }
       />
       <Tabs label="Parts of access" tabs={TABS.map((it) => [it, href(["access", it.toLowerCase()])])} current={tab} />
-      {tab === "acls" ? <Acls /> : tab === "quotas" ? <Quotas /> : tab === "denials" ? <Denials /> : <Users />}
+      {tab === "acls" ? (
+        <Acls />
+      ) : tab === "quotas" ? (
+        <Quotas />
+      ) : tab === "denials" ? (
+        <Denials />
+      ) : tab === "rights" ? (
+        <Rights />
+      ) : (
+        <Users />
+      )}
     </>
   );
 }

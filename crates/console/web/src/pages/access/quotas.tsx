@@ -10,13 +10,41 @@ import { List, useList } from "../../parts/list";
 import { type Column, Table } from "../../parts/table";
 import { Name } from "../../parts/values";
 
+const LIMITS = [
+  "producer_byte_rate",
+  "consumer_byte_rate",
+  "request_percentage",
+  "controller_mutation_rate",
+  "connection_creation_rate",
+] as const;
+
+function otherLimits({
+  request_percentage: time,
+  controller_mutation_rate: partitions,
+  connection_creation_rate: connections,
+}: Quota): string {
+  const limits = [
+    time && `${time}% of a thread`,
+    partitions && `${partitions} partitions/s`,
+    connections && `${connections} connections/s`,
+  ];
+  return limits.filter(Boolean).join(", ") || "none";
+}
+
+function parseLimit(given: string): number | null {
+  if (!given.trim()) return null;
+  const limit = Number(given.replace(/%\s*$/, ""));
+  if (!Number.isFinite(limit)) throw new Error(`${given} is not a number such as 2.5`);
+  return limit;
+}
+
 function target(name: string | null | undefined): JSX.Element | string {
   if (name == null) return "any";
   return name === "" ? "each without its own" : <Name of={name} />;
 }
 
-function quotaKey({ user, client_id }: Quota): string {
-  return JSON.stringify([user, client_id]);
+function quotaKey({ user, client_id, ip }: Quota): string {
+  return JSON.stringify([user, client_id, ip]);
 }
 
 export function Quotas(): JSX.Element {
@@ -34,6 +62,8 @@ export function Quotas(): JSX.Element {
     { title: "Client id", class: "wide", cell: (quota) => target(quota.client_id) },
     { title: "Produce", class: "number", cell: (quota) => rate(quota.producer_byte_rate) },
     { title: "Fetch", class: "number", cell: (quota) => rate(quota.consumer_byte_rate) },
+    { title: "Address", cell: (quota) => target(quota.ip) },
+    { title: "Other limits", cell: otherLimits },
     { title: "Change", cell: (quota) => open("Change…", quota) },
   ];
   return (
@@ -58,17 +88,17 @@ function QuotaDialog({ quota, onClose }: { quota?: Quota; onClose: () => void })
     const name = (given: string): string | null => (given === "*" ? "" : given || null);
     const rate = (given: string): number | null => (given.trim() ? parseSize(given) : null);
     const body: Quota = {
-      ...(quota ?? { user: name(field("user").trim()), client_id: name(field("client")) }),
+      ...(quota ?? { user: name(field("user").trim()), client_id: name(field("client")), ip: name(field("ip").trim()) }),
       producer_byte_rate: rate(field("produce")),
       consumer_byte_rate: rate(field("fetch")),
+      request_percentage: parseLimit(field("time")),
+      controller_mutation_rate: parseLimit(field("partitions")),
+      connection_creation_rate: parseLimit(field("connections")),
     };
     const isMade = async (): Promise<boolean> => {
-      const { quotas } = await read<QuotaList>("quotas", { query: { filter: body.user || body.client_id } });
+      const { quotas } = await read<QuotaList>("quotas", { query: { filter: body.user || body.client_id || body.ip } });
       const found = quotas.find((it) => quotaKey(it) === quotaKey(body));
-      return (
-        (found?.producer_byte_rate ?? null) === body.producer_byte_rate &&
-        (found?.consumer_byte_rate ?? null) === body.consumer_byte_rate
-      );
+      return LIMITS.every((limit) => (found?.[limit] ?? null) === body[limit]);
     };
     return { send: () => change("PUT", "quotas", { body }), isMade, done: () => "The quota is saved." };
   };
@@ -90,6 +120,20 @@ function QuotaDialog({ quota, onClose }: { quota?: Quota; onClose: () => void })
         </Field>
         <Field label="Fetch, per second" hint="Each node applies the limit separately.">
           <input name="fetch" defaultValue={String(quota?.consumer_byte_rate ?? "")} />
+        </Field>
+        <Field label="Time, in percent of a thread" hint="Such as 50.">
+          <input name="time" defaultValue={String(quota?.request_percentage ?? "")} />
+        </Field>
+        <Field label="Partitions, per second" hint="Created and deleted ones.">
+          <input name="partitions" defaultValue={String(quota?.controller_mutation_rate ?? "")} />
+        </Field>
+        {!quota && (
+          <Field label="Or an IP address" hint="* for each address without a quota.">
+            <input name="ip" />
+          </Field>
+        )}
+        <Field label="New connections, per second" hint="The only limit of an address.">
+          <input name="connections" defaultValue={String(quota?.connection_creation_rate ?? "")} />
         </Field>
       </div>
     </ChangeDialog>
