@@ -35,6 +35,13 @@ WRONG = [
     ("objectStorage.url=s3://a", "objectStorage.existingSecret"),
     ("objectStorage.url=s3://a,objectStorage.podIdentity=true,objectStorage.existingSecret=b", "objectStorage.podIdentity"),
     ("objectStorage.url=s3://a,objectStorage.podIdentity=true,objectStorage.options.endpoint=http://user:key@host", "endpoint"),
+    ("oidc.groupsClaim=groups", "oidc.issuer"),
+    ("oidc.issuer=http://a", "issuer"),
+    ("oidc.issuer=https://a", "oidc.console"),
+    ("oidc.issuer=https://a,security.enabled=false", "security.enabled"),
+    ("oidc.issuer=https://a,oidc.console.url=https://b", "existingSecret"),
+    ("oidc.issuer=https://a,oidc.tokens.jwksUrl=https://a/keys", "audiences"),
+    ("oidc.adminGroups={a;User:b}", "adminGroups"),
     ("recovery.enabled=true", "recovery.enabled"),
     ("recovery.cluster=a", "recovery.enabled"),
     ("auth.username=null", "username"),
@@ -98,11 +105,24 @@ class Chart(unittest.TestCase):
         self.assertEqual(re.findall(r".*[Nn]ames?: \[?(?:1e3|off)(?![-.]).*", rendered), [])
 
     def test_lists_and_maps_can_be_null(self):
-        render("--set=tls.extraHosts=null,config=null,podLabels=null,podAnnotations=null,resources=null,hooks=null,openShift=null,enabled=true")
+        render("--set=tls.extraHosts=null,config=null,podLabels=null,podAnnotations=null,resources=null,hooks=null,oidc=null,openShift=null,enabled=true")
 
     def test_a_flag_overrides_a_file(self):
         rendered = render("--set", "config.num.partitions=7,config.super.users=User:b", values="config: {num.partitions: 6}")
         self.assertEqual([settings(rendered)[name] for name in ["num.partitions", "super.users"]], [7, "User:admin;User:b"])
+
+    def test_a_provider_gives_known_settings_and_their_files(self):
+        console = {"url": "https://b/", "clientId": "c", "existingSecret": "s", "scopes": ["groups"]}
+        tokens = {"jwksUrl": "https://a/keys", "audiences": ["dlog"]}
+        oidc = {"issuer": "https://a", "userClaim": "oid", "groupsClaim": "g", "adminGroups": ["x y", "z"], "caSecret": "ca"}
+        rendered = render(values=json.dumps({"oidc": oidc | {"console": console, "tokens": tokens}}))
+        found = settings(rendered)
+        self.assertLessEqual(set(found), set((CHART / "files/settings.txt").read_text().split()))
+        names = ["super.users", "dlog.oauthbearer.user.prefix", "console.oidc.recheck.ms", "sasl.oauthbearer.expected.issuer"]
+        self.assertEqual([found[it] for it in names], ["User:admin;Group:x y;Group:z", "sso-", 300000, "https://a"])
+        for file in [Path(found["console.oidc.client.secret.file"]), Path(found["dlog.oauthbearer.jwks.ca.file"])]:
+            self.assertIn(f"name: {file.parent.name}, mountPath: {file.parent},", rendered)
+            self.assertRegex(rendered, f"name: {file.parent.name}, secret: .*path: {file.name}")
 
     def test_a_password_is_only_in_a_secret(self):
         documents = render("--set", "auth.password=pencil").split("\n---\n")

@@ -47,6 +47,33 @@ auth:
   # A secret with the keys username and password.
   existingSecret: ""
 
+# Logins with an OpenID Connect provider.
+oidc:
+  issuer: ""
+  # The claims with the user (default: sub) and with its groups, and a text before each user's name.
+  userClaim: ""
+  groupsClaim: ""
+  userPrefix: sso-
+  # Groups whose members have all rights.
+  adminGroups: []
+  # A secret whose key ca.crt is the authority of the provider, if that is no public one.
+  caSecret: ""
+  # Sign-on for the console. It opens the console to all browsers that reach it.
+  console:
+    # The address at which browsers open the console.
+    url: ""
+    clientId: ""
+    # A secret with the key clientSecret.
+    existingSecret: ""
+    # Default: profile and email.
+    scopes: []
+    recheckSeconds: 300
+  # Tokens of Kafka clients, of the other ports, and of `dlog login`.
+  tokens:
+    # The provider's jwks_uri.
+    jwksUrl: ""
+    audiences: []
+
 # The certificate of the nodes. By default the chart creates an authority that issues it.
 tls:
   # More host names and addresses for the certificate.

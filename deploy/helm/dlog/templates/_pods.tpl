@@ -225,6 +225,12 @@ containers:
       {{- if .Values.rackAwareness.enabled }}
       - {name: zone, mountPath: /etc/dlog/zone, readOnly: true}
       {{- end }}
+      {{- if ((.Values.oidc).console).existingSecret }}
+      - {name: oidc, mountPath: /etc/dlog/oidc, readOnly: true}
+      {{- end }}
+      {{- if (.Values.oidc).caSecret }}
+      - {name: oidc-ca, mountPath: /etc/dlog/oidc-ca, readOnly: true}
+      {{- end }}
       {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 6 }}{{ end }}
 volumes:
   - name: config
@@ -248,6 +254,12 @@ volumes:
         - serviceAccountToken: {path: token}
         - configMap: {name: kube-root-ca.crt}
         - downwardAPI: {items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]}
+  {{- end }}
+  {{- with ((.Values.oidc).console).existingSecret }}
+  - {name: oidc, secret: {secretName: {{ quote . }}, defaultMode: 0440, items: [{key: clientSecret, path: clientSecret}]}}
+  {{- end }}
+  {{- with (.Values.oidc).caSecret }}
+  - {name: oidc-ca, secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}}
   {{- end }}
   {{- with .Values.extraVolumes }}{{ toYaml . | nindent 2 }}{{ end }}
 {{- end }}

@@ -23,13 +23,42 @@ nested maps; they come last, so that they override a values file.
 {{- join "," $options }}
 {{- end }}
 
+{{/* Adds the settings for an identity provider. Takes the dictionary and the values of oidc. */}}
+{{- define "dlog.oidcSettings" -}}
+{{- $settings := first . }}
+{{- $oidc := last . }}
+{{- /* An upgrade with --reuse-values lacks the defaults of values.yaml. */}}
+{{- $all := dict "dlog.oauthbearer.user.prefix" (dig "userPrefix" "sso-" $oidc) }}
+{{- $_ := set $all "sasl.oauthbearer.sub.claim.name" $oidc.userClaim }}
+{{- $_ := set $all "dlog.oauthbearer.groups.claim" $oidc.groupsClaim }}
+{{- if $oidc.caSecret }}{{ $_ := set $all "dlog.oauthbearer.jwks.ca.file" "/etc/dlog/oidc-ca/ca.crt" }}{{ end }}
+{{- if ($oidc.console).url }}
+{{- $_ := set $all "console.access" "open" }}
+{{- $_ := set $all "console.url" $oidc.console.url }}
+{{- $_ := set $all "console.oidc.issuer" $oidc.issuer }}
+{{- $_ := set $all "console.oidc.client.id" $oidc.console.clientId }}
+{{- $_ := set $all "console.oidc.client.secret.file" "/etc/dlog/oidc/clientSecret" }}
+{{- $_ := set $all "console.oidc.scopes" $oidc.console.scopes }}
+{{- $_ := set $all "console.oidc.recheck.ms" (mul $oidc.console.recheckSeconds 1000) }}
+{{- end }}
+{{- if ($oidc.tokens).jwksUrl }}
+{{- $_ := set $all "sasl.enabled.mechanisms" "SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER" }}
+{{- $_ := set $all "sasl.oauthbearer.jwks.endpoint.url" $oidc.tokens.jwksUrl }}
+{{- $_ := set $all "sasl.oauthbearer.expected.issuer" $oidc.issuer }}
+{{- $_ := set $all "sasl.oauthbearer.expected.audience" $oidc.tokens.audiences }}
+{{- end }}
+{{- range $name, $value := $all }}{{ if $value }}{{ $_ := set $settings $name $value }}{{ end }}{{ end }}
+{{- end }}
+
 {{/* dlog.toml. Texts, numbers and lists of JSON are valid in TOML. */}}
 {{- define "dlog.toml" -}}
 {{- $settings := dict "cluster.name" .Release.Name "dlog.rebalance.auto" true "peer" "0.0.0.0:9093" }}
+{{- if (.Values.oidc).issuer }}{{ include "dlog.oidcSettings" (list $settings .Values.oidc) }}{{ end }}
 {{- include "dlog.flatten" (list $settings "" .Values.config) }}
 {{- if .Values.security.enabled }}
 {{- $others := get $settings "super.users" }}
 {{- if kindIs "slice" $others }}{{ $others = join ";" $others }}{{ end }}
+{{- range (.Values.oidc).adminGroups }}{{ $others = list $others (print "Group:" .) | compact | join ";" }}{{ end }}
 {{- $_ := set $settings "super.users" (list (print "User:" .Values.auth.username) $others | compact | join ";") }}
 {{- $_ := set $settings "dlog.admin.file" "/etc/dlog/client" }}
 {{- $_ := set $settings "tls.dir" "/etc/dlog/tls" }}

@@ -33,7 +33,7 @@
 {{- fail "hooks.podLabels: the services would send clients to a pod with the component broker" }}
 {{- end }}
 
-{{- $ofSecurity := dict "auth.password" $v.auth.password "auth.existingSecret" $v.auth.existingSecret "tls.existingSecret" $v.tls.existingSecret "tls.extraHosts" $v.tls.extraHosts "tls.certManager.issuerRef" $v.tls.certManager.issuerRef }}
+{{- $ofSecurity := dict "oidc.issuer" ($v.oidc).issuer "auth.password" $v.auth.password "auth.existingSecret" $v.auth.existingSecret "tls.existingSecret" $v.tls.existingSecret "tls.extraHosts" $v.tls.extraHosts "tls.certManager.issuerRef" $v.tls.certManager.issuerRef }}
 {{- range $name, $value := $ofSecurity }}
 {{- if and $value (not $v.security.enabled) }}{{ fail (printf "%s needs security.enabled=true" $name) }}{{ end }}
 {{- end }}
@@ -48,6 +48,24 @@
 {{- end }}
 {{- if and $v.tls.certManager.issuerRef (not $v.tls.certManager.issuerRef.name) }}
 {{- fail "tls.certManager.issuerRef needs a name" }}
+{{- end }}
+
+{{- with $v.oidc }}
+{{- $console := list (.console).url (.console).clientId (.console).existingSecret | compact }}
+{{- $tokens := list (.tokens).jwksUrl (.tokens).audiences | compact }}
+{{- if and (not .issuer) (or $console $tokens .userClaim .groupsClaim .adminGroups .caSecret) }}
+{{- fail "the other values of oidc need oidc.issuer" }}
+{{- else if and .issuer (not $console) (not $tokens) }}
+{{- fail "oidc.issuer needs oidc.console, oidc.tokens, or both" }}
+{{- else if and $console (lt (len $console) 3) }}
+{{- fail "oidc.console needs url, clientId and existingSecret" }}
+{{- else if eq (len $tokens) 1 }}
+{{- fail "oidc.tokens needs jwksUrl and audiences" }}
+{{- else if and .adminGroups (not .groupsClaim) }}
+{{- fail "oidc.adminGroups needs oidc.groupsClaim" }}
+{{- else if and $tokens (not (get $settings "sasl.enabled.mechanisms" | default "OAUTHBEARER" | toString | contains "OAUTHBEARER")) }}
+{{- fail "config: sasl.enabled.mechanisms needs OAUTHBEARER for oidc.tokens" }}
+{{- end }}
 {{- end }}
 
 {{- with $v.externalAccess }}
