@@ -28,6 +28,7 @@ mod pairs;
 mod panics;
 pub mod planted;
 mod process;
+mod provider;
 mod run;
 mod watch;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,14 +12,14 @@ use dlog_broker::cluster::{Command, PEER_LISTENER};
 use dlog_broker::{Broker, BrokerConfig, BrokerState, ListenerConfig};
 use dlog_env::task::BoxFuture;
 use dlog_env::{Env, Net, Random, SimNet, SplitMix, Stores};
-use dlog_storage::disk::{SimDisk, SimFault, Space};
+use dlog_storage::disk::{self, SimDisk, SimFault, Space};
 use dlog_storage::{SimThreads, Threads};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::copies::{Bucket, Recover};
 use crate::process::Process;
-use crate::{Feature, Features};
+use crate::{Feature, Features, provider};
 
 /// The time of day at the beginning of a simulation, Unix ms.
 pub const BEGIN_MS: i64 = 1_750_000_000_000;
@@ -69,6 +69,12 @@ const DELETING: &[(&str, &str)] = &[
 const SECURED: &[(&str, &str)] = &[
     ("peer.security", "trusted-network"),
     ("super.users", "User:admin"),
+    ("sasl.enabled.mechanisms", "SCRAM-SHA-256,OAUTHBEARER"),
+    ("sasl.oauthbearer.jwks.endpoint.url", "file:/keys.json"),
+    ("sasl.oauthbearer.expected.issuer", provider::NAME),
+    ("sasl.oauthbearer.expected.audience", provider::NAME),
+    ("dlog.oauthbearer.groups.claim", "groups"),
+    ("dlog.oauthbearer.user.prefix", "sso-"),
 ];
 
 /// Further settings of a run with a mirror and without sick nodes. The slow follower of a cut-over then stays in the ISR.
@@ -234,6 +240,10 @@ impl Machine {
         }
         self.is_disk_used = true;
         self.report_space();
+        let keys = Path::new(provider::KEY_FILE);
+        if self.features.has(Feature::Secure) && disk::read_file(&self.disk, keys, 1000).is_err() {
+            disk::replace_file(&self.disk, keys, provider::key_set().as_bytes())?;
+        }
         let may_block = self.features.has(Feature::SickNodes);
         let watchdog = may_block
             .then(|| Process::begin(self.now_ms()))

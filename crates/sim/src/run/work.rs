@@ -154,6 +154,7 @@ impl World {
         }
         if self.has(Feature::Secure) {
             working.push(self.begin("the guest", secure::trespass(shared.clone())));
+            working.push(self.begin("the greedy client", secure::exceed_quota(shared.clone())));
         }
         if self.has(Feature::Operations) && self.machines.len() > 1 {
             working.push(self.begin(

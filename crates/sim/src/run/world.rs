@@ -88,7 +88,7 @@ impl World {
         let config = ClientConfig {
             timeout: Duration::from_secs(5),
             net: Net::Sim(net.host(CLIENTS)),
-            login: has(Feature::Secure).then(|| secure::login(secure::WORKER, options.seed)),
+            login: has(Feature::Secure).then(|| secure::worker(options.seed)),
             ..ClientConfig::new("")
         };
         let mut world = Self {
