@@ -4,8 +4,10 @@
 //! The files of a run stay in `target/compat/security`.
 
 mod issuer;
+mod limits;
 mod logins;
 mod migration;
+mod neighbours;
 mod node;
 mod programs;
 mod prometheus;
@@ -57,6 +59,12 @@ pub enum Scenario {
     Migration,
     /// Byte rates over a minute.
     Quotas,
+    /// The answers for the quotas of time, partitions and connections.
+    Limits,
+    /// The same questions to Apache Kafka.
+    KafkaLimits,
+    /// Measures the latency of a client beside one that creates topics or connections in a loop.
+    Neighbours,
     /// Logins that expire: tokens, and SCRAM with a limit.
     Tokens,
 }
@@ -65,7 +73,12 @@ impl SecurityOptions {
     /// Options for a run that is part of all tests: the steps that do not depend on timing.
     pub fn quick(dlog: PathBuf, all: bool) -> Self {
         Self {
-            only: vec![Scenario::Logins, Scenario::Rights, Scenario::Prometheus],
+            only: vec![
+                Scenario::Logins,
+                Scenario::Rights,
+                Scenario::Prometheus,
+                Scenario::Limits,
+            ],
             seconds: TOKEN_RUN_S,
             all,
             dlog: Some(dlog),
@@ -121,6 +134,9 @@ fn run_in(
         },
         Scenario::Migration => migration::run(programs, folder)?,
         Scenario::Quotas => quotas::run(programs, folder)?,
+        Scenario::Limits => limits::run(programs, folder)?,
+        Scenario::KafkaLimits => limits::run_on_kafka(programs, folder)?,
+        Scenario::Neighbours => neighbours::run(programs, folder)?,
         Scenario::Tokens => tokens::run(programs, folder, Duration::from_secs(options.seconds))?,
     }
     Ok(Outcome::Passed)
