@@ -106,7 +106,9 @@ test("a read-only console has no buttons for changes, and its API refuses them",
     expect(await page.getByRole("button", { name: /…$/ }).count(), fragment).toBe(0);
   }
   for (const [path, methods] of Object.entries(description.paths)) {
-    const changes = Object.keys(methods).filter((method) => method !== "get" && !/(query|decoded|plan|session)$/.test(path));
+    const changes = Object.keys(methods).filter(
+      (method) => method !== "get" && !/(query|decoded|plan|check|session|sign-on)$/.test(path),
+    );
     for (const method of changes) {
       const answer = await request(
         node,
