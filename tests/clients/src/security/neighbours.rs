@@ -18,7 +18,7 @@ use crate::server::ServerOptions;
 use crate::wire::Connection;
 
 const LOAD: &str =
-    "bench produce --topic steady --rate 1000 --batch-records 1 --warmup 2 --seconds 8 --json";
+    "bench produce steady --rate 1000 --batch-records 1 --warmup 2 --seconds 8 --json";
 const ROUNDS: usize = 3;
 const LOOPS: usize = 4;
 
