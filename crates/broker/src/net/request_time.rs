@@ -23,6 +23,9 @@ pub(super) struct RequestTime {
     clock: Mutex<Clock>,
 }
 
+// The public `Meter` has this trait. A panic leaves the clock valid.
+impl std::panic::RefUnwindSafe for RequestTime {}
+
 #[derive(Debug, Default)]
 struct Clock {
     running_since: Option<Instant>,
