@@ -7,6 +7,7 @@
 //! and routes of a release.
 
 pub mod interface;
+pub mod queue;
 mod read;
 pub mod write;
 
@@ -15,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+pub use dlog_test_clients::survival::buffered;
 pub use dlog_test_clients::upgrade::features;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -25,6 +27,9 @@ pub const STORE: &str = "store";
 
 /// The data folder of a single node that has lost its power. Only its journal has the last records.
 pub const JOURNALED: &str = "journaled";
+
+/// The data directory of a single node that was killed with acknowledged records in its write buffer.
+pub const BUFFERED: &str = "buffered";
 
 /// Flags with which a server keeps old data of a release: offsets, producers and transactional ids would expire.
 pub const KEEP_OLD: [(&str, &str); 3] = [

@@ -10,11 +10,12 @@ use std::process::Command;
 use dlog_storage::record::BatchBuilder;
 use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::command::Cli;
+use dlog_system_tests::operator::Operator;
 use dlog_system_tests::process::must;
 use dlog_system_tests::produce::{now_ms, produce_request, produced_at};
 use dlog_system_tests::released::features::{Features, MIRRORED, TYPED};
 use dlog_system_tests::released::{
-    ClusterData, JOURNALED, Release, STORE, interface, keep_all, write,
+    BUFFERED, ClusterData, JOURNALED, Release, STORE, buffered, interface, keep_all, queue, write,
 };
 use dlog_system_tests::server::{Server, ServerOptions, binary};
 use dlog_system_tests::transactions::{Protocol, Step, Transaction};
@@ -217,10 +218,24 @@ fn clients_see_all_that_three_nodes_of_84e6af41_stored_and_its_copies_go_on() {
 
 #[test]
 fn the_tiered_topic_the_mirror_and_the_schemas_of_1ab28e9f_go_on() {
-    let (folder, release, then) = unpacked("1ab28e9f");
+    continue_features("1ab28e9f", |_, _| ());
+}
+
+#[test]
+fn the_queue_the_streams_group_and_all_earlier_features_of_a9d0fbaf_continue() {
+    continue_features("a9d0fbaf", |operator, now| {
+        assert_eq!(now.groups["word-count"].kind, "streams");
+        queue::finish(operator).unwrap();
+    });
+}
+
+/// Starts the nodes of a release, calls `check`, and continues their tiered topic, their mirror and their schemas.
+fn continue_features(name: &str, check: impl FnOnce(&Operator, &ClusterData)) {
+    let (folder, release, then) = unpacked(name);
     let mut features = Features::start(&binary().unwrap(), folder.path()).unwrap();
-    let (mut cluster, _) = start_and_compare(folder.path(), &then);
+    let (mut cluster, now) = start_and_compare(folder.path(), &then);
     let operator = cluster.operator();
+    check(&operator, &now);
     let schemas = operator.run("schema export").unwrap();
     for line in release.text("schemas.txt").unwrap().lines() {
         assert!(schemas.contains(line), "{line} is not in {schemas}");
@@ -243,7 +258,26 @@ fn the_tiered_topic_the_mirror_and_the_schemas_of_1ab28e9f_go_on() {
 
 #[test]
 fn the_live_journal_of_1ab28e9f_is_replayed() {
-    let (folder, release, _) = unpacked("1ab28e9f");
+    replay_journal("1ab28e9f");
+}
+
+#[test]
+fn the_live_journal_of_a9d0fbaf_is_replayed() {
+    replay_journal("a9d0fbaf");
+}
+
+#[test]
+fn the_buffered_records_of_a9d0fbaf_are_served() {
+    let (folder, release, _) = unpacked("a9d0fbaf");
+    let (data, records) = (
+        folder.path().join(BUFFERED),
+        release.json("buffered.json").unwrap(),
+    );
+    buffered::check_records(&binary().unwrap(), &data, folder.path(), records).unwrap();
+}
+
+fn replay_journal(name: &str) {
+    let (folder, release, _) = unpacked(name);
     let options = ServerOptions::new(folder.path().join(JOURNALED));
     let server = options.set("log.retention.ms", -1).start().unwrap();
     assert!(server.log().unwrap().contains("journal_replayed"));
@@ -261,6 +295,11 @@ fn the_store_of_84e6af41_is_recovered_and_its_interface_stays() {
 #[test]
 fn the_store_of_1ab28e9f_is_recovered_and_its_interface_stays() {
     recover_and_compare("1ab28e9f");
+}
+
+#[test]
+fn the_store_of_a9d0fbaf_is_recovered_and_its_interface_stays() {
+    recover_and_compare("a9d0fbaf");
 }
 
 /// The newest state has no loss, and all records. The recovered cluster has all names of that release, and its users log in.

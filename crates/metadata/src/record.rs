@@ -430,6 +430,7 @@ mod tests {
     const READ_BY_7DB9643: u32 = 3;
     const READ_BY_84E6AF41: u32 = 5;
     const READ_BY_1AB28E9F: u32 = 9;
+    const READ_BY_A9D0FBAF: u32 = 13;
 
     #[test]
     fn nodes_of_released_versions_read_these_records_and_write_them() {
@@ -459,10 +460,14 @@ mod tests {
             assert!(!added.is_empty());
             added
         };
+        // These samples extend existing types of records. They follow those of the release before.
+        let extended = released("a9d0fbaf", "MetadataRecord")
+            .split_off(released("1ab28e9f", "MetadataRecord").len());
         for (samples, readable) in [
             (added("7db9643", "84e6af41"), READ_BY_7DB9643),
             (added("84e6af41", "1ab28e9f"), READ_BY_84E6AF41),
-            (newer("MetadataRecord"), READ_BY_1AB28E9F),
+            (extended, READ_BY_1AB28E9F),
+            (newer("MetadataRecord"), READ_BY_A9D0FBAF),
         ] {
             for sample in samples {
                 let record: MetadataRecord = serde_json::from_value(sample).unwrap();

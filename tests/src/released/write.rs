@@ -12,6 +12,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use dlog_test_clients::streams::messages as streams;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -23,13 +24,15 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::features::{self, Features};
-use super::{ClusterData, JOURNALED, KEEP_OLD, Release, STORE, interface};
+use super::{
+    BUFFERED, ClusterData, JOURNALED, KEEP_OLD, Release, STORE, buffered, interface, queue,
+};
 use crate::cluster::until_whole;
 use crate::network::Network;
 use crate::operator::Operator;
 use crate::process::must;
 use crate::produce::{plain_batch, produce_request, produced_at, topic_name};
-use crate::server::ServerOptions;
+use crate::server::{Server, ServerOptions};
 use crate::transactions::{Protocol, Step, Transaction};
 use crate::users::{ADMIN, PASSWORD};
 use crate::wait_for;
@@ -94,6 +97,7 @@ pub fn store(program: &Path, folder: &Path, before: &Release, release: &Release)
     let admin = administrator(program, format!("{}:9094", network.address(0)), folder)?;
     features.go_on(&admin)?;
     write_schemas(&admin, folder)?;
+    queue::start(&admin)?;
     write_access_and_copies(&cli, &admin)?;
     // Changes the leaders, so that there are several epochs.
     nodes.remove(0).stop()?;
@@ -117,9 +121,16 @@ pub fn store(program: &Path, folder: &Path, before: &Release, release: &Release)
         ensure!(status.success(), "{log}");
     }
     features.stop()?;
+    let records = buffered::crash_with_buffered_records(
+        program,
+        &folder.join(BUFFERED),
+        folder,
+        Server::kill,
+    )?;
+    release.write("buffered.json", &format!("{records}\n"))?;
     let names = (0..NODES).map(|place| format!("node-{place}"));
     let names: Vec<_> = names
-        .chain([STORE, JOURNALED, "source"].map(str::to_owned))
+        .chain([STORE, JOURNALED, BUFFERED, "source"].map(str::to_owned))
         .collect();
     release.keep(folder, &names, &seen)
 }
@@ -224,6 +235,10 @@ fn write_access_and_copies(cli: &Cli<'_>, admin: &Operator) -> Result<()> {
         "acl add --deny svc:ns:app --operation write --topic pa --prefixed --host 192.0.2.1",
         "quota set producer_byte_rate=1MB consumer_byte_rate=2MB --user billing",
         "quota set producer_byte_rate=3MB --client-id reports",
+        "acl add --allow Group:finance --operation read --topic payments",
+        "acl add --deny Group:interns --operation read --topic payments --host 192.0.2.0/24",
+        "quota set request_percentage=50 controller_mutation_rate=5 --user billing",
+        "quota set connection_creation_rate=20 --ip 192.0.2.1",
         "backup create first",
         "topic delete restored",
         "topic restore restored --backup first",
@@ -317,6 +332,8 @@ fn write(cli: &Cli<'_>, address: SocketAddr) -> Result<()> {
     let mut connection = Connection::open(address)?;
     transactions(&mut connection, create)?;
     commit(&mut connection, "plain", "packed", 7)?;
+    streams::create_group(&mut connection, "word-count", "packed")?;
+    commit(&mut connection, "word-count", "packed", 3)?;
     share(&mut connection)
 }
 

@@ -20,8 +20,8 @@ use uuid::Uuid;
 
 use super::cases::{Case, DELETED, OTHER, OWN, User, Users};
 use super::client::Clients;
-use super::streams;
 use super::table::{EXISTING, NAMED, Resource, Stem, text};
+use crate::streams::messages as streams;
 use crate::users::{ADMIN, Operation, PREFIXED, add_acls, allow, log_in};
 use crate::wire::Connection;
 use crate::{retry, wait_for};

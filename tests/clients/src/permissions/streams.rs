@@ -1,10 +1,8 @@
 //! The APIs of streams groups. Their rows build the request of a consumer group with the same names.
 
-use anyhow::{Result, ensure};
-use kafka_protocol::messages::{ApiKey, RequestKind};
+use kafka_protocol::messages::RequestKind;
 
 use crate::streams::messages::{self, DESCRIBE, DESCRIPTION_UPDATE, HEARTBEAT};
-use crate::wire::{Connection, frame_of};
 
 /// The body of the request with this key. `None` for other APIs.
 pub fn encode(key: i16, version: i16, request: &RequestKind) -> Option<Vec<u8>> {
@@ -44,21 +42,4 @@ pub fn layout(key: i16, version: i16) -> Option<String> {
         (DESCRIPTION_UPDATE, _) => "4 error_code text".to_owned(),
         _ => return None,
     })
-}
-
-/// Creates a streams group without members that reads a topic.
-pub fn create_group(connection: &mut Connection, group: &str, topic: &str) -> Result<()> {
-    for (epoch, sources) in [(0, Some(&[topic][..])), (-1, None)] {
-        let body = messages::heartbeat(group, "member", epoch, sources);
-        let mut frame = frame_of(ApiKey::ConsumerGroupHeartbeat, 0, 0, &body)?;
-        frame[4..6].copy_from_slice(&HEARTBEAT.to_be_bytes());
-        connection.write_raw(&frame)?;
-        // The error code follows the header and the throttle time.
-        let answer = connection.read_frame()?.unwrap_or_default();
-        ensure!(
-            answer.get(9..11) == Some(&[0, 0]),
-            "a heartbeat was refused: {answer:?}"
-        );
-    }
-    Ok(())
 }

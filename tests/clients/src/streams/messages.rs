@@ -1,6 +1,11 @@
 //! Small requests of streams groups, whose APIs `kafka-protocol` lacks. Each text has fewer than 127 bytes, so that its length
 //! takes one byte.
 
+use anyhow::{Result, ensure};
+use kafka_protocol::messages::ApiKey;
+
+use crate::wire::{Connection, frame_of};
+
 /// The key of StreamsGroupHeartbeat.
 pub const HEARTBEAT: i16 = 88;
 /// The key of StreamsGroupDescribe.
@@ -68,4 +73,24 @@ pub fn description_update(group: &str, member: &str) -> Vec<u8> {
         vec![0, 0, 0, 0, EMPTY, EMPTY, END, END],
     ]
     .concat()
+}
+
+/// Creates a streams group without members that reads a topic.
+///
+/// # Errors
+/// When the connection fails, or a heartbeat is refused.
+pub fn create_group(connection: &mut Connection, group: &str, topic: &str) -> Result<()> {
+    for (epoch, sources) in [(0, Some(&[topic][..])), (-1, None)] {
+        let body = heartbeat(group, "member", epoch, sources);
+        let mut frame = frame_of(ApiKey::ConsumerGroupHeartbeat, 0, 0, &body)?;
+        frame[4..6].copy_from_slice(&HEARTBEAT.to_be_bytes());
+        connection.write_raw(&frame)?;
+        // The error code follows the header and the throttle time.
+        let answer = connection.read_frame()?.unwrap_or_default();
+        ensure!(
+            answer.get(9..11) == Some(&[0, 0]),
+            "a heartbeat was refused: {answer:?}"
+        );
+    }
+    Ok(())
 }

@@ -16,25 +16,49 @@ const BUFFERED_RECORDS: usize = 20;
 /// Limit of all records. An idle buffer is drained, so a busy machine may need several crashes.
 const MAX_RECORDS: usize = 2_000;
 
-/// Ends a node of the program `writer` with `crash`, until its segment lacks acknowledged records. Then checks that a node of the
-/// program `reader` serves all records. `data` is a new data folder, and the nodes log into `logs`.
+/// Runs [`crash_with_buffered_records`] with the binary `writer`, and [`check_records`] with the binary `reader`.
 pub(crate) fn crash_and_read(
     writer: &Path,
     reader: &Path,
     data: &Path,
     logs: &Path,
-    mut crash: impl FnMut(Server) -> Result<()>,
+    crash: impl FnMut(Server) -> Result<()>,
 ) -> Result<()> {
+    let count = crash_with_buffered_records(writer, data, logs, crash)?;
+    check_records(reader, data, logs, count)
+}
+
+/// Ends a node with `crash` until its segment lacks acknowledged records. Returns the number of acknowledged records. `data` is a
+/// new data directory, and the node logs into `logs`.
+///
+/// # Errors
+/// When the node fails, or never buffers a record.
+pub fn crash_with_buffered_records(
+    writer: &Path,
+    data: &Path,
+    logs: &Path,
+    mut crash: impl FnMut(Server) -> Result<()>,
+) -> Result<usize> {
     let options = ServerOptions::of(writer, data)
         .log_dir(logs)
-        .set("dlog.journal.min.flushes.per.second", 0);
+        .set("dlog.journal.min.flushes.per.second", 0)
+        .set("dlog.journal.bytes", 16 << 20);
     let mut count = 0;
     while count == 0 || segment_has(data, count - 1)? {
         let server = options.start()?;
         count = write(writer, &server, count)?;
         crash(server)?;
     }
-    let server = ServerOptions::of(reader, data).log_dir(logs).start()?;
+    Ok(count)
+}
+
+/// Checks that a node serves all `count` records of [`crash_with_buffered_records`].
+///
+/// # Errors
+/// When the node fails, or serves other records.
+pub fn check_records(reader: &Path, data: &Path, logs: &Path, count: usize) -> Result<()> {
+    let options = ServerOptions::of(reader, data).log_dir(logs);
+    let server = options.set("log.retention.ms", -1).start()?;
     let values = operator(reader, &server).consume(TOPIC)?;
     ensure!(
         values.lines().eq((0..count).map(value)),

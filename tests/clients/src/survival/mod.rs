@@ -1,6 +1,6 @@
 //! `cargo xtask survival`: one node under a memory limit, and through power losses on real file systems. It needs root.
 
-pub(crate) mod buffered;
+pub mod buffered;
 mod memory;
 mod power;
 
