@@ -2,17 +2,20 @@
 //!
 //! A compatible change only adds lines. A new variant, field or required method can break programs too, so an exhaustive type and a
 //! trait have one line with all such members.
+//!
+//! A program also uses each type that appears in a public signature, field or trait implementation. So the listing follows these
+//! types into the other crates of the workspace, and notes the third-party crates that it reaches.
 
-use std::collections::{BTreeSet, HashMap};
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result};
-use public_api::tokens::Token;
-use rustdoc_types::{
-    Attribute, Crate, FORMAT_VERSION, Id, Impl, Item, ItemEnum, StructKind, VariantKind,
-};
+use rustdoc_types::{Attribute, Id, Impl, Item, ItemEnum, StructKind, VariantKind};
+use serde_json::{Value, json};
 
-use crate::docs::read;
+use super::index::{Index, ItemRef, Target, name};
+use super::is_exempt;
+
+/// The prefix of the path of a type that signatures expose, but that no module exports.
+const UNNAMEABLE: &str = "unnameable";
 
 /// Traits that rustdoc shows, and that programs cannot name in stable Rust.
 const UNSTABLE_TRAITS: [&str; 4] = [
@@ -22,53 +25,61 @@ const UNSTABLE_TRAITS: [&str; 4] = [
     "UnsafeUnpin",
 ];
 
-/// Lists the library that this file describes.
-pub fn of_json(json: &Path) -> Result<BTreeSet<String>> {
-    let library: Crate = serde_json::from_str(&read(json)?).with_context(|| {
-        format!(
-            "expected format {FORMAT_VERSION} of Rust {}",
-            env!("CARGO_PKG_RUST_VERSION")
-        )
-    })?;
-    let items = public_api::Builder::from_rustdoc_json(json)
-        .omit_blanket_impls(true)
-        .sorted(false)
-        .build()?;
-    let declarations = items
-        .items()
-        .map(|item| (item.id(), declaration(&Vec::from_iter(item.tokens()))));
+/// The public API of a library.
+#[derive(Default)]
+pub struct Api<'a> {
+    pub lines: BTreeSet<String>,
+    /// Pairs of a crate of the workspace and a third-party crate whose items it exposes.
+    pub dependencies: BTreeSet<(&'a str, &'a str)>,
+}
+
+/// Lists a library. It leaves out the items of `exempt`, and the types that only those items expose.
+pub fn of_library<'a>(index: &'a Index, library: &str, exempt: &'a str) -> Api<'a> {
     let mut listing = Listing {
-        items: &library.index,
-        declarations: declarations.collect(),
-        lines: BTreeSet::new(),
+        index,
+        exempt,
+        krate: "",
+        exposed: Vec::new(),
+        api: Api::default(),
     };
-    let root = library.index.get(&library.root).context("it has no root")?;
-    listing.add_item(name(root), root);
-    Ok(listing.lines)
-}
-
-/// A declaration without the modules in its paths, so that a type can move. Types of other projects keep the name of their crate.
-fn declaration(tokens: &[&Token]) -> String {
-    let (mut text, mut rest, mut is_in_path) = (String::new(), tokens, false);
-    while let [token, after @ ..] = rest {
-        let word = token.text();
-        let is_prefix = matches!(token, Token::Identifier(_) | Token::Type(_))
-            && after.first().is_some_and(|next| next.text() == "::");
-        if !is_prefix {
-            text += word;
-        } else if !(is_in_path || word.starts_with("dlog_") || ["core", "alloc"].contains(&word)) {
-            text.extend([word, "::"]);
+    let mut paths = BTreeMap::<_, Vec<_>>::new();
+    for (path, target) in index.public_paths() {
+        if path.split("::").next() == Some(library) {
+            listing.add_export(&path, target);
         }
-        is_in_path = is_prefix;
-        rest = &after[usize::from(is_prefix)..];
+        paths.entry(target).or_default().push(path);
     }
-    text.replace("#[non_exhaustive] ", "")
-        .trim_start_matches("pub ")
-        .to_owned()
+    let mut followed = BTreeSet::new();
+    while let Some(target) = listing.exposed.pop() {
+        match (target, paths.get(&target)) {
+            _ if !followed.insert(target) => {}
+            (Target::Dependency { user, name }, _) => {
+                listing.api.dependencies.extend([(user, name)])
+            }
+            (Target::Workspace(_), Some(paths)) => paths
+                .iter()
+                .for_each(|path| listing.add_export(path, target)),
+            (Target::Workspace(at), None) => {
+                let name = index.item(at).map_or("", name);
+                listing.add_export(&format!("{UNNAMEABLE}::{name}"), target);
+            }
+        }
+    }
+    listing.api
 }
 
-fn name(item: &Item) -> &str {
-    item.name.as_deref().unwrap_or_default()
+/// Collects the ids of the types and traits in the JSON of a declaration. Each of them is an object with a path and an id.
+fn collect_references(json: &Value, ids: &mut Vec<Id>) {
+    match json {
+        Value::Array(elements) => elements.iter().for_each(|it| collect_references(it, ids)),
+        Value::Object(fields) => {
+            if let (Some(_), Some(id)) = (fields.get("path"), json["id"].as_u64()) {
+                ids.extend(u32::try_from(id).map(Id));
+            }
+            fields.values().for_each(|it| collect_references(it, ids));
+        }
+        _ => {}
+    }
 }
 
 /// The visible fields or variants of an item, and whether it has hidden ones.
@@ -111,34 +122,77 @@ fn is_required(item: &Item) -> bool {
 }
 
 struct Listing<'a> {
-    items: &'a HashMap<Id, Item>,
-    declarations: HashMap<Id, String>,
-    lines: BTreeSet<String>,
+    index: &'a Index,
+    exempt: &'a str,
+    /// The crate of the item that is being listed. Ids are valid only within one crate.
+    krate: &'a str,
+    /// The types and traits that listed declarations mention, and that remain to be followed.
+    exposed: Vec<Target<'a>>,
+    api: Api<'a>,
 }
 
 impl<'a> Listing<'a> {
+    fn at(&self, id: Id) -> ItemRef<'a> {
+        ItemRef {
+            krate: self.krate,
+            id,
+        }
+    }
+
     fn find(&self, ids: &[Id]) -> Vec<&'a Item> {
-        ids.iter().filter_map(|id| self.items.get(id)).collect()
+        ids.iter()
+            .filter_map(|id| self.index.item(self.at(*id)))
+            .collect()
     }
 
     fn promise(&mut self, path: &str, promise: &str) {
-        self.lines.insert(format!("{path} {promise}"));
+        self.api.lines.insert(format!("{path} {promise}"));
+    }
+
+    fn add_export(&mut self, path: &str, target: Target<'a>) {
+        match target {
+            Target::Workspace(at) => {
+                self.krate = at.krate;
+                if let Some(item) = self.index.item(at) {
+                    self.add_item(path, item);
+                }
+            }
+            Target::Dependency { .. } if is_exempt(self.exempt, path) => {}
+            Target::Dependency { .. } => {
+                self.promise(path, "is an item of another crate");
+                self.exposed.push(target);
+            }
+        }
     }
 
     fn add_declaration(&mut self, path: &str, item: &Item) {
-        let Some(text) = self.declarations.get(&item.id).cloned() else {
+        let mut ids = Vec::new();
+        collect_references(&json!(item.inner), &mut ids);
+        for id in ids {
+            self.exposed.extend(self.index.resolve(self.at(id)));
+        }
+        let Some(text) = self.index.declaration(self.at(item.id)) else {
             return;
         };
+        // A function may be exported under another name.
+        let exported = path.rsplit("::").next().unwrap_or(path);
+        let text = &text.replacen(&format!("fn {}", name(item)), &format!("fn {exported}"), 1);
         // Programs see neither the private fields of a tuple, nor that a function has become `const`.
         let visible = match text.split_once("(_") {
             Some((head, fields)) if head.starts_with("struct ") && !fields.contains("pub ") => head,
-            _ => &text,
+            _ => text,
         };
         self.promise(path, visible);
         self.promise(path, &visible.replace("const fn ", "fn "));
     }
 
     fn add_item(&mut self, path: &str, item: &Item) {
+        if is_exempt(self.exempt, path) {
+            return;
+        }
+        if matches!(item.inner, ItemEnum::Module(_)) {
+            return self.promise(path, "is a module");
+        }
         self.add_declaration(path, item);
         if let Some((members, has_hidden)) = members(item) {
             if !has_hidden && !item.attrs.contains(&Attribute::NonExhaustive) {
@@ -152,7 +206,6 @@ impl<'a> Listing<'a> {
             self.add_children(path, &members);
         }
         match &item.inner {
-            ItemEnum::Module(it) => self.add_children(path, &it.items),
             ItemEnum::Struct(it) => self.add_children(path, &it.impls),
             ItemEnum::Enum(it) => self.add_children(path, &it.impls),
             ItemEnum::Trait(it) => {
@@ -177,14 +230,6 @@ impl<'a> Listing<'a> {
         for child in self.find(ids) {
             match &child.inner {
                 ItemEnum::Impl(block) => self.add_impl(path, child, block),
-                ItemEnum::Use(export) => match self.find(export.id.as_slice()).pop() {
-                    Some(target) if export.is_glob => self.add_item(path, target),
-                    Some(target) => self.add_item(&format!("{path}::{}", export.name), target),
-                    None => self.promise(
-                        &format!("{path}::{}", export.name),
-                        "is an item of another crate",
-                    ),
-                },
                 _ => self.add_item(&format!("{path}::{}", name(child)), child),
             }
         }

@@ -1,23 +1,29 @@
 //! `cargo xtask api`: compares the public APIs of the libraries with those of the last release.
 //!
-//! `tests/released/RELEASE/api` has a [`listing`] of each library. *A later version has each of its lines*, unless `exempt.txt` names
-//! the item. So the check compiles no old code, and needs no history of the repository.
+//! `tests/released/RELEASE/api` contains the [`listing`] of the libraries, with the types and [`dependencies`] that they expose.
+//! *A later version has each of its lines*, unless `exempt.txt` names the item. So the check compiles no old code, and needs no
+//! history of the repository.
 
+mod dependencies;
+mod index;
 mod listing;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use cargo_metadata::MetadataCommand;
 use clap::Args;
 use dlog_test_clients::steps::cargo;
 use dlog_test_clients::upgrade::LAST_RELEASE;
 
 use crate::docs::read;
+use crate::features;
+use dependencies::crate_name;
+use index::Index;
 
-const LIBRARIES: [&str; 3] = ["dlog_storage", "dlog_client", "dlog_broker"];
+const LIBRARIES: [&str; 3] = ["dlog-storage", "dlog-client", "dlog-broker"];
 const EXEMPT: &str = "xtask/src/api/exempt.txt";
 
 /// Options of `cargo xtask api`.
@@ -33,42 +39,48 @@ pub fn run(root: &Path, options: &ApiOptions) -> Result<()> {
     let Some(release) = &options.record else {
         return check(root);
     };
-    let (listings, folder) = (listings(root)?, folder_of(root, release));
+    let folder = folder_of(root, release);
     ensure!(
         !folder.exists(),
         "{} exists, and a release never changes",
         folder.display()
     );
+    let lines = current_api(root, &read(&root.join(EXEMPT))?)?;
+    let mut files = BTreeMap::<&str, String>::new();
+    for line in &lines {
+        let krate = line.split([':', ' ']).next().unwrap_or(line);
+        files.entry(krate).or_default().extend([line, "\n"]);
+    }
     fs::create_dir_all(&folder)?;
-    for (library, lines) in listings {
-        let text: String = lines.into_iter().map(|line| line + "\n").collect();
-        fs::write(folder.join(format!("{library}.txt")), text)?;
+    for (krate, text) in files {
+        fs::write(folder.join(format!("{krate}.txt")), text)?;
     }
     Ok(())
 }
 
-/// Fails if a library breaks programs that were written for the last release.
+/// Fails if a library breaks programs that were written for the last release, or if rustdoc warns about any crate.
 pub fn check(root: &Path) -> Result<()> {
-    let (exempt, mut count) = (read(&root.join(EXEMPT))?, 0);
-    for (library, now) in listings(root)? {
-        let released = read(&folder_of(root, LAST_RELEASE).join(format!("{library}.txt")))?;
-        let released: BTreeSet<_> = released.lines().map(str::to_owned).collect();
-        for item in broken_items(&released, &now, &exempt) {
-            count += 1;
-            println!("  {item}");
-            for (word, lines) in [
-                ("was", released.difference(&now)),
-                ("now", now.difference(&released)),
-            ] {
-                for (_, promise) in lines
-                    .map(|line| parts(line))
-                    .filter(|(path, _)| *path == item)
-                {
-                    println!("    {word}: {promise}");
-                }
+    let (exempt, mut released) = (read(&root.join(EXEMPT))?, BTreeSet::new());
+    for file in fs::read_dir(folder_of(root, LAST_RELEASE))? {
+        released.extend(read(&file?.path())?.lines().map(str::to_owned));
+    }
+    let now = current_api(root, &exempt)?;
+    let broken = broken_items(&released, &now, &exempt);
+    for item in &broken {
+        println!("  {item}");
+        for (word, lines) in [
+            ("was", released.difference(&now)),
+            ("now", now.difference(&released)),
+        ] {
+            for (_, promise) in lines
+                .map(|line| parts(line))
+                .filter(|(path, _)| path == item)
+            {
+                println!("    {word}: {promise}");
             }
         }
     }
+    let count = broken.len();
     ensure!(
         count == 0,
         "{count} item(s) break programs for release {LAST_RELEASE}: keep them, and add new ones. {EXEMPT} lists the exceptions"
@@ -85,46 +97,82 @@ fn parts(line: &str) -> (&str, &str) {
     line.split_once(' ').unwrap_or((line, ""))
 }
 
-/// The paths of the items that have lost a line. A line of `exempt` covers an item and all items below it.
+/// A line of `exempt` covers an item and all items below it.
+fn is_exempt(exempt: &str, path: &str) -> bool {
+    let mut rests = exempt.lines().filter_map(|line| path.strip_prefix(line));
+    rests.any(|rest| rest.is_empty() || rest.starts_with("::"))
+}
+
+/// The paths of the items that have lost a line.
 fn broken_items<'a>(
     released: &'a BTreeSet<String>,
     now: &'a BTreeSet<String>,
     exempt: &str,
 ) -> BTreeSet<&'a str> {
-    let is_exempt = |path: &str| {
-        let mut rests = exempt.lines().filter_map(|line| path.strip_prefix(line));
-        rests.any(|rest| rest.is_empty() || rest.starts_with("::"))
-    };
     let paths = released.difference(now).map(|line| parts(line).0);
-    paths.filter(|path| !is_exempt(path)).collect()
+    paths.filter(|path| !is_exempt(exempt, path)).collect()
 }
 
-/// Lists today's API of each library.
-fn listings(root: &Path) -> Result<Vec<(&'static str, BTreeSet<String>)>> {
+/// Lists today's API of the libraries.
+fn current_api(root: &Path, exempt: &str) -> Result<BTreeSet<String>> {
+    let metadata = MetadataCommand::new().current_dir(root).no_deps().exec()?;
+    let mut trees = Vec::new();
+    for library in LIBRARIES {
+        trees.push(features::crates(
+            root,
+            &format!("--package={library}"),
+            "normal,no-proc-macro",
+        )?);
+    }
+    let used: BTreeSet<_> = trees
+        .iter()
+        .flatten()
+        .map(|(package, _)| parts(package).0)
+        .collect();
+    let own = metadata
+        .packages
+        .iter()
+        .filter(|it| used.contains(it.name.as_str()));
+    let own: BTreeMap<_, _> = own.map(|it| (crate_name(&it.name), it)).collect();
+    let json = |name| {
+        metadata
+            .target_directory
+            .join(format!("doc/{name}.json"))
+            .into()
+    };
+    let index = document(root, &Vec::from_iter(own.keys().map(json)))?;
+
+    let mut lines = BTreeSet::new();
+    for (library, tree) in LIBRARIES.map(crate_name).iter().zip(&trees) {
+        let api = listing::of_library(&index, library, exempt);
+        for (user, name) in api.dependencies {
+            let direct = own[user]
+                .dependencies
+                .iter()
+                .find(|it| crate_name(&it.name) == name);
+            lines.extend(dependencies::promises(
+                library,
+                name,
+                direct.map(|it| &it.req),
+                tree,
+            )?);
+        }
+        lines.extend(api.lines);
+    }
+    Ok(lines)
+}
+
+/// Runs rustdoc on the workspace with warnings denied, and loads these files of its output.
+fn document(root: &Path, files: &[PathBuf]) -> Result<Index> {
     let rustdoc = root.join("xtask/src/api/rustdoc.sh").display().to_string();
-    let environment = [
-        ("RUSTDOC", &*rustdoc),
-        ("RUSTDOCFLAGS", "-Z unstable-options --output-format json"),
-        ("ONLY_CRATES", &LIBRARIES.join(" ")),
-    ];
+    let flags = "-D warnings -Z unstable-options --output-format json";
     // With `--workspace`, the dependencies have the features of the lint's other steps, and are not checked again.
     cargo(
         root,
         &["doc", "--workspace", "--no-deps", "--locked"],
-        &environment,
+        &[("RUSTDOC", &rustdoc), ("RUSTDOCFLAGS", flags)],
     )?;
-    let metadata = MetadataCommand::new().current_dir(root).no_deps().exec()?;
-    let list = |library| {
-        let json = metadata
-            .target_directory
-            .join(format!("doc/{library}.json"));
-        let lines =
-            listing::of_json(json.as_std_path()).with_context(|| format!("cannot list {json}"))?;
-        // A later run must never find a stale file.
-        fs::remove_file(json)?;
-        Ok((library, lines))
-    };
-    LIBRARIES.into_iter().map(list).collect()
+    Index::load(files)
 }
 
 #[cfg(test)]

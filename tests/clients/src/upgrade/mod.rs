@@ -31,7 +31,7 @@ use features::Features;
 use roll::Versions;
 
 /// The commit of the last release.
-pub const LAST_RELEASE: &str = "1ab28e9f";
+pub const LAST_RELEASE: &str = "a9d0fbaf";
 
 /// Number of nodes.
 const NODES: usize = 3;
