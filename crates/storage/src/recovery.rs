@@ -19,7 +19,7 @@ use crate::disk::DirEntry;
 use crate::error::{IoContext, Result};
 use crate::replay::Replay;
 use crate::segment::{IndexBuilder, Segment, parse_base_offset};
-use crate::walk::{Depth, Step, Walker};
+use crate::walk::{Depth, Step};
 
 /// A segment file that was found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -208,15 +208,9 @@ pub(crate) fn scan(
 ) -> Result<Scanned> {
     let file = segment.file()?;
     let len = file.len().context("measure", segment.path())?;
-    let mut walker = Walker::new(
-        file,
-        segment.format(),
-        Depth::Checksum,
-        position,
-        len,
-        next_offset,
-    )
-    .contiguous(contiguous);
+    let mut walker = segment
+        .walker_over(file, Depth::Checksum, position..len, next_offset)
+        .contiguous(contiguous);
     let mut scanned = Scanned {
         next_offset,
         position,

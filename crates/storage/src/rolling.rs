@@ -1,7 +1,7 @@
 //! When a segment rolls: a pure decision from sizes, offsets and times.
 
 use crate::config::{Format, LogConfig};
-use crate::index::OFFSET_ENTRY_BYTES;
+use crate::index::{OFFSET_ENTRY_BYTES, is_indexable};
 use crate::segment::NO_TIMESTAMP;
 
 /// The facts about the active segment that decide whether it rolls.
@@ -28,20 +28,18 @@ pub(crate) struct NextFrame {
     pub(crate) max_timestamp_ms: i64,
 }
 
-/// Whether the active segment must be rolled before the next frame is appended. An empty segment is not,
-/// unless its format is the wrong one.
+/// Whether the active segment must be rolled before the next frame is appended. An empty segment rolls only if it has
+/// the wrong format, or if its indexes cannot store the frame's offsets.
 pub(crate) fn should_roll(
     active: &ActiveFacts,
     next: &NextFrame,
     config: &LogConfig,
     now_ms: i64,
 ) -> bool {
-    if active.format != next.format {
+    if active.format != next.format || !is_indexable(active.base_offset, next.last_offset) {
         return true;
     }
     let is_full = active.size_bytes + next.size_bytes > config.segment_bytes;
-    // Index entries have 32 bits for a relative offset, and Kafka reads them as signed.
-    let is_too_far = next.last_offset.saturating_sub(active.base_offset) > i64::from(i32::MAX);
     let is_index_full =
         active.index_entries >= config.max_index_bytes as usize / OFFSET_ENTRY_BYTES;
     // A clock that was set back ends a segment that began in the future: it would not roll for as long.
@@ -49,7 +47,7 @@ pub(crate) fn should_roll(
         now_ms.saturating_sub(first_ms).saturating_abs() >= config.max_segment_age_ms()
     });
     let is_too_young = is_too_young(active.first_timestamp_ms, next.max_timestamp_ms, config);
-    active.size_bytes > 0 && (is_full || is_too_far || is_index_full || is_too_old || is_too_young)
+    active.size_bytes > 0 && (is_full || is_index_full || is_too_old || is_too_young)
 }
 
 /// Whether a frame is too young for a segment with this first timestamp. Retention deletes a segment when its youngest
@@ -145,9 +143,13 @@ mod tests {
             ..active
         };
         assert!(rolls(empty, NextFrame { format, ..next }, 5_000), "format");
+        let distant = NextFrame {
+            last_offset,
+            ..next
+        };
+        assert!(rolls(empty, distant, 5_000), "offsets of an empty segment");
         let huge = NextFrame {
             size_bytes: 5_000,
-            last_offset,
             ..next
         };
         assert!(!rolls(empty, huge, i64::MAX), "an empty one takes it");

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::config::Format;
 use crate::disk::DiskFile;
+use crate::index::MAX_RELATIVE_OFFSET;
 use crate::planted::{Fault, is_planted};
 use crate::record::{BATCH_HEADER_BYTES, BatchHeader, crc32c, v1};
 use crate::zeros;
@@ -96,6 +97,10 @@ pub(crate) struct Walker {
     end: u64,
     next_offset: i64,
     contiguous: bool,
+    /// A gap of any length may end at or before this offset.
+    holes_before: i64,
+    /// Whether `next_offset` is only a lower bound, because the walk starts behind frames that it has not read.
+    has_skipped_frames: bool,
     window: Vec<u8>,
     window_start: u64,
 }
@@ -120,6 +125,8 @@ impl Walker {
             end,
             next_offset,
             contiguous: false,
+            holes_before: 0,
+            has_skipped_frames: false,
             window,
             window_start: position,
         }
@@ -129,6 +136,18 @@ impl Walker {
     /// cover base offsets, so a wrong one is only noticed by this.
     pub(crate) fn contiguous(mut self, contiguous: bool) -> Self {
         self.contiguous = contiguous;
+        self
+    }
+
+    /// Accepts gaps of any length up to this offset. See [`crate::index::is_indexable`].
+    pub(crate) fn with_holes_before(mut self, offset: i64) -> Self {
+        self.holes_before = offset;
+        self
+    }
+
+    /// Accepts a first frame at any distance above the expected offset, unless the walk begins at the start of the file.
+    pub(crate) fn after_skipped_frames(mut self) -> Self {
+        self.has_skipped_frames = self.position > 0;
         self
     }
 
@@ -155,15 +174,16 @@ impl Walker {
         if let Step::Frame(frame) = &step {
             self.position = frame.end();
             self.next_offset = frame.last_offset + 1;
+            self.has_skipped_frames = false;
         }
         Ok(step)
     }
 
     /// Returns the next step without taking it. The step then needs no further read.
     pub(crate) fn look_ahead(&mut self) -> io::Result<Step> {
-        let before = (self.position, self.next_offset);
+        let before = (self.position, self.next_offset, self.has_skipped_frames);
         let step = self.step();
-        (self.position, self.next_offset) = before;
+        (self.position, self.next_offset, self.has_skipped_frames) = before;
         step
     }
 
@@ -233,9 +253,11 @@ impl Walker {
             ));
         }
         let (base, expected) = (header.base_offset, self.next_offset);
-        // Compaction leaves gaps, but the offsets of a segment are at most an `i32` above its first one. Base offsets
-        // have no checksum: recovery would continue the log behind a flipped bit.
-        let is_too_far = base.saturating_sub(expected) > i64::from(i32::MAX);
+        // Base offsets have no checksum, so recovery would continue the log behind a flipped bit. A gap that exceeds the offset
+        // range of a segment is damage, unless the checkpoint confirms it.
+        let is_too_far = base.saturating_sub(expected) > MAX_RELATIVE_OFFSET
+            && base > self.holes_before
+            && !self.has_skipped_frames;
         if base < expected || is_too_far || (self.contiguous && base != expected) {
             return Some(format!("base offset {base} where {expected} was expected"));
         }

@@ -11,6 +11,7 @@ mod compaction_crash;
 mod compaction_races;
 mod crash_points;
 mod damage;
+mod distant_offsets;
 mod follower_faults;
 mod follower_model;
 mod history;

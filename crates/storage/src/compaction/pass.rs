@@ -29,7 +29,7 @@ use crate::record::{
     write_empty,
 };
 use crate::segment::Segment;
-use crate::walk::{Depth, Frame, Step, Walker};
+use crate::walk::{Depth, Frame, Step};
 
 /// Bytes that are read between two calls of [`GoOn`], at least.
 const STEP_BYTES: u64 = 256 << 10;
@@ -226,8 +226,12 @@ impl Pass<'_> {
             .context("open", segment.path())?;
         let size = segment.size();
         file.advise(expected_use(self.reads_ahead.get()), 0, size);
-        let (format, base) = (segment.format(), segment.base_offset());
-        let mut walker = Walker::new(file.clone(), format, Depth::Checksum, 0, size, base);
+        let mut walker = segment.walker_over(
+            file.clone(),
+            Depth::Checksum,
+            0..size,
+            segment.base_offset(),
+        );
         let mut told = 0;
         loop {
             match walker.step().context("read", segment.path())? {

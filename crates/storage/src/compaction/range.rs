@@ -176,7 +176,7 @@ pub(crate) struct GroupLimits {
 pub(crate) fn joins(group: Extent, next: Extent, limits: GroupLimits) -> bool {
     group.size_bytes + next.size_bytes <= limits.max_bytes
         && group.index_bytes + next.index_bytes <= limits.max_index_bytes
-        && next.end.saturating_sub(group.base_offset) <= i64::from(i32::MAX)
+        && crate::index::is_indexable(group.base_offset, next.end)
 }
 
 #[cfg(test)]

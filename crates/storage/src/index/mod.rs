@@ -36,6 +36,18 @@ pub const OFFSET_ENTRY_BYTES: usize = 8;
 /// Bytes of a time-index entry.
 pub const TIME_ENTRY_BYTES: usize = 12;
 
+/// Largest distance of an offset from the base offset of its segment. Index entries have 32 bits for it, and Kafka reads them as
+/// signed.
+pub(crate) const MAX_RELATIVE_OFFSET: i64 = i32::MAX as i64;
+
+/// Whether the indexes of a segment can store an offset.
+///
+/// A log rolls before it appends any other offset. Releases up to 0.3.0 did not always do so: their segments may end with the
+/// batches of one append that is out of range. Lookups find those batches by scanning.
+pub(crate) fn is_indexable(base_offset: i64, offset: i64) -> bool {
+    offset.saturating_sub(base_offset) <= MAX_RELATIVE_OFFSET
+}
+
 /// One entry of the offset index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetEntry {
@@ -130,6 +142,9 @@ impl SegmentIndex {
 
     /// Adds an offset entry; the caller keeps offsets and positions ascending.
     pub(crate) fn push_offset(&mut self, entry: OffsetEntry) {
+        if !is_indexable(self.base_offset, entry.offset) {
+            return;
+        }
         let relative = (entry.offset - self.base_offset) as u32;
         let mut bytes = [0; OFFSET_ENTRY_BYTES];
         bytes[..4].copy_from_slice(&relative.to_be_bytes());
@@ -139,7 +154,11 @@ impl SegmentIndex {
     }
 
     /// Adds a time entry, unless its timestamp is not larger than the last.
-    pub(crate) fn push_time(&mut self, entry: TimeEntry) {
+    pub(crate) fn push_time(&mut self, mut entry: TimeEntry) {
+        if !is_indexable(self.base_offset, entry.offset) {
+            // Without an entry, the previous one would pass for the segment's largest timestamp. This one makes lookups scan.
+            entry.offset = self.base_offset + MAX_RELATIVE_OFFSET + 1;
+        }
         if let Some(last) = self.last_time()
             && (entry.timestamp_ms <= last.timestamp_ms || entry.offset <= last.offset)
         {

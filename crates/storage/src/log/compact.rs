@@ -405,14 +405,15 @@ impl LogCore {
         let mut manifest = self.manifest.lock();
         let manifest = manifest.open(disk, dir, || self.sealed_before(checkpoint.segment))?;
         let path = old[0].segment.path().to_path_buf();
-        let new = Arc::new(Segment::replacing(
+        let new = Segment::replacing(
             &self.env.disk,
             path,
             written.index,
             written.file,
             written.size,
             run.config.index_interval_bytes,
-        ));
+        );
+        let new = Arc::new(new.with_holes_before(swap.end));
         new.set_aborted(aborted);
         new.learn_times()?;
         let summary = new.summary();

@@ -494,13 +494,16 @@ impl Recovery<'_> {
         let listed = self.listed.borrow();
         plan.segments
             .iter()
-            .map(|found| {
+            .enumerate()
+            .map(|(at, found)| {
+                let next = plan.segments.get(at + 1);
+                let holes_before = holes_before.min(next.map_or(i64::MAX, |it| it.base_offset));
                 let path = self.path_of(found);
                 if let Some(known) = listed.segments.get(&found.base_offset) {
                     let interval = self.config.index_interval_bytes;
                     let segment = Segment::listed(self.disk, path, known, interval);
                     segment.allow_holes(self.may_have_holes(found.base_offset, holes_before));
-                    return Ok(Arc::new(segment));
+                    return Ok(Arc::new(segment.with_holes_before(holes_before)));
                 }
                 let format = self.format_of(&path, found.base_offset)?;
                 let interval = self.config.index_interval_bytes;
@@ -523,7 +526,7 @@ impl Recovery<'_> {
                 } else if found.has_aborted {
                     segment.suspect_aborted_file();
                 }
-                Ok(Arc::new(segment))
+                Ok(Arc::new(segment.with_holes_before(holes_before)))
             })
             .collect()
     }

@@ -14,6 +14,7 @@ use crate::config::{FlushPolicy, Format, LogConfig};
 use crate::disk::DiskFile;
 use crate::error::{Result, StorageError};
 use crate::flush::Work;
+use crate::index::is_indexable;
 use crate::journal::{self, JournalFault};
 use crate::planted::{Fault, is_planted};
 use crate::producer_state::Place;
@@ -42,20 +43,17 @@ impl LogCore {
         let mut undo_point = None;
         while let Some(first) = rest.first() {
             let rolled = if must_roll(&writer.active, config, first, now_ms) {
+                if undo_point.is_none() && first.base_offset > writer.next_offset {
+                    // After a failed write, the next append may begin below the new segment's base offset.
+                    undo_point = Some(self.undo_point(writer)?);
+                }
                 self.roll(writer, config, first.format(), first.base_offset)
             } else {
                 Ok(())
             };
             let (group, later) = rest.split_at(fitting(&writer.active, config, rest));
             if undo_point.is_none() && !later.is_empty() && rolled.is_ok() {
-                self.drain_for_append(&writer.active)?;
-                undo_point = Some(UndoPoint {
-                    // An error here is harmless, since nothing is written yet.
-                    _file: writer.active.file()?,
-                    segments: self.segments.load_full(),
-                    size: writer.active.size(),
-                    pace: writer.pace.clone(),
-                });
+                undo_point = Some(self.undo_point(writer)?);
             }
             let written = rolled.and_then(|()| {
                 // An undo truncates files, so an append of several groups is not buffered.
@@ -74,6 +72,17 @@ impl LogCore {
             rest = later;
         }
         Ok(())
+    }
+
+    /// An error is harmless, since nothing is written yet.
+    fn undo_point(&self, writer: &WriterState) -> Result<UndoPoint> {
+        self.drain_for_append(&writer.active)?;
+        Ok(UndoPoint {
+            _file: writer.active.file()?,
+            segments: self.segments.load_full(),
+            size: writer.active.size(),
+            pace: writer.pace.clone(),
+        })
     }
 
     /// Removes frames that were written before a later one of the same append failed. No reader has seen
@@ -114,7 +123,9 @@ impl LogCore {
             self.drain_for_append(&old)?;
         }
         let interval = config.index_interval_bytes;
-        if old.size() > 0 && base_offset <= self.holes_before() {
+        // An empty segment stays unless the new one takes its file name: the checkpoint and the log start may refer to it.
+        let keeps_old = old.base_offset() < base_offset;
+        if keeps_old && base_offset <= self.holes_before() {
             let _wait = self.env.flusher.waits().direct(old.size());
             self.sync_before_roll(writer)?;
         }
@@ -129,7 +140,7 @@ impl LogCore {
             interval,
         )?);
         new.allow_holes(self.may_have_holes(base_offset));
-        if old.size() > 0 {
+        if keeps_old {
             old.index_frame(None, writer.pace.youngest());
             if let Err(error) = old.seal() {
                 // If the file stays, the next roll truncates it.
@@ -143,8 +154,7 @@ impl LogCore {
         }
         let segments = self.segments.load();
         let end = segments.len();
-        // An empty segment has no records to keep, so the new one takes its place in the list.
-        let from = if old.size() > 0 { end } else { end - 1 };
+        let from = if keeps_old { end } else { end - 1 };
         let next = segments.with(from..end, [new.clone()]);
         self.segments.store(Arc::new(next));
         writer.active = new;
@@ -337,6 +347,7 @@ fn fitting(active: &Segment, config: &LogConfig, frames: &[Outgoing]) -> usize {
         .take_while(|frame| {
             let fits = frame.len() <= room
                 && frame.format() == first.format()
+                && is_indexable(active.base_offset(), frame.last_offset)
                 && !is_too_young(first_ms, frame.max_timestamp_ms, config);
             room = room.saturating_sub(frame.len());
             fits

@@ -154,6 +154,7 @@ fn segments_of(disk: &Arc<dyn Disk>, path: &Path) -> Result<Vec<Segment>> {
     };
     let mut segments = Vec::new();
     let files = disk.list(dir).context("list", dir)?;
+    let holes_before = holes_before(&**disk, path)?;
     // After an interrupted compaction, this returns the valid segments, with their present names.
     for (name, base_offset, len) in swap::settled_segments(&files) {
         if only.is_some_and(|only| only != name.as_str()) {
@@ -164,14 +165,8 @@ fn segments_of(disk: &Arc<dyn Disk>, path: &Path) -> Result<Vec<Segment>> {
         let format =
             detect_segment_format(&*handle, base_offset, Format::V2).context("read", &path)?;
         let interval = LogConfig::default().index_interval_bytes;
-        segments.push(Segment::existing(
-            disk,
-            path,
-            base_offset,
-            format,
-            len,
-            interval,
-        ));
+        let segment = Segment::existing(disk, path, base_offset, format, len, interval);
+        segments.push(segment.with_holes_before(holes_before));
     }
     // A log that has lost all of them still says what it had.
     let was_log = only.is_none() && files.iter().any(|file| file.name == checkpoint::FILE_NAME);
@@ -309,12 +304,10 @@ fn verify_segment(
     progress: &mut impl FnMut(u64),
 ) -> Result<SegmentReport> {
     let (path, len) = (segment.path(), segment.size());
-    let mut walker = Walker::new(
+    let mut walker = segment.walker_over(
         segment.file()?,
-        segment.format(),
         Depth::Checksum,
-        0,
-        len,
+        0..len,
         segment.base_offset(),
     );
     let mut report = SegmentReport::empty(path.to_path_buf(), segment.base_offset());
@@ -387,15 +380,7 @@ fn dump_view(view: &LogView, from: i64, mut show: impl FnMut(DumpedFrame) -> boo
         .peekable();
     while let Some(segment) = segments.next() {
         let is_last = segments.peek().is_none();
-        let base = segment.base_offset();
-        let mut walker = Walker::new(
-            segment.file()?,
-            segment.format(),
-            Depth::Header,
-            0,
-            segment.size(),
-            base,
-        );
+        let mut walker = segment.walker(0)?;
         loop {
             let (position, next_offset) = (walker.position(), walker.next_offset());
             let is_unfinished = || view.is_unfinished_append(&segment, position, next_offset);
@@ -475,14 +460,7 @@ pub fn repair_index(
     for segment in &segments {
         let base = segment.base_offset();
         let mut builder = IndexBuilder::new(base, index_interval_bytes);
-        let mut walker = Walker::new(
-            segment.file()?,
-            segment.format(),
-            Depth::Header,
-            0,
-            segment.size(),
-            base,
-        );
+        let mut walker = segment.walker(0)?;
         loop {
             match walker.step().context("read", segment.path())? {
                 Step::Frame(frame) => {

@@ -14,7 +14,7 @@ use super::{NONE_STORED, Segment, remove_index_files};
 use crate::config::Format;
 use crate::disk::{DiskFile, Reopenable};
 use crate::error::{IoContext, Result};
-use crate::index::{IndexPaths, OffsetEntry, SegmentIndex, TimeEntry};
+use crate::index::{IndexPaths, OffsetEntry, SegmentIndex, TimeEntry, is_indexable};
 use crate::walk::{Depth, Frame, Step, Walker};
 
 /// The indexes of a segment that are on the heap or memory-mapped.
@@ -198,14 +198,7 @@ impl Segment {
     /// Rebuilds the index from the log, and writes it.
     fn rebuild_index(&self) -> Result<SegmentIndex> {
         tracing::warn!(event = "log_rebuilt", path = %self.path.display(), "rebuilding the indexes of a segment");
-        let mut walker = Walker::new(
-            self.file()?,
-            self.format,
-            Depth::Header,
-            0,
-            self.size(),
-            self.base_offset,
-        );
+        let mut walker = self.walker(0)?;
         let mut builder = IndexBuilder::new(self.base_offset, self.index_interval_bytes);
         while let Step::Frame(frame) = walker.step().context("read", &self.path)? {
             builder.add(&frame);
@@ -243,6 +236,9 @@ impl Segment {
     /// The frame that a time entry points at, if its timestamp is that of the entry. Otherwise the index is
     /// rebuilt.
     pub(super) fn trusted_time(&self, entry: TimeEntry) -> Result<Option<Frame>> {
+        if !is_indexable(self.base_offset, entry.offset) {
+            return Ok(None);
+        }
         match self.find(entry.offset)? {
             Some(frame)
                 if frame.last_offset == entry.offset

@@ -4,10 +4,13 @@
 //! Invariants: a lookup checks the index entry where it starts against the log, and reports damage instead
 //! of skipping it.
 
+use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{NO_TIMESTAMP, Segment};
 use crate::config::Format;
+use crate::disk::DiskFile;
 use crate::error::{IoContext, Result};
 use crate::index::{SegmentIndex, TimeEntry};
 use crate::manifest::SegmentTimes;
@@ -110,27 +113,38 @@ impl Segment {
             Format::V2 => self.base_offset,
             Format::V1 => self.v1_offset_at(start)?,
         };
-        let start = start.min(size);
-        Ok(Walker::new(
+        let walker = self.walker_over(
             self.file()?,
-            self.format,
             Depth::Header,
-            start,
-            size,
+            start.min(size)..size,
             next_offset,
-        ))
+        );
+        Ok(walker.after_skipped_frames())
     }
 
     /// Walks the frames from this one on.
     pub(crate) fn walker_at(&self, frame: &Frame) -> Result<Walker> {
-        Ok(Walker::new(
-            self.file()?,
+        let positions = frame.position..self.size();
+        Ok(self.walker_over(self.file()?, Depth::Header, positions, frame.base_offset))
+    }
+
+    /// Walks a range of this segment's `file`. `next_offset` follows the last frame before that range.
+    pub(crate) fn walker_over(
+        &self,
+        file: Arc<dyn DiskFile>,
+        depth: Depth,
+        positions: Range<u64>,
+        next_offset: i64,
+    ) -> Walker {
+        Walker::new(
+            file,
             self.format,
-            Depth::Header,
-            frame.position,
-            self.size(),
-            frame.base_offset,
-        ))
+            depth,
+            positions.start,
+            positions.end,
+            next_offset,
+        )
+        .with_holes_before(self.holes_before)
     }
 
     fn v1_offset_at(&self, position: u64) -> Result<i64> {
@@ -175,7 +189,7 @@ impl Segment {
         let Some(frame) = self.trusted_time(last)? else {
             return self.scan_max_timestamp(0, none);
         };
-        if self.sealed.load(Ordering::Acquire) {
+        if self.sealed.load(Ordering::Acquire) && !self.may_have_long_gap() {
             return Ok(last);
         }
         // The newest records of the active segment may not be indexed yet.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::config::Format;
 use crate::disk::{Disk, DiskFile, OpenMode, Reopenable, is_shortage};
 use crate::error::{IoContext, Result, StorageError};
-use crate::index::SegmentIndex;
+use crate::index::{SegmentIndex, is_indexable};
 use crate::manifest::{SealedSegment, SegmentTimes};
 
 mod aborted;
@@ -59,6 +59,9 @@ pub(crate) struct Segment {
     replaced: AtomicBool,
     /// Whether offsets may be missing because the log is compacted.
     holes: AtomicBool,
+    /// The checkpoint's `holes_before` when the segment was opened, but at most the segment's end. It confirms the long gaps in
+    /// segments of earlier releases: see [`is_indexable`].
+    holes_before: i64,
     indexes: Arc<Indexes>,
     index_interval_bytes: u32,
     /// Number of index entries in the files, as far as known.
@@ -113,6 +116,7 @@ impl Segment {
             sealed: AtomicBool::new(true),
             replaced: AtomicBool::new(false),
             holes: AtomicBool::new(false),
+            holes_before: 0,
             indexes: Arc::default(),
             index_interval_bytes,
             stored_entries: AtomicUsize::new(NONE_STORED),
@@ -135,6 +139,21 @@ impl Segment {
         segment.expect_aborted(known.aborted);
         *segment.times.lock() = known.times;
         segment
+    }
+
+    /// Accepts gaps of any length up to this offset.
+    pub(crate) fn with_holes_before(mut self, offset: i64) -> Self {
+        self.holes_before = offset;
+        if self.may_have_long_gap() {
+            *self.times.get_mut() = None;
+        }
+        self
+    }
+
+    /// Whether a gap may lead beyond the range of the indexes. Releases up to 0.3.0 stopped reading there, so the timestamps that
+    /// they stored in the manifest and the time index may cover only the batches before it.
+    fn may_have_long_gap(&self) -> bool {
+        !is_indexable(self.base_offset, self.holes_before)
     }
 
     /// The manifest entry of this segment, which is sealed.

@@ -244,14 +244,7 @@ impl Surveyor<'_> {
     /// Reads sound frames up to the first damage, or the end.
     fn walk(&mut self, segment: &Segment, from: u64, next_offset: i64) -> Result<Damage> {
         let (file, size) = (segment.file()?, segment.size());
-        let mut walker = Walker::new(
-            file,
-            segment.format(),
-            Depth::Checksum,
-            from,
-            size,
-            next_offset,
-        );
+        let mut walker = segment.walker_over(file, Depth::Checksum, from..size, next_offset);
         loop {
             let (position, next_offset) = (walker.position(), walker.next_offset());
             let reason = match walker.step().context("read", segment.path())? {
