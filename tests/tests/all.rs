@@ -14,6 +14,7 @@ mod committed;
 mod compaction;
 mod crash;
 mod degraded;
+mod deleted_keys;
 mod disk;
 mod disk_guard;
 mod documented;

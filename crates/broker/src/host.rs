@@ -136,6 +136,7 @@ impl HostState {
         ));
         let compaction = Arc::new(Compaction::new(
             node.clone(),
+            cluster.clone(),
             partitions.clone(),
             remote.clone(),
         ));

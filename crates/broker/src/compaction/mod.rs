@@ -18,6 +18,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use dlog_env::task::boxed;
+use dlog_metadata::MetadataImage;
 use dlog_storage::{
     Candidate, Cleanable, CompactionEnd, CompactionOptions, CompactionReport, CompactionTimes,
     HashKey, Log, StorageError, Threads, choose_to_compact,
@@ -29,6 +30,7 @@ use append_rate::Backlog;
 pub(crate) use backlog::{encode as encode_metrics, encode_dirty_ratios};
 use pace::{Meter, Pace};
 
+use crate::cluster::Cluster;
 use crate::guard::Level;
 use crate::node::NodeState;
 use crate::partitions::{Partition, PartitionKey, Partitions, PeriodicTask};
@@ -54,6 +56,7 @@ fn due_ratio(own: f64, level: Level) -> f64 {
 /// The state that the compaction threads share.
 pub struct Compaction {
     node: Arc<NodeState>,
+    cluster: Arc<Cluster>,
     partitions: Arc<Partitions>,
     /// Compaction stops at the end of the copies.
     remote: Arc<Remote>,
@@ -364,6 +367,17 @@ fn is_behind(compaction: &Compaction, taken: &CompactableLog, found: &Cleanable)
     backlog.is_behind()
 }
 
+/// Whether this node leads a partition with a running replica outside the ISR. That replica starts over whenever the leader removes
+/// a tombstone ahead of it, so a long copy finishes only if the tombstones stay.
+fn has_follower_catching_up(image: &MetadataImage, partition: &Partition) -> bool {
+    if !partition.leads() {
+        return false;
+    }
+    let state = &partition.standing().state;
+    let is_catching_up = |node: &i32| !state.isr.contains(node) && image.is_active(*node);
+    state.replicas.iter().any(is_catching_up)
+}
+
 fn run(compaction: &Compaction, taken: &CompactableLog, found: &Cleanable, settings: &Settings) {
     let (topic, partition) = (&taken.partition.topic, taken.partition.index);
     let options = CompactionOptions {
@@ -371,12 +385,18 @@ fn run(compaction: &Compaction, taken: &CompactableLog, found: &Cleanable, setti
         map_load_factor: settings.load_factor,
         hash_key: compaction.hash_key,
     };
+    let needs_space = matches!(
+        compaction.node.guard.level(),
+        Level::Throttle | Level::Refuse
+    );
     let meter = Meter {
         node: &compaction.node,
         pace: &compaction.pace,
         log: &taken.log,
         is_behind: is_behind(compaction, taken, found),
         reads_ahead: AtomicBool::new(false),
+        keeps_tombstones: !needs_space
+            && has_follower_catching_up(&compaction.cluster.image(), &taken.partition),
     };
     let begin = Instant::now();
     let times = compaction.node.time_bounds();
@@ -446,12 +466,14 @@ impl Compaction {
     /// Creates the state. Keys of records are hashed with a random key, so that clients cannot choose colliding keys.
     pub(crate) fn new(
         node: Arc<NodeState>,
+        cluster: Arc<Cluster>,
         partitions: Arc<Partitions>,
         remote: Arc<Remote>,
     ) -> Self {
         let (high, low) = node.random.uuid().as_u64_pair();
         Self {
             node,
+            cluster,
             partitions,
             remote,
             inner: Mutex::default(),

@@ -98,6 +98,7 @@ pub(super) struct Meter<'a> {
     /// The log fell behind, so the run does not wait for clients.
     pub(super) is_behind: bool,
     pub(super) reads_ahead: AtomicBool,
+    pub(super) keeps_tombstones: bool,
 }
 
 impl CompactionMeter for Meter<'_> {
@@ -110,6 +111,10 @@ impl CompactionMeter for Meter<'_> {
 
     fn reads_ahead(&self) -> bool {
         self.reads_ahead.load(Ordering::Relaxed)
+    }
+
+    fn keeps_tombstones(&self) -> bool {
+        self.keeps_tombstones
     }
 
     fn is_stopped(&self) -> bool {

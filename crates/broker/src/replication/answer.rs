@@ -154,7 +154,7 @@ mod tests {
             .with_aborted_transactions(Some(vec![AbortedTransaction::default()]))
             .with_diverging_epoch(EpochEndOffset::default().with_epoch(4).with_end_offset(70))
             .with_records(Some("records".into()))
-            .with_unknown_tagged_field(Compacted::TAG, numbers(&[50, 40]))
+            .with_unknown_tagged_field(Compacted::TAG, numbers(&[50, 40, 3]))
             .with_unknown_tagged_field(LOCAL_START_TAG, numbers(&[20]))
             .with_unknown_tagged_field(2000, numbers(&[1]));
         let expected = PartitionAnswer {
@@ -167,6 +167,7 @@ mod tests {
             compacted: Compacted {
                 holes_before: 50,
                 deleted_before: 40,
+                tombstone_removals: 3,
             },
             records: "records".into(),
         };

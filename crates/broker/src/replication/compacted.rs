@@ -8,6 +8,8 @@ pub(crate) struct Compacted {
     pub(crate) holes_before: i64,
     /// Tombstones and end markers were deleted before this offset.
     pub(crate) deleted_before: i64,
+    /// Changes with each such deletion. Releases up to 0.3.0 do not send it.
+    pub(crate) tombstone_removals: u64,
 }
 
 impl Compacted {
@@ -25,6 +27,57 @@ impl Compacted {
         Self {
             holes_before: number(0),
             deleted_before: number(1),
+            tombstone_removals: number(2).cast_unsigned(),
+        }
+    }
+
+    /// Whether a log that ends at `log_end` may contain a record whose tombstone or end marker it can no longer fetch.
+    ///
+    /// `accepted` came with the last records that the follower copied in this leader epoch. Compaction removes a record before
+    /// its tombstone, so the records that were copied since the last removal need none of the removed tombstones.
+    pub(super) fn invalidates(self, log_end: i64, accepted: Option<Self>) -> bool {
+        let removals = |it: Self| (it.deleted_before, it.tombstone_removals);
+        log_end < self.deleted_before && accepted.map(removals) != Some(removals(self))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_new_removal_of_tombstones_ahead_of_a_log_invalidates_it() {
+        let state = |holes_before, deleted_before, tombstone_removals| Compacted {
+            holes_before,
+            deleted_before,
+            tombstone_removals,
+        };
+        let now = state(90, 50, 3);
+        for (log_end, accepted, expected, case) in [
+            (49, None, true, "first response"),
+            (50, None, false, "all tombstones were copied"),
+            (
+                49,
+                Some(Compacted::default()),
+                true,
+                "paused at the end of the log",
+            ),
+            (10, Some(now), false, "copy in progress"),
+            (
+                10,
+                Some(state(70, 50, 3)),
+                false,
+                "only values were removed",
+            ),
+            (
+                10,
+                Some(state(90, 50, 2)),
+                true,
+                "an earlier end marker was removed",
+            ),
+            (10, Some(state(90, 40, 3)), true, "leader without a counter"),
+        ] {
+            assert_eq!(now.invalidates(log_end, accepted), expected, "{case}");
         }
     }
 }

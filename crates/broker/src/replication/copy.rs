@@ -54,8 +54,8 @@ impl Step {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Append(records) => records.len(),
-            Self::Disk(DiskStep::Append(unlinked)) => unlinked.records.len(),
-            Self::Disk(_) | Self::AskForOffloaded => 0,
+            Self::Disk(step) => step.bytes(),
+            Self::AskForOffloaded => 0,
         }
     }
 
@@ -65,14 +65,15 @@ impl Step {
     }
 }
 
-/// Determines the change of the log that an answer asks for. `is_first` says that it is the first answer in a leader
-/// epoch to a replica that is not in sync.
+/// Determines the change of the log that a response asks for. See [`Compacted::invalidates`] for `accepted`.
+/// `is_in_isr` consults this node's metadata.
 ///
 /// # Errors
 /// When the leader answers with an error, or its answer is invalid.
 pub(super) fn read(
     log: &Log,
-    is_first: bool,
+    accepted: Option<Compacted>,
+    is_in_isr: impl FnOnce() -> bool,
     data: &mut PartitionAnswer,
 ) -> Result<Step, CopyError> {
     match ResponseError::try_from_code(data.error_code) {
@@ -88,8 +89,11 @@ pub(super) fn read(
     }
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     let compacted = data.compacted;
-    if is_first
-        && end < compacted.deleted_before
+    // An in-sync replica must keep its records. The metadata does not prove that state, because it is stale after a pause. The
+    // high watermark does, except in the first response: a new leader may still report a low one.
+    let is_in_sync = || end >= data.high_watermark && (accepted.is_some() || is_in_isr());
+    if compacted.invalidates(end, accepted)
+        && !is_in_sync()
         && tiering::has_own_records(log, start..end, data.local_start)
     {
         // Otherwise keys that were deleted while this replica was away would reappear.
@@ -159,6 +163,14 @@ pub(super) fn append(log: &Log, epoch: i32, records: Bytes) -> Result<(), CopyEr
 }
 
 impl DiskStep {
+    /// The size of the records to append.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Append(unlinked) => unlinked.records.len(),
+            _ => 0,
+        }
+    }
+
     /// Changes the log. The partition keeps its role until this returns.
     pub(super) fn run(
         self,
@@ -231,10 +243,11 @@ mod tests {
             compacted: Compacted {
                 holes_before: 900,
                 deleted_before: 900,
+                tombstone_removals: 1,
             },
             ..PartitionAnswer::default()
         };
-        let step = read(&log, true, &mut answer).unwrap();
+        let step = read(&log, None, || false, &mut answer).unwrap();
         assert!(matches!(step, Step::Disk(DiskStep::BeginAt(0))), "{step:?}");
     }
 

@@ -25,6 +25,7 @@ use uuid::Uuid;
 
 use super::answer::{FetchAnswer, PartitionAnswer};
 use super::burst::Burst;
+use super::compacted::Compacted;
 use super::copy::{self, DiskStep, Step};
 use super::room::NoRoom;
 use super::{Replication, Side};
@@ -58,8 +59,8 @@ const BYTES_BEFORE_YIELD: usize = 1 << 20;
 enum Activity {
     /// It is fetched.
     Fetch,
-    /// Its log is being changed in a way that waits for the disk.
-    Disk,
+    /// Its log is being changed in a way that waits for the disk. The change appends this many bytes.
+    Disk(usize),
     /// It pauses until this time, after an error, for lack of room, or because it copied more than the throttle allows.
     Paused(Instant),
 }
@@ -69,8 +70,9 @@ enum Activity {
 struct CopiedPartition {
     partition: Arc<Partition>,
     epoch: i32,
-    /// Whether the leader has confirmed in this epoch that it has all records of the log.
-    agrees: bool,
+    /// The leader's state of compaction when it last sent records. `None` until the leader has confirmed in
+    /// this epoch that it has all records of the log.
+    accepted: Option<Compacted>,
     activity: Activity,
     pause: Duration,
     /// Records before the first offset are being deleted, and those before the second one offloaded.
@@ -228,7 +230,7 @@ impl Fetcher {
                 let copied = CopiedPartition {
                     partition,
                     epoch,
-                    agrees: false,
+                    accepted: None,
                     activity: Activity::Fetch,
                     pause: FIRST_RETRY_PAUSE,
                     starts_at: (0, 0),
@@ -243,9 +245,14 @@ impl Fetcher {
                 let Some((slot, copied)) = copied.filter(|(_, one)| one.epoch == epoch) else {
                     return;
                 };
-                copied.activity = Activity::Fetch;
+                let finished = std::mem::replace(&mut copied.activity, Activity::Fetch);
                 match result {
-                    Ok(()) => self.fetch_again(slot),
+                    Ok(()) => {
+                        self.fetch_again(slot);
+                        if let Activity::Disk(bytes @ 1..) = finished {
+                            self.pace(slot, bytes);
+                        }
+                    }
                     Err(error) => self.pause_after_error(slot, &error),
                 }
             }
@@ -518,13 +525,17 @@ impl Fetcher {
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
         let Ok(log) = partition.log() else { return };
         let own = self.replication.node.node_id();
-        let is_first = !copied.agrees && !partition.standing().is_in_sync(own);
-        let step = match copy::read(log, is_first, &mut data) {
+        let is_in_isr = || partition.standing().is_in_sync(own);
+        let step = match copy::read(log, copied.accepted, is_in_isr, &mut data) {
             Ok(step) => step,
             Err(error) => return self.pause_after_error(slot, &error),
         };
-        if step.agrees() && !std::mem::replace(&mut copied.agrees, true) {
+        if step.agrees() && copied.accepted.is_none() {
+            copied.accepted = Some(data.compacted);
             partition.agrees(epoch);
+        } else if step.bytes() > 0 {
+            // A response that only advances the high watermark does not report the state of compaction.
+            copied.accepted = Some(data.compacted);
         }
         let refused_bytes = std::mem::take(&mut copied.refused_bytes);
         if step.agrees() && !self.admit(slot, &partition, step.bytes().max(refused_bytes)) {
@@ -620,7 +631,7 @@ impl Fetcher {
         let Some(copied) = self.copied.get_mut(slot) else {
             return;
         };
-        copied.activity = Activity::Disk;
+        copied.activity = Activity::Disk(step.as_ref().map_or(0, DiskStep::bytes));
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
         let key = partition.key();
         self.forgotten.insert(key);

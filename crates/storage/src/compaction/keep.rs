@@ -42,8 +42,8 @@ pub(crate) struct Rules<'a> {
     /// End of the range that may be compacted now.
     pub(crate) end: i64,
     pub(crate) times: CompactionTimes,
-    /// Whether earlier records are offloaded. No run removes those, so the tombstones and markers that end them stay.
-    pub(crate) has_offloaded: bool,
+    /// Whether tombstones and end markers stay after their delete horizon.
+    pub(crate) keeps_tombstones: bool,
     /// How long tombstones stay after they were first kept (`delete.retention.ms`).
     pub(crate) delete_retention_ms: i64,
     pub(crate) producers: &'a HashMap<i64, LastOfProducer>,
@@ -118,7 +118,8 @@ impl Rules<'_> {
     }
 
     fn has_expired(&self, horizon_ms: Option<i64>) -> bool {
-        !self.has_offloaded && horizon_ms.is_some_and(|horizon_ms| horizon_ms <= self.times.now_ms)
+        !self.keeps_tombstones
+            && horizon_ms.is_some_and(|horizon_ms| horizon_ms <= self.times.now_ms)
     }
 
     fn note_deleted(&self, offset: i64) {

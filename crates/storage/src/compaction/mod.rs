@@ -92,6 +92,11 @@ pub trait CompactionMeter: Send + Sync {
     fn reads_ahead(&self) -> bool {
         true
     }
+    /// Whether the run keeps tombstones and end markers that have expired. For the broker's replication.
+    #[doc(hidden)]
+    fn keeps_tombstones(&self) -> bool {
+        false
+    }
     /// Whether the run shall end before it is complete.
     fn is_stopped(&self) -> bool;
 }

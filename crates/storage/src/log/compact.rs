@@ -39,6 +39,8 @@ struct Run<'a> {
     truncations: u64,
     /// End of the last tombstone or end marker that it leaves out.
     deleted_before: Cell<i64>,
+    /// Whether expired tombstones and end markers stay.
+    keeps_tombstones: bool,
 }
 
 /// Why a run ended early.
@@ -111,9 +113,17 @@ impl LogCore {
         self.compacted.limit.load(Ordering::Acquire) < self.high_watermark()
     }
 
-    /// A number that changes whenever compaction replaces segments. It begins at 0 when the log is opened.
+    /// A number that changes whenever compaction replaces segments. It begins at 0 when the log is opened, and is odd during a
+    /// replacement.
     pub fn compaction_version(&self) -> u64 {
         self.compacted.version.load(Ordering::SeqCst)
+    }
+
+    /// A number that rises whenever compaction removes tombstones or end markers, even below [`Self::deleted_before`]. It begins
+    /// at 0 when the log is opened. For the broker's replication.
+    #[doc(hidden)]
+    pub fn tombstone_removals(&self) -> u64 {
+        self.compacted.tombstone_removals.load(Ordering::SeqCst)
     }
 
     /// End of the section that earlier runs have compacted.
@@ -155,7 +165,7 @@ impl LogCore {
             compacted_before: self.compacted_before(),
             ..CompactionReport::default()
         };
-        let Some((run, inputs)) = self.prepare(times, options)? else {
+        let Some((run, inputs)) = self.prepare(times, options, meter.keeps_tombstones())? else {
             return Ok(report);
         };
         match self.run(&run, inputs, meter, &mut report) {
@@ -173,6 +183,7 @@ impl LogCore {
         &self,
         times: CompactionTimes,
         options: &'a CompactionOptions,
+        keeps_tombstones: bool,
     ) -> Result<Option<(Run<'a>, Vec<Input>)>> {
         let truncations = self.truncations();
         let config = self.config.load_full();
@@ -202,6 +213,7 @@ impl LogCore {
             times,
             truncations,
             deleted_before: Cell::new(0),
+            keeps_tombstones,
         };
         Ok(Some((run, inputs)))
     }
@@ -245,7 +257,8 @@ impl LogCore {
             mapped: run.range.first_dirty..mapped_end,
             end: run.range.end,
             times: run.times,
-            has_offloaded: self.has_offloaded(),
+            // No run removes offloaded records, so the tombstones and markers that end them stay.
+            keeps_tombstones: run.keeps_tombstones || self.has_offloaded(),
             delete_retention_ms: run.config.delete_retention_ms,
             producers: &producers,
             epoch_starts: &epoch_starts,
@@ -426,7 +439,7 @@ impl LogCore {
             old.iter().for_each(|input| input.segment.unpin());
             return Err(error);
         }
-        self.publish_in_place(old, new.clone());
+        self.publish_in_place(old, new.clone(), deleted_before > 0);
         old.iter().for_each(|input| input.segment.mark_replaced());
         let bases: Vec<_> = old.iter().map(|i| i.segment.base_offset()).collect();
         let finished = swap::finish(disk, &*folder, dir, swap, &bases, || {
@@ -447,7 +460,7 @@ impl LogCore {
         Ok(true)
     }
 
-    fn publish_in_place(&self, old: &[Input], new: Arc<Segment>) {
+    fn publish_in_place(&self, old: &[Input], new: Arc<Segment>, removes_tombstones: bool) {
         // The lock keeps a roll from adding a segment that this store would drop from the list.
         let _writer = self.writer.lock();
         let segments = self.segments.load();
@@ -455,6 +468,11 @@ impl LogCore {
         let next = segments.with(at..at + old.len(), [new]);
         self.compacted.version.fetch_add(1, Ordering::SeqCst);
         self.segments.store(Arc::new(next));
+        if removes_tombstones {
+            self.compacted
+                .tombstone_removals
+                .fetch_add(1, Ordering::SeqCst);
+        }
         self.compacted.version.fetch_add(1, Ordering::SeqCst);
     }
 

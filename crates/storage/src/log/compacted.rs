@@ -22,6 +22,8 @@ pub(super) struct Compacted {
     pub(super) limit: AtomicI64,
     /// Rises before and after compaction replaces segments.
     pub(super) version: AtomicU64,
+    /// Rises while `version` is odd, if the new segment may lack tombstones or end markers of the old ones.
+    pub(super) tombstone_removals: AtomicU64,
     /// One compaction at a time; closing waits for it.
     pub(super) compacting: Mutex<()>,
 }
@@ -34,6 +36,7 @@ impl Compacted {
             before: AtomicI64::new(stored.compacted_before),
             limit: AtomicI64::new(i64::MAX),
             version: AtomicU64::new(0),
+            tombstone_removals: AtomicU64::new(0),
             compacting: Mutex::new(()),
         }
     }

@@ -184,9 +184,10 @@ impl Pieces {
         }
         if has_holes {
             self.varint(Compacted::TAG as usize);
-            self.varint(2 * size_of::<i64>());
+            self.varint(3 * size_of::<i64>());
             self.buffer.put_i64(looked.compacted.holes_before);
             self.buffer.put_i64(looked.compacted.deleted_before);
+            self.buffer.put_u64(looked.compacted.tombstone_removals);
         }
         if let Some(local_start) = looked.local_start {
             self.varint(LOCAL_START_TAG as usize);

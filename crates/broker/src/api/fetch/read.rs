@@ -206,13 +206,6 @@ impl Target {
             // This is sent even if the follower asks for deleted records: it then continues from the log start.
             looked.log_start = log.log_start_offset();
             looked.local_start = tiering::announced_local_start(log);
-            let holes_before = log.holes_before();
-            if holes_before > wanted.offset {
-                looked.compacted = Compacted {
-                    holes_before,
-                    deleted_before: log.deleted_before(),
-                };
-            }
         }
         if wanted.last_fetched_epoch >= 0 {
             let newer = match is_replica {
@@ -243,7 +236,7 @@ impl Target {
         };
         let from_disk = |from| {
             if is_replica {
-                read_from(log, from, limit, up_to)
+                read_for_replica(log, from, limit, &mut looked.compacted)
             } else {
                 self.read_for_client(log, from, limit, up_to, looked)
             }
@@ -338,6 +331,31 @@ fn refusal(
         // The same answer as Kafka's. Consumers report this error. After a storage error they would retry for ever, and their users
         // would not know why they stand still.
         false => ResponseError::CorruptMessage,
+    }
+}
+
+/// Reads records for a follower, together with the state of compaction that they belong to.
+fn read_for_replica(
+    log: &Log,
+    from: i64,
+    limit: usize,
+    compacted: &mut Compacted,
+) -> Result<Committed, StorageError> {
+    loop {
+        let version = log.compaction_version();
+        let read = read_from(log, from, limit, ReadLimit::End)?;
+        let holes_before = log.holes_before();
+        if holes_before > from {
+            *compacted = Compacted {
+                holes_before,
+                deleted_before: log.deleted_before(),
+                tombstone_removals: log.tombstone_removals(),
+            };
+        }
+        if version.is_multiple_of(2) && version == log.compaction_version() {
+            return Ok(read);
+        }
+        std::thread::yield_now();
     }
 }
 

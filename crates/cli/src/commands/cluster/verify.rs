@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use dlog_broker::observe::admin::{Question, Reply};
 use dlog_broker::observe::verify::Verified;
-use dlog_client::{Client, Position};
+use dlog_client::{Client, ConfigResource, Position};
 use serde_json::json;
 
 use super::super::connection::{self, NotFound, RemoteArgs};
@@ -34,6 +34,8 @@ pub(super) struct VerifyArgs {
 #[derive(Default)]
 struct Report {
     partitions: usize,
+    /// Replicated partitions of compacted topics. Each replica compacts on its own, so only their checksums are verified.
+    compacted: usize,
     bytes: usize,
     /// Replicas that were damaged, each once.
     damaged: BTreeSet<(String, i32)>,
@@ -53,6 +55,14 @@ pub(super) async fn run(
     let wanted = |name: &String| options.topics.is_empty() || options.topics.contains(name);
     let mut report = Report::default();
     for topic in topics.iter().filter(|topic| wanted(&topic.name)) {
+        let replicated = topic
+            .partitions
+            .iter()
+            .filter(|it| it.replicas.len() > 1)
+            .count();
+        if replicated > 0 && may_be_compacted(client, &topic.name).await {
+            report.compacted += replicated;
+        }
         for partition in &topic.partitions {
             let place = (topic.name.as_str(), partition.index);
             verify(remote, client, place, options.bytes_per_second, &mut report).await?;
@@ -64,6 +74,17 @@ pub(super) async fn run(
     Ok(ExitCode::from(u8::from(!is_sound)))
 }
 
+/// A user who may verify replicas is not always allowed to read the settings of a topic.
+async fn may_be_compacted(client: &Client, topic: &str) -> bool {
+    let Ok(settings) = client.settings(ConfigResource::Topic(topic)).await else {
+        return true;
+    };
+    let policy = settings.into_iter().find(|it| it.name == "cleanup.policy");
+    policy
+        .and_then(|it| it.value)
+        .is_none_or(|it| it.contains("compact"))
+}
+
 fn print_report(remote: &RemoteArgs, report: &Report) -> Result<()> {
     let (partitions, bytes) = (report.partitions, report.bytes);
     let (damaged, unread) = (report.damaged.len(), report.unread.len());
@@ -73,6 +94,7 @@ fn print_report(remote: &RemoteArgs, report: &Report) -> Result<()> {
             "bytes": bytes,
             "damaged_replicas": damaged,
             "replicas_not_compared": unread,
+            "partitions_checksums_only": report.compacted,
         }));
     }
     println!("{partitions} partitions, {bytes} bytes");
@@ -84,8 +106,19 @@ fn print_report(remote: &RemoteArgs, report: &Report) -> Result<()> {
             "{unread} replica(s) were not compared: verify again once `dlog cluster status` shows them in sync"
         );
     }
-    if damaged + unread == 0 {
-        println!("all replicas have the same records");
+    if report.compacted > 0 {
+        println!(
+            "{} compacted partition(s): checksums were verified, but the replicas were not compared",
+            report.compacted
+        );
+    }
+    if damaged + unread == 0 && (report.compacted == 0 || report.compacted < partitions) {
+        let scope = if report.compacted > 0 {
+            " in the other partitions"
+        } else {
+            ""
+        };
+        println!("all replicas have the same records{scope}");
     }
     Ok(())
 }
