@@ -37,6 +37,7 @@ mod permissions;
 mod queue_commands;
 mod refused_apis;
 mod released;
+mod replica_counts;
 mod restored;
 mod room;
 mod salvage;

@@ -9,6 +9,7 @@
 //! * [`history`]: traffic and lag of the last 24 hours. [`events`]: the changes of the metadata, and failovers.
 //! * [`why`]: the causes of a group's lag. [`mirrors`]: the state of mirrors.
 //! * [`condition`]: nodes that are sick, degraded, recovering or demoted.
+//! * [`replica_counts`]: partitions with fewer replicas than the rest of their topic.
 //! * [`internal`]: the records of the coordinators' topics as JSON.
 //!
 //! *An unknown value is `None`, never 0.*
@@ -23,6 +24,7 @@ pub mod internal;
 pub mod mirrors;
 pub mod questions;
 mod reading;
+pub mod replica_counts;
 mod snapshot;
 mod streams_records;
 #[cfg(test)]

@@ -417,6 +417,7 @@ async fn restore_topic(
         .map(|copy| copy.leader_epoch)
         .max()
         .unwrap_or(0);
+    let staying_brokers = image.brokers().filter(|it| !it.is_leaving).count();
     let restore = Restore {
         url: archive.store.url().to_owned(),
         cluster: state.identity.cluster_id.clone(),
@@ -428,7 +429,7 @@ async fn restore_topic(
         replicas: found
             .facts
             .replicas
-            .filter(|count| usize::from(*count) <= image.brokers().count()),
+            .filter(|count| usize::from(*count) <= staying_brokers),
         nodes: 1,
         planned: None,
     };

@@ -19,6 +19,7 @@ use dlog_metadata::configs::{self, ConfigError};
 use dlog_metadata::image::Configs;
 use dlog_metadata::record::{BrokerLife, PartitionChange, PartitionState};
 use dlog_metadata::{BrokerImage, ConfigResource, MetadataImage, MetadataRecord, TopicImage};
+use dlog_view::replica_counts::target_replica_count;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
@@ -158,12 +159,7 @@ impl Planner<'_> {
             Ok(factor) if DevelopmentValues::given(&self.settings.given).dlog_replicas_capped => {
                 Ok(factor.min(brokers).max(1))
             }
-            Ok(factor) if factor > brokers => Err(TopicError::new(
-                ResponseError::InvalidReplicationFactor,
-                format!(
-                    "Unable to replicate the partition {factor} time(s): The target replication factor of {factor} cannot be reached because only {brokers} broker(s) are registered."
-                ),
-            )),
+            Ok(factor) if factor > brokers => Err(too_few_brokers(factor, brokers)),
             Ok(factor) => Ok(factor),
         }
     }
@@ -197,6 +193,13 @@ impl Planner<'_> {
         let longest = racks.values().map(Vec::len).max().unwrap_or(0);
         let turns = (0..longest).flat_map(|at| racks.values().filter_map(move |rack| rack.get(at)));
         turns.copied().collect()
+    }
+
+    /// The brokers that stay in the cluster, but do not serve now.
+    pub(super) fn unavailable(&self) -> Vec<i32> {
+        let brokers = self.image.brokers();
+        let down = brokers.filter(|broker| broker.life != BrokerLife::Active && !broker.is_leaving);
+        down.map(|broker| broker.node_id).collect()
     }
 
     /// Places the partitions from `first` on, spread over the brokers. Topics begin with different brokers, by their
@@ -368,14 +371,7 @@ impl Planner<'_> {
         self.check_partition_count(i64::from(total))?;
         let added = (total - have) as usize;
         let partitions = match assignments {
-            None => {
-                let replicas = topic.partition(0).map_or(1, |first| {
-                    // While replicas move, new partitions get as many as this one will have.
-                    let wanted = first.replicas.len() - first.removing.len();
-                    wanted.min(self.placeable().len())
-                });
-                self.placed(topic.id, have, total - have, replicas)
-            }
+            None => self.place_added(topic, have, total - have)?,
             Some(assignments) if assignments.len() == added => assignments
                 .iter()
                 .map(|replicas| self.assigned(replicas))
@@ -396,6 +392,31 @@ impl Planner<'_> {
             first: have,
             partitions,
         })
+    }
+
+    /// Places new partitions of an existing topic, with the replication factor of its first partition. As in Kafka, brokers that
+    /// are down get the replicas for which too few brokers serve. Those replicas start outside the ISR.
+    fn place_added(
+        &self,
+        topic: &TopicImage,
+        first: i32,
+        count: i32,
+    ) -> Result<Vec<PartitionState>, TopicError> {
+        let factor = topic.partition(0).map_or(1, target_replica_count);
+        let (serving, down) = (self.placeable().len(), self.unavailable());
+        if factor <= serving {
+            return Ok(self.placed(topic.id, first, count, factor));
+        }
+        // A topic with the default factor gets further replicas when the cluster grows.
+        if topic.has_given_replicas && factor > serving + down.len() {
+            return Err(too_few_brokers(factor, serving + down.len()));
+        }
+        let complete = |(number, placed): (usize, PartitionState)| {
+            let spread = replicas_at(&down, number, down.len());
+            self.assigned(&self.choose_replicas(&placed.replicas, &spread, factor, &|_| 0))
+        };
+        let placed = self.placed(topic.id, first, count, serving);
+        placed.into_iter().enumerate().map(complete).collect()
     }
 
     /// The record that deletes a topic.
@@ -543,6 +564,15 @@ pub(super) fn replicas_at(brokers: &[i32], number: usize, replicas: usize) -> Ve
         .chain(followers)
         .take(replicas)
         .collect()
+}
+
+fn too_few_brokers(factor: usize, brokers: usize) -> TopicError {
+    TopicError::new(
+        ResponseError::InvalidReplicationFactor,
+        format!(
+            "Unable to replicate the partition {factor} time(s): The target replication factor of {factor} cannot be reached because only {brokers} broker(s) are registered."
+        ),
+    )
 }
 
 fn unknown_topic(name: &str) -> TopicError {

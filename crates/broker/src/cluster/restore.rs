@@ -181,13 +181,7 @@ fn followers(
     leader: i32,
     index: i32,
 ) -> Vec<i32> {
-    let serving = planner.placeable();
-    let registered = planner
-        .image
-        .brokers()
-        .filter(|broker| !broker.is_leaving)
-        .map(|broker| broker.node_id);
-    let away: Vec<_> = registered.filter(|node| !serving.contains(node)).collect();
+    let (serving, away) = (planner.placeable(), planner.unavailable());
     let wanted = restore.replicas.map_or(
         planner.default_replicas(serving.len() + away.len()),
         usize::from,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 pub use crate::cluster::message::{FullDisk, Offline, OfflineReplica};
 use crate::cluster::{PeerAnswer, PeerRequest};
-use crate::observe::status::Status;
+use crate::observe::status::{Status, missing_replicas};
 use crate::state::BrokerState;
 
 /// Timeout for the answers of other nodes.
@@ -63,6 +63,7 @@ pub(crate) async fn full_status(state: &Arc<BrokerState>) -> Status {
         .iter()
         .filter_map(|node| Some(conditions.get(&node.id)?.report(node.leads)));
     offline.conditions = reports.collect();
+    offline.missing_replicas = missing_replicas(&state.image());
     Status { offline, ..status }
 }
 

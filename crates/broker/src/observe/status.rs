@@ -8,6 +8,7 @@ use dlog_metadata::record::PartitionState;
 use dlog_metadata::{BrokerLife, MetadataImage, TopicImage, verdicts};
 use dlog_view::ReportIsr;
 use dlog_view::condition::ConditionReport;
+use dlog_view::replica_counts::{highest_factor, with_fewer_replicas};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bracketed;
@@ -155,6 +156,27 @@ pub(crate) fn status(
         }
     }
     status
+}
+
+/// A warning for each topic in which some partitions have fewer replicas than others, with the command that adds them.
+pub(crate) fn missing_replicas(image: &MetadataImage) -> Vec<String> {
+    let topics = image.topics().filter(|topic| !is_internal(&topic.name));
+    let mut all = topics.filter_map(|topic| {
+        let mut partitions = with_fewer_replicas(topic);
+        let (first, count) = (partitions.next()?, 1 + partitions.count());
+        let (name, factor) = (&topic.name, highest_factor(topic));
+        Some(format!(
+            "{count} partition(s) of {name}, such as {name}-{first}, have fewer replicas than the others. To add them: dlog topic alter {name} --replicas {factor}"
+        ))
+    });
+    let mut warnings: Vec<_> = all.by_ref().take(MAX_EXAMPLES).collect();
+    let more = all.count();
+    if more > 0 {
+        warnings.push(format!(
+            "{more} more topic(s) have partitions with fewer replicas"
+        ));
+    }
+    warnings
 }
 
 impl Status {

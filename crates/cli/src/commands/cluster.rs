@@ -465,7 +465,7 @@ fn print(status: &Status) -> Result<()> {
             full.reserve_bytes >> 20
         )?;
     }
-    for reason in &offline.paused_moves {
+    for reason in offline.paused_moves.iter().chain(&offline.missing_replicas) {
         write_line!(out, "{reason}")?;
     }
     for node in &offline.silent {
@@ -479,6 +479,7 @@ fn print(status: &Status) -> Result<()> {
         && offline.count == 0
         && offline.silent.is_empty()
         && offline.full_disks.is_empty()
+        && offline.missing_replicas.is_empty()
         && offline.conditions.iter().all(|it| it.sign.is_none());
     if is_well && status.has_majority {
         writeln!(

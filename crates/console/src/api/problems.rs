@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dlog_metadata::MetadataImage;
 use dlog_view::TopicSummary;
+use dlog_view::replica_counts::with_fewer_replicas;
 use serde::Serialize;
 
 use super::groups::{GroupLag, SeenGroup};
@@ -51,6 +52,8 @@ pub(super) enum Problem {
     /// A mirror copies these partitions no further.
     MirrorStopped(Affected),
     UnderReplicated(Affected),
+    /// Partitions have a lower replication factor than others of their topic.
+    MissingReplicas(Affected),
     GroupBehind {
         group: Arc<str>,
         /// The topic with the oldest unread record.
@@ -95,6 +98,14 @@ pub(super) fn find(
     problems.extend(affected(topics, stopped).map(Problem::MirrorStopped));
     problems
         .extend(affected(topics, |it| it.health.under_replicated).map(Problem::UnderReplicated));
+    let with_fewer = |it: &TopicSummary| {
+        if it.is_internal {
+            0
+        } else {
+            with_fewer_replicas(&it.topic).count()
+        }
+    };
+    problems.extend(affected(topics, with_fewer).map(Problem::MissingReplicas));
     problems.extend(
         groups
             .iter()

@@ -46,6 +46,9 @@ pub struct Offline {
     /// The reasons why moves wait for room: the fact, a colon, and the figures. Nodes of earlier releases do not send them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paused_moves: Vec<String>,
+    /// Warnings about topics in which some partitions have fewer replicas than others. Only the cluster status contains them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_replicas: Vec<String>,
 }
 
 /// A range of records of a partition.

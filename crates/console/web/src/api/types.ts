@@ -90,6 +90,9 @@ export type Problem =
   | (Affected & {
       kind: "under_replicated";
     })
+  | (Affected & {
+      kind: "missing_replicas";
+    })
   | {
       group: string;
       kind: "group_behind";

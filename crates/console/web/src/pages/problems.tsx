@@ -37,6 +37,12 @@ function finding(problem: Problem): Finding {
       return { ...ofPartitions(problem, "too few in-sync replicas", "Producers with acks=all are refused there."), isBad: true };
     case "under_replicated":
       return ofPartitions(problem, "a replica that is not in sync", "Clients are served with fewer copies.");
+    case "missing_replicas":
+      return ofPartitions(
+        problem,
+        "fewer replicas than the rest of the topic",
+        "dlog cluster status prints the command that adds them.",
+      );
     case "halted": {
       const text = `Offloaded records cannot be read, and the disks fill. dlog remote status has the cause, and dlog remote repair ${problem.topic} mends it.`;
       return { ...ofPartitions(problem, "halted tiered storage", ""), text, isBad: true };
