@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
 use dlog_remote::{
-    BackupKind, LastBatch, PartitionCopy, PartitionId, Periods, Piece, Tail, join, names, object,
+    BackupKind, LastBatch, PartitionCopy, PartitionId, Periods, Piece, Tail, join, names,
 };
 use dlog_storage::planted::{Fault, is_planted};
 use uuid::Uuid;
@@ -22,6 +21,10 @@ use crate::newest::piece_of;
 
 /// Number of metadata objects that stay.
 const KEPT_METADATA: usize = 10;
+
+/// Shortest time for which an unused plan stays. The command that starts its restore may wait for a controller, and that wait does
+/// not depend on `dlog.remote.delete.delay.ms`.
+const MIN_PLAN_AGE_MS: i64 = 600_000;
 
 /// Number of tails whose directories are in memory at a time.
 const TAILS_AT_A_TIME: usize = 2000;
@@ -84,7 +87,9 @@ pub async fn backups(archive: &Archive, owner: &impl Owner) -> Result<()> {
             {
                 false
             }
-            Ok(Some(backup)) if backup.kind == BackupKind::Plan => age_ms >= periods.day_ms(),
+            Ok(Some(backup)) if backup.kind == BackupKind::Plan => {
+                age_ms >= periods.day_ms().max(MIN_PLAN_AGE_MS)
+            }
             // A shorter delay than at the time of the backup deletes its segments earlier.
             Ok(Some(backup)) => backup
                 .expires_ms
@@ -275,40 +280,6 @@ fn readable<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(Error::Format { .. }) => Ok(None),
         result => result.map(Some),
-    }
-}
-
-impl Archive {
-    /// Reads the bytes of a piece from the listed segments. The cleaning may delete a tail between the plan of a restore and its
-    /// start. `None` if the segments do not have exactly these bytes.
-    ///
-    /// # Errors
-    /// When an object is damaged, or the store fails.
-    pub async fn read_from_segments(
-        &self,
-        id: PartitionId,
-        piece: &Piece,
-    ) -> Result<Option<Bytes>> {
-        let listed = PartitionCopy::of_manifest(&self.names, id, &self.read_manifest(id).await?);
-        let (end, size_bytes) = (piece.offsets.end, piece.size_bytes() as usize);
-        let count = listed.pieces.partition_point(|it| it.offsets.start < end);
-        let mut bytes = Vec::new();
-        // The piece may begin with batches from before its offsets.
-        for segment in listed.pieces[..count].iter().rev() {
-            let mut earlier = Vec::new();
-            for batch in self.read_piece(segment).await? {
-                if batch.header().next_offset() <= end {
-                    earlier.extend_from_slice(batch.bytes());
-                }
-            }
-            bytes = [earlier, bytes].concat();
-            if bytes.len() >= size_bytes {
-                break;
-            }
-        }
-        let bytes = bytes.split_off(bytes.len().saturating_sub(size_bytes));
-        let checked = object::check_bytes(&bytes, piece.size_bytes(), piece.crc32c);
-        Ok(checked.is_ok().then(|| bytes.into()))
     }
 }
 

@@ -19,6 +19,7 @@
 //! | [`streams`] | the groups whose local state outlives a recovery |
 //! | [`verify`] | reads objects, and compares them with their checksums |
 //! | [`clean`] | deletes tails, topics and backups that are no longer needed |
+//! | `deleted_tails` | finds the records of deleted tails in segments |
 //!
 //! Invariants: *no byte from the store is used before its checksum was compared.* Nothing here reads a clock or makes a random
 //! number, so that it runs in simulations.
@@ -29,6 +30,7 @@ mod backups;
 pub mod clean;
 pub mod clusters;
 pub mod deleted;
+mod deleted_tails;
 mod error;
 pub mod losses;
 mod manifests;

@@ -423,7 +423,10 @@ async fn take_over_restores(
         let Some(plan) = source.find_backup(name).await? else {
             continue;
         };
-        for copy in source.read_partitions(&plan).await? {
+        let mut copies = source.read_partitions(&plan).await?;
+        copies.retain(|copy| topics.contains_key(&copy.id.topic));
+        source.replace_deleted_tails(&mut copies).await?;
+        for copy in copies {
             let id = topics
                 .get(&copy.id.topic)
                 .map(|topic| (*topic, copy.id.partition).into());

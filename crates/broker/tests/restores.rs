@@ -1,18 +1,23 @@
 //! Backups, the recovery of a lost cluster, and the restore of one topic.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use dlog_backup::recovered_metadata::OFFSET_GAP;
 use dlog_backup::recovery::{Recovery, Request};
-use dlog_backup::topic::Source;
+use dlog_backup::topic::{self, Source};
 use dlog_backup::verify::{self, Depth};
-use dlog_backup::{Archive, clusters};
+use dlog_backup::{Archive, clean, clusters};
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_broker::cluster::Command;
 use dlog_broker::recover::RecoveryFolder;
+use dlog_metadata::MetadataImage;
+use dlog_metadata::restore::Restore;
 use dlog_objects::{SimFaults, SimObjects, Store};
+use dlog_remote::Periods;
 use dlog_storage::record::BatchBuilder;
 use dlog_storage::{AppendMode, ReadLimit};
+use uuid::Uuid;
 
 use crate::common::bucket::{Bucket, prepare, problems, records_of, restore, task, until_restored};
 use crate::common::{Server, batch, builder, now_ms, until};
@@ -277,7 +282,7 @@ async fn the_segments_have_the_tails_that_were_deleted_after_the_plan_of_a_resto
     bucket.until_copied(&server).await;
     delete_topic(&server).await;
     let (archive, image) = (bucket.archive(&server), server.broker.state().image());
-    let found = dlog_backup::topic::find(&archive, &image, "t", &Source::Newest).await;
+    let found = topic::find(&archive, &image, "t", &Source::Newest).await;
     let mut copy = found.unwrap().partitions.remove(0);
     let mut tail = copy.pieces.pop().unwrap();
     let bytes = archive.read_bytes(&tail.object, tail.bytes.clone()).await;
@@ -299,6 +304,104 @@ async fn the_segments_have_the_tails_that_were_deleted_after_the_plan_of_a_resto
         archive.read_from_segments(copy.id, &tail).await.unwrap(),
         None
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_takes_over_a_restore_whose_tail_was_deleted_before_it_began() {
+    let bucket = Bucket::new();
+    let (server, mut client) = with_records(&bucket).await;
+    backup(&server, "flushed").await;
+    for number in 30..32 {
+        write(&mut client, "t", number..number + 1).await;
+        bucket.until_copied(&server).await;
+    }
+    let before = records_of(&server, "t");
+    delete_topic(&server).await;
+    let (archive, state, id) = (
+        bucket.archive(&server),
+        server.broker.state(),
+        Uuid::new_v4(),
+    );
+    let found = topic::find(&archive, &state.image(), "t", &Source::Newest)
+        .await
+        .unwrap();
+    let tail = found.partitions[0].pieces.last().unwrap().object.clone();
+    let plan = topic::write_plan(&archive, id, found.partitions, now_ms()).await;
+    client
+        .alter(BROKER, "", "dlog.remote.copy.max.age.ms", "100")
+        .await;
+    until("the deletion of the tail", || {
+        bucket.names(&tail).is_empty()
+    })
+    .await;
+
+    let restore = Restore {
+        url: archive.store.url().to_owned(),
+        cluster: state.identity.cluster_id.clone(),
+        backup: plan.unwrap(),
+        topic: found.id,
+        until_ms: None,
+        leaves_gap: true,
+        replicas: None,
+        // The restore waits for a second node, so it is unfinished when the cluster is lost.
+        nodes: 2,
+        planned: None,
+    };
+    let begin = serde_json::json!({"begin": {"id": id, "topic": found.facts, "leader_epoch": 1, "restore": restore}});
+    let begin = Command::Restore(serde_json::from_value(begin).unwrap());
+    state.cluster.submit(begin).await.unwrap();
+    bucket.until_copied(&server).await;
+
+    let plan = prepare(archive, None).await.unwrap();
+    assert_eq!(plan.lacking_partitions(), 0, "{:?}", plan.damaged);
+    let recovered = bucket.lose_and_recover(server, None).await;
+    assert_eq!(records_of(&recovered, "t"), before);
+}
+
+/// A cluster without restores whose `dlog.remote.delete.delay.ms` is one second.
+struct HastyOwner {
+    now_ms: i64,
+}
+
+impl clean::Owner for HastyOwner {
+    async fn newest_metadata(&self) -> dlog_backup::Result<(Arc<MetadataImage>, u64)> {
+        Ok(Default::default())
+    }
+
+    fn periods(&self) -> Periods {
+        Periods {
+            tail_ms: 100,
+            max_age_ms: 100,
+            delete_delay_ms: 1_000,
+        }
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.now_ms
+    }
+
+    fn new_id(&self) -> Uuid {
+        Uuid::new_v4()
+    }
+}
+
+#[tokio::test]
+async fn a_plan_outlasts_the_wait_for_a_controller_even_with_a_short_delete_delay() {
+    let store = Store::new("s3://bucket", SimObjects::new(1, Arc::new(|| 0)));
+    let archive = Archive::new(store, "AAAAAAAAQACAAAAAAAAABw").unwrap();
+    let plan = topic::write_plan(&archive, Uuid::new_v4(), Vec::new(), 0)
+        .await
+        .unwrap();
+    for (now_ms, stays) in [(60_000, true), (3_600_000, false)] {
+        clean::backups(&archive, &HastyOwner { now_ms })
+            .await
+            .unwrap();
+        assert_eq!(
+            archive.read_backup(&plan).await.is_ok(),
+            stays,
+            "{now_ms} ms"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -546,10 +649,7 @@ async fn backups_are_automatic_and_clusters_share_a_store() {
     };
     until("two backups", || completed() >= 2).await;
 
-    let empty = Store::new(
-        "s3://empty",
-        SimObjects::new(1, std::sync::Arc::new(now_ms)),
-    );
+    let empty = Store::new("s3://empty", SimObjects::new(1, Arc::new(now_ms)));
     assert!(
         clusters::choose(&empty, None, shown)
             .await
