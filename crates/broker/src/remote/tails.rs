@@ -195,7 +195,10 @@ fn fill(waiting: &mut VecDeque<Waiting>, max_bytes: usize) -> Filled {
             // A change of the manifest handles the cause, or reports it. The other partitions go on.
             Err(_) => {
                 filled.body.truncate(begin);
-                next.led.state.lock().progress.need(next.offsets.end);
+                // If the records were merely deleted, no segment has to be uploaded.
+                if from >= next.led.log.log_start_offset() {
+                    next.led.state.lock().progress.need(next.offsets.end);
+                }
             }
         }
     }

@@ -43,15 +43,8 @@ async fn the_last_tiered_offset_and_the_next_upload_follow_releases_and_deletion
     assert_eq!(both(&mut client).await, [(2, 0), (3, 0)]);
 
     client.delete_before("t", 4).await;
-    until_manifest(&bucket, &server, |it| it.log_start() == 4).await;
-    let answers = both(&mut client).await;
-    // The leader may upload and release the rest of the log with this change, although no limit asks for it.
-    let manifest = until_manifest(&bucket, &server, |_| true).await;
-    if manifest.has_released() {
-        assert_eq!(manifest.released_end(), 6);
-    } else {
-        assert_eq!(answers, [(2, -1), (4, 0)]);
-    }
+    until_manifest(&bucket, &server, |it| !it.has_released()).await;
+    assert_eq!(both(&mut client).await, [(2, -1), (4, 0)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
