@@ -50,6 +50,16 @@ pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
     Ok(())
 }
 
+/// Notes the promise of a newest state that has passed [`check`], so that it still holds after the deletion of a topic.
+pub fn note_promise(ledger: &mut Ledger, plan: &Plan) {
+    let until_ms = plan.complete_until_ms.unwrap_or(0) - Bucket::MAX_LATENCY_MS as i64;
+    for id in plan.ends.keys() {
+        if let Some(topic) = ledger.topics.get_mut(&id.topic).filter(|it| !it.is_deleted) {
+            topic.copied_until_ms = until_ms;
+        }
+    }
+}
+
 /// Checks that a state has all records that were committed before a time, in Unix ms.
 ///
 /// # Errors
@@ -68,6 +78,13 @@ fn check_ends(
         let end = match plan.ends.get(&id) {
             None if topic.is_deleted || topic.name == RECREATED => continue,
             end => end.copied().unwrap_or(0),
+        };
+        // A deletion removes the logs without waiting for their copies, and reaches the store's metadata a moment later. So the
+        // newest state owes such a topic only the records that it had before. A backup has waited for all copies.
+        let until_ms = if topic.is_deleted && plan.backup.is_none() {
+            until_ms.min(topic.copied_until_ms)
+        } else {
+            until_ms
         };
         let needed = committed.end_before(until_ms);
         ensure!(
@@ -216,4 +233,34 @@ fn input_offset(record: &Record) -> Option<(&str, i32, i64)> {
     let partition = i32::from_be_bytes(*rest.first_chunk()?);
     let offset = i64::from_be_bytes(*record.value.as_deref()?.get(2..)?.first_chunk()?);
     (topic == INPUT).then_some((group, partition, offset))
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn the_newest_state_may_lack_only_the_uncopied_records_of_a_deleted_topic() {
+        let plan = Plan {
+            ends: [((Uuid::nil(), 0).into(), 0)].into(),
+            backup: None,
+            complete_until_ms: Some(5_000),
+            skips_topics: false,
+        };
+        for (is_deleted, copied_until_ms, passes) in
+            [(false, 0, false), (true, 500, true), (true, 2_000, false)]
+        {
+            let mut ledger = Ledger::default();
+            let topic = ledger.topics.entry(Uuid::nil()).or_default();
+            (topic.is_deleted, topic.copied_until_ms) = (is_deleted, copied_until_ms);
+            topic
+                .partitions
+                .entry(0)
+                .or_default()
+                .append(Entries::new(), 7, 1_000);
+            assert_eq!(check(&ledger, &plan, &Contents::new()).is_ok(), passes);
+        }
+    }
 }

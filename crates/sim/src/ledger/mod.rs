@@ -39,6 +39,8 @@ pub struct Topic {
     pub is_at_source: bool,
     /// Whether it was deleted.
     pub is_deleted: bool,
+    /// The time until which the store was last seen to be complete while this topic existed, in Unix ms.
+    pub copied_until_ms: i64,
     /// Its partitions, by index.
     pub partitions: BTreeMap<i32, Committed>,
     /// The features that had an effect on it, or on the topic that it is a copy of.

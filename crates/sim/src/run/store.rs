@@ -93,14 +93,16 @@ impl Store {
     }
 
     /// Checks what a recovery would get now: from a new backup, and from the newest state.
-    fn audit(&mut self, ledger: &Ledger) -> Result<()> {
+    fn audit(&mut self, ledger: &mut Ledger) -> Result<()> {
         let newest = self.backups(&ledger.cluster)?.pop();
         if let Some(name) = newest.filter(|name| Some(name) != self.audited.as_ref()) {
             let checked = self.rehearse(ledger, Some(name.clone()));
             checked.with_context(|| format!("the backup {name}"))?;
             self.audited = Some(name);
         }
-        self.newest(ledger).map(drop)
+        let plan = self.newest(ledger)?;
+        judge::note_promise(ledger, &plan);
+        Ok(())
     }
 
     /// Checks the newest state in the store, and returns its plan.
@@ -199,7 +201,7 @@ impl World {
             && !self.machines.iter().any(Machine::is_starting)
         {
             store.next_rehearsal_ms = now_ms + REHEARSAL_INTERVAL_MS;
-            store.audit(&self.shared.ledger.lock())?;
+            store.audit(&mut self.shared.ledger.lock())?;
         }
         Ok(())
     }
@@ -232,9 +234,9 @@ impl World {
         if let Some(lack) = self.find_lack(written_ms)? {
             anyhow::bail!("a healthy cluster copies too late: {lack}");
         }
-        let (store, ledger) = (self.store.as_mut(), self.shared.ledger.lock());
+        let (store, mut ledger) = (self.store.as_mut(), self.shared.ledger.lock());
         let store = store.context("the run has no store")?;
-        store.audit(&ledger)?;
+        store.audit(&mut ledger)?;
         let cluster = ledger.cluster.clone();
         drop(ledger);
         // A late upload of a deleted topic looks like a new partition until the next cleaning, or the next copy of the metadata.
