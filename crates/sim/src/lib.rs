@@ -11,6 +11,7 @@
 //! * `panics`: records panics, because a panic in a task would only end that task.
 //! * `faults`: injects faults.
 //! * `watch`: checks the servers from inside.
+//! * [`search`]: many seeds in parallel.
 //! * [`planted`]: the seeds that find each fault that can be put into the server.
 //! * `copies`: object storage, and the checks of the copies in it.
 //! * `clients`: the work of the clients, and its history; [`dlog_history`] checks the history.
@@ -30,6 +31,7 @@ pub mod planted;
 mod process;
 mod provider;
 mod run;
+pub mod search;
 mod watch;
 
 pub use features::{Feature, Features};

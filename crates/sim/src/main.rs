@@ -1,19 +1,18 @@
 //! `dlog-sim`: runs simulations, and repeats a failed one. `cargo xtask sim` builds and starts it.
-//!
-//! Each seed runs in its own process, so that the static state of an earlier run cannot affect it. The seed alone is then enough
-//! to repeat a failure from a long search.
 
 use std::fs::File;
 use std::io::{BufWriter, Write as _};
-use std::path::PathBuf;
-use std::process::{Command, ExitCode, Stdio};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser};
 use dlog_env::SplitMix;
-use dlog_sim::{Feature, Features, Options, Outcome, Pairs, shown_ms, simulate};
+use dlog_sim::search::{self, MET};
+use dlog_sim::{Feature, Features, Options, Outcome, shown_ms, simulate};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -22,21 +21,21 @@ use tracing_subscriber::fmt::time::FormatTime;
 /// Limit of the real time of a simulation. A longer one hangs.
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The start of the line in which a run reports the features that have met on each of its topics.
-const MET: &str = "met:";
-
 /// Runs whole servers with their clients, each run from one seed.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// The first seed. By default, a new one that depends on the time.
     #[arg(long)]
     seed: Option<u64>,
-    /// Number of seeds to try, one after the other.
+    /// Number of consecutive seeds to try.
     #[arg(long, default_value_t = 1)]
     seeds: u64,
     /// Try new seeds for this number of minutes.
     #[arg(long)]
     minutes: Option<u64>,
+    /// Number of seeds that run at the same time. The default is the number of cores.
+    #[arg(long)]
+    jobs: Option<NonZeroUsize>,
     /// Number of machines: 1 server, a cluster of 3, or 4, where one machine joins and others leave. By default, the seed
     /// decides.
     #[arg(long, value_parser = machines)]
@@ -61,7 +60,7 @@ struct Arguments {
     planted: Option<String>,
     /// Search for each planted fault in its range of seeds, and fail if one is not found. With --planted: only for that fault.
     #[cfg(feature = "planted")]
-    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "nodes", "work", "FeatureArguments", "history", "trace"])]
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "jobs", "nodes", "work", "FeatureArguments", "history", "trace"])]
     all_planted: bool,
 }
 
@@ -202,28 +201,24 @@ fn main() -> Result<ExitCode> {
     if arguments.seeds == 1 && arguments.minutes.is_none() {
         return run(&arguments, first);
     }
-    let (begun, mut pairs) = (Instant::now(), Pairs::default());
-    let minutes = arguments.minutes.map(|m| Duration::from_secs(m * 60));
-    for tried in 0.. {
-        let is_over = match minutes {
-            Some(minutes) => begun.elapsed() >= minutes,
-            None => tried >= arguments.seeds,
-        };
-        if is_over {
-            println!("{tried} seeds without a failure\n{pairs}");
-            break;
-        }
-        if !run_in_child(&arguments, first + tried, &mut pairs)? {
-            println!("a failure after {} seeds", tried + 1);
-            return Ok(ExitCode::FAILURE);
-        }
-    }
-    Ok(ExitCode::SUCCESS)
+    let (begun, simulator) = (Instant::now(), std::env::current_exe()?);
+    let seeds = (first..=u64::MAX).take_while(|seed| match arguments.minutes {
+        Some(minutes) => begun.elapsed().as_secs() / 60 < minutes,
+        None => seed - first < arguments.seeds,
+    });
+    let jobs = arguments
+        .jobs
+        .map_or_else(thread::available_parallelism, Ok)?;
+    let report = search::run(seeds, jobs.get(), |seed| {
+        command_for(&simulator, &arguments, seed)
+    })?;
+    println!("{report}");
+    Ok(ExitCode::from(u8::from(!report.is_success())))
 }
 
-/// Runs one seed in a process of its own, and counts its pairs. Returns whether it has passed.
-fn run_in_child(arguments: &Arguments, seed: u64, pairs: &mut Pairs) -> Result<bool> {
-    let mut command = Command::new(std::env::current_exe()?);
+/// The command that runs one seed of a search.
+fn command_for(simulator: &Path, arguments: &Arguments, seed: u64) -> Command {
+    let mut command = Command::new(simulator);
     command.args(["--met", "--seed", &seed.to_string()]);
     command.args(["--work", &arguments.work.to_string()]);
     command.args(arguments.features.options());
@@ -234,18 +229,7 @@ fn run_in_child(arguments: &Arguments, seed: u64, pairs: &mut Pairs) -> Result<b
     if let Some(fault) = &arguments.planted {
         command.args(["--planted", fault]);
     }
-    let output = command
-        .stdin(Stdio::null())
-        .stderr(Stdio::inherit())
-        .output();
-    let output = output.context("cannot start a simulation")?;
-    for line in String::from_utf8_lossy(&output.stdout).lines() {
-        match line.strip_prefix(MET) {
-            Some(topics) => pairs.add(topics.split_whitespace().flat_map(str::parse)),
-            None => println!("{line}"),
-        }
-    }
-    Ok(output.status.success())
+    command
 }
 
 /// The number of machines for a seed. Most seeds use clusters, because more can fail there.

@@ -11,6 +11,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result, bail};
 use dlog_storage::planted::Fault;
 
+use crate::search::reported_failure;
+
 /// A fault, the arguments of `dlog-sim`, and seeds of which at least one finds the fault.
 pub type Search = (Fault, &'static str, RangeInclusive<u64>);
 
@@ -99,14 +101,11 @@ fn failure_of(simulator: &Path, arguments: &str) -> Result<Option<String>> {
     if output.status.success() {
         return Ok(None);
     }
-    // The first line has the figures of the run. A run that hangs or cannot begin has none, and does not count as a find.
+    // A run that hangs or cannot begin does not count as a find.
     let printed = String::from_utf8_lossy(&output.stdout);
-    let mut lines = printed.lines();
-    match (lines.next(), lines.next()) {
-        (Some(figures), Some(failure)) if figures.contains(" nodes: ") => {
-            Ok(Some(failure.to_owned()))
-        }
-        _ => bail!(
+    match reported_failure(&printed) {
+        Some(failure) => Ok(Some(failure.to_owned())),
+        None => bail!(
             "`cargo xtask sim {arguments}` has no result: {printed}{}",
             String::from_utf8_lossy(&output.stderr)
         ),
