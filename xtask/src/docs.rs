@@ -17,6 +17,7 @@ use anyhow::{Context, Result, bail};
 use cargo_metadata::MetadataCommand;
 use dlog_test_clients::permissions::Served;
 use dlog_test_clients::process::must;
+use dlog_test_clients::server;
 use dlog_test_clients::steps::cargo;
 use serde::Deserialize;
 
@@ -73,18 +74,14 @@ fn write_settings(root: &Path) -> Result<()> {
         name: String,
         served: bool,
     }
+    let dlog = server::build(root)?;
     let print = |flags: &[&str]| {
-        let mut cargo = Command::new("cargo");
-        cargo.args([
-            "run",
-            "--quiet",
-            "--package",
-            "dlog",
-            "--",
-            "config",
-            "print",
-        ]);
-        must(cargo.args(flags).current_dir(root))
+        must(
+            Command::new(&dlog)
+                .args(["config", "print"])
+                .args(flags)
+                .current_dir(root),
+        )
     };
     let settings: Vec<Setting> = serde_json::from_str(&print(&["--json", "--defaults"])?)?;
     let served = settings.into_iter().filter(|setting| setting.served);

@@ -68,7 +68,7 @@ pub fn run(root: &Path, options: &InstructionsOptions) -> Result<()> {
     );
     let client = match &options.client {
         Some(path) => path.clone(),
-        None => server::build(root)?,
+        None => server::build_release(root)?,
     };
     let program = options.server.as_ref().unwrap_or(&client);
     let folder = root.join("target/instructions");

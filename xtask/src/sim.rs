@@ -14,23 +14,13 @@ pub struct SimOptions {
     arguments: Vec<String>,
 }
 
-impl SimOptions {
-    /// Whether the simulator must be built with the faults that can be put into the server.
-    fn needs_planted_faults(&self) -> bool {
-        let is_planted = |name: &String| name.starts_with("--planted") || name == "--all-planted";
-        self.arguments.iter().any(is_planted)
-    }
-}
-
 /// Runs simulations. If one finds a fault, the step fails, and the output says how to repeat the
 /// run.
 pub fn run(steps: &mut Steps, options: &SimOptions) {
     steps.step("simulation", |root| -> Result<()> {
         let mut arguments = vec!["run", "--locked", "--package", "dlog-sim"];
-        if options.needs_planted_faults() {
-            arguments.extend(["--features", "planted"]);
-        }
-        arguments.extend(["--profile", "sim", "--"]);
+        // A fault that is not switched on costs one load, so one build serves all runs.
+        arguments.extend(["--features", "planted", "--profile", "sim", "--"]);
         arguments.extend(options.arguments.iter().map(String::as_str));
         cargo(root, &arguments, &[])
     });
@@ -53,16 +43,5 @@ mod tests {
         let given = ["--seed", "7", "--planted", "ForgottenSegment"];
         let parsed = Arguments::parse_from(["sim"].iter().chain(&given));
         assert_eq!(parsed.sim.arguments, given);
-    }
-
-    #[test]
-    fn faults_are_compiled_in_only_when_an_argument_needs_them() {
-        let needs = |given| {
-            Arguments::parse_from(["sim", given])
-                .sim
-                .needs_planted_faults()
-        };
-        assert!(needs("--all-planted") && needs("--planted") && needs("--planted=StaleFetch"));
-        assert!(!needs("--lost-disks"));
     }
 }

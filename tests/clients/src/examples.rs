@@ -19,7 +19,7 @@ use rustix::process::Signal;
 
 use crate::cluster::Cluster;
 use crate::compat::clients::{self, Client};
-use crate::kafka::{Distribution, ReleaseLine};
+use crate::kafka::{Distribution, ReleaseLine, SHORT_RUN_FLAGS};
 use crate::process::{Guarded, ended, must, signal};
 use crate::steps::{Outcome, Steps};
 use crate::users::PASSWORD;
@@ -76,7 +76,12 @@ fn compile(root: &Path, class: &str) -> Result<[Vec<OsString>; 3]> {
     let (name, target) = (class.to_lowercase(), root.join("target/compat/examples"));
     let source = |file: String| root.join("examples/clients").join(file);
     let kafka = Distribution::fetch(root, ReleaseLine::Newest)?;
-    let java = kafka.compile(&[source(format!("{class}.java"))], &target, &[], class)?;
+    let java = kafka.compile(
+        &[source(format!("{class}.java"))],
+        &target,
+        &SHORT_RUN_FLAGS,
+        class,
+    )?;
     let python = vec![
         clients::environment(root)?.into(),
         source(format!("{name}.py")).into(),

@@ -54,7 +54,7 @@ pub fn run(steps: &mut Steps, options: &KubernetesOptions) {
             return Ok(Outcome::Skipped(missing));
         }
         let dlog = options.dlog.clone();
-        let dlog = dlog.map_or_else(|| server::build(root), Ok)?;
+        let dlog = dlog.map_or_else(|| server::build_for_load(root), Ok)?;
         let folder = root.join("target/kubernetes");
         let programs = conda::programs(&folder.join("programs"), &CLUSTER)?;
         let requirements = [root.join("tests/kubernetes/requirements.txt")];

@@ -11,11 +11,40 @@ pub use dlog_launch::server::{
 use crate::process::must;
 use crate::steps::cargo;
 
-/// Builds the program for tests: optimised, but quick to build.
+/// Builds the unoptimised binary that the Rust tests use.
 ///
 /// # Errors
 /// When cargo fails.
 pub fn build(root: &Path) -> Result<PathBuf> {
+    // Cargo compiles a crate again if its features differ. With the workspace and one small example, it selects the features of
+    // `cargo xtask test`, including those of dev-dependencies.
+    cargo(
+        root,
+        &[
+            "build",
+            "--locked",
+            "--workspace",
+            "--bin=dlog",
+            "--example=embedded",
+        ],
+        &[],
+    )?;
+    Ok(binary_in(root, "debug"))
+}
+
+/// Builds an optimised binary incrementally, for tests whose load is too heavy for [`build`].
+///
+/// # Errors
+/// When cargo fails.
+pub fn build_for_load(root: &Path) -> Result<PathBuf> {
+    build_profile(root, "load")
+}
+
+/// Builds the binary of `cargo build --release`, for measurements whose baseline uses that profile.
+///
+/// # Errors
+/// When cargo fails.
+pub fn build_release(root: &Path) -> Result<PathBuf> {
     build_profile(root, "release")
 }
 
@@ -37,8 +66,13 @@ fn build_profile(root: &Path, profile: &str) -> Result<PathBuf> {
         "dlog",
     ];
     cargo(root, &arguments, &[])?;
+    Ok(binary_in(root, profile))
+}
+
+/// The path of the binary in the output directory of a profile.
+pub fn binary_in(root: &Path, directory: &str) -> PathBuf {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or(root.join("target"), PathBuf::from);
-    Ok(target.join(profile).join("dlog"))
+    target.join(directory).join("dlog")
 }
 
 /// Creates a topic with the program's own command.

@@ -27,17 +27,11 @@ impl Test {
 }
 
 /// Prepares `cargo test` for the workspace.
-///
-/// Incremental files would double the target folder. Cargo writes them only for the crates of the workspace, so a later build
-/// with them reuses the dependencies.
 pub fn cargo_test(root: &Path, arguments: &[&str]) -> Command {
-    let mut all = vec!["test", "--workspace", "--locked"];
-    all.extend_from_slice(arguments);
-    let mut cargo = cargo_command(root, &all);
-    if std::env::var_os("CARGO_INCREMENTAL").is_none() {
-        cargo.env("CARGO_INCREMENTAL", "0");
-    }
-    cargo
+    cargo_command(
+        root,
+        &[&["test", "--workspace", "--locked"], arguments].concat(),
+    )
 }
 
 /// Returns the tests that these options of cargo select. Cargo also builds `dlog`, because its package has integration tests.

@@ -20,6 +20,7 @@ use dlog_test_clients::kubernetes;
 use dlog_test_clients::permissions::{self, PermissionsOptions};
 use dlog_test_clients::schemas::{self, SchemasOptions};
 use dlog_test_clients::security::{self, SecurityOptions};
+use dlog_test_clients::server;
 use dlog_test_clients::share::{self, ShareOptions};
 use dlog_test_clients::steps::Steps;
 use dlog_test_clients::watch::{self, WatchOptions};
@@ -159,7 +160,7 @@ fn run_in_child(steps: &mut Steps, part: Part) -> Result<()> {
 
 /// Runs a part in this process, and saves its steps for the parent. A failed step is no error here.
 pub fn run_here(steps: &mut Steps, part: Part) -> Result<()> {
-    let program = built_program(steps);
+    let program = server::binary_in(steps.root(), "debug");
     let (dlog, all) = (Some(program.clone()), true);
     match part {
         Part::FirstClient => {
@@ -213,7 +214,8 @@ pub fn run_here(steps: &mut Steps, part: Part) -> Result<()> {
     steps.save(&part.file(steps.root(), "json"))
 }
 
-fn doc_tests(root: &Path) -> Result<()> {
+/// Runs the examples in documentation. Crates without any set `doctest = false`.
+pub fn doc_tests(root: &Path) -> Result<()> {
     let mut cargo = catalog::cargo_test(root, &["--doc", "--no-fail-fast"]);
     let status = cargo.status().context("cannot start cargo")?;
     ensure!(status.success(), "cargo test failed ({status})");
@@ -232,13 +234,4 @@ fn clients(program: PathBuf, names: &[&str]) -> CompatOptions {
         all: true,
         write: false,
     }
-}
-
-/// The program that the first step built; building it again with optimisation would take longer than
-/// the clients do.
-fn built_program(steps: &Steps) -> PathBuf {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map(PathBuf::from);
-    target
-        .unwrap_or_else(|| steps.root().join("target"))
-        .join("debug/dlog")
 }

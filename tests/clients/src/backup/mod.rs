@@ -106,7 +106,7 @@ pub fn run(steps: &mut Steps, options: &BackupOptions) {
     let mut programs = None;
     steps.record("backup: programs", |root| {
         let dlog = options.dlog.clone();
-        let dlog = dlog.map_or_else(|| server::build(root), Ok)?;
+        let dlog = dlog.map_or_else(|| server::build_for_load(root), Ok)?;
         match Programs::prepare(root, dlog, &Library::ALL)? {
             Ok(prepared) => programs = Some(prepared),
             Err(missing) => return Ok(Outcome::Failed(missing)),

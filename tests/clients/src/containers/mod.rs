@@ -54,7 +54,7 @@ pub fn run(
             return Ok(Outcome::Skipped(missing));
         }
         let dlog = options.dlog.clone();
-        let dlog = dlog.map_or_else(|| server::build(root), Ok)?;
+        let dlog = dlog.map_or_else(|| server::build_for_load(root), Ok)?;
         let archive = archive(root, &dlog)?;
         let folder = root.join("target/containers");
         let engine = Engine::start(&folder)?;

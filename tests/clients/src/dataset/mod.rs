@@ -164,7 +164,7 @@ fn whole(root: &Path, tools: &Tools, options: &DatasetOptions) -> Result<()> {
     println!("seed {seed} (the same kills again: --seed {seed})");
     let program = match &options.dlog {
         Some(program) => program.clone(),
-        None => program::build(root)?,
+        None => program::build_for_load(root)?,
     };
     let run = Run {
         root,

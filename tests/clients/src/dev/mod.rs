@@ -33,7 +33,12 @@ pub fn run(steps: &mut Steps, options: &DevOptions) {
     let is_wanted = |trial: &&str| options.only.as_deref().is_none_or(|only| only == *trial);
     for trial in TRIALS.into_iter().filter(is_wanted) {
         steps.record(&format!("dev: {trial}"), |root| {
-            let program = || options.dlog.clone().map_or_else(|| server::build(root), Ok);
+            let program = || {
+                options
+                    .dlog
+                    .clone()
+                    .map_or_else(|| server::build_for_load(root), Ok)
+            };
             match trial {
                 "image" => return image::run(root, &program()?),
                 "start" => start::run(root, &program()?)?,

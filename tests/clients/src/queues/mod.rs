@@ -110,7 +110,11 @@ struct Bench {
 impl Bench {
     fn prepare(root: &Path, name: &str, options: &QueuesOptions) -> Result<Self> {
         let program = options.program.clone();
-        let program = program.map_or_else(|| server::build(root), Ok)?;
+        let build = match options.only.as_deref() {
+            Some("kafka" | "order") => server::build,
+            _ => server::build_release,
+        };
+        let program = program.map_or_else(|| build(root), Ok)?;
         let folder = root.join("target/queues").join(name);
         if folder.exists() {
             fs::remove_dir_all(&folder)?;

@@ -90,10 +90,14 @@ impl SecurityOptions {
 pub fn run(steps: &mut Steps, options: &SecurityOptions) {
     let mut programs = None;
     steps.record("security: programs", |root| {
-        let dlog = options
-            .dlog
-            .clone()
-            .map_or_else(|| server::build(root), Ok)?;
+        let is_load = |it: &Scenario| matches!(it, Scenario::Quotas | Scenario::Neighbours);
+        let dlog = match &options.dlog {
+            Some(binary) => binary.clone(),
+            None if options.only.is_empty() || options.only.iter().any(is_load) => {
+                server::build_for_load(root)?
+            }
+            None => server::build(root)?,
+        };
         match Programs::prepare(root, dlog)? {
             Ok(prepared) => programs = Some(prepared),
             Err(missing) => return Ok(unavailable(missing, options)),

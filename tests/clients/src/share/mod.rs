@@ -17,7 +17,7 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 
 use crate::eos::broker::Broker;
-use crate::kafka::{Distribution, ReleaseLine};
+use crate::kafka::{Distribution, ReleaseLine, SHORT_RUN_FLAGS};
 use crate::process::is_installed;
 use crate::server;
 use crate::steps::{Outcome, Steps};
@@ -117,7 +117,8 @@ impl Bench {
             root.join("tests/compat/java/src/Report.java"),
             root.join("tests/share/src"),
         ];
-        let java = distribution.compile(&sources, &folder.join("classes"), &[], "Main")?;
+        let java =
+            distribution.compile(&sources, &folder.join("classes"), &SHORT_RUN_FLAGS, "Main")?;
         Ok(Self {
             folder,
             program,

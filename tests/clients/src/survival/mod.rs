@@ -33,7 +33,7 @@ pub fn run(steps: &mut Steps, options: &SurvivalOptions) {
             let program = options
                 .dlog
                 .clone()
-                .map_or_else(|| server::build(root), Ok)?;
+                .map_or_else(|| server::build_for_load(root), Ok)?;
             // The system's temporary folder may be in memory.
             let target = root.join("target");
             std::fs::create_dir_all(&target)?;

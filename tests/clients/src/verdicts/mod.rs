@@ -62,7 +62,7 @@ pub fn run(steps: &mut Steps, options: &VerdictsOptions) {
             let dlog = options
                 .dlog
                 .clone()
-                .map_or_else(|| server::build(root), Ok)?;
+                .map_or_else(|| server::build_for_load(root), Ok)?;
             let folder = root.join("target/compat/verdicts").join(&name);
             if folder.exists() {
                 fs::remove_dir_all(&folder)?;
