@@ -52,6 +52,8 @@ fn under_attack(attack: impl FnOnce(&Server)) {
                 let going_on = || (!stop.load(Ordering::Relaxed)).then_some(address);
                 producer.write(3, going_on).unwrap();
                 written.store(producer.acknowledged.len(), Ordering::Relaxed);
+                // At full speed this client would occupy a core for the whole test.
+                std::thread::sleep(Duration::from_millis(20));
             }
             producer
         });

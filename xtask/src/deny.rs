@@ -1,26 +1,33 @@
 //! `cargo xtask deny`: checks the dependencies against `deny.toml` with cargo-deny.
 //!
-//! cargo-deny is built into the target folder the first time, without optimisation, which takes about three minutes of processor
-//! time; the check itself takes seconds. Advisories are not checked: their database is a Git repository that a build machine may
-//! not reach. `deny.toml` bans versions with known faults instead.
+//! cargo-deny comes from conda-forge. Without micromamba it is compiled into the target directory once, which takes about three CPU
+//! minutes. Advisories are not checked: their database is a Git repository that a build machine may not reach. `deny.toml` bans
+//! versions with known faults instead.
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
-use dlog_test_clients::lock;
 use dlog_test_clients::process::must;
 use dlog_test_clients::steps::{Steps, cargo};
+use dlog_test_clients::{conda, lock};
 
 const VERSION: &str = "0.22.2";
+
+/// conda-forge does not have [`VERSION`]. Both versions read `deny.toml`.
+const CONDA_PACKAGE: &str = "cargo-deny=0.19.0";
 
 /// Checks the dependencies of the workspace.
 pub fn run(steps: &mut Steps) {
     steps.step("cargo-deny", |root| {
         let folder = root.join("target/tools");
-        install(root, &folder)?;
-        let program = folder.join("bin/cargo-deny");
-        let status = Command::new(program)
+        let binaries = if conda::missing().is_none() {
+            conda::programs(&folder.join("deny"), &[CONDA_PACKAGE])?
+        } else {
+            compile(root, &folder)?;
+            folder.join("bin")
+        };
+        let status = Command::new(binaries.join("cargo-deny"))
             .args(["check", "bans", "licenses", "sources"])
             .current_dir(root)
             .status()
@@ -32,7 +39,7 @@ pub fn run(steps: &mut Steps) {
     });
 }
 
-fn install(root: &Path, folder: &Path) -> Result<()> {
+fn compile(root: &Path, folder: &Path) -> Result<()> {
     let _lock = lock::acquire(folder.join("cargo-deny"))?;
     let found = must(Command::new(folder.join("bin/cargo-deny")).arg("--version"));
     if found.is_ok_and(|version| version.ends_with(VERSION)) {

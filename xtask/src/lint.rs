@@ -8,10 +8,10 @@ use anyhow::{Result, bail};
 use dlog_test_clients::kubernetes;
 use dlog_test_clients::steps::{Steps, cargo};
 
-use crate::{api, checkers, deny, docs, features, layers, web};
+use crate::{api, checkers, deny, docs, doctests, features, layers, web};
 
-/// Runs all checks that need no test run.
-pub fn run(steps: &mut Steps) {
+/// Runs rustfmt and clippy.
+pub fn format_and_clippy(steps: &mut Steps) {
     steps.step("format", |root| {
         cargo(root, &["fmt", "--all", "--", "--check"], &[])
     });
@@ -27,16 +27,18 @@ pub fn run(steps: &mut Steps) {
         ];
         cargo(root, &arguments, &[])
     });
+}
+
+/// Runs all checks that need no test run.
+pub fn run(steps: &mut Steps) {
+    format_and_clippy(steps);
     steps.step("fuzz targets", check_fuzz_targets);
-    steps.step("public APIs", api::check);
-    steps.step("rustdoc", |root| {
-        let arguments = ["doc", "--workspace", "--no-deps", "--locked"];
-        cargo(root, &arguments, &[("RUSTDOCFLAGS", "-D warnings")])
-    });
+    steps.step("rustdoc and public APIs", api::check);
     steps.step("documents", docs::check);
     steps.step("built page", web::is_built);
     steps.step("layers of the broker", layers::check);
     steps.step("test files", no_test_is_forgotten);
+    steps.step("examples in documentation", doctests::check);
     steps.step("features of xtask", features::check);
     steps.step("python", checkers::python);
     steps.step("workflows", checkers::workflows);
@@ -54,6 +56,7 @@ fn check_fuzz_targets(root: &Path) -> Result<()> {
         "--features=lint",
         // As in the main workspace. With another level, kafka-protocol would be checked again.
         "--config=profile.dev.package.crc32c.opt-level=3",
+        "--config=profile.dev.package.tokio.opt-level=1",
         "--locked",
     ];
     let target = std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned());
@@ -68,6 +71,7 @@ fn check_fuzz_targets(root: &Path) -> Result<()> {
     let environment = [
         ("CARGO_TARGET_DIR", target.as_str()),
         ("CARGO_PROFILE_DEV_DEBUG", "false"),
+        ("CARGO_PROFILE_DEV_LTO", "off"),
         ("CUSTOM_LIBFUZZER_PATH", archive.as_str()),
     ];
     cargo(root, &arguments, &environment)

@@ -6,9 +6,11 @@
 mod api;
 mod archive;
 mod bench;
+mod check;
 mod checkers;
 mod deny;
 mod docs;
+mod doctests;
 mod features;
 mod instructions;
 mod layers;
@@ -41,6 +43,8 @@ struct Arguments {
 enum Command {
     /// Runs the quick Rust tests and one real client; with options, all other tests.
     Test(test::TestOptions),
+    /// Lints and tests the crates that a change touches, and their dependants.
+    Check(check::CheckOptions),
     /// Checks format, lints, documentation and dependencies.
     Lint,
     /// Compares the public APIs of the libraries with those of the last release. It is a part of lint.
@@ -112,6 +116,8 @@ enum Command {
     Deny,
     /// Everything that must pass before a change is merged: test --all, and lint.
     Ci(test::CiOptions),
+    /// Prints the last duration of each stage of CI, and warns about exceeded budgets.
+    Stages,
     /// Installs the clients and the browser of test --rest ahead of a run.
     Install,
     /// Runs a part of the tests for another process of xtask.
@@ -134,6 +140,7 @@ fn main() -> ExitCode {
     let mut steps = Steps::new(root);
     match arguments.command {
         Command::Test(options) => test::run(&mut steps, &options),
+        Command::Check(options) => check::run(&mut steps, &options),
         Command::Lint => lint::run(&mut steps),
         Command::Api(options) => steps.step("public APIs", |root| api::run(root, &options)),
         Command::Docs => steps.step("documents", docs::write),
@@ -171,6 +178,10 @@ fn main() -> ExitCode {
         Command::Kafka(options) => steps.step("kafka", |root| kafka::run(root, &options)),
         Command::Deny => deny::run(&mut steps),
         Command::Ci(options) => test::ci(&mut steps, &options),
+        Command::Stages => {
+            print!("{}", test::stages::report(steps.root()));
+            return ExitCode::SUCCESS;
+        }
         Command::Install => test::install(&mut steps),
         Command::Part { part } => match test::part::run_here(&mut steps, part) {
             Ok(()) => return ExitCode::SUCCESS,

@@ -5,18 +5,27 @@
 use std::path::Path;
 use std::process::Command;
 
+use dlog_sim::{Feature, Features};
+
+/// Seeds for one, three and four machines that CI runs with the default options.
+const DEFAULT_LENGTH_SEEDS: [u64; 3] = [2951, 1112, 257];
+
 fn simulation() -> Command {
     Command::new(env!("CARGO_BIN_EXE_dlog-sim"))
 }
 
-/// Runs a seed twice, and compares every byte on the network and the whole history.
 fn is_repeated(nodes: &str, further: &[&str]) {
+    is_repeated_for("5", nodes, further);
+}
+
+/// Runs a seed twice, and compares every byte on the network and the whole history.
+fn is_repeated_for(work: &str, nodes: &str, further: &[&str]) {
     let folder = tempfile::tempdir().unwrap();
     let run = |name: &str| {
         let file = |kind: &str| folder.path().join(format!("{name}.{kind}"));
         let (history, trace) = (file("history"), file("trace"));
         let mut command = simulation();
-        command.args(["--seed", "7", "--nodes", nodes, "--work", "5", "--history"]);
+        command.args(["--seed", "7", "--nodes", nodes, "--work", work, "--history"]);
         command
             .arg(&history)
             .arg("--trace")
@@ -48,6 +57,29 @@ fn survives_lost_disks(seed: &str, nodes: &str, work: &str) {
     let mut command = simulation();
     command.args(["--seed", seed, "--nodes", nodes, "--work", work]);
     assert!(command.arg("--lost-disks").status().unwrap().success());
+}
+
+#[test]
+fn fixed_seeds_with_all_features_pass_at_the_default_length() {
+    for feature in Feature::all() {
+        let mut drawn = DEFAULT_LENGTH_SEEDS.into_iter().map(Features::draw);
+        assert!(drawn.any(|it| it.has(feature)), "no seed draws {feature}");
+    }
+    for seed in DEFAULT_LENGTH_SEEDS {
+        let status = simulation().arg(format!("--seed={seed}")).status();
+        assert!(status.unwrap().success());
+    }
+}
+
+/// The accidents only add waiting time to the code of `tiering`.
+#[test]
+fn the_same_seed_gives_the_same_run_with_all_features_together() {
+    let features = Features::from_iter(Feature::all());
+    is_repeated_for(
+        "1",
+        "3",
+        &[&format!("--with={features}"), "--without=accidents"],
+    );
 }
 
 #[test]

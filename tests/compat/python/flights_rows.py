@@ -9,11 +9,17 @@ import sys
 import pyarrow.parquet
 
 
+def encoded(name, column):
+    """The fields of a column as JSON. Values repeat often, so each distinct one is encoded once."""
+    values = column.to_pylist()
+    texts = {value: f"{json.dumps(name)}:{json.dumps(value)}" for value in set(values)}
+    return map(texts.get, values)
+
+
 def lines(table, first):
-    names = [json.dumps(name) for name in table.column_names]
-    columns = [column.to_pylist() for column in table.columns]
+    columns = map(encoded, table.column_names, table.columns)
     for number, row in enumerate(zip(*columns), first):
-        fields = ",".join(f"{name}:{json.dumps(value)}" for name, value in zip(names, row))
+        fields = ",".join(row)
         yield f"{number}\t{{{fields}}}\n"
 
 

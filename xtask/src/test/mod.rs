@@ -1,15 +1,17 @@
 //! `cargo xtask test`: the quick Rust tests and one real client. Options add the short runs of everything else, and the long runs.
 //!
 //! This file decides which tests run at the same time. `catalog` finds the Rust tests, `slow` sorts them, and `runner` runs them.
-//! Each other short test is a `part`.
+//! Each other short test is a `part`. `stages` compares the durations with their budgets.
 
 mod catalog;
 pub mod part;
 mod pool;
 mod runner;
 mod slow;
+pub mod stages;
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::thread;
 
@@ -25,6 +27,7 @@ use dlog_test_clients::{
 use crate::{archive, instructions, lint, sim, systems, ui};
 use part::Phase;
 use slow::Suites;
+use stages::timed;
 
 /// Most Rust tests wait for processes that they have started, not for a processor.
 const TESTS_PER_CORE: usize = 2;
@@ -63,9 +66,11 @@ pub struct CiOptions {
 
 /// Runs the chosen tests.
 pub fn run(steps: &mut Steps, options: &TestOptions) {
-    let Some(suites) = build(steps) else { return };
+    let mut suites = None;
+    timed(steps, "build-tests", |steps| suites = build(steps));
+    let Some(suites) = suites else { return };
     if !options.rest {
-        quick(steps, &suites);
+        timed(steps, "quick-tests", |steps| quick(steps, &suites));
     }
     if options.rest || options.all || options.long {
         rest(steps, &suites);
@@ -73,6 +78,7 @@ pub fn run(steps: &mut Steps, options: &TestOptions) {
         steps.set_hint(HINT);
     }
     if options.long {
+        runner::run(steps, "long", &suites.long, cores());
         long(steps);
     }
 }
@@ -84,14 +90,30 @@ pub fn ci(steps: &mut Steps, options: &CiOptions) {
         return;
     };
     if !options.rest {
-        quick(steps, &suites);
+        timed(steps, "quick-tests", |steps| quick(steps, &suites));
     }
     // The lint reuses the build scripts and macros in the target folder. It locks that folder, so no test of `rest` may build.
     pool::both(
         steps,
         |steps| rest(steps, &suites),
-        |steps| part::run_phase(steps, Phase::Background, 1),
+        |steps| {
+            timed(steps, "lint", |steps| {
+                part::run_phase(steps, Phase::Background, 1)
+            })
+        },
     );
+}
+
+/// Runs the quick Rust tests of the packages in these directories, and optionally their slow ones.
+pub fn run_packages(steps: &mut Steps, directories: &BTreeSet<PathBuf>, includes_slow: bool) {
+    let Some(suites) = build(steps) else { return };
+    let mut tests = Vec::new();
+    if includes_slow {
+        tests.extend(suites.waiting.into_iter().chain(suites.computing));
+    }
+    tests.extend(suites.quick);
+    tests.retain(|test| directories.contains(&test.folder));
+    runner::run(steps, "affected", &tests, TESTS_PER_CORE * cores());
 }
 
 /// Runs the tests that start the program, with the code that systems other than Linux get.
@@ -163,21 +185,29 @@ fn rest(steps: &mut Steps, suites: &Suites) {
     pool::both(
         steps,
         |steps| {
-            runner::run(steps, "waiting", &suites.waiting, TESTS_PER_CORE * cores());
-            part::run_phase(steps, Phase::Shared, cores().min(MAX_PARTS));
+            timed(steps, "waiting-tests", |steps| {
+                runner::run(steps, "waiting", &suites.waiting, TESTS_PER_CORE * cores());
+            });
+            timed(steps, "shared-parts", |steps| {
+                part::run_phase(steps, Phase::Shared, cores().min(MAX_PARTS));
+            });
             drop(reservation);
         },
         |steps| {
-            runner::run_staggered(
-                steps,
-                "computing",
-                &suites.computing,
-                cores(),
-                wait_for_core,
-            );
+            timed(steps, "computing-tests", |steps| {
+                runner::run_staggered(
+                    steps,
+                    "computing",
+                    &suites.computing,
+                    cores(),
+                    wait_for_core,
+                );
+            });
         },
     );
-    part::run_phase(steps, Phase::Alone, 1);
+    timed(steps, "exclusive-parts", |steps| {
+        part::run_phase(steps, Phase::Alone, 1);
+    });
 }
 
 fn cores() -> usize {
@@ -207,7 +237,7 @@ fn long(steps: &mut Steps) {
     dev::run(steps, &parsed(""));
     systems::run(steps, &parsed(""));
     for arguments in [
-        "--minutes 20 --work 10",
+        "--minutes 20",
         "--minutes 10 --plain",
         "--minutes 10 --lost-disks --work 5",
         "--minutes 10 --tiered --work 5",

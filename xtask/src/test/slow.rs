@@ -16,6 +16,8 @@ pub struct Suites {
     pub waiting: Vec<Test>,
     /// Slow tests that keep a core busy.
     pub computing: Vec<Test>,
+    /// Tests that repeat the check of another test with further inputs. CI leaves them out.
+    pub long: Vec<Test>,
 }
 
 /// Moves each test into the suite of the first entry that matches it, in the order of the list.
@@ -27,8 +29,11 @@ pub fn split(mut tests: Vec<Test>, list: &str) -> Result<Suites> {
             Some(("quick", pattern)) => (&mut suites.quick, pattern),
             Some(("waiting", pattern)) => (&mut suites.waiting, pattern),
             Some(("computing", pattern)) => (&mut suites.computing, pattern),
+            Some(("long", pattern)) => (&mut suites.long, pattern),
             _ => {
-                bail!("xtask/slow-tests.txt: {line:?} must begin with quick, waiting or computing")
+                bail!(
+                    "xtask/slow-tests.txt: {line:?} must begin with quick, waiting, computing or long"
+                )
             }
         };
         let before = suite.len();
