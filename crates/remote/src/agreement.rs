@@ -20,6 +20,8 @@ pub struct LogFacts {
     pub is_compacted: bool,
     /// Compaction may have removed records before this offset.
     pub holes_before: i64,
+    /// This replica has compacted the log up to this offset, possibly under an earlier policy.
+    pub compacted_before: i64,
     /// Compaction has removed tombstones or end markers before this offset.
     pub deleted_before: i64,
 }
@@ -29,7 +31,8 @@ impl LogFacts {
     /// whose successors are not copied yet.
     pub fn has_passed(&self, offset: i64) -> bool {
         let offset = offset.max(self.start);
-        self.deleted_before > offset || (self.is_compacted && self.holes_before > offset)
+        self.deleted_before.max(self.compacted_before) > offset
+            || (self.is_compacted && self.holes_before > offset)
     }
 }
 
@@ -137,6 +140,25 @@ pub fn needs_whole_copy(manifest: &Manifest, log: &LogFacts, limits: &Limits, no
 mod tests {
     use super::*;
     use crate::{Content, Periods};
+
+    #[test]
+    fn compaction_has_passed_the_copies_even_if_the_policy_has_changed_since() {
+        let log = LogFacts {
+            is_compacted: false,
+            holes_before: 40,
+            compacted_before: 40,
+            ..LogFacts::default()
+        };
+        assert!(log.has_passed(39) && !log.has_passed(40));
+        // Mirrors and restores also leave gaps, but no later record replaces a missing one.
+        assert!(
+            !LogFacts {
+                compacted_before: 0,
+                ..log
+            }
+            .has_passed(39)
+        );
+    }
 
     /// Segments of 1 MiB that end at 10, 20 and 30. The log had 35 records.
     fn manifest() -> Manifest {

@@ -24,6 +24,7 @@ pub(super) fn facts(log: &Log) -> LogFacts {
         size_bytes: log.size_bytes(),
         is_compacted: log.config().cleanup.compact,
         holes_before: log.holes_before().min(end),
+        compacted_before: log.compacted_before().min(end),
         deleted_before: log.deleted_before().min(end),
     }
 }
