@@ -82,7 +82,8 @@ impl Watch {
         self.last.resize(machines.len(), None);
         let mut has_changed = false;
         for (at, machine) in machines.iter().enumerate() {
-            let Some(server) = machine.server() else {
+            // A server that shuts down still completes commands, such as the start of a restore.
+            let Some(server) = machine.server_until_its_end() else {
                 continue;
             };
             let state = server.cluster.controller.state();

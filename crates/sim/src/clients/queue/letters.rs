@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use dlog_broker::share::store::STATE_TOPIC;
 use dlog_client::ClientError;
-use dlog_share::codec::{RecordKey, SnapshotValue, decode_key};
-use dlog_share::{Delivered, ShareKey};
+use dlog_share::codec::{RecordKey, SnapshotValue, UpdateValue, decode_key};
+use dlog_share::{Delivered, DeliveryState, ShareKey};
 use dlog_storage::record::Record;
 
 use super::Queue;
@@ -151,20 +151,34 @@ impl Queue {
     }
 
     /// Checks that the window bounds each snapshot: only unfinished records separate its finished ranges.
+    ///
+    /// A gap beside a dead letter is the exception. A new leader writes pending dead letters at once, before its scan has found the
+    /// gaps in the state that it has loaded. The scan stores those gaps later.
     fn check_snapshots(&self, ledger: &Ledger, key: &ShareKey, known: &Committed) {
-        let wanted = RecordKey::Snapshot(key.clone());
-        let is_wanted = |it: &&Record| {
-            it.key
-                .as_ref()
-                .is_some_and(|it| decode_key(it).is_ok_and(|it| it == wanted))
-        };
-        for value in records_of(ledger, STATE_TOPIC)
-            .filter(is_wanted)
-            .filter_map(|it| it.value.as_ref())
-        {
-            let batches = SnapshotValue::decode(value)
-                .expect("a snapshot is readable")
-                .batches;
+        let mut dead_letters = BTreeSet::new();
+        for record in records_of(ledger, STATE_TOPIC) {
+            let (Some(Ok(kind)), Some(value)) =
+                (record.key.as_ref().map(|it| decode_key(it)), &record.value)
+            else {
+                continue;
+            };
+            let batches = match &kind {
+                RecordKey::Snapshot(it) if it == key => {
+                    SnapshotValue::decode(value).map(|it| it.batches)
+                }
+                RecordKey::Update(it) if it == key => {
+                    UpdateValue::decode(value).map(|it| it.batches)
+                }
+                _ => continue,
+            }
+            .expect("the stored state is readable");
+            let pending = batches
+                .iter()
+                .filter(|it| matches!(it.delivered.state, DeliveryState::Archiving(_)));
+            dead_letters.extend(pending.flat_map(|it| it.first..=it.last));
+            if matches!(kind, RecordKey::Update(_)) {
+                continue;
+            }
             let is_bounded = batches.len() as i64 <= 2 * (self.settings.window + MAX_BATCH);
             assert!(
                 is_bounded,
@@ -175,9 +189,11 @@ impl Queue {
                 .windows(2)
                 .filter(|pair| pair.iter().all(|it| it.delivered == Delivered::FINISHED))
             {
+                let is_beside_dead_letter =
+                    dead_letters.contains(&pair[0].last) || dead_letters.contains(&pair[1].first);
                 let mut between = pair[0].last + 1..pair[1].first;
                 assert!(
-                    !between.all(|it| self.is_left_out(known, it)),
+                    is_beside_dead_letter || !between.all(|it| self.is_left_out(known, it)),
                     "a snapshot of {key} lacks the gap in {pair:?}"
                 );
             }
