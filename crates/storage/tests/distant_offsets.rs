@@ -166,7 +166,7 @@ fn an_overflowed_segment_is_recovered_sealed_compacted_and_truncated() {
             assert_eq!(report.compacted_before, last + 1);
         });
         check(earlier, &|log| {
-            assert_eq!(log.truncate_to(*last).unwrap(), *last)
+            assert_eq!(log.truncate_to(*last).unwrap(), *last);
         });
         check(earlier, &|_| ());
     }

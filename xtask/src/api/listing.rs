@@ -54,7 +54,7 @@ pub fn of_library<'a>(index: &'a Index, library: &str, exempt: &'a str) -> Api<'
         match (target, paths.get(&target)) {
             _ if !followed.insert(target) => {}
             (Target::Dependency { user, name }, _) => {
-                listing.api.dependencies.extend([(user, name)])
+                listing.api.dependencies.insert((user, name));
             }
             (Target::Workspace(_), Some(paths)) => paths
                 .iter()

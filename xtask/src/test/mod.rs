@@ -98,8 +98,8 @@ pub fn ci(steps: &mut Steps, options: &CiOptions) {
         |steps| rest(steps, &suites),
         |steps| {
             timed(steps, "lint", |steps| {
-                part::run_phase(steps, Phase::Background, 1)
-            })
+                part::run_phase(steps, Phase::Background, 1);
+            });
         },
     );
 }

@@ -150,7 +150,7 @@ impl LogCore {
             if !is_planted(Fault::ForgottenSegment) {
                 writer.unsynced.push(old.clone());
             }
-            writer.unstored.push(old.clone());
+            writer.unstored.push(old);
         }
         let segments = self.segments.load();
         let end = segments.len();
