@@ -18,12 +18,13 @@ use crate::archive::{Archive, all};
 use crate::error::{Error, Result};
 use crate::manifests::OpenManifest;
 use crate::newest::piece_of;
+use crate::topic::plan_name;
 
 /// Number of metadata objects that stay.
 const KEPT_METADATA: usize = 10;
 
-/// Shortest time for which an unused plan stays. The command that starts its restore may wait for a controller, and that wait does
-/// not depend on `dlog.remote.delete.delay.ms`.
+/// Shortest time for which the plan of a topic stays before its restore starts. The command may wait for a controller, and that wait
+/// does not depend on `dlog.remote.delete.delay.ms`.
 const MIN_PLAN_AGE_MS: i64 = 600_000;
 
 /// Number of tails whose directories are in memory at a time.
@@ -88,7 +89,10 @@ pub async fn backups(archive: &Archive, owner: &impl Owner) -> Result<()> {
                 false
             }
             Ok(Some(backup)) if backup.kind == BackupKind::Plan => {
-                age_ms >= periods.day_ms().max(MIN_PLAN_AGE_MS)
+                let may_start = age_ms < MIN_PLAN_AGE_MS
+                    && backup.name == plan_name(backup.id)
+                    && image.topic_by_id(backup.id).is_none();
+                age_ms >= periods.day_ms() && !may_start
             }
             // A shorter delay than at the time of the backup deletes its segments earlier.
             Ok(Some(backup)) => backup

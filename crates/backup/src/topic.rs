@@ -104,11 +104,16 @@ pub async fn write_plan(
     partitions: Vec<PartitionCopy>,
     now_ms: i64,
 ) -> Result<String> {
-    let plan = NewBackup::plan(format!("restore-{}", new_id.simple()), new_id, now_ms);
+    let plan = NewBackup::plan(plan_name(new_id), new_id, now_ms);
     Ok(archive
         .write_backup(plan, &MetadataImage::default(), partitions)
         .await?
         .name)
+}
+
+/// The name of the plan whose restore creates the topic with this id.
+pub(crate) fn plan_name(new_id: Uuid) -> String {
+    format!("restore-{}", new_id.simple())
 }
 
 fn nothing_of(name: &str, source: &Source) -> Error {
