@@ -197,7 +197,7 @@ impl LogCore {
             self.checkpoint()?;
         }
         let segments = self.segments.load();
-        let inputs = segments
+        let inputs: Vec<_> = segments
             .iter()
             .zip(segments.iter().skip(1))
             .filter(|(segment, _)| segment.base_offset() < range.end)
@@ -206,6 +206,10 @@ impl LogCore {
                 end: next.base_offset(),
             })
             .collect();
+        // Retention or DeleteRecords may have deleted the whole range meanwhile.
+        if inputs.is_empty() {
+            return Ok(None);
+        }
         let run = Run {
             config,
             options,
