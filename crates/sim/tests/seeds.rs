@@ -60,15 +60,31 @@ fn survives_lost_disks(seed: &str, nodes: &str, work: &str) {
 }
 
 #[test]
-fn fixed_seeds_with_all_features_pass_at_the_default_length() {
+fn the_fixed_seeds_draw_every_feature() {
     for feature in Feature::all() {
         let mut drawn = DEFAULT_LENGTH_SEEDS.into_iter().map(Features::draw);
         assert!(drawn.any(|it| it.has(feature)), "no seed draws {feature}");
     }
-    for seed in DEFAULT_LENGTH_SEEDS {
-        let status = simulation().arg(format!("--seed={seed}")).status();
-        assert!(status.unwrap().success());
-    }
+}
+
+fn passes(seed: u64) {
+    let status = simulation().arg(format!("--seed={seed}")).status();
+    assert!(status.unwrap().success());
+}
+
+#[test]
+fn default_length_run_of_one_node() {
+    passes(DEFAULT_LENGTH_SEEDS[0]);
+}
+
+#[test]
+fn default_length_run_of_three_nodes() {
+    passes(DEFAULT_LENGTH_SEEDS[1]);
+}
+
+#[test]
+fn default_length_run_of_four_nodes() {
+    passes(DEFAULT_LENGTH_SEEDS[2]);
 }
 
 /// The accidents only add waiting time to the code of `tiering`.
