@@ -7,7 +7,7 @@ use cargo_metadata::MetadataCommand;
 
 use crate::docs::{collect, read};
 
-/// Fails if a library contains an example that `cargo test --doc` would not run.
+/// Fails if a library contains an example that `cargo test` would not run.
 pub fn check(root: &Path) -> Result<()> {
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec()?;
     let targets = metadata.packages.iter().flat_map(|it| &it.targets);

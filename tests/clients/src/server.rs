@@ -25,6 +25,7 @@ pub fn build(root: &Path) -> Result<PathBuf> {
             "--locked",
             "--workspace",
             "--bin=dlog",
+            "--bin=xtask",
             "--example=embedded",
         ],
         &[],

@@ -216,7 +216,9 @@ pub fn run_here(steps: &mut Steps, part: Part) -> Result<()> {
 
 /// Runs the examples in documentation. Crates without any set `doctest = false`.
 pub fn doc_tests(root: &Path) -> Result<()> {
-    let mut cargo = catalog::cargo_test(root, &["--doc", "--no-fail-fast"]);
+    // `--doc` ignores that setting, and its smaller dependency graph makes Cargo compile the broker again. So this selects the
+    // default targets, and filters by name: only the names of documentation tests contain a line number.
+    let mut cargo = catalog::cargo_test(root, &["--no-fail-fast", "--quiet", "--", "(line"]);
     let status = cargo.status().context("cannot start cargo")?;
     ensure!(status.success(), "cargo test failed ({status})");
     Ok(())
