@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use common::{Client, Server, batch, config, now_ms, topic_name};
 use dlog_env::Env;
+use dlog_storage::record::BatchBuilder;
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
@@ -58,4 +59,24 @@ async fn records_expire_when_their_time_comes_and_after_a_change_of_settings() {
     until_log_start_is(&mut client, "kept", 0).await;
     client.alter(2, "kept", "retention.ms", "3600000").await;
     until_log_start_is(&mut client, "kept", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_retry_of_a_batch_with_old_timestamps_is_not_appended_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = config(dir.path());
+    config.set("log.retention.check.interval.ms", "1");
+    config.set("log.retention.ms", "1");
+    let server = Server::launch(Env::real(), config, dir).await;
+    let mut client = server.client().await;
+    client.topic("backfill").await;
+    let mut old = BatchBuilder::new().producer(1, 0, 0);
+    let last_week_ms = now_ms() - 7 * 86_400_000;
+    old.push(last_week_ms, None, Some(b"v"), &[]).unwrap();
+    let old = old.build().unwrap();
+    client.produce("backfill", 0, old.clone()).await;
+    // The check that deletes the record also expires producers.
+    until_log_start_is(&mut client, "backfill", 1).await;
+    let retry = client.produce("backfill", 0, old).await;
+    assert_eq!((retry.error, retry.offset), (0, 0));
 }

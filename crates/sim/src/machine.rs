@@ -60,10 +60,7 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 /// Further settings of a run in which records are deleted or offloaded.
-const DELETING: &[(&str, &str)] = &[
-    ("log.retention.check.interval.ms", "100"),
-    ("producer.id.expiration.ms", "9223372036854775807"),
-];
+const DELETING: &[(&str, &str)] = &[("log.retention.check.interval.ms", "100")];
 
 /// Further settings of a secured run.
 const SECURED: &[(&str, &str)] = &[

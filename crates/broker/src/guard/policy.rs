@@ -92,6 +92,11 @@ pub enum Level {
 }
 
 impl Level {
+    /// Whether the disk is so full that freeing space comes before other concerns.
+    pub(crate) fn needs_space(self) -> bool {
+        self >= Self::Throttle
+    }
+
     /// The name for logs and people.
     pub fn name(self) -> &'static str {
         match self {

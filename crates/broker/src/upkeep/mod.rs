@@ -178,7 +178,7 @@ fn do_due_work(state: &Weak<HostState>, work: Option<&UpkeepWork>, due: &mut Tim
 /// stays nearly full.
 fn check_disk(state: &Arc<HostState>, due: &mut Timetable, rose: bool) {
     let rose = state.guard.check(state) || rose;
-    let pressed = state.guard.level() >= Level::Throttle && due.pressure <= Instant::now();
+    let pressed = state.guard.level().needs_space() && due.pressure <= Instant::now();
     if rose || pressed {
         apply_retention(state);
         state.compaction.hurry();
@@ -212,11 +212,7 @@ fn apply_retention(state: &HostState) {
 /// Applies retention to a partition. Returns when to visit it again if it does not change.
 fn visit(state: &HostState, partition: &Partition, log: &Log, now_ms: i64) -> Option<i64> {
     let idle_ms = state.settings().upkeep.producer_id_expiration_ms;
-    log.expire_producers(now_ms.saturating_sub(idle_ms));
-    let oldest_ms = log.oldest_producer_ms();
-    // The longest time is "never".
-    let kept_ms = idle_ms.saturating_add(1);
-    let producer_ms = oldest_ms.map(|oldest_ms| oldest_ms.saturating_add(kept_ms));
+    let producer_ms = log.expire_idle_producers(now_ms, idle_ms);
     let segment_ms = match state.remote.apply_retention(partition, log, now_ms) {
         Ok(report) => {
             if report.segments > 0 {

@@ -454,7 +454,15 @@ impl LogCore {
         self.writer.lock().producers.len()
     }
 
-    /// Forgets producers that have not written since `before_ms` (Unix ms); returns how many.
+    /// Removes the producers that have been idle for `expiration_ms`, and keeps active ones whatever their timestamps are. Returns
+    /// when to call it again if the log does not change. For the broker.
+    #[doc(hidden)]
+    pub fn expire_idle_producers(&self, now_ms: i64, expiration_ms: i64) -> Option<i64> {
+        let mut writer = self.writer.lock();
+        writer.producers.expire_idle(now_ms, expiration_ms)
+    }
+
+    /// Removes the producers whose last batch has a timestamp before `before_ms` (Unix ms), and returns their number.
     pub fn expire_producers(&self, before_ms: i64) -> usize {
         self.writer.lock().producers.expire(before_ms)
     }

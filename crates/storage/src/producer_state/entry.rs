@@ -81,6 +81,8 @@ pub(crate) struct ProducerState {
     offset_delta: i32,
     coordinator_epoch: i32,
     epoch: i16,
+    /// Number of checks for idle producers since the last write.
+    idle_checks: u8,
 }
 
 impl ProducerState {
@@ -93,7 +95,20 @@ impl ProducerState {
             offset_delta: 0,
             coordinator_epoch: -1,
             epoch,
+            idle_checks: 0,
         }
+    }
+
+    pub(super) fn idle_checks(&self) -> u8 {
+        self.idle_checks
+    }
+
+    pub(super) fn count_idle_check(&mut self) {
+        self.idle_checks = self.idle_checks.saturating_add(1);
+    }
+
+    pub(super) fn reset_idle_checks(&mut self) {
+        self.idle_checks = 0;
     }
 
     pub(crate) fn epoch(&self) -> i16 {

@@ -10,6 +10,7 @@
 //! never decrease; a producer with an open transaction is never forgotten.
 
 mod entry;
+mod expiration;
 mod open;
 mod snapshot;
 mod verify;
@@ -113,6 +114,8 @@ pub(crate) struct ProducerStates {
     verifying: Verifications,
     /// Number of producers above which eviction runs again.
     evict_above: usize,
+    /// Earliest time of the next check for idle producers, Unix ms.
+    next_idle_check_ms: i64,
 }
 
 impl ProducerStates {
@@ -341,6 +344,7 @@ impl ProducerStates {
             .entry(header.producer_id)
             .or_insert_with(|| ProducerState::new(header.producer_epoch));
         state.raise_epoch(header.producer_epoch);
+        state.reset_idle_checks();
         state
     }
 
@@ -391,25 +395,6 @@ impl ProducerStates {
         self.open.iter_mut().filter(|open| open.place.is_none())
     }
 
-    /// Forgets producers whose last batch is older than `before_ms` and that have no open transaction.
-    pub(crate) fn expire(&mut self, before_ms: i64) -> usize {
-        let (count, open) = (self.by_id.len(), &self.open);
-        self.by_id
-            .retain(|id, state| state.last_timestamp_ms() >= before_ms || open.get(*id).is_some());
-        self.evict_above = 0;
-        self.shrink();
-        count - self.by_id.len()
-    }
-
-    /// Lowest last timestamp of all producers without an open transaction.
-    pub(crate) fn idle_since_ms(&self) -> Option<i64> {
-        let idle = self
-            .by_id
-            .iter()
-            .filter(|(id, _)| self.open.get(**id).is_none());
-        idle.map(|(_, state)| state.last_timestamp_ms()).min()
-    }
-
     /// Forgets the producers with the lowest last offsets when there are more than `max`, except those with
     /// an open transaction. Forgets a few more than necessary, because each run looks at all producers.
     pub(crate) fn evict(&mut self, max: usize) -> usize {
@@ -433,13 +418,6 @@ impl ProducerStates {
         }
         self.evict_above = self.by_id.len() + slack;
         go
-    }
-
-    /// Frees the memory of forgotten producers.
-    fn shrink(&mut self) {
-        if self.by_id.len() < self.by_id.capacity() / 4 {
-            self.by_id.shrink_to_fit();
-        }
     }
 
     /// All producers, by id.

@@ -334,3 +334,47 @@ fn what_a_coordinator_writes_has_no_sequence_and_is_never_a_repetition() {
     end(&mut states, 7, 5, 13, false);
     assert!(!states.is_verified(7, 4, guard), "a marker came between");
 }
+
+const HOUR: i64 = 3_600_000;
+const DAY: i64 = 24 * HOUR;
+
+#[test]
+fn a_producer_with_old_timestamps_expires_only_after_an_idle_hour() {
+    let mut states = ProducerStates::default();
+    let mut now = 100 * DAY;
+    for sequence in 0..5 {
+        now += HOUR;
+        states.record(&header(0, sequence, 1, sequence.into()), PLACE, now);
+        assert_eq!(states.expire_idle(now, DAY), Some(now + HOUR));
+    }
+    // Frequent calls do not shorten the period.
+    for later in [0, 1, HOUR - 1] {
+        assert_eq!(states.expire_idle(now + later, DAY), Some(now + HOUR));
+    }
+    assert!(states.has(7));
+    assert_eq!(states.expire_idle(now + HOUR, DAY), None);
+    assert!(states.is_empty());
+}
+
+#[test]
+fn a_producer_with_current_timestamps_expires_on_time_unless_its_transaction_is_open() {
+    let mut states = ProducerStates::default();
+    states.record(&header(0, 0, 1, 0), PLACE, 5);
+    states.record(&transactional(8, 0, 0, 1), PLACE, 5);
+    for now in [5, 2 * HOUR, DAY + 5] {
+        assert_eq!(states.expire_idle(now, DAY), Some(DAY + 6));
+    }
+    assert_eq!(states.expire_idle(DAY + 6, i64::MAX), Some(i64::MAX));
+    assert_eq!(states.expire_idle(DAY + 6, DAY), None);
+    assert!(!states.has(7) && states.has(8));
+}
+
+#[test]
+fn the_grace_period_follows_a_shorter_expiration_and_a_corrected_clock() {
+    let mut states = ProducerStates::default();
+    states.record(&header(0, 0, 1, 0), PLACE, 5);
+    states.expire_idle(900 * DAY, DAY);
+    assert_eq!(states.expire_idle(2 * DAY, DAY), Some(2 * DAY + HOUR));
+    assert_eq!(states.expire_idle(2 * DAY, 10), Some(2 * DAY + 10));
+    assert_eq!(states.expire_idle(2 * DAY + 10, 10), None);
+}
