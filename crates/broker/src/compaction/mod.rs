@@ -385,10 +385,7 @@ fn run(compaction: &Compaction, taken: &CompactableLog, found: &Cleanable, setti
         map_load_factor: settings.load_factor,
         hash_key: compaction.hash_key,
     };
-    let needs_space = matches!(
-        compaction.node.guard.level(),
-        Level::Throttle | Level::Refuse
-    );
+    let needs_space = compaction.node.guard.level().needs_space();
     let meter = Meter {
         node: &compaction.node,
         pace: &compaction.pace,

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::append_rate::{AppendRate, reads_ahead};
-use crate::guard::Level;
 use crate::node::NodeState;
 use crate::throttle::Throttle;
 
@@ -76,7 +75,7 @@ impl Pace {
             };
         }
         // Clients need free space more than speed then.
-        let is_pressed = matches!(node.guard.level(), Level::Throttle | Level::Refuse);
+        let is_pressed = node.guard.level().needs_space();
         let allowed = if is_behind || is_pressed {
             f64::MAX
         } else {

@@ -157,7 +157,7 @@ impl DiskGuard {
         let level = self.level();
         // Logs write zeros ahead of appends only while there is enough space.
         let shared = &state.env.shared;
-        let saves_space = level >= Level::Throttle;
+        let saves_space = level.needs_space();
         shared.saves_space.store(saves_space, Ordering::Relaxed);
         level > before
     }

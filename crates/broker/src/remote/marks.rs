@@ -18,7 +18,6 @@ use super::led::Led;
 use super::{Remote, Session, periods, sleep_ms};
 use crate::cluster::message::remote::RemoteRequest;
 use crate::cluster::{PeerAnswer, PeerRequest, Purpose};
-use crate::guard::Level;
 use crate::partitions::{Partition, PartitionKey};
 
 /// Time limit for a follower's answer.
@@ -80,7 +79,7 @@ impl Known {
         let has_waited = self.waits_since_ms.is_some_and(|since_ms| {
             now_ms - since_ms >= periods(&remote.node).compaction_wait_ms()
         });
-        let is_pressed = matches!(remote.node.guard.level(), Level::Throttle | Level::Refuse);
+        let is_pressed = remote.node.guard.level().needs_space();
         match self.pauses {
             _ if is_planted(Fault::CompactionPastCopies) => i64::MAX,
             1.. if is_planted(Fault::CompactionDuringCopy) => i64::MAX,
