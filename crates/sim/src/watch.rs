@@ -273,3 +273,27 @@ pub fn records(server: &BrokerState, topic: &str, index: i32) -> Result<BTreeMap
     let records = records.map(|record| record.map(|record| (record.offset, record)));
     Ok(records.collect::<Result<_, _>>()?)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::Ordering;
+
+    use dlog_env::SimNet;
+
+    use super::*;
+    use crate::machine::SimTime;
+
+    #[test]
+    fn the_metadata_of_a_stopping_server_is_observed() {
+        let (net, now) = (SimNet::new(1), SimTime::default());
+        let mut machine = Machine::new([10, 0, 0, 1].into(), &[], &net, &now, 1);
+        machine.start().unwrap();
+        while machine.is_starting() {
+            machine.run_until(now.fetch_add(1, Ordering::Relaxed) + 1);
+        }
+        machine.stop();
+        let mut watch = Watch::default();
+        watch.observe(&[machine]).unwrap();
+        assert!(watch.newest().is_some());
+    }
+}

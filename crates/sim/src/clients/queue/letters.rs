@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dlog_broker::share::store::STATE_TOPIC;
 use dlog_client::ClientError;
 use dlog_share::codec::{RecordKey, SnapshotValue, UpdateValue, decode_key};
-use dlog_share::{Delivered, DeliveryState, ShareKey};
+use dlog_share::{Delivered, DeliveryState, ShareKey, StateBatch};
 use dlog_storage::record::Record;
 
 use super::Queue;
@@ -151,9 +151,6 @@ impl Queue {
     }
 
     /// Checks that the window bounds each snapshot: only unfinished records separate its finished ranges.
-    ///
-    /// A gap beside a dead letter is the exception. A new leader writes pending dead letters at once, before its scan has found the
-    /// gaps in the state that it has loaded. The scan stores those gaps later.
     fn check_snapshots(&self, ledger: &Ledger, key: &ShareKey, known: &Committed) {
         let mut dead_letters = BTreeSet::new();
         for record in records_of(ledger, STATE_TOPIC) {
@@ -185,18 +182,47 @@ impl Queue {
                 "a snapshot of {key} has {} batches",
                 batches.len()
             );
-            for pair in batches
-                .windows(2)
-                .filter(|pair| pair.iter().all(|it| it.delivered == Delivered::FINISHED))
-            {
-                let is_beside_dead_letter =
-                    dead_letters.contains(&pair[0].last) || dead_letters.contains(&pair[1].first);
-                let mut between = pair[0].last + 1..pair[1].first;
-                assert!(
-                    is_beside_dead_letter || !between.all(|it| self.is_left_out(known, it)),
-                    "a snapshot of {key} lacks the gap in {pair:?}"
-                );
+            let gap = unstored_gap(&batches, &dead_letters, |it| self.is_left_out(known, it));
+            if let Some(pair) = gap {
+                panic!("a snapshot of {key} lacks the gap in {pair:?}");
             }
         }
+    }
+}
+
+/// Finds two finished ranges that should be one, because no offset between them is ever delivered.
+///
+/// A gap beside a dead letter is legal. A new leader writes pending dead letters at once, before its scan has found the gaps in the
+/// state that it has loaded. The scan stores those gaps later.
+fn unstored_gap<'a>(
+    batches: &'a [StateBatch],
+    dead_letters: &BTreeSet<i64>,
+    is_left_out: impl Fn(i64) -> bool,
+) -> Option<&'a [StateBatch]> {
+    batches.windows(2).find(|pair| {
+        let (before, after) = (pair[0].last, pair[1].first);
+        pair.iter().all(|it| it.delivered == Delivered::FINISHED)
+            && !dead_letters.contains(&before)
+            && !dead_letters.contains(&after)
+            && (before + 1..after).all(&is_left_out)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_adjacent_dead_letter_or_an_unfinished_record_explains_a_gap() {
+        let batches = [(0, 3), (6, 9)].map(|(first, last)| StateBatch {
+            first,
+            last,
+            delivered: Delivered::FINISHED,
+        });
+        for (dead_letter, is_legal) in [(2, false), (3, true), (6, true), (7, false)] {
+            let gap = unstored_gap(&batches, &BTreeSet::from([dead_letter]), |_| true);
+            assert_eq!(gap.is_none(), is_legal, "dead letter at {dead_letter}");
+        }
+        assert!(unstored_gap(&batches, &BTreeSet::new(), |offset| offset != 5).is_none());
     }
 }
