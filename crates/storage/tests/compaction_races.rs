@@ -303,6 +303,28 @@ fn retention_under_a_run_costs_nothing() {
 }
 
 #[test]
+fn deleting_the_whole_range_while_a_run_is_planned_is_no_error() {
+    let disk = SimDisk::new();
+    // With this setting, the plan reads the first timestamp of the sealed segment.
+    let config = LogConfig {
+        max_compaction_lag_ms: 1,
+        ..config()
+    };
+    let (log, _) = Log::open_with(&sim_env(&disk), "/d/t-0", config).unwrap();
+    while log.segment_count() < 2 {
+        append(&log, log.log_end_offset(), 5).unwrap();
+    }
+    let (deleter, end) = (log.clone(), log.log_end_offset());
+    disk.before_next_read(move || {
+        deleter.checkpoint().unwrap();
+        deleter.delete_records_before(end).unwrap();
+    });
+    let report = log.compact(10_000, &CompactionOptions::default(), &Unhurried);
+    assert_eq!(report.unwrap().segments_before, 0);
+    assert_eq!(log.log_start_offset(), end);
+}
+
+#[test]
 fn a_run_ends_when_it_is_told_to_or_the_log_is_closed() {
     let disk = SimDisk::new();
     let log = filled(&disk);
