@@ -58,16 +58,22 @@ impl Activity {
 
     /// The time before which the store has all records of a cluster with these leaders, if that is known.
     ///
-    /// Other nodes count too, if they may have led since the last tail of a leader. That leader may have been out of sync then, and
-    /// so have promised too much.
+    /// A promise covers only the records that its node had at the promised time. The node may have been out of sync then, so the
+    /// promise of every other node that may have been alive at that time counts too.
     pub(crate) fn complete_until_ms(&self, leaders: &BTreeSet<i32>) -> Option<i64> {
-        let of_leaders = leaders.iter().map(|node| self.last_tails.get(node));
-        let of_leaders: Vec<_> = of_leaders.collect::<Option<_>>()?;
-        let oldest_ms = of_leaders.iter().map(|tail| tail.written_ms).min()?;
-        let recent = self.last_tails.values();
-        let recent = recent.filter(|tail| tail.next_ms >= oldest_ms && tail.complete_until_ms > 0);
-        let promises = recent.chain(of_leaders).map(|tail| tail.complete_until_ms);
-        promises.min().filter(|ms| *ms > 0)
+        let promise = |node| self.last_tails.get(node).map(|tail| tail.complete_until_ms);
+        let mut until_ms = leaders
+            .iter()
+            .map(|node| promise(node).unwrap_or(0))
+            .min()?;
+        while let Some(lower) = self
+            .last_tails
+            .values()
+            .find(|tail| tail.complete_until_ms < until_ms && until_ms <= tail.next_ms)
+        {
+            until_ms = lower.complete_until_ms;
+        }
+        (until_ms > 0).then_some(until_ms)
     }
 }
 
@@ -330,20 +336,37 @@ pub async fn delete(archive: &Archive, objects: Vec<Listed>) -> Result<()> {
 mod tests {
     use super::*;
 
+    fn tail((written_ms, complete_until_ms): (i64, i64)) -> LastTail {
+        LastTail {
+            written_ms,
+            next_ms: written_ms + 60,
+            complete_until_ms,
+        }
+    }
+
+    #[test]
+    fn a_lower_promise_makes_earlier_leaders_count() {
+        let tails = [(500, 300), (100, 90), (280, 150), (20, 10)].map(tail);
+        let activity = Activity {
+            last_tails: (1..).zip(tails).collect(),
+            ..Activity::default()
+        };
+        assert_eq!(activity.complete_until_ms(&[1].into()), Some(90));
+    }
+
     #[test]
     fn the_promise_of_a_former_leader_counts_until_all_leaders_have_outlived_it() {
         // Node 1 leads. Each tail is a pair of its time and its promise.
         for (leader, other, expected) in [
             ((100, 95), (90, 85), Some(85)),
-            ((151, 146), (90, 85), Some(146)),
-            ((100, 95), (90, 0), Some(95)),
+            ((156, 151), (90, 85), Some(151)),
+            // The leader repeats a promise that it made while the other node was still alive.
+            ((500, 95), (90, 85), Some(85)),
+            // The other node has restarted, and has records of unknown age.
+            ((100, 95), (90, 0), None),
+            ((156, 151), (90, 0), Some(151)),
             ((100, 0), (90, 85), None),
         ] {
-            let tail = |(written_ms, complete_until_ms)| LastTail {
-                written_ms,
-                next_ms: written_ms + 60,
-                complete_until_ms,
-            };
             let activity = Activity {
                 last_tails: [(1, tail(leader)), (2, tail(other))].into(),
                 ..Activity::default()
