@@ -3,16 +3,18 @@
 use std::fs::File;
 use std::io::{BufWriter, Write as _};
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
-use clap::{Args, Parser};
+use clap::{Args, Parser, value_parser};
 use dlog_env::SplitMix;
 use dlog_sim::search::{self, MET};
 use dlog_sim::{Feature, Features, Options, Outcome, shown_ms, simulate};
+#[cfg(feature = "planted")]
+use dlog_storage::planted::Fault;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -28,10 +30,10 @@ struct Arguments {
     #[arg(long)]
     seed: Option<u64>,
     /// Number of consecutive seeds to try.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
     seeds: u64,
     /// Try new seeds for this number of minutes.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "seeds", value_parser = value_parser!(u64).range(1..))]
     minutes: Option<u64>,
     /// Number of seeds that run at the same time. The default is the number of cores.
     #[arg(long)]
@@ -54,10 +56,10 @@ struct Arguments {
     /// Print the features that have met on each topic, for the process that tries several seeds.
     #[arg(long, hide = true)]
     met: bool,
-    /// Put this fault into the server: a name of `dlog_storage::planted::Fault`.
+    /// Put this fault into the server. docs/SIMULATION.md lists the names.
     #[cfg(feature = "planted")]
-    #[arg(long)]
-    planted: Option<String>,
+    #[arg(long, value_parser = named_fault)]
+    planted: Option<Fault>,
     /// Search for each planted fault in its range of seeds, and fail if one is not found. With --planted: only for that fault.
     #[cfg(feature = "planted")]
     #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "jobs", "nodes", "work", "FeatureArguments", "history", "trace"])]
@@ -67,7 +69,7 @@ struct Arguments {
 /// Without a preset, the seed draws the features. Presets can be combined.
 #[derive(Args, Debug)]
 struct FeatureArguments {
-    /// Preset: all kinds of clients work in one cluster, without a store. No settings change.
+    /// Preset: all clients except queues and streams groups work in one cluster, without a store. No settings change.
     #[arg(long)]
     plain: bool,
     /// Preset: clients log in with SCRAM, and have ACLs and quotas.
@@ -88,7 +90,7 @@ struct FeatureArguments {
     /// Add features, and those that they need.
     #[arg(long, value_name = "FEATURE", value_delimiter = ',')]
     with: Vec<Feature>,
-    /// Leave out features, and those that need them. That narrows a failure.
+    /// Leave out features, and those that need them. This overrides presets and --with.
     #[arg(
         long,
         value_name = "FEATURE",
@@ -144,25 +146,19 @@ fn machines(given: &str) -> Result<u8, &'static str> {
         .ok_or("it must be 1, 3 or 4")
 }
 
-/// The fault that the arguments name.
 #[cfg(feature = "planted")]
-fn named_fault(arguments: &Arguments) -> Result<Option<dlog_storage::planted::Fault>> {
-    use dlog_storage::planted::Fault;
-    let Some(name) = &arguments.planted else {
-        return Ok(None);
-    };
-    let fault = Fault::ALL
+fn named_fault(name: &str) -> Result<Fault, String> {
+    Fault::ALL
         .into_iter()
-        .find(|fault| format!("{fault:?}") == *name);
-    let unknown = || format!("{name} is not a fault; choose one of {:?}", Fault::ALL);
-    fault.with_context(unknown).map(Some)
+        .find(|fault| format!("{fault:?}") == name)
+        .ok_or_else(|| format!("choose one of {:?}", Fault::ALL))
 }
 
 /// Searches for each planted fault, or only for the one that the arguments name, and prints the seed that finds it.
 #[cfg(feature = "planted")]
 fn find_planted(arguments: &Arguments) -> Result<ExitCode> {
     use dlog_sim::planted::{SEARCHES, find};
-    let (simulator, only) = (std::env::current_exe()?, named_fault(arguments)?);
+    let (simulator, only) = (std::env::current_exe()?, arguments.planted);
     let mut code = ExitCode::SUCCESS;
     for search @ (fault, _, seeds) in SEARCHES {
         if only.is_some_and(|only| only != *fault) {
@@ -210,26 +206,29 @@ fn main() -> Result<ExitCode> {
         .jobs
         .map_or_else(thread::available_parallelism, Ok)?;
     let report = search::run(seeds, jobs.get(), |seed| {
-        command_for(&simulator, &arguments, seed)
+        let mut command = Command::new(&simulator);
+        command.arg("--met").args(options_of(&arguments, seed));
+        command
     })?;
     println!("{report}");
     Ok(ExitCode::from(u8::from(!report.is_success())))
 }
 
-/// The command that runs one seed of a search.
-fn command_for(simulator: &Path, arguments: &Arguments, seed: u64) -> Command {
-    let mut command = Command::new(simulator);
-    command.args(["--met", "--seed", &seed.to_string()]);
-    command.args(["--work", &arguments.work.to_string()]);
-    command.args(arguments.features.options());
-    if let Some(nodes) = arguments.nodes {
-        command.args(["--nodes", &nodes.to_string()]);
-    }
+/// The options that determine the run of one seed.
+fn options_of(arguments: &Arguments, seed: u64) -> Vec<String> {
+    let mut options = vec![
+        format!("--seed={seed}"),
+        format!("--work={}", arguments.work),
+    ];
+    options.extend(arguments.nodes.map(|nodes| format!("--nodes={nodes}")));
+    options.extend(arguments.features.options());
     #[cfg(feature = "planted")]
-    if let Some(fault) = &arguments.planted {
-        command.args(["--planted", fault]);
-    }
-    command
+    options.extend(
+        arguments
+            .planted
+            .map(|fault| format!("--planted={fault:?}")),
+    );
+    options
 }
 
 /// The number of machines for a seed. Most seeds use clusters, because more can fail there.
@@ -253,10 +252,17 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
     let nodes = arguments.nodes.unwrap_or_else(|| nodes_of(seed));
     let features = arguments.features.of_seed(seed);
     let repeat = format!(
-        "repeat it: cargo xtask sim --seed {seed} --nodes {nodes} --work {} {}",
-        arguments.work,
-        arguments.features.options().join(" ")
+        "repeat it: cargo xtask sim {}",
+        options_of(arguments, seed).join(" ")
     );
+    for removed in arguments
+        .features
+        .with
+        .iter()
+        .filter(|it| !features.has(**it))
+    {
+        eprintln!("warning: --without removes {removed} from this run");
+    }
     let hint = repeat.clone();
     thread::spawn(move || {
         thread::sleep(RUN_TIMEOUT);
@@ -267,7 +273,7 @@ fn run(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
         std::process::exit(1);
     });
     #[cfg(feature = "planted")]
-    if let Some(fault) = named_fault(arguments)? {
+    if let Some(fault) = arguments.planted {
         dlog_storage::planted::plant(fault);
     }
     let work_ms = arguments.work * 1000;

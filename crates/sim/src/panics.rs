@@ -15,7 +15,10 @@ pub fn watch() {
     WATCHING.call_once(|| {
         let before = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            let first = PANIC.take().unwrap_or_else(|| info.to_string());
+            // The summary of a search shows only the first line of a failure, so the message joins the location there.
+            let first = PANIC
+                .take()
+                .unwrap_or_else(|| info.to_string().replacen('\n', " ", 1));
             PANIC.set(Some(first));
             before(info);
         }));

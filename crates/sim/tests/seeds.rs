@@ -67,6 +67,14 @@ fn the_fixed_seeds_draw_every_feature() {
     }
 }
 
+#[test]
+fn an_empty_or_ambiguous_search_is_refused() {
+    for options in ["--seeds=0", "--minutes=0", "--seeds=2 --minutes=1"] {
+        let output = simulation().args(options.split(' ')).output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{options}");
+    }
+}
+
 fn passes(seed: u64) {
     let status = simulation().arg(format!("--seed={seed}")).status();
     assert!(status.unwrap().success());
