@@ -45,9 +45,10 @@ impl LeaderEpochs {
         self.starts.last().copied()
     }
 
-    /// Where the epochs begin that are not the first one.
+    /// The start offsets of all epochs after epoch 0. That includes the first epoch of this log, because another replica may still
+    /// have uncommitted records of an earlier one.
     pub(crate) fn later_starts(&self) -> HashSet<i64> {
-        let later = self.starts.iter().skip(1);
+        let later = self.starts.iter().filter(|start| start.epoch > 0);
         later.map(|start| start.start_offset).collect()
     }
 

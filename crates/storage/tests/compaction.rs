@@ -484,10 +484,11 @@ fn small_segments_become_one() {
     assert!(log.segment_count() > 10);
     let report = compact(&log, 2_000);
     assert_eq!(report.end, CompactionEnd::Complete);
-    assert_eq!(log.segment_count(), 2, "{report:?}");
+    // The first segment keeps the header that starts the leader epoch, so a full segment does not fit into it.
+    assert_eq!(log.segment_count(), 3, "{report:?}");
     fill(&log, 100, 3, 1_000);
     compact(&log, 2_000);
-    assert_eq!(log.segment_count(), 2);
+    assert_eq!(log.segment_count(), 3);
     assert_eq!(compact(&log, 2_000).end, CompactionEnd::Nothing);
     // The files on the disk are those of the log.
     let files = disk.list(Path::new(DIR)).unwrap();

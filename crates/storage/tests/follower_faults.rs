@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dlog_storage::disk::{BoundedDisk, Disk, SimDisk, SimFault};
 use dlog_storage::record::BatchBuilder;
 use dlog_storage::{
-    AppendMode, CompactionOptions, Log, LogConfig, LogEnv, StorageError, Unhurried,
+    AppendMode, CompactionOptions, Log, LogConfig, LogEnv, ReadLimit, StorageError, Unhurried,
 };
 
 use common::env;
@@ -201,6 +201,39 @@ fn epochs_are_found_in_the_log_when_their_file_is_lost_or_damaged() {
     assert!(disk.content(&file).is_ok(), "the next start finds it again");
     disk.set_content(&file, b"0\n4\n0 0\n".to_vec());
     assert_eq!(epochs(&open(&disk)), expected);
+}
+
+/// The leader of epoch 0 may return with uncommitted records, and must then be told to truncate all of them.
+#[test]
+fn the_copy_of_a_compacted_log_knows_where_its_first_epoch_begins() {
+    let mut config = config();
+    config.cleanup.compact = true;
+    let open = || {
+        Log::open_with(&env(&SimDisk::new()), DIR, config.clone())
+            .unwrap()
+            .0
+    };
+    let (leader, follower) = (open(), open());
+    for _ in 0..40 {
+        let mut batch = BatchBuilder::new();
+        batch.push(1, Some(b"key"), Some(b"value"), &[]).unwrap();
+        let mode = AppendMode::Leader {
+            leader_epoch: 1,
+            log_append_time: None,
+        };
+        leader.append_batches(batch.build().unwrap(), mode).unwrap();
+    }
+    leader.flush().unwrap();
+    let report = leader.compact(10, &CompactionOptions::default(), &Unhurried);
+    assert!(report.unwrap().compacted_before > 1);
+
+    let batches = leader.read_range(0, 10_000, ReadLimit::End).unwrap();
+    let mode = AppendMode::Follower { leader_epoch: 1 };
+    follower.allow_holes_before(40).unwrap();
+    follower
+        .append_batches(batches.to_bytes().unwrap(), mode)
+        .unwrap();
+    assert_eq!(follower.end_offset_for_epoch(0), Some((0, 0)));
 }
 
 /// A truncation writes down what is known of the segments that it leaves. Compaction may then replace them before the

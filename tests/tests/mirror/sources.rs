@@ -156,27 +156,67 @@ fn an_unclean_election_between_two_fetches_stops_the_partition() {
     assert_eq!(target.records("t"), copy);
 }
 
-#[test]
-fn a_compacted_topic_keeps_its_offsets_through_two_mirrors() {
+/// Writes without idempotence, because compaction keeps the last batch of each idempotent producer.
+fn write_keyed(node: &Node, line: &str) {
+    let arguments = ["produce", "t", "--acks", "1", "--key-separator", ":"];
+    node.0.run_with(&arguments, line.as_bytes()).unwrap();
+}
+
+/// A node whose compacted topic `t` has one record.
+fn compacting_source() -> Node {
     let source = Node::start_with(|it| it.set("log.cleaner.backoff.ms", 100));
-    let (middle, target) = (Node::start(), Node::start());
     let settings = "-c cleanup.policy=compact -c segment.ms=100 -c min.cleanable.dirty.ratio=0";
     source.run(&format!("topic create t --partitions 1 {settings}"));
-    let write = |line: &str| {
-        source
-            .0
-            .run_with(&["produce", "t", "--key-separator", ":"], line.as_bytes())
-            .unwrap()
-    };
-    write("first:1");
+    write_keyed(&source, "first:1");
+    source
+}
+
+/// Writes to a [`compacting_source`] until it has a hole after its first record.
+fn make_hole(source: &Node) {
     let mut written = 1;
     let has_holes = || {
-        write(&format!("same:{written}"));
+        write_keyed(source, &format!("same:{written}"));
         written += 1;
         (source.records("t").len() + 3 < written).then_some(())
     };
     wait_for("compaction", has_holes).unwrap();
     source.run("topic alter t -c min.compaction.lag.ms=3600000");
+}
+
+/// Followers take the start of an epoch from its first batch, and tell a former leader to truncate its log there.
+#[test]
+fn a_new_leader_begins_its_epoch_with_a_batch_although_the_source_has_a_hole() {
+    let (source, dir) = (compacting_source(), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start_here(&binary().unwrap(), dir.path(), 3, &[]).unwrap();
+    let target = Side::at(cluster.address(0));
+    target.run(&create_from(&source));
+    target.await_records("t", &["0/0=1"]);
+    target.run("mirror pause old");
+    let leader = cluster.places().unwrap()[&cluster.partitions("t").unwrap()[0].leader];
+    cluster.kill(leader).unwrap();
+    cluster.until_others_lead().unwrap();
+    make_hole(&source);
+
+    let survivor = (leader + 1) % 3;
+    let target = Side::at(cluster.address(survivor));
+    retry("the resumption", || target.try_run("mirror resume old")).unwrap();
+    let is_copied = || (target.records("t").len() > 1).then_some(());
+    wait_for("the copy", is_copied).unwrap();
+    cluster.kill(survivor).unwrap();
+
+    let mut dump = Command::new(binary().unwrap());
+    dump.args(["log", "dump", "--json"]);
+    let batches = must(dump.arg(cluster.data_dir(survivor).join("t-0"))).unwrap();
+    let second: Value = serde_json::from_str(batches.lines().nth(1).unwrap()).unwrap();
+    assert!(second["leader_epoch"].as_i64() > Some(0), "{batches}");
+    assert_eq!(second["base_offset"], 1, "{batches}");
+}
+
+#[test]
+fn a_compacted_topic_keeps_its_offsets_through_two_mirrors() {
+    let source = compacting_source();
+    let (middle, target) = (Node::start(), Node::start());
+    make_hole(&source);
     middle.run(&create_from(&source));
     target.run(&create_from(&middle));
     let is_copied = || (target.records("t") == source.records("t")).then_some(());

@@ -19,6 +19,7 @@ use super::gap::Gap;
 use super::leader::{Slot, filling};
 use crate::host::HostState;
 use crate::partitions::Partition;
+use crate::partitions::filler::is_at_epoch_start;
 
 /// After this time without an answer, the source may have replaced the topic unnoticed.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
@@ -477,6 +478,15 @@ impl Lane {
         let pause =
             admitted.map_err(|_| Setback::Wait("the disk is full: make room".to_owned()))?;
         self.paused_until = Instant::now() + pause;
+        if let Some(first) = answered.new.first().map(Batch::header)
+            && end < first.base_offset
+            && is_at_epoch_start(&self.log)
+        {
+            // In an empty log, the current time would delay the retention of old records.
+            filling(&self.log, self.epoch, first.max_timestamp, |filler| {
+                filler.skip_to(first.base_offset)
+            })?;
+        }
         if let Some(hole) = answered
             .last_hole(end)
             .filter(|hole| *hole > self.log.holes_before())

@@ -10,6 +10,16 @@ use crate::tiering;
 /// Appends a batch at an offset.
 pub(crate) type Append<'a> = &'a dyn Fn(&[u8], i64) -> Result<(), StorageError>;
 
+/// Whether the next batch is the first one of a new leader, so that no hole may precede it.
+///
+/// Followers learn the start of an epoch from its first batch. They would count the hole as part of the previous epoch, and so
+/// would later let the previous leader keep its uncommitted records at those offsets.
+pub(crate) fn is_at_epoch_start(log: &Log) -> bool {
+    let end = log.log_end_offset();
+    let epoch = log.epoch_at(end);
+    epoch > Some(0) && epoch != log.epoch_at(end - 1)
+}
+
 /// *Each of its steps can be repeated, also by another leader.* All of them wait for the disk.
 pub(crate) struct Filler<'a> {
     log: &'a Log,
@@ -74,6 +84,9 @@ impl<'a> Filler<'a> {
             return Ok(());
         };
         if base_offset > self.log.log_end_offset() {
+            if is_at_epoch_start(self.log) {
+                self.skip_to(self.log.log_end_offset() + 1)?;
+            }
             self.log.allow_holes_before(base_offset)?;
         }
         let batch = BatchBuilder::new()
@@ -81,5 +94,29 @@ impl<'a> Filler<'a> {
             .max_timestamp(self.timestamp_ms)
             .build()?;
         (self.append)(&batch, base_offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use dlog_storage::LogConfig;
+
+    use super::*;
+
+    #[test]
+    fn a_gap_that_exceeds_one_batch_leaves_no_hole_at_the_start_of_an_epoch() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = Log::open(directory.path(), LogConfig::default()).unwrap();
+        log.lead(1, false).unwrap();
+        let base_offsets = RefCell::new(Vec::new());
+        let append = |_: &[u8], base_offset| {
+            base_offsets.borrow_mut().push(base_offset);
+            Ok(())
+        };
+        let filler = Filler::new(&log, &append, 0).unwrap();
+        filler.skip_to(i64::from(OFFSET_GAP) + 7).unwrap();
+        assert_eq!(base_offsets.take(), [0, 7]);
     }
 }

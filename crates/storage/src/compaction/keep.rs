@@ -47,7 +47,7 @@ pub(crate) struct Rules<'a> {
     /// How long tombstones stay after they were first kept (`delete.retention.ms`).
     pub(crate) delete_retention_ms: i64,
     pub(crate) producers: &'a HashMap<i64, LastOfProducer>,
-    /// Where leader epochs begin, except for the first one.
+    /// Where leader epochs begin, except for epoch 0.
     pub(crate) epoch_starts: &'a HashSet<i64>,
     /// Is raised to the end of each tombstone and end marker that is left out.
     pub(crate) deleted_before: &'a Cell<i64>,
