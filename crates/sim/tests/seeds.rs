@@ -8,7 +8,7 @@ use std::process::Command;
 use dlog_sim::{Feature, Features};
 
 /// Seeds for one, three and four machines that CI runs with the default options.
-const DEFAULT_LENGTH_SEEDS: [u64; 3] = [2951, 1112, 257];
+const DEFAULT_LENGTH_SEEDS: [u64; 3] = [32715, 53304, 45343];
 
 fn simulation() -> Command {
     Command::new(env!("CARGO_BIN_EXE_dlog-sim"))
@@ -60,11 +60,18 @@ fn survives_lost_disks(seed: &str, nodes: &str, work: &str) {
 }
 
 #[test]
-fn the_fixed_seeds_draw_every_feature() {
-    for feature in Feature::all() {
-        let mut drawn = DEFAULT_LENGTH_SEEDS.into_iter().map(Features::draw);
-        assert!(drawn.any(|it| it.has(feature)), "no seed draws {feature}");
+fn the_fixed_seeds_draw_every_feature_in_a_cluster() {
+    let [single, clusters @ ..] = DEFAULT_LENGTH_SEEDS.map(Features::draw);
+    // Clusters get their accidents in `no_accident_loses_offloaded_records`.
+    assert!(single.has(Feature::Accidents));
+    for feature in Feature::all().filter(|it| *it != Feature::Accidents) {
+        assert!(
+            clusters.iter().any(|it| it.has(feature)),
+            "no cluster has {feature}"
+        );
     }
+    let cycles_power = |it: &Features| !it.has(Feature::Secure) && !it.has(Feature::Copies);
+    assert!(clusters.iter().any(cycles_power));
 }
 
 #[test]
@@ -95,7 +102,7 @@ fn default_length_run_of_four_nodes() {
     passes(DEFAULT_LENGTH_SEEDS[2]);
 }
 
-/// The accidents only add waiting time to the code of `tiering`.
+/// Accidents take long, and have their own test.
 #[test]
 fn the_same_seed_gives_the_same_run_with_all_features_together() {
     let features = Features::from_iter(Feature::all());
