@@ -25,12 +25,17 @@ const WORKSPACE_FILES: [&str; 5] = [
 ];
 
 /// Inputs that no manifest declares: the tests of a package, by directory, start another package's binary or read these files.
-const TEST_INPUTS: [(&str, &str); 7] = [
+const TEST_INPUTS: &[(&str, &str)] = &[
     ("tests", "crates/cli"),
     ("tests", "README.md"),
     ("tests", "docs"),
+    ("tests/clients", "docs/MIGRATION.md"),
     ("crates/broker", "docs/LIBRARY.md"),
     ("crates/broker", "docs/TESTING.md"),
+    ("crates/cli", "deploy/helm/dlog/files"),
+    ("crates/cli", "docs/SETTINGS.md"),
+    ("crates/client", "tests/compat/murmur2.json"),
+    ("crates/grpc", "crates/broker/tests/common"),
     ("crates/grpc", "proto"),
     ("crates/storage", "tests/released"),
 ];
