@@ -59,7 +59,7 @@ impl Activity {
     /// The time before which the store has all records of a cluster with these leaders, if that is known.
     ///
     /// A promise covers only the records that its node had at the promised time. The node may have been out of sync then, so the
-    /// promise of every other node that may have been alive at that time counts too.
+    /// promise of every other node that may have been alive at that time counts too. A node whose tail was overdue counts as down.
     pub(crate) fn complete_until_ms(&self, leaders: &BTreeSet<i32>) -> Option<i64> {
         let promise = |node| self.last_tails.get(node).map(|tail| tail.complete_until_ms);
         let mut until_ms = leaders
