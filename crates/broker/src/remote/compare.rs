@@ -3,12 +3,24 @@
 use std::sync::Arc;
 
 use dlog_backup::{Error, OpenManifest};
-use dlog_remote::{Agreement, Fenced, Manifest, object};
+use dlog_remote::{Agreement, Fenced, Manifest, Marks, object};
+use dlog_storage::Log;
 use dlog_storage::planted::{Fault, is_planted};
 
 use super::change::{self, Change};
 use super::{Failed, read};
 use crate::cluster::Command;
+
+/// Compares a leader's log with its manifest. Waits for the disk.
+fn agreement(log: &Log, manifest: &Manifest, marks: Option<Marks>) -> Result<Agreement, Failed> {
+    let epoch_end = log.end_offset_for_epoch(manifest.leader_epoch());
+    let epoch_end = epoch_end.map_or_else(|| log.log_end_offset(), |(_, end)| end);
+    dlog_remote::compare(manifest, epoch_end, marks, |segment| {
+        let (offset, epoch) = (segment.end_offset - 1, segment.content.last.epoch);
+        Ok(read::has_original(log, &manifest.origin, offset, epoch)
+            || read::has_last_batch(log, segment)?)
+    })
+}
 
 impl Change<'_> {
     /// Returns the manifest, and the offset at which tails continue if that is known.
@@ -33,12 +45,7 @@ impl Change<'_> {
             Arc::clone(led),
         );
         let agreement = self.session.read(remote, move || {
-            let log = &reader.log;
-            let epoch_end = log.end_offset_for_epoch(manifest.leader_epoch());
-            let epoch_end = epoch_end.map_or_else(|| log.log_end_offset(), |(_, end)| end);
-            let agreement = dlog_remote::compare(&manifest, epoch_end, marks, |segment| {
-                read::has_last_batch(log, segment)
-            });
+            let agreement = agreement(&reader.log, &manifest, marks);
             reader.check_leads().and(agreement)
         });
         let agreement = agreement.await?;
@@ -162,5 +169,43 @@ impl Change<'_> {
         let topic = &led.partition.topic;
         tracing::warn!(event = "remote_records_lost", %topic, partition = led.partition.index, from = lost.log_start(), "the store has records that this leader lacks, and follows its log from now on. For some days, this restores them: dlog topic restore {topic} --lost --as NAME");
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_remote::{Content, ManifestWriter};
+    use dlog_storage::record::BatchBuilder;
+    use dlog_storage::{AppendMode, LogConfig};
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_that_an_earlier_leader_has_compacted_further_is_not_lost() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = Log::open(directory.path(), LogConfig::default()).unwrap();
+        let mut batch = BatchBuilder::new();
+        batch.push(1, Some(b"key"), None, &[]).unwrap();
+        let mode = AppendMode::Leader {
+            leader_epoch: 0,
+            log_append_time: None,
+        };
+        log.append_batches(batch.build().unwrap(), mode).unwrap();
+
+        // The copy of the batch has the same epoch and another checksum.
+        let mut writer = ManifestWriter::new(0, Manifest::default()).unwrap();
+        let manifest = writer.begin(Uuid::max());
+        manifest.append(0..1, Content::default()).unwrap();
+        for (leader_epoch, compacted_before, is_lost) in [(0, 1, true), (1, 0, true), (1, 1, false)]
+        {
+            log.lead(leader_epoch, false).unwrap();
+            manifest.origin.compacted_before = compacted_before;
+            let found = agreement(&log, manifest, None).unwrap();
+            assert_eq!(
+                found.is_lost, is_lost,
+                "epoch {leader_epoch}, compacted before {compacted_before}"
+            );
+        }
     }
 }

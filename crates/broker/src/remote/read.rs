@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use dlog_backup::segments::{aborted_of, last_batch};
-use dlog_remote::{Aborted, LastBatch, LogFacts, RemoteSegment};
+use dlog_remote::{Aborted, LastBatch, LogFacts, Origin, RemoteSegment};
 use dlog_storage::disk::read_exact_at;
 use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::{BatchHeader, RecordError};
@@ -49,6 +49,17 @@ pub(super) fn aborted(
 /// Whether the log has the last batch of a segment, as far as that can be told.
 pub(super) fn has_last_batch(log: &Log, segment: &RemoteSegment) -> Result<bool, Failed> {
     has_batch(log, segment.end_offset - 1, segment.content.last)
+}
+
+/// Whether the log has the original of a batch that an earlier leader may have compacted before it copied it. Compaction changes
+/// the checksum, and this replica may not be compacted as far, so only the leader epoch is compared.
+///
+/// The leader that wrote the batch gets no such exception. If its log is compacted less than the copy, its disk was rolled back.
+pub(super) fn has_original(log: &Log, origin: &Origin, offset: i64, epoch: i32) -> bool {
+    let compacted_end = origin.compacted_before.max(origin.holes_before);
+    offset < compacted_end.min(log.log_end_offset())
+        && log.latest_epoch() > Some(epoch)
+        && log.epoch_at(offset) == Some(epoch)
 }
 
 /// Whether the log has the batch with this last offset and this mark, as far as that can be told.
