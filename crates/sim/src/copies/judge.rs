@@ -27,8 +27,12 @@ pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
     for (id, end) in &plan.ends {
         let committed = ledger.partition(*id).unwrap_or(&never_led);
         let (start, entries) = contents.get(id).unwrap_or(&nothing);
-        let name = ledger.topics.get(&id.topic).map_or("?", |it| &it.name);
-        let checked = check_partition(committed, entries, *start..*end);
+        let topic = ledger.topics.get(&id.topic);
+        let name = topic.map_or("?", |it| &it.name);
+        let is_restored =
+            ledger.is_recovered || topic.is_some_and(|it| it.met.has(Feature::Restore));
+        let is_unfinished = is_restored && plan.losses.contains(id);
+        let checked = check_partition(committed, entries, *start..*end, is_unfinished);
         checked.with_context(|| format!("{name}-{}", id.partition))?;
     }
     if let Some(until_ms) = plan.complete_until_ms {
@@ -123,7 +127,12 @@ pub fn check_new_offsets(old: &Ledger, plan: &Plan, new: &Ledger) -> Result<()> 
     Ok(())
 }
 
-fn check_partition(committed: &Committed, entries: &Entries, offsets: Range<i64>) -> Result<()> {
+fn check_partition(
+    committed: &Committed,
+    entries: &Entries,
+    offsets: Range<i64>,
+    is_unfinished: bool,
+) -> Result<()> {
     let end = offsets.end;
     let start = offsets.start.max(committed.allowed_start).min(end);
     ensure!(
@@ -137,6 +146,11 @@ fn check_partition(committed: &Committed, entries: &Entries, offsets: Range<i64>
             original == Some(entry),
             "offset {offset} has {entry:?} instead of {original:?}"
         );
+    }
+    if committed.compactable_end > 0 && is_unfinished {
+        // A restored topic that is no longer compacted is copied in steps. Its log lacks values whose successors are not copied yet.
+        let required = committed.required(start).map(|it| it.record.offset);
+        return check_present(entries, required.take_while(|offset| *offset < end));
     }
     if committed.compactable_end > 0 {
         let (wanted, found) = (
@@ -153,10 +167,16 @@ fn check_partition(committed: &Committed, entries: &Entries, offsets: Range<i64>
         }
         return Ok(());
     }
-    let mut offsets = committed
-        .entries
-        .range(start..end)
-        .map(|(offset, _)| offset);
+    check_present(
+        entries,
+        committed
+            .entries
+            .range(start..end)
+            .map(|(offset, _)| *offset),
+    )
+}
+
+fn check_present(entries: &Entries, mut offsets: impl Iterator<Item = i64>) -> Result<()> {
     match offsets.find(|offset| !entries.contains_key(offset)) {
         Some(offset) => anyhow::bail!("offset {offset} is missing"),
         None => Ok(()),
@@ -242,12 +262,41 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_an_unfinished_copy_may_lack_a_value_that_is_replaced_after_its_end() {
+        let entry = |offset: i64| {
+            let record = Record {
+                offset,
+                timestamp_ms: 0,
+                key: Some((offset % 2).to_string().into()),
+                value: Some("value".into()),
+                headers: Vec::new(),
+            };
+            (
+                offset,
+                Entry {
+                    kind: Kind::Plain,
+                    record,
+                },
+            )
+        };
+        let mut committed = Committed::default();
+        committed.append((0..3).map(entry).collect(), 3, 0);
+        committed.compactable_end = 3;
+        for (kept, is_unfinished, passes) in [(1, true, true), (1, false, false), (0, true, false)]
+        {
+            let checked = check_partition(&committed, &[entry(kept)].into(), 0..2, is_unfinished);
+            assert_eq!(checked.is_ok(), passes, "{kept}, {is_unfinished}");
+        }
+    }
+
+    #[test]
     fn the_newest_state_may_lack_only_the_uncopied_records_of_a_deleted_topic() {
         let plan = Plan {
             ends: [((Uuid::nil(), 0).into(), 0)].into(),
             backup: None,
             complete_until_ms: Some(5_000),
             skips_topics: false,
+            losses: [].into(),
         };
         for (is_deleted, copied_until_ms, passes) in
             [(false, 0, false), (true, 500, true), (true, 2_000, false)]
