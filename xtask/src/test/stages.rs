@@ -15,13 +15,13 @@ const DIRECTORY: &str = "target/stages";
 /// run beside other stages.
 const BUDGETS: [(&str, u64); 9] = [
     ("build-xtask", 100),
-    ("build-tests", 500),
-    ("quick-tests", 400),
-    ("waiting-tests", 600),
+    ("build-tests", 550),
+    ("quick-tests", 350),
+    ("waiting-tests", 550),
     ("shared-parts", 450),
-    ("computing-tests", 900),
+    ("computing-tests", 1050),
     ("exclusive-parts", 750),
-    ("lint", 1600),
+    ("lint", 1750),
     ("total", 2700),
 ];
 
