@@ -27,12 +27,8 @@ pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
     for (id, end) in &plan.ends {
         let committed = ledger.partition(*id).unwrap_or(&never_led);
         let (start, entries) = contents.get(id).unwrap_or(&nothing);
-        let topic = ledger.topics.get(&id.topic);
-        let name = topic.map_or("?", |it| &it.name);
-        let is_restored =
-            ledger.is_recovered || topic.is_some_and(|it| it.met.has(Feature::Restore));
-        let is_unfinished = is_restored && plan.losses.contains(id);
-        let checked = check_partition(committed, entries, *start..*end, is_unfinished);
+        let name = ledger.topics.get(&id.topic).map_or("?", |it| &it.name);
+        let checked = check_partition(committed, entries, *start..*end, plan.losses.contains(id));
         checked.with_context(|| format!("{name}-{}", id.partition))?;
     }
     if let Some(until_ms) = plan.complete_until_ms {
@@ -131,7 +127,7 @@ fn check_partition(
     committed: &Committed,
     entries: &Entries,
     offsets: Range<i64>,
-    is_unfinished: bool,
+    reports_loss: bool,
 ) -> Result<()> {
     let end = offsets.end;
     let start = offsets.start.max(committed.allowed_start).min(end);
@@ -147,8 +143,7 @@ fn check_partition(
             "offset {offset} has {entry:?} instead of {original:?}"
         );
     }
-    if committed.compactable_end > 0 && is_unfinished {
-        // A restored topic that is no longer compacted is copied in steps. Its log lacks values whose successors are not copied yet.
+    if reports_loss && committed.is_partial_copy(end) {
         let required = committed.required(start).map(|it| it.record.offset);
         return check_present(entries, required.take_while(|offset| *offset < end));
     }
@@ -261,32 +256,46 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_an_unfinished_copy_may_lack_a_value_that_is_replaced_after_its_end() {
-        let entry = |offset: i64| {
-            let record = Record {
-                offset,
-                timestamp_ms: 0,
-                key: Some((offset % 2).to_string().into()),
-                value: Some("value".into()),
-                headers: Vec::new(),
-            };
-            (
-                offset,
-                Entry {
-                    kind: Kind::Plain,
-                    record,
-                },
-            )
+    /// A record with one of two keys.
+    fn entry(offset: i64) -> (i64, Entry) {
+        let record = Record {
+            offset,
+            timestamp_ms: 0,
+            key: Some((offset % 2).to_string().into()),
+            value: Some("value".into()),
+            headers: Vec::new(),
         };
-        let mut committed = Committed::default();
-        committed.append((0..3).map(entry).collect(), 3, 0);
-        committed.compactable_end = 3;
-        for (kept, is_unfinished, passes) in [(1, true, true), (1, false, false), (0, true, false)]
-        {
-            let checked = check_partition(&committed, &[entry(kept)].into(), 0..2, is_unfinished);
-            assert_eq!(checked.is_ok(), passes, "{kept}, {is_unfinished}");
-        }
+        let kind = Kind::Plain;
+        (offset, Entry { kind, record })
+    }
+
+    /// A restored partition in which offset 2 replaces offset 0.
+    fn restored(had_delete_policy: bool) -> Committed {
+        let mut original = Committed::default();
+        original.append((0..3).map(entry).collect(), 3, 0);
+        original.compactable_end = 3;
+        let mut restored = original.restored(3);
+        restored.had_delete_policy = had_delete_policy;
+        restored
+    }
+
+    fn accepts(committed: &Committed, kept: i64, reports_loss: bool) -> bool {
+        check_partition(committed, &[entry(kept)].into(), 0..2, reports_loss).is_ok()
+    }
+
+    #[test]
+    fn only_a_reported_partial_copy_may_lack_a_value_that_is_replaced_after_its_end() {
+        assert!(accepts(&restored(true), 1, true));
+        assert!(!accepts(&restored(true), 1, false));
+        assert!(!accepts(&restored(true), 0, true));
+        assert!(!accepts(&restored(false), 1, true));
+    }
+
+    #[test]
+    fn the_restore_of_a_partial_copy_may_lack_the_same_value() {
+        assert!(accepts(&restored(true).restored(2), 1, false));
+        assert!(!accepts(&restored(true).restored(2), 0, false));
+        assert!(!accepts(&restored(false).restored(2), 1, false));
     }
 
     #[test]
