@@ -32,8 +32,8 @@ struct Arguments {
     /// Number of consecutive seeds to try.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
     seeds: u64,
-    /// Try new seeds for this number of minutes.
-    #[arg(long, conflicts_with = "seeds", value_parser = value_parser!(u64).range(1..))]
+    /// Try new seeds for this number of minutes. Overrides --seeds.
+    #[arg(long, value_parser = value_parser!(u64).range(1..))]
     minutes: Option<u64>,
     /// Number of seeds that run at the same time. The default is the number of cores.
     #[arg(long)]

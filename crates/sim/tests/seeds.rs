@@ -75,9 +75,9 @@ fn the_fixed_seeds_draw_every_feature_in_a_cluster() {
 }
 
 #[test]
-fn an_empty_or_ambiguous_search_is_refused() {
-    for options in ["--seeds=0", "--minutes=0", "--seeds=2 --minutes=1"] {
-        let output = simulation().args(options.split(' ')).output().unwrap();
+fn an_empty_search_is_refused() {
+    for options in ["--seeds=0", "--minutes=0"] {
+        let output = simulation().arg(options).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{options}");
     }
 }
