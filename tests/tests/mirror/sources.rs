@@ -216,6 +216,9 @@ fn a_new_leader_begins_its_epoch_with_a_batch_although_the_source_has_a_hole() {
 fn a_compacted_topic_keeps_its_offsets_through_two_mirrors() {
     let source = compacting_source();
     let (middle, target) = (Node::start(), Node::start());
+    // Compaction leaves an empty batch of this idempotent producer.
+    let idempotent = ["produce", "t", "--key-separator", ":"];
+    source.0.run_with(&idempotent, b"same:0").unwrap();
     make_hole(&source);
     middle.run(&create_from(&source));
     target.run(&create_from(&middle));
