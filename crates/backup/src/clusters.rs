@@ -56,7 +56,7 @@ impl Activity {
         Some(self.last_tails.get(&node)?.written_ms)
     }
 
-    /// The time before which the store has all records of a cluster with these leaders, if that is known.
+    /// The time before which the store has all records of a cluster with these possible leaders, if that is known.
     ///
     /// A promise covers only the records that its node had at the promised time. The node may have been out of sync then, so the
     /// promise of every other node that may have been alive at that time counts too. A node whose tail was overdue counts as down.

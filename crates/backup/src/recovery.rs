@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dlog_metadata::MetadataImage;
 use dlog_metadata::restore::{PlannedEnd, Restore};
+use dlog_metadata::{BrokerLife, MetadataImage};
 use dlog_remote::{Backup, BackupKind, PartitionCopy, PartitionId, RecoveredMark};
 use uuid::Uuid;
 
@@ -229,16 +229,7 @@ impl Recovery {
         self.backup_with_more = evidence.backup_with_more(&self.losses);
         self.partitions = newest.partitions;
 
-        // The records of a partition without a leader may be on any of its replicas.
-        let partitions = image.topics().flat_map(|topic| topic.partitions.iter());
-        let leaders: BTreeSet<_> = partitions
-            .flat_map(|one| match &one.leader {
-                Some(leader) => std::slice::from_ref(leader),
-                None => &one.replicas[..],
-            })
-            .copied()
-            .collect();
-        self.complete_until_ms = self.activity.complete_until_ms(&leaders);
+        self.complete_until_ms = self.activity.complete_until_ms(&possible_leaders(&image));
         let log = image.topic(TRANSACTION_TOPIC).map(|topic| topic.id);
         let log: Vec<_> = self
             .partitions
@@ -398,6 +389,23 @@ fn loss_of(image: &MetadataImage, copy: &PartitionCopy, cause: Cause) -> Loss {
     }
 }
 
+/// The nodes that may have committed records which the store lacks. The stored metadata may be outdated, so any running node may
+/// have been elected since. The records of a partition without a leader may be on any of its replicas.
+fn possible_leaders(image: &MetadataImage) -> BTreeSet<i32> {
+    let mut nodes: BTreeSet<_> = image
+        .brokers()
+        .filter(|broker| matches!(broker.life, BrokerLife::Starting | BrokerLife::Active))
+        .map(|broker| broker.node_id)
+        .collect();
+    for partition in image.topics().flat_map(|topic| topic.partitions.iter()) {
+        match partition.leader {
+            Some(leader) => nodes.extend([leader]),
+            None => nodes.extend(partition.replicas.iter()),
+        }
+    }
+    nodes
+}
+
 /// Gives the partitions that the old cluster was still restoring the records of that restore. Returns the partitions whose restore
 /// has its plan in this store.
 async fn take_over_restores(
@@ -507,5 +515,46 @@ async fn check_is_lost(
                 / 1000,
             (activity.alive_until_ms - now_ms) / 1000 + 1
         ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_metadata::{MetadataRecord, PartitionImage};
+
+    use super::*;
+
+    #[test]
+    fn a_running_node_is_a_possible_leader_although_the_stored_metadata_names_another() {
+        use BrokerLife::{Active, Fenced, Starting};
+        let (mut image, topic_id, epoch) = (MetadataImage::default(), Uuid::max(), 1);
+        let mut apply = |record| image.apply(&record).unwrap();
+        for (node_id, life) in (1..).zip([Active, Active, Starting, Fenced]) {
+            apply(MetadataRecord::BrokerRegistered {
+                node_id,
+                endpoints: Vec::new(),
+                rack: None,
+                directory_id: None,
+                epoch,
+                reads: 3,
+                run: None,
+            });
+            apply(MetadataRecord::BrokerLifeChanged {
+                node_id,
+                epoch,
+                life,
+            });
+        }
+        apply(MetadataRecord::TopicCreated {
+            topic_id,
+            name: "orders".to_owned(),
+            has_given_replicas: false,
+        });
+        apply(MetadataRecord::PartitionsAdded {
+            topic_id,
+            first: 0,
+            partitions: vec![PartitionImage::new(vec![1, 2, 3, 4])],
+        });
+        assert_eq!(possible_leaders(&image), [1, 2, 3].into());
     }
 }
