@@ -536,6 +536,28 @@ async fn a_missing_manifest_is_named_by_a_verification_and_by_the_plan() {
     assert_eq!(prepare(archive, None).await.unwrap().losses.len(), 1);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_is_not_called_complete_while_a_leader_cannot_open_its_log() {
+    let bucket = Bucket::new();
+    let (server, _) = with_records(&bucket).await;
+    let archive = bucket.archive(&server);
+    let Server { broker, dir } = server;
+    broker.shutdown().await.unwrap();
+    drop(broker);
+    let other_topic = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ\n";
+    std::fs::write(dir.path().join("data/t-0/partition.metadata"), other_topic).unwrap();
+
+    let old_tails = bucket.names("/tails/");
+    let _server = bucket.start_in(bucket.env(), dir).await;
+    until("a new tail", || {
+        let tails = bucket.names("/tails/");
+        tails.iter().any(|name| !old_tails.contains(name))
+    })
+    .await;
+    let recovery = prepare(archive, None).await.unwrap();
+    assert_eq!(recovery.complete_until_ms, None);
+}
+
 pub fn copy_folder(from: &Path, to: &Path) {
     let copied = std::process::Command::new("cp")
         .arg("-aT")

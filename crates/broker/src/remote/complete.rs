@@ -23,6 +23,9 @@ impl Completeness {
         let lags = all_led.iter();
         let lags = lags.map(|led| led.state.lock().progress.lag_ms(now_ms));
         let own_ms = now_ms - lags.max().unwrap_or(0);
+        if has_unknown_end(remote) {
+            return self.until_ms.map(|ms| ms.min(own_ms));
+        }
         let is_reached = |(key, end): &(PartitionKey, i64)| {
             let topic = remote.partitions.topic_by_id(key.0);
             topic.is_none_or(|topic| {
@@ -41,6 +44,22 @@ impl Completeness {
         }
         self.until_ms.map(|ms| ms.min(own_ms))
     }
+}
+
+/// Whether a replica that is not open may have uncopied records. If another node leads the partition, that node accounts for them.
+fn has_unknown_end(remote: &Remote) -> bool {
+    let (topics, node) = (remote.partitions.topics(), remote.node.node_id());
+    let partitions = topics.iter().flat_map(|topic| topic.partitions());
+    partitions.filter(|it| it.log().is_err()).any(|partition| {
+        let state = &partition.standing().state;
+        state.replicas.contains(&node)
+            && state.leader.is_none_or(|leader| leader == node)
+            && needs_copy(remote, partition)
+    })
+}
+
+fn needs_copy(remote: &Remote, partition: &Partition) -> bool {
+    !partition.standing().state.is_restoring && marks::is_copied(remote, partition)
 }
 
 /// The ends of the records that earlier or other leaders have appended, where the store may lack some.
@@ -66,6 +85,5 @@ fn is_copied_to(remote: &Remote, partition: &Partition, end: i64) -> bool {
     let known = remote.marks_of(partition.key());
     let copied = known.map_or(0, |marks| marks.tail_end);
     copied.max(log.log_start_offset()) >= end.min(log.log_end_offset())
-        || partition.standing().state.is_restoring
-        || !marks::is_copied(remote, partition)
+        || !needs_copy(remote, partition)
 }
