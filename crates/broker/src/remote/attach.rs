@@ -81,9 +81,15 @@ impl Shared {
             if first == pieces.len() {
                 break;
             }
+            let is_new = !open.stored().exists();
             let draft = open.writer.begin(remote.node.random.uuid());
             draft.raise_log_start(copy.offsets.start, attaching.session.now_ms(&remote.node));
             draft.origin.topic = Arc::new(facts_in(&remote.cluster.image(), &topic));
+            if is_new {
+                // A leader takes segments without a manifest for a lost manifest, so an empty one is written first.
+                open.commit(archive).await?;
+                continue;
+            }
             draft.origin.epochs.clone_from(&copy.epochs);
             attaching
                 .attach_some(&mut open, &pieces[first..], first)

@@ -139,6 +139,32 @@ async fn a_deleted_topic_is_restored_without_a_disk_for_its_offloaded_records() 
     assert_is_sound(&bucket.archive(&server)).await;
 }
 
+/// A tiered partition that has segments but no manifest halts.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unfinished_restore_leaves_no_segments_without_a_manifest() {
+    let bucket = bucket();
+    let (server, mut client) = with_offloaded(&bucket).await;
+    write(&mut client, "t", 40..50).await;
+    offload(&server, "t").await;
+    backup(&server, "b").await;
+    let first = &bucket.names("/0/00000000000000000000-")[0];
+    let zeros = vec![0; bucket.objects.objects()[first].len()];
+    bucket.objects.tamper(first, Some(zeros.into()));
+
+    let has_object = |prefix: &str| {
+        let image = server.broker.state().image();
+        image.topic("other").is_some_and(|topic| {
+            let name = format!("topics/{}/0/{prefix}", topic.id.simple());
+            !bucket.names(&name).is_empty()
+        })
+    };
+    let restoring = restore(&server, request(Source::Backup("b".to_owned()), "other"));
+    tokio::select! {
+        result = restoring => panic!("the restore ended despite a damaged segment: {result:?}"),
+        () = until("a copied segment", || has_object("0")) => assert!(has_object("manifest")),
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_copy_of_a_backup_has_the_offloaded_records_and_stays_while_they_are_borrowed() {
     let (bucket, far) = (bucket(), bucket());
