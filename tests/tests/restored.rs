@@ -116,6 +116,34 @@ fn a_node_with_its_own_older_backup_joins_again_and_keeps_its_logs() {
     cluster.stop().unwrap();
 }
 
+/// Such a backup has the identity of a voter, but no list of the members that could be asked about it.
+#[test]
+fn a_backup_from_before_the_first_metadata_entry_is_noticed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_here(&binary().unwrap(), dir.path(), NODES, &[]).unwrap();
+    cluster.until_whole().unwrap();
+    let restored = (cluster.controller().unwrap().unwrap() + 1) % NODES;
+    cluster.kill(restored).unwrap();
+    let data = cluster.data_dir(restored);
+    let line = std::fs::read_to_string(data.join("raft/voter")).unwrap();
+    let known: serde_json::Value = serde_json::from_str(line.split_once(' ').unwrap().1).unwrap();
+    let new = serde_json::json!({"v": 1, "voter": known["voter"], "log_begins": 0}).to_string();
+    let voter = format!(
+        "{:08x} {new}\n",
+        dlog_storage::record::crc32c(new.as_bytes())
+    );
+    std::fs::remove_file(data.join("runs")).unwrap();
+    std::fs::remove_dir_all(data.join("raft")).unwrap();
+    std::fs::create_dir_all(data.join("raft/log")).unwrap();
+    std::fs::write(data.join("raft/log/00000000000000000000.log"), "").unwrap();
+    std::fs::write(data.join("raft/voter"), voter).unwrap();
+
+    cluster.launch(restored).unwrap();
+    cluster.until_whole().unwrap();
+    assert_eq!(found_outdated(&cluster, restored), 1);
+    cluster.stop().unwrap();
+}
+
 /// The copy is of the run in which the node died. Only that node could know that it wrote more after the copy, because the next
 /// controller never had contact with it.
 #[test]

@@ -116,13 +116,15 @@ impl Starting<'_> {
     pub(crate) async fn compare(&self) -> (Verdict, bool) {
         let own = self.stored.voter;
         let addresses = self.addresses();
-        let is_alone = !addresses.values().any(Option::is_some);
+        // A node that has joined but has no metadata yet knows no members. The same holds for a backup from that time.
+        let is_joining = member_addresses(self.stored).next().is_none() && !addresses.is_empty();
+        let is_alone = !is_joining && !addresses.values().any(Option::is_some);
         if is_alone && replaced_quorums(self.stored.end()) == 0 {
             return (Verdict::Current, false);
         }
         let voters = self.stored.newest.membership.membership().voter_ids();
         let voters: BTreeSet<_> = voters.filter(|voter| *voter != own).collect();
-        let time_limit = if voters.is_empty() {
+        let time_limit = if voters.is_empty() && !is_joining {
             Duration::ZERO
         } else {
             FIRST_ANSWER_TIMEOUT
@@ -175,7 +177,7 @@ impl Starting<'_> {
                 Some(since) => since.elapsed() >= OTHER_ANSWERS_TIMEOUT,
                 None => begun.elapsed() >= time_limit,
             };
-            if has_waited || voters.iter().all(has_answered) {
+            if has_waited || (!is_joining && voters.iter().all(has_answered)) {
                 match (
                     conclude(self.stored, self.runs, &answers, committed),
                     agreed,

@@ -205,6 +205,9 @@ fn judge(stored: &StoredMetadata, runs: &Runs, answers: &Answers, committed: u64
         return verdict;
     }
     let voters: BTreeSet<_> = stored.newest.membership.membership().voter_ids().collect();
+    if voters.is_empty() {
+        return Verdict::Current;
+    }
     let majority = voters.len() / 2 + 1;
     // A node that did not answer may have the newest metadata.
     let lacks_committed = |voter: &VoterId| match answers.get(voter) {
