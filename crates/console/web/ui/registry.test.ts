@@ -160,7 +160,9 @@ test("a subject shows the difference of two versions and its topics, and its lev
   await button(page, "Change…").click();
   await page.getByRole("dialog").getByRole("combobox").selectOption("FULL_TRANSITIVE");
   await button(page, "Save").click();
-  await shows(page, "all versions must read each other's data");
+  // The dialog shows the same description before the change is saved.
+  await shows(page, "has the level FULL_TRANSITIVE");
+  await shows(page.locator("main .item"), "all versions must read each other's data");
   expect(await cluster.run(["schema", "level", "orders-value"])).toContain("FULL_TRANSITIVE");
   await button(page, "Change…").click();
   await page.getByRole("dialog").getByRole("combobox").selectOption({ label: "The default" });
