@@ -15,6 +15,7 @@ use dlog_env::Env;
 use dlog_launch::addresses::free_port;
 use dlog_metadata::BrokerLife;
 use dlog_storage::disk::{SimDisk, SimFault};
+use futures_util::FutureExt as _;
 use kafka_protocol::ResponseError;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,6 +123,29 @@ async fn controller(nodes: &Nodes, before: Option<usize>) -> usize {
     })
     .await;
     found.unwrap()
+}
+
+/// With one thread, the removal cannot get the disk sizes of the other nodes during its first poll.
+#[tokio::test]
+async fn a_delayed_removal_does_not_affect_a_new_node_with_the_same_id() {
+    let mut nodes = Nodes::start(3).await;
+    let at = controller(&nodes, None).await;
+    let (state, replaced) = (nodes.node(at).broker.state().clone(), (at + 1) % 3);
+    let node = nodes.node(replaced).broker.state().node_id();
+    let mut removal = Box::pin(state.cluster.submit(Command::Leave {
+        node,
+        directory_id: None,
+        is_leaving: true,
+    }));
+    assert!(removal.as_mut().now_or_never().is_none());
+    drop(nodes.kill(replaced));
+    nodes.revive(replaced, tempfile::tempdir().unwrap()).await;
+    let refusal = removal.await.unwrap_err();
+    assert!(
+        refusal.message.contains("new data directory"),
+        "{refusal:?}"
+    );
+    assert!(!state.image().broker(node).unwrap().is_leaving);
 }
 
 /// The node goes on after the copy, and its disk dies before it starts again. The controller that it meets was elected without it.

@@ -378,6 +378,7 @@ impl Machine {
             let command = Command::Demote {
                 node: server.node_id(),
                 is_demoted: false,
+                directory_id: None,
             };
             running.process.spawn(async move {
                 if let Err(error) = server.cluster.submit(command).await {

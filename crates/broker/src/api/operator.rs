@@ -101,7 +101,10 @@ async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<
                 let message = "the controller runs an earlier release";
                 return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
             }
-            let command = Command::RollBackRemoval { node };
+            let command = Command::RollBackRemoval {
+                node,
+                directory_id: None,
+            };
             state.cluster.submit(command).await?;
             Ok(encode(&Reply::Done))
         }
@@ -111,7 +114,11 @@ async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<
                 let message = "the controller runs an earlier release, which knows no demotions: upgrade it first";
                 return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
             }
-            let command = Command::Demote { node, is_demoted };
+            let command = Command::Demote {
+                node,
+                is_demoted,
+                directory_id: None,
+            };
             state.cluster.submit(command).await?;
             Ok(encode(&Reply::Done))
         }
@@ -180,6 +187,7 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
         Question::Remove { node, cancel } => Command::Leave {
             node,
             is_leaving: !cancel,
+            directory_id: None,
         },
         Question::Rebalance => Command::Rebalance,
         Question::Store { id, task } => {

@@ -11,8 +11,12 @@ use crate::context::Context;
 pub async fn handle(ctx: &Context, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let node = request.broker_id.0;
     let response = UnregisterBrokerResponse::default();
+    let command = Command::Unregister {
+        node,
+        directory_id: None,
+    };
     let unregistered = match ctx.rights().check(Operation::Alter, Resource::CLUSTER) {
-        Ok(()) => ctx.state.cluster.submit(Command::Unregister { node }).await,
+        Ok(()) => ctx.state.cluster.submit(command).await,
         Err(denied) => Err(denied),
     };
     match unregistered {

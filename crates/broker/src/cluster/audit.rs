@@ -203,16 +203,18 @@ fn describe(command: &Command, image: &MetadataImage) -> Vec<String> {
         Command::Leave {
             node,
             is_leaving: true,
+            ..
         } => format!("began to remove node {node}"),
-        Command::Leave { node, .. } | Command::RollBackRemoval { node } => {
+        Command::Leave { node, .. } | Command::RollBackRemoval { node, .. } => {
             format!("cancelled the removal of node {node}")
         }
         Command::Demote {
             node,
             is_demoted: true,
+            ..
         } => format!("demoted node {node}"),
         Command::Demote { node, .. } => format!("undemoted node {node}"),
-        Command::Unregister { node } => format!("unregistered node {node}"),
+        Command::Unregister { node, .. } => format!("unregistered node {node}"),
         _ => return Vec::new(),
     }]
 }

@@ -6,6 +6,7 @@
 //! says which changes they bear; its samples show what they read.
 
 mod ranks;
+mod target;
 
 use std::ops::Range;
 
@@ -101,6 +102,9 @@ pub enum Command {
     Leave {
         /// The node.
         node: i32,
+        /// The node's directory id when the request was received. `Cluster::submit` sets it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        directory_id: Option<Uuid>,
         /// Whether it is to be removed.
         is_leaving: bool,
     },
@@ -110,6 +114,9 @@ pub enum Command {
     Unregister {
         /// The node.
         node: i32,
+        /// The node's directory id when the request was received. `Cluster::submit` sets it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        directory_id: Option<Uuid>,
     },
     /// Change the in-sync replicas of partitions, each on its own.
     ChangeIsr {
@@ -182,6 +189,9 @@ pub enum Command {
     Demote {
         /// The node.
         node: i32,
+        /// The node's directory id when the request was received. `Cluster::submit` sets it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        directory_id: Option<Uuid>,
         /// `false` ends its demotion and its verdict.
         is_demoted: bool,
     },
@@ -189,6 +199,9 @@ pub enum Command {
     RollBackRemoval {
         /// The node.
         node: i32,
+        /// The node's directory id when the request was received. `Cluster::submit` sets it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        directory_id: Option<Uuid>,
     },
 }
 
@@ -311,6 +324,7 @@ impl Command {
     /// # Errors
     /// The reason why the command is refused.
     pub(crate) fn plan(&self, planner: &Planner<'_>) -> Plan {
+        self.check_target(planner.image)?;
         let (mut records, answer) = self.plan_unranked(planner)?;
         ranks::adjust(planner, self, &mut records);
         Ok((records, answer))
@@ -365,9 +379,11 @@ impl Command {
             } => Ok(elect(planner, *election, partitions.as_deref())),
             Self::Rebalance => step_plan(planner.rebalance()),
             Self::EmptyLeaving => step_plan(planner.empty_leaving()),
-            Self::Leave { node, is_leaving } => leave(planner, *node, *is_leaving),
-            Self::RollBackRemoval { node } => roll_back_removal(planner, *node),
-            Self::Unregister { node } => unregister(planner, *node),
+            Self::Leave {
+                node, is_leaving, ..
+            } => leave(planner, *node, *is_leaving),
+            Self::RollBackRemoval { node, .. } => roll_back_removal(planner, *node),
+            Self::Unregister { node, .. } => unregister(planner, *node),
             Self::ChangeIsr { node, changes } => Ok(isr::change(planner, *node, changes)),
             Self::GiveUp { node, partitions } => done(isr::give_up(planner, *node, partitions)),
             Self::ReplaceReplica { node, partition } => {
@@ -389,7 +405,9 @@ impl Command {
                 done(Vec::from_iter(ranks::judge(image, *node, *verdict)))
             }
             Self::ApplyVerdicts => done(Vec::new()),
-            Self::Demote { node, is_demoted } => done(ranks::demote(image, *node, *is_demoted)?),
+            Self::Demote {
+                node, is_demoted, ..
+            } => done(ranks::demote(image, *node, *is_demoted)?),
         }
     }
 }

@@ -229,6 +229,7 @@ impl Cluster {
         let leave = Command::Leave {
             node,
             is_leaving: true,
+            directory_id: None,
         };
         let refusal = leave.plan(&self.planner(&self.image())).err();
         refusal.map(|error| error.message)
@@ -281,6 +282,13 @@ impl Cluster {
 
     async fn submit_with_retries(&self, mut command: Command) -> Result<Answer, TopicError> {
         let deadline = Instant::now() + COMMAND_TIMEOUT;
+        if let Some((node, _)) = command.target()
+            && self.image().broker(node).is_none()
+        {
+            // The node may have registered a moment ago, so fetch the newest metadata.
+            self.has_majority().await;
+        }
+        command.bind_target(&self.image());
         let mut is_repeated = false;
         loop {
             let reason = match self.try_submit(&command).await {
@@ -382,8 +390,9 @@ impl Cluster {
         if let Command::Leave {
             node,
             is_leaving: false,
+            ..
         }
-        | Command::RollBackRemoval { node } = command
+        | Command::RollBackRemoval { node, .. } = command
             && self.has_left_quorum(*node)
         {
             return PeerAnswer::Refused {

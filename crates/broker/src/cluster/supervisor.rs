@@ -309,7 +309,11 @@ async fn empty_leaving(cluster: &Cluster, image: &MetadataImage) {
                 return;
             }
         }
-        match cluster.decide(&Command::Unregister { node }).await {
+        let command = Command::Unregister {
+            node,
+            directory_id: broker.directory_id,
+        };
+        match cluster.decide(&command).await {
             PeerAnswer::Done { .. } => {
                 tracing::info!(event = "node_left", node, "a node has left the cluster");
             }

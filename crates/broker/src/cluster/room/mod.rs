@@ -54,17 +54,20 @@ impl Cluster {
         let image = self.image();
         let mut planner = self.planner(&image);
         planner.disks = disks;
-        let is_leaving = true;
-        let planned = Command::Leave { node, is_leaving }.plan(&planner);
-        planned.err().map(|error| error.message)
+        let leave = Command::Leave {
+            node,
+            directory_id: None,
+            is_leaving: true,
+        };
+        leave.plan(&planner).err().map(|error| error.message)
     }
 
     /// The disks for the plan of a command. Only commands that the supervisor never sends wait for a survey.
     pub(super) async fn disks_for(&self, command: &Command) -> Disks {
         let begins_moves = match command {
-            Command::Leave { node, is_leaving } => {
-                *is_leaving && self.image().broker(*node).is_some_and(|it| !it.is_leaving)
-            }
+            Command::Leave {
+                node, is_leaving, ..
+            } => *is_leaving && self.image().broker(*node).is_some_and(|it| !it.is_leaving),
             Command::Reassign { partitions, .. } => partitions.iter().any(|it| it.1.is_some()),
             _ => false,
         };

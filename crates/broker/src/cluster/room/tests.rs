@@ -131,7 +131,11 @@ impl World {
     }
 
     fn leave(&mut self, node: i32, is_leaving: bool) -> Result<Answer, String> {
-        self.decide(&Command::Leave { node, is_leaving })
+        self.decide(&Command::Leave {
+            node,
+            is_leaving,
+            directory_id: None,
+        })
     }
 
     /// Returns whether each move was accepted.
@@ -203,7 +207,12 @@ async fn a_removal_waits_when_the_room_is_gone_and_only_its_rollback_ends_its_mo
     world.leave(3, false).unwrap();
     assert_eq!(world.replicas_on(2), 2);
     world.leave(3, true).unwrap();
-    world.decide(&Command::RollBackRemoval { node: 3 }).unwrap();
+    world
+        .decide(&Command::RollBackRemoval {
+            node: 3,
+            directory_id: None,
+        })
+        .unwrap();
     assert!(
         world
             .partitions()

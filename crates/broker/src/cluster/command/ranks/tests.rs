@@ -49,7 +49,11 @@ impl World {
     }
 
     fn demote(&mut self, node: i32, is_demoted: bool) {
-        self.run(&Command::Demote { node, is_demoted });
+        self.run(&Command::Demote {
+            node,
+            is_demoted,
+            directory_id: None,
+        });
     }
 
     fn epoch(&self, node: i32) -> i64 {
@@ -216,7 +220,10 @@ fn verdicts_and_demotions_end_with_their_subject() {
     assert_eq!(stored_after(|it| it.demote(1, false)), (false, false));
     let removed = stored_after(|world| {
         world.change_life(1, BrokerLife::Fenced);
-        world.run(&Command::Unregister { node: 1 });
+        world.run(&Command::Unregister {
+            node: 1,
+            directory_id: None,
+        });
         world.judge(1, FULL, Stage::Degraded);
     });
     assert_eq!(removed, (false, false));
