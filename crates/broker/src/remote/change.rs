@@ -6,8 +6,7 @@ use std::sync::Arc;
 use dlog_backup::OpenManifest;
 use dlog_objects::Store;
 use dlog_remote::{
-    EpochStart, Limits, Manifest, Observed, Progress, SegmentName, SizeMatch, Wanted, names,
-    needs_whole_copy,
+    EpochStart, Limits, Manifest, Observed, Progress, SegmentName, Wanted, names, needs_whole_copy,
 };
 use dlog_storage::planted::{Fault, is_planted};
 use futures_util::future::join_all;
@@ -336,10 +335,7 @@ impl<'a> Change<'a> {
         let mut known = led.state.lock();
         if is_whole {
             known.needs_whole_copy = false;
-            known.comparison = Some(Comparison {
-                compaction_version,
-                result: SizeMatch::Equal,
-            });
+            known.comparison = Some(Comparison::equal(compaction_version));
         }
         if added.count > 0 {
             known

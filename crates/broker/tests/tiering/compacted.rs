@@ -160,6 +160,46 @@ async fn tiering_keeps_the_live_keys_and_brings_no_erased_value_back() {
     }
 }
 
+/// The erased record has 18 bytes. The delete horizon of the tombstone adds three bytes to each of the six other records.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erased_value_does_not_return_if_compaction_leaves_the_size_unchanged() {
+    for start in [0, 1] {
+        let (_bucket, server, mut client) = with_topic().await;
+        put(&mut client, "first", Some("kept")).await;
+        let (mut batch, time_ms) = (BatchBuilder::new(), now_ms());
+        let kept = ["a", "b", "c", "d", "e"].map(|key| (key, Some("kept")));
+        for (key, value) in [("hot", Some("00erased")), ("hot", None)]
+            .into_iter()
+            .chain(kept)
+        {
+            let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
+            batch.push(time_ms, key, value, &[]).unwrap();
+        }
+        client.produce("t", 0, batch.build().unwrap()).await;
+        backup(&server, "uncompacted").await;
+        let log = log_of(&server, "t");
+        let (end, size_bytes) = (log.log_end_offset(), log.size_bytes());
+        let compacted = [
+            ("cleanup.policy", "compact,delete"),
+            ("segment.ms", "1"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ];
+        set(&server, &compacted).await;
+        let began = std::time::Instant::now();
+        while log.read(1).unwrap().next().unwrap().unwrap().offset == 1 {
+            assert!(began.elapsed() < TEST_TIMEOUT, "no compaction");
+            put(&mut client, &Uuid::new_v4().to_string(), Some("kept")).await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        assert_eq!(log.size_between(0, end).unwrap(), size_bytes);
+
+        client.delete_before("t", start).await;
+        set(&server, TIERED).await;
+        offload(&server, "t").await;
+        assert_eq!(read(&mut client, "t", 1).await[0].0, 2);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_compaction_replaces_the_copy_once() {
     let (bucket, server, mut client) = with_topic().await;

@@ -133,7 +133,7 @@ fn take_committed(answer: PartitionData, mut offset: i64, found: &mut Vec<(i64, 
         } else if !(header.is_transactional() && aborting.contains(&header.producer_id)) {
             let records = batch.records().unwrap().map(Result::unwrap);
             found.extend(records.filter(|it| it.offset >= offset).map(|it| {
-                let value = String::from_utf8(it.value.unwrap().to_vec()).unwrap();
+                let value = String::from_utf8(it.value.unwrap_or_default().to_vec()).unwrap();
                 (it.offset, value.trim_start_matches('0').to_owned())
             }));
         }
