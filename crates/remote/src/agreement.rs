@@ -20,7 +20,7 @@ pub struct LogFacts {
     pub is_compacted: bool,
     /// Compaction may have removed records before this offset.
     pub holes_before: i64,
-    /// This replica has compacted the log up to this offset, possibly under an earlier policy.
+    /// This replica or an earlier leader may have compacted the log up to this offset, possibly under an earlier policy.
     pub compacted_before: i64,
     /// Compaction has removed tombstones or end markers before this offset.
     pub deleted_before: i64,

@@ -106,7 +106,7 @@ pub(super) fn describe(led: &Led, draft: &mut Manifest, end: i64) {
     stored.extend((epochs.into_iter()).map(|(epoch, offset)| EpochStart { epoch, offset }));
     draft.origin.topic = led.state.lock().topic.clone();
     draft.origin.log_end = end;
-    draft.origin.holes_before = read::facts(&led.log).holes_before;
+    draft.origin.holes_before = read::facts(led).holes_before;
 }
 
 pub(super) fn draft(open: &mut OpenManifest) -> Result<&mut Manifest, Failed> {
@@ -290,7 +290,7 @@ impl<'a> Change<'a> {
         is_tidied: bool,
         began_ms: i64,
     ) -> Result<(), Failed> {
-        let (led, now_ms, facts) = (self.led, self.store_ms(), read::facts(&self.led.log));
+        let (led, now_ms, facts) = (self.led, self.store_ms(), read::facts(self.led));
         let log = led.observe(self.remote.node.monotonic_ms());
         let (progress, is_flagged, topic) = {
             let known = led.state.lock();
@@ -372,7 +372,7 @@ impl<'a> Change<'a> {
     async fn copy_whole(&self, open: &mut OpenManifest) -> Result<Added, Failed> {
         let _paused = self.remote.pause_compaction(&self.led.partition);
         let Observed { start, end, .. } = self.led.observe(self.remote.node.monotonic_ms());
-        let (stored, facts, now_ms) = (open.stored(), read::facts(&self.led.log), self.store_ms());
+        let (stored, facts, now_ms) = (open.stored(), read::facts(self.led), self.store_ms());
         // Just after an election the high watermark may be lower than that of the earlier leader.
         if (end < stored.remote_end() && !stored.segments().is_empty()) || facts.has_passed(end) {
             return Err(Failed::Changed);
@@ -395,7 +395,7 @@ impl<'a> Change<'a> {
         });
         let added = self.add_segments(draft, end, wanted, false).await?;
         let remote_end = draft.remote_end();
-        let (facts, origin) = (read::facts(&self.led.log), &mut draft.origin);
+        let (facts, origin) = (read::facts(self.led), &mut draft.origin);
         if is_at_once && facts.has_passed(end) && !is_planted(Fault::CompactionDuringCopy) {
             return Err(Failed::Changed);
         }

@@ -24,6 +24,9 @@ pub(super) struct Led {
     pub(super) partition: Arc<Partition>,
     pub(super) log: Arc<Log>,
     pub(super) epoch: i32,
+    /// Offsets before this may have been missing when this leadership began. An earlier leader may have compacted them, whatever
+    /// the policy is now, and this replica may have copied the result.
+    pub(super) inherited_holes_before: i64,
     /// Whether its topic is copied. Otherwise earlier copies become garbage.
     pub(super) is_copied: bool,
     /// Held by a change, and by the task of an operator.
@@ -131,6 +134,7 @@ impl Led {
             broken: BTreeSet::new(),
         };
         Some(Self {
+            inherited_holes_before: log.holes_before().min(log.log_end_offset()),
             partition: partition.clone(),
             log,
             epoch,

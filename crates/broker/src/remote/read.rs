@@ -12,8 +12,9 @@ use dlog_storage::{Log, LogSlice, ReadLimit, SliceBytes, StorageError};
 use super::Failed;
 use super::led::Led;
 
-/// The state of a log.
-pub(super) fn facts(log: &Log) -> LogFacts {
+/// The state of a led log.
+pub(super) fn facts(led: &Led) -> LogFacts {
+    let log = &led.log;
     // A follower takes both offsets from its leader, and may be elected before it has reached them.
     let end = match is_planted(Fault::CompactionPastCopies) {
         true => 0,
@@ -24,7 +25,10 @@ pub(super) fn facts(log: &Log) -> LogFacts {
         size_bytes: log.size_bytes(),
         is_compacted: log.config().cleanup.compact,
         holes_before: log.holes_before().min(end),
-        compacted_before: log.compacted_before().min(end),
+        compacted_before: log
+            .compacted_before()
+            .max(led.inherited_holes_before)
+            .min(end),
         deleted_before: log.deleted_before().min(end),
     }
 }

@@ -237,7 +237,7 @@ fn read_entries(
             }
         }
     })?;
-    if read::facts(&led.log).has_passed(offsets.start) {
+    if read::facts(led).has_passed(offsets.start) {
         return Err(Failed::Changed);
     }
     for entry in &mut entries {

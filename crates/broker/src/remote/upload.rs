@@ -180,7 +180,7 @@ impl Next {
         // Messages of the original format may have become a batch that reaches into the segment before or after.
         let overlaps_before = first_offset < from && self.previous.is_some();
         let fits = match self.place {
-            Place::Continuing => !overlaps_before && !read::facts(&led.log).has_passed(from),
+            Place::Continuing => !overlaps_before && !read::facts(led).has_passed(from),
             Place::Whole => true,
             Place::Replacing(_) => !overlaps_before && end <= self.offsets.end,
         };

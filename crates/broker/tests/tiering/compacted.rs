@@ -2,6 +2,7 @@
 
 use dlog_backup::recovery::{Recovery, Request};
 use dlog_broker::recover::RecoveryFolder;
+use dlog_objects::SimFaults;
 use dlog_storage::record::BatchBuilder;
 
 use super::*;
@@ -198,6 +199,28 @@ async fn an_erased_value_does_not_return_if_compaction_leaves_the_size_unchanged
         offload(&server, "t").await;
         assert_eq!(read(&mut client, "t", 1).await[0].0, 2);
     }
+}
+
+/// A partial copy could lack both a compacted value and the record that replaced it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_copies_records_that_another_replica_has_compacted_in_one_change() {
+    let (bucket, server, mut client) = with_topic().await;
+    put(&mut client, "copied", Some("kept")).await;
+    backup(&server, "before").await;
+    bucket.set_faults(SimFaults {
+        refused_percent: 100,
+        ..SimFaults::default()
+    });
+    let end = put(&mut client, "waiting", Some("kept")).await + 1;
+    // A follower records this when it fetches from a compacted log.
+    log_of(&server, "t").copy_compacted(end, 0).unwrap();
+    let dir = stop(server).await;
+    bucket.set_faults(SimFaults::default());
+    let server = bucket.start_in(bucket.env(), dir).await;
+    backup(&server, "after").await;
+    let manifest = until_manifest(&bucket, &server, |it| it.remote_end() == end).await;
+    assert_eq!(manifest.origin.compacted_before, end);
+    assert_eq!(manifest.segments().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
