@@ -28,7 +28,7 @@ pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
         let committed = ledger.partition(*id).unwrap_or(&never_led);
         let (start, entries) = contents.get(id).unwrap_or(&nothing);
         let name = ledger.topics.get(&id.topic).map_or("?", |it| &it.name);
-        let checked = check_partition(committed, entries, *start..*end, plan.losses.contains(id));
+        let checked = check_partition(committed, entries, *start..*end);
         checked.with_context(|| format!("{name}-{}", id.partition))?;
     }
     if let Some(until_ms) = plan.complete_until_ms {
@@ -123,12 +123,7 @@ pub fn check_new_offsets(old: &Ledger, plan: &Plan, new: &Ledger) -> Result<()> 
     Ok(())
 }
 
-fn check_partition(
-    committed: &Committed,
-    entries: &Entries,
-    offsets: Range<i64>,
-    reports_loss: bool,
-) -> Result<()> {
+fn check_partition(committed: &Committed, entries: &Entries, offsets: Range<i64>) -> Result<()> {
     let end = offsets.end;
     let start = offsets.start.max(committed.allowed_start).min(end);
     ensure!(
@@ -142,10 +137,6 @@ fn check_partition(
             original == Some(entry),
             "offset {offset} has {entry:?} instead of {original:?}"
         );
-    }
-    if reports_loss && committed.is_partial_copy(end) {
-        let required = committed.required(start).map(|it| it.record.offset);
-        return check_present(entries, required.take_while(|offset| *offset < end));
     }
     if committed.compactable_end > 0 {
         let (wanted, found) = (
@@ -162,16 +153,10 @@ fn check_partition(
         }
         return Ok(());
     }
-    check_present(
-        entries,
-        committed
-            .entries
-            .range(start..end)
-            .map(|(offset, _)| *offset),
-    )
-}
-
-fn check_present(entries: &Entries, mut offsets: impl Iterator<Item = i64>) -> Result<()> {
+    let mut offsets = committed
+        .entries
+        .range(start..end)
+        .map(|(offset, _)| offset);
     match offsets.find(|offset| !entries.contains_key(offset)) {
         Some(offset) => anyhow::bail!("offset {offset} is missing"),
         None => Ok(()),
@@ -256,48 +241,6 @@ mod tests {
 
     use super::*;
 
-    /// A record with one of two keys.
-    fn entry(offset: i64) -> (i64, Entry) {
-        let record = Record {
-            offset,
-            timestamp_ms: 0,
-            key: Some((offset % 2).to_string().into()),
-            value: Some("value".into()),
-            headers: Vec::new(),
-        };
-        let kind = Kind::Plain;
-        (offset, Entry { kind, record })
-    }
-
-    /// A restored partition in which offset 2 replaces offset 0.
-    fn restored(had_delete_policy: bool) -> Committed {
-        let mut original = Committed::default();
-        original.append((0..3).map(entry).collect(), 3, 0);
-        original.compactable_end = 3;
-        let mut restored = original.restored(3);
-        restored.had_delete_policy = had_delete_policy;
-        restored
-    }
-
-    fn accepts(committed: &Committed, kept: i64, reports_loss: bool) -> bool {
-        check_partition(committed, &[entry(kept)].into(), 0..2, reports_loss).is_ok()
-    }
-
-    #[test]
-    fn only_a_reported_partial_copy_may_lack_a_value_that_is_replaced_after_its_end() {
-        assert!(accepts(&restored(true), 1, true));
-        assert!(!accepts(&restored(true), 1, false));
-        assert!(!accepts(&restored(true), 0, true));
-        assert!(!accepts(&restored(false), 1, true));
-    }
-
-    #[test]
-    fn the_restore_of_a_partial_copy_may_lack_the_same_value() {
-        assert!(accepts(&restored(true).restored(2), 1, false));
-        assert!(!accepts(&restored(true).restored(2), 0, false));
-        assert!(!accepts(&restored(false).restored(2), 1, false));
-    }
-
     #[test]
     fn the_newest_state_may_lack_only_the_uncopied_records_of_a_deleted_topic() {
         let plan = Plan {
@@ -305,7 +248,6 @@ mod tests {
             backup: None,
             complete_until_ms: Some(5_000),
             skips_topics: false,
-            losses: [].into(),
         };
         for (is_deleted, copied_until_ms, passes) in
             [(false, 0, false), (true, 500, true), (true, 2_000, false)]

@@ -1,6 +1,6 @@
 //! A state to recover: its plan, its records, and the recovery that `dlog recover` makes of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,8 +32,6 @@ pub struct Plan {
     pub complete_until_ms: Option<i64>,
     /// Whether the plan says that it leaves out topics which its metadata lack.
     pub skips_topics: bool,
-    /// The partitions for which the recovery reports a loss.
-    pub losses: BTreeSet<PartitionId>,
 }
 
 impl Plan {
@@ -44,7 +42,6 @@ impl Plan {
             ends: copies.map(|copy| (copy.id, copy.offsets.end)).collect(),
             backup: recovery.backup.clone(),
             skips_topics: recovery.skipped_topics > 0,
-            losses: recovery.losses.iter().map(|loss| loss.id).collect(),
             complete_until_ms: (recovery.complete_until_ms)
                 .or(atomic.map(|backup| backup.created_ms)),
         }

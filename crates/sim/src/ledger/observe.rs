@@ -315,8 +315,6 @@ impl Committed {
     fn apply(&mut self, policy: &Policy, logs: impl Fn() -> Vec<Arc<Log>>, latest_ms: i64) -> bool {
         if policy.compacts {
             self.compactable_end = self.end;
-        } else {
-            self.had_delete_policy = true;
         }
         if policy.deletes_offloaded {
             self.allow_start(self.local_start);

@@ -33,10 +33,6 @@ pub struct Committed {
     pub unseen_before: i64,
     /// Compaction may have seen the records before this offset.
     pub compactable_end: i64,
-    /// The value of `compactable_end` when this partition was restored.
-    restored_compactable_end: i64,
-    /// Whether this partition has had a policy without compaction.
-    pub had_delete_policy: bool,
     /// The highest local start that a replica has had.
     pub(super) local_start: i64,
     /// The records that compaction has removed from all replicas, each with the time at which that was seen, in Unix ms.
@@ -88,25 +84,12 @@ impl Committed {
             allowed_start: self.allowed_start.min(end),
             unseen_before: self.unseen_before.min(end),
             compactable_end: self.compactable_end.min(end),
-            restored_compactable_end: self.compactable_end.min(end),
             ..Self::default()
         };
         for (_, entry) in self.entries.range(..end) {
             restored.push(entry.clone());
         }
-        if self.is_partial_copy(end) {
-            // The copy may lack these values, because compaction saw their successors after its end.
-            let replaced = restored.required(0).filter(|it| self.is_compactable(it));
-            let start = replaced.last().map_or(0, |it| it.record.offset + 1);
-            restored.allow_start(start);
-        }
         restored
-    }
-
-    /// Whether a copy that ends here may lack both a value and its successor. That requires a topic that was compacted before its
-    /// restore and is no longer: its first copy is made in steps, like that of any other topic with the policy `delete`.
-    pub fn is_partial_copy(&self, end: i64) -> bool {
-        self.had_delete_policy && end < self.restored_compactable_end
     }
 
     /// The offset after the last record that was committed before this time.
