@@ -226,13 +226,7 @@ impl Cluster {
 
     /// The reason why the removal of a node would be refused now, apart from a lack of room: see [`Cluster::check_removal`].
     pub fn removal_refusal(&self, node: i32) -> Option<String> {
-        let leave = Command::Leave {
-            node,
-            is_leaving: true,
-            directory_id: None,
-        };
-        let refusal = leave.plan(&self.planner(&self.image())).err();
-        refusal.map(|error| error.message)
+        room::removal_refusal(&self.planner(&self.image()), node)
     }
 
     /// The ids and peer addresses of the other registered nodes.

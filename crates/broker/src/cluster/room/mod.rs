@@ -47,6 +47,16 @@ pub(crate) struct RoomState {
     pub(crate) pauses: Pauses,
 }
 
+/// The reason why a planner refuses to remove a node, if it does.
+pub(super) fn removal_refusal(planner: &Planner<'_>, node: i32) -> Option<String> {
+    let leave = Command::Leave {
+        node,
+        is_leaving: true,
+        directory_id: None,
+    };
+    leave.plan(planner).err().map(|error| error.message)
+}
+
 impl Cluster {
     /// As [`Cluster::removal_refusal`], and also asks the other nodes whether they have room for the replicas.
     pub async fn check_removal(&self, node: i32) -> Option<String> {
@@ -54,12 +64,7 @@ impl Cluster {
         let image = self.image();
         let mut planner = self.planner(&image);
         planner.disks = disks;
-        let leave = Command::Leave {
-            node,
-            directory_id: None,
-            is_leaving: true,
-        };
-        leave.plan(&planner).err().map(|error| error.message)
+        removal_refusal(&planner, node)
     }
 
     /// The disks for the plan of a command. Only commands that the supervisor never sends wait for a survey.
