@@ -135,7 +135,7 @@ pub struct Origin {
     pub lineage: u32,
     /// Offsets before this may be missing in the segments.
     pub holes_before: i64,
-    /// The segments may lack values that a record before this offset has replaced.
+    /// The segments may lack values that a record or a committed transaction before this offset has replaced.
     pub compacted_before: i64,
     /// The segments may lack tombstones and end markers before this offset.
     pub deleted_before: i64,

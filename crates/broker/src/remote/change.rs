@@ -5,16 +5,13 @@ use std::sync::Arc;
 
 use dlog_backup::OpenManifest;
 use dlog_objects::Store;
-use dlog_remote::{
-    EpochStart, Limits, Manifest, Observed, Progress, SegmentName, Wanted, names, needs_whole_copy,
-};
+use dlog_remote::{EpochStart, Limits, Manifest, Progress, SegmentName, names, needs_whole_copy};
 use dlog_storage::planted::{Fault, is_planted};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::compacted::Comparison;
 use super::led::{Led, Listed};
-use super::upload::Added;
 use super::{Failed, Remote, Session, around, read, replace};
 
 /// Largest number of segments that one change deletes.
@@ -365,42 +362,5 @@ impl<'a> Change<'a> {
         led.check_leads()?;
         open.commit(&self.session.archive).await?;
         self.publish(open, tail_end).await
-    }
-
-    /// Replaces all segments in one change. Compaction pauses meanwhile: otherwise a tombstone could disappear after its value
-    /// was copied. Released segments get replacements that are released, too, and those with offloaded records stay.
-    async fn copy_whole(&self, open: &mut OpenManifest) -> Result<Added, Failed> {
-        let _paused = self.remote.pause_compaction(&self.led.partition);
-        let Observed { start, end, .. } = self.led.observe(self.remote.node.monotonic_ms());
-        let (stored, facts, now_ms) = (open.stored(), read::facts(self.led), self.store_ms());
-        // Just after an election the high watermark may be lower than that of the earlier leader.
-        if (end < stored.remote_end() && !stored.segments().is_empty()) || facts.has_passed(end) {
-            return Err(Failed::Changed);
-        }
-        // Without earlier copies and without compaction, each part of the log is of use at once.
-        let is_at_once = !stored.segments().is_empty() || facts.has_passed(start);
-        let draft = draft(open)?;
-        if is_planted(Fault::WholeCopyOfReleased) {
-            draft.clear(self.led.log.local_start_offset());
-        } else if draft.has_released() {
-            let local = self.led.log.local_start_offset()..draft.released_end();
-            self.replace(draft, local).await?;
-            draft.retire_unreleased(now_ms);
-        } else {
-            draft.restart_at(start, now_ms);
-        }
-        let wanted = is_at_once.then_some(Wanted {
-            most: u64::MAX,
-            takes_rest: true,
-        });
-        let added = self.add_segments(draft, end, wanted, false).await?;
-        let remote_end = draft.remote_end();
-        let (facts, origin) = (read::facts(self.led), &mut draft.origin);
-        if is_at_once && facts.has_passed(end) && !is_planted(Fault::CompactionDuringCopy) {
-            return Err(Failed::Changed);
-        }
-        origin.compacted_before = facts.holes_before.min(remote_end);
-        (origin.deleted_before, origin.copied_whole_ms) = (facts.deleted_before, now_ms);
-        Ok(added)
     }
 }

@@ -9,7 +9,7 @@
 //! * `session`: the use of one store, from its check until the settings change.
 //! * `scan`: finds the led partitions, and starts their changes; `led`: the state of one of them.
 //! * `change`: one change of a manifest; `compare`: the first look at a manifest; `read`: batches from a log;
-//!   `upload`: segments from these batches.
+//!   `upload`: segments from these batches; `whole_copy`: a new copy of the whole log.
 //! * `tails`: writes tails. `marks`: how far partitions are copied, on leaders and followers; compaction stops there.
 //! * `complete`: the time until which the store has all records.
 //! * `restoring`: restores partitions; `restored_log`: the appends to one of them; `attach`: its released segments.
@@ -52,6 +52,7 @@ mod stale;
 mod store_id;
 mod tails;
 mod upload;
+mod whole_copy;
 mod whole_log;
 
 use std::collections::BTreeMap;

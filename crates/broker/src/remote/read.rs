@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use dlog_backup::segments::{aborted_of, last_batch};
-use dlog_remote::{Aborted, LastBatch, LogFacts, Origin, RemoteSegment};
+use dlog_remote::{Aborted, Decided, LastBatch, LogFacts, Origin, RemoteSegment};
 use dlog_storage::disk::read_exact_at;
 use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::{BatchHeader, RecordError};
@@ -30,6 +30,15 @@ pub(super) fn facts(led: &Led) -> LogFacts {
             .max(led.inherited_holes_before)
             .min(end),
         deleted_before: log.deleted_before().min(end),
+    }
+}
+
+/// The last stable offset and the high watermark.
+pub(super) fn decided(log: &Log) -> Decided {
+    // In this order: the markers of all stable transactions are before a later high watermark.
+    Decided {
+        stable: log.last_stable_offset(),
+        high_watermark: log.high_watermark(),
     }
 }
 

@@ -39,9 +39,7 @@ impl Led {
             return known.decided;
         };
         if passed == 0 && known.decided.stable < waiting.end_offset {
-            // In this order: the markers of all stable transactions are before a later high watermark.
-            known.decided.stable = self.log.last_stable_offset();
-            known.decided.high_watermark = self.log.high_watermark();
+            known.decided = read::decided(&self.log);
         }
         let decided = known.decided;
         let is_needed = waiting.name.base_offset < self.log.sealed_end().max(known.overdue.end);

@@ -9,7 +9,7 @@ use dlog_remote::{Manifest, Observed, Piece, Release, RemoteSegment, SegmentName
 
 use super::change::Change;
 use super::led::Led;
-use super::upload::Place;
+use super::upload::{Added, Place};
 use super::{Failed, blocking, read};
 
 /// Largest number of segments that one change replaces. New records wait for their segment meanwhile.
@@ -90,7 +90,7 @@ impl Change<'_> {
             return Ok(false);
         }
         for (_, offsets) in due {
-            self.replace(draft, offsets).await?;
+            self.replace(draft, offsets, draft.remote_end()).await?;
         }
         // Compaction may have changed the log meanwhile.
         if !self.require_equal(draft, from).await? {
@@ -126,37 +126,44 @@ impl Change<'_> {
     }
 
     /// Replaces the segments with these offsets by new ones from the log. All of them are released, or none.
+    ///
+    /// The new segments may contain transactions that another leader had deleted or compacted. Their markers must precede
+    /// `copied_end`, the remote end after this change.
     pub(super) async fn replace(
         &self,
         draft: &mut Manifest,
         offsets: Range<i64>,
-    ) -> Result<(), Failed> {
+        copied_end: i64,
+    ) -> Result<Added, Failed> {
         if offsets.is_empty() {
-            return Ok(());
+            return Ok(Added::default());
         }
-        // In this order: the markers of all stable transactions are before a later high watermark.
         let (log, own) = (self.led.log.clone(), offsets.clone());
-        let (stable, committed) = (log.last_stable_offset(), log.high_watermark());
+        let decided = read::decided(&log);
+        let committed = decided.high_watermark;
         let aborted = move || read::aborted(&log, &own, committed);
         let aborted = self.session.read(self.remote, aborted).await?;
-        let release = draft.release_of_replacement(&offsets, stable, aborted);
+        let release = draft.release_of_replacement(&offsets, decided.stable, aborted);
         let all = Wanted {
             most: u64::MAX,
             takes_rest: true,
         };
         let place = Place::Replacing(if release.is_some() { committed } else { 0 });
-        let (segments, _) = self.upload(draft, offsets, all, place).await?;
+        let (segments, added) = self.upload(draft, offsets, all, place).await?;
         let new = segments.into_iter().map(|segment| {
+            let is_closed = segment.content.summary.is_some_and(|it| !it.leaves_open);
+            let markers_end = if is_closed { 0 } else { copied_end };
             let own = |all: &Release| {
                 Release::new(
                     segment.end_offset,
-                    all.decided_at,
+                    all.decided_at.max(markers_end),
                     all.aborted_later.iter().copied(),
                 )
             };
             (segment, release.as_ref().map(own))
         });
-        Ok(draft.replace(new.collect(), self.store_ms())?)
+        draft.replace(new.collect(), self.store_ms())?;
+        Ok(added)
     }
 
     /// Replaces a borrowed segment by a copy. Returns `false` if the lender has lost it.

@@ -22,6 +22,8 @@ pub(super) struct Added {
     pub(super) count: u64,
     pub(super) has_full_one: bool,
     pub(super) has_backlog: bool,
+    /// The offset after their last transaction marker; 0 if they contain none.
+    pub(super) markers_end: i64,
 }
 
 /// The place of new segments in the manifest.
@@ -43,6 +45,15 @@ struct Next {
     /// The last batch of the segment before it, if there is such a segment.
     previous: Option<LastBatch>,
     place: Place,
+}
+
+/// One segment that is ready for its upload.
+struct Sealed {
+    offsets: Range<i64>,
+    object: Bytes,
+    content: Content,
+    /// See [`Added::markers_end`].
+    markers_end: i64,
 }
 
 impl Change<'_> {
@@ -114,18 +125,17 @@ impl Change<'_> {
             };
             let led = self.led.clone();
             let read = move || next.read(&led, segment_bytes as usize);
-            let Some((offsets, bytes, content)) = self.session.read(self.remote, read).await?
-            else {
+            let Some(sealed) = self.session.read(self.remote, read).await? else {
                 break;
             };
             let (archive, segment) = (
                 self.session.archive.clone(),
-                draft.new_segment(offsets, content),
+                draft.new_segment(sealed.offsets, sealed.content),
             );
             let name = archive.names.segment(self.led.id(), segment.name);
             uploads.spawn(async move {
                 let _room = room;
-                let uploaded = archive.put_once(&name, bytes).await;
+                let uploaded = archive.put_once(&name, sealed.object).await;
                 if is_planted(Fault::UnconfirmedSegment) {
                     return Ok(());
                 }
@@ -133,6 +143,7 @@ impl Change<'_> {
             });
             segments.push(segment);
             added.count += 1;
+            added.markers_end = added.markers_end.max(sealed.markers_end);
             added.has_full_one |= is_full;
         }
         while let Some(ended) = uploads.join_next().await {
@@ -158,15 +169,11 @@ impl Change<'_> {
 }
 
 impl Next {
-    /// Returns the offsets, the object and its content. `None` if these offsets have no batch.
-    fn read(
-        self,
-        led: &Led,
-        max_bytes: usize,
-    ) -> Result<Option<(Range<i64>, Bytes, Content)>, Failed> {
+    /// Returns `None` if these offsets have no batch.
+    fn read(self, led: &Led, max_bytes: usize) -> Result<Option<Sealed>, Failed> {
         let capacity = max_bytes.min(self.waiting_bytes as usize) + FOOTER_ROOM_BYTES;
         let (mut bytes, from) = (Vec::with_capacity(capacity), self.offsets.start);
-        let (mut first_offset, mut has_transactions) = (i64::MAX, false);
+        let (mut first_offset, mut has_transactions, mut own_markers_end) = (i64::MAX, false, 0);
         let mut end = read::batches(
             led,
             self.offsets.clone(),
@@ -175,6 +182,9 @@ impl Next {
             |header, _| {
                 first_offset = first_offset.min(header.base_offset);
                 has_transactions |= header.is_transactional();
+                if header.is_control() {
+                    own_markers_end = header.next_offset();
+                }
             },
         )?;
         // Messages of the original format may have become a batch that reaches into the segment before or after.
@@ -213,6 +223,11 @@ impl Next {
         led.check_leads()?;
         let sealed = new.seal(bytes);
         let (object, content) = sealed.map_err(|error| Failed::Other(error.to_string()))?;
-        Ok(Some((from..end, object, content)))
+        Ok(Some(Sealed {
+            offsets: from..end,
+            object,
+            content,
+            markers_end: own_markers_end,
+        }))
     }
 }

@@ -201,9 +201,8 @@ async fn an_erased_value_does_not_return_if_compaction_leaves_the_size_unchanged
     }
 }
 
-/// A partial copy could lack both a compacted value and the record that replaced it.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_copies_records_that_another_replica_has_compacted_in_one_change() {
+/// The copy that a new leader makes of a log that another replica has compacted up to offset 2. `append` writes from offset 1 on.
+async fn copy_of_inherited_log(append: impl AsyncFnOnce(&mut Client, &Log)) -> Manifest {
     let (bucket, server, mut client) = with_topic().await;
     put(&mut client, "copied", Some("kept")).await;
     backup(&server, "before").await;
@@ -211,16 +210,41 @@ async fn a_new_leader_copies_records_that_another_replica_has_compacted_in_one_c
         refused_percent: 100,
         ..SimFaults::default()
     });
-    let end = put(&mut client, "waiting", Some("kept")).await + 1;
+    let log = log_of(&server, "t");
+    append(&mut client, &log).await;
     // A follower records this when it fetches from a compacted log.
-    log_of(&server, "t").copy_compacted(end, 0).unwrap();
+    log.copy_compacted(2, 0).unwrap();
+    let end = log.log_end_offset();
+    drop(log);
     let dir = stop(server).await;
     bucket.set_faults(SimFaults::default());
     let server = bucket.start_in(bucket.env(), dir).await;
     backup(&server, "after").await;
-    let manifest = until_manifest(&bucket, &server, |it| it.remote_end() == end).await;
-    assert_eq!(manifest.origin.compacted_before, end);
+    until_manifest(&bucket, &server, |it| it.remote_end() == end).await
+}
+
+/// A partial copy could lack both a compacted value and the record that replaced it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_copies_records_that_another_replica_has_compacted_in_one_change() {
+    let manifest = copy_of_inherited_log(async |client, _| {
+        put(client, "waiting", Some("kept")).await;
+        put(client, "later", Some("kept")).await;
+    })
+    .await;
+    assert_eq!(manifest.origin.compacted_before, 2);
     assert_eq!(manifest.segments().len(), 1);
+}
+
+/// A backup that ends before the marker aborts the transaction, and would lack the values that it has replaced.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_counts_as_compacted_up_to_the_markers_of_compacted_transactions() {
+    let manifest = copy_of_inherited_log(async |client, log| {
+        begin(log, 1, 0, "replacement");
+        put(client, "later", Some("kept")).await;
+        end(log, 1, true);
+    })
+    .await;
+    assert_eq!(manifest.origin.compacted_before, 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 use dlog_backup::topic::Source;
 use dlog_objects::SimFaults;
+use dlog_remote::Release;
 
 use super::*;
 use crate::common::bucket::restore;
@@ -163,21 +164,59 @@ async fn a_repair_finds_changed_bytes_and_uploads_the_local_records_again() {
     );
 }
 
+/// Restarts a server with a manifest that a deposed leader has changed last.
+async fn restart_after_deposed_leader(
+    bucket: &Bucket,
+    server: Server,
+    change: impl FnOnce(&mut Manifest),
+) -> Server {
+    let (name, dir) = (manifest_name(bucket, &server), stop(server).await);
+    let (mut manifest, _) = object::open::<Manifest>(&bucket.objects.objects()[&name]).unwrap();
+    change(&mut manifest);
+    bucket
+        .objects
+        .tamper(&name, Some(object::seal(Vec::new(), &manifest).into()));
+    bucket.start_in(bucket.env(), dir).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_transaction_that_a_deposed_leader_has_deleted_is_released_with_its_outcome() {
+    let bucket = bucket();
+    let (server, mut client) = with_tiered(&bucket).await;
+    begin(&log_of(&server, "t"), 1, 0, "aborted");
+    write(&mut client, "t", 1..30).await;
+    backup(&server, "in-segments").await;
+    let server = restart_after_deposed_leader(&bucket, server, |manifest| {
+        manifest.raise_log_start(manifest.segments()[0].end_offset, now_ms());
+        let end = manifest.segments()[0].end_offset;
+        manifest.release_next(Release::new(end, end, []));
+    })
+    .await;
+
+    until_manifest(&bucket, &server, |it| {
+        it.log_start() == 0 || problems(&server).contains("open transaction at offset 0")
+    })
+    .await;
+    end(&log_of(&server, "t"), 1, false);
+    offload(&server, "t").await;
+    assert_eq!(
+        read(&mut server.client().await, "t", 0).await,
+        numbered(1..30)
+    );
+    let manifest = until_manifest(&bucket, &server, |it| it.log_start() == 0).await;
+    assert_eq!(manifest.released().next().unwrap().release.decided_at, 31);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_old_retention_of_a_deposed_leader_takes_no_local_record() {
     let bucket = bucket();
     let (server, mut client) = with_offloaded(&bucket).await;
     write(&mut client, "t", 40..60).await;
     backup(&server, "in-segments").await;
-    let (name, dir) = (manifest_name(&bucket, &server), stop(server).await);
-    // Such a leader has written the manifest last, with a log start that the next leader does not have.
-    let (mut manifest, _) = object::open::<Manifest>(&bucket.objects.objects()[&name]).unwrap();
-    manifest.raise_log_start(50, now_ms());
-    bucket
-        .objects
-        .tamper(&name, Some(object::seal(Vec::new(), &manifest).into()));
-
-    let server = bucket.start_in(bucket.env(), dir).await;
+    let server = restart_after_deposed_leader(&bucket, server, |manifest| {
+        manifest.raise_log_start(50, now_ms());
+    })
+    .await;
     offload(&server, "t").await;
     assert_eq!(log_of(&server, "t").log_start_offset(), 30);
     assert_eq!(
