@@ -48,9 +48,10 @@ fn deletions_new_partitions_and_new_topics_are_followed() {
     target.restarted(|| ()).await_status(missed);
 }
 
-/// The only deleted offset that the copy lacks has the marker of one of three open transactions.
-#[test]
-fn open_transactions_may_outnumber_the_offsets_that_the_source_has_deleted() {
+/// The only deleted offset that the copy lacks has the marker of one of three open transactions. One batch with `records`
+/// follows it, and the source's log starts at the last of them.
+fn assert_copies_past_a_deleted_marker(records: &[&str]) {
+    let start = 3 + records.len();
     let (source, target) = (Node::start(), Node::start());
     source.run("topic create t --partitions 2");
     let mut connection = Connection::open(source.server.kafka).unwrap();
@@ -74,14 +75,28 @@ fn open_transactions_may_outnumber_the_offsets_that_the_source_has_deleted() {
         let deletion = "topic delete-records t:0 --before 4 --execute";
         retry("the marker", || source.try_run(deletion)).unwrap();
         let produce = ["produce", "t", "--partition", "0"];
-        source.0.run_with(&produce, b"kept").unwrap();
+        let lines = records.join("\n") + "\n";
+        source.0.run_with(&produce, lines.as_bytes()).unwrap();
+        source.run(&format!(
+            "topic delete-records t:0 --before {start} --execute"
+        ));
     });
     target.await_status("the copy waits for the end of these transactions");
 
     open[0].run(&mut connection, Step::End).unwrap();
     open[2].run(&mut connection, Step::End).unwrap();
-    target.await_records("t", &["0/4=kept"]);
+    target.await_records("t", &[format!("0/{start}=kept")]);
     target.run("mirror cutover old");
+}
+
+#[test]
+fn open_transactions_may_outnumber_the_offsets_that_the_source_has_deleted() {
+    assert_copies_past_a_deleted_marker(&["kept"]);
+}
+
+#[test]
+fn open_transactions_may_outnumber_deleted_offsets_that_end_inside_a_batch() {
+    assert_copies_past_a_deleted_marker(&["deleted", "kept"]);
 }
 
 #[test]

@@ -193,7 +193,10 @@ impl Lane {
         let (start, end) = (self.log.local_start_offset(), self.log.log_end_offset());
         match self.doubt {
             Some(_) if start < end && self.resume_at < end => end - 1,
-            None if let Some(offset) = self.gap.as_ref().and_then(Gap::search_offset) => offset,
+            // The source's log may start inside the first batch after the gap.
+            None if let Some(offset) = self.gap.as_ref().and_then(Gap::search_offset) => {
+                offset.max(self.resume_at)
+            }
             _ => end.max(self.resume_at),
         }
     }
