@@ -198,7 +198,10 @@ fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
     for topic in image.topics() {
         for (index, partition) in topic.partitions.iter().enumerate() {
             if partition.leader.is_none() {
-                return Some(format!("{}-{index} has no leader", topic.name));
+                return Some(format!(
+                    "{}-{index} has no leader: {partition:?}",
+                    topic.name
+                ));
             }
             if partition.is_moving() {
                 return Some(format!("{}-{index} is being reassigned", topic.name));

@@ -225,9 +225,30 @@ impl World {
         Ok(())
     }
 
+    /// Waits until no server reports failed uploads. Tails may have caught up while a partition still waits for its next retry.
+    fn wait_for_retries(&mut self) -> Result<()> {
+        let deadline_ms = self.now_ms() + MAX_CATCH_UP_MS as u64;
+        while let Some(problem) = self.find_failed_upload() {
+            ensure!(
+                self.now_ms() < deadline_ms,
+                "uploads keep failing without faults: {problem}"
+            );
+            self.wait(REHEARSAL_INTERVAL_MS)?;
+        }
+        Ok(())
+    }
+
+    fn find_failed_upload(&self) -> Option<String> {
+        let servers = self.machines.iter().filter_map(Machine::server);
+        servers
+            .flat_map(|server| server.remote.status(&server).problems)
+            .find(|problem| problem.contains("cannot be copied"))
+    }
+
     /// Checks that the store of a healthy cluster catches up, gets new records in time, and has no damage.
     pub(super) fn check_copies(&mut self) -> Result<()> {
         self.wait_for_copies()?;
+        self.wait_for_retries()?;
         self.write_new_records(&[])?;
         let written_ms = self.bucket()?.now_ms();
         self.wait(Bucket::CATCH_UP_MS)?;
