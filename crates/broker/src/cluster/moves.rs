@@ -600,6 +600,51 @@ mod tests {
         assert_eq!(replicas(2, 2), 1, "a write would need both");
     }
 
+    #[test]
+    fn no_topic_is_created_while_no_broker_serves() {
+        let mut image = image(&[], vec![PartitionState::new(vec![1])]);
+        apply(&mut image, [registered(1, None)]);
+        let new = NewTopic {
+            name: "new".to_owned(),
+            partitions: 1,
+            replication_factor: -1,
+            ..NewTopic::default()
+        };
+        plan(&image, |planner| {
+            let error = planner.create(&new, Uuid::from_u128(1)).unwrap_err();
+            assert_eq!(error.code, ResponseError::InvalidReplicationFactor);
+            None
+        });
+    }
+
+    #[test]
+    fn a_partition_that_was_created_without_replicas_gets_them() {
+        let unplaced = PartitionState::new(Vec::new());
+        let restoring = PartitionState {
+            is_restoring: true,
+            ..unplaced.clone()
+        };
+        let [_, added] = topic_records("t", vec![unplaced, restoring.clone()]);
+        let created = MetadataRecord::TopicCreated {
+            topic_id: Uuid::nil(),
+            name: "t".to_owned(),
+            has_given_replicas: false,
+        };
+        let mut image = MetadataImage::default();
+        apply(&mut image, [created, added]);
+        let grow = |image: &MetadataImage| plan(image, |planner| planner.grow_replicas());
+        assert!(grow(&image).is_none());
+        for node in 1..=3 {
+            apply(&mut image, [registered(node, None), serves(node)]);
+        }
+        let records = grow(&image).unwrap();
+        apply(&mut image, records);
+        let partition = &image.topic("t").unwrap().partitions[0];
+        assert_eq!((partition.replicas.len(), partition.isr.len()), (3, 3));
+        assert!(partition.leader.is_some() && grow(&image).is_none());
+        assert_eq!(image.topic("t").unwrap().partitions[1], restoring);
+    }
+
     fn rebalance(image: &MetadataImage) -> Plan {
         plan(image, |planner| planner.rebalance())
     }

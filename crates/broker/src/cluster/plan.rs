@@ -150,14 +150,18 @@ impl Planner<'_> {
     fn replication_factor(&self, wanted: i16) -> Result<usize, TopicError> {
         let brokers = self.placeable().len();
         match usize::try_from(wanted) {
+            _ if brokers == 0 => Err(TopicError::new(
+                ResponseError::InvalidReplicationFactor,
+                "All brokers are starting, fenced or leaving: retry when one of them is serving.",
+            )),
             // While a node is down, the others get the replicas. More are added when it is back.
-            Err(_) if wanted == -1 => Ok(self.default_replication_factor().min(brokers).max(1)),
+            Err(_) if wanted == -1 => Ok(self.default_replication_factor().min(brokers)),
             Err(_) | Ok(0) => Err(TopicError::new(
                 ResponseError::InvalidReplicationFactor,
                 "Replication factor must be larger than 0, or -1 to use the default value.",
             )),
             Ok(factor) if DevelopmentValues::given(&self.settings.given).dlog_replicas_capped => {
-                Ok(factor.min(brokers).max(1))
+                Ok(factor.min(brokers))
             }
             Ok(factor) if factor > brokers => Err(too_few_brokers(factor, brokers)),
             Ok(factor) => Ok(factor),
@@ -243,6 +247,15 @@ impl Planner<'_> {
         for topic in topics() {
             let mut changes = Vec::new();
             for (now, index) in topic.partitions.iter().zip(0..) {
+                if let Some(state) = self.first_replicas(topic.id, index, now) {
+                    is_done = false;
+                    changes.push(PartitionChange {
+                        index,
+                        from: 0,
+                        state,
+                    });
+                    continue;
+                }
                 let is_small = now.replicas.len() < wanted && now.leader.is_some();
                 if !is_small || !now.adding.is_empty() {
                     continue;
@@ -276,6 +289,20 @@ impl Planner<'_> {
             }
         }
         (!is_done).then_some(records)
+    }
+
+    /// Places a partition that has never had replicas. Releases up to 0.3.0 created such partitions while no broker was serving.
+    fn first_replicas(&self, id: Uuid, index: i32, now: &PartitionState) -> Option<PartitionState> {
+        // A restore places its own partitions.
+        if !now.replicas.is_empty() || now.partition_epoch > 0 || now.is_restoring {
+            return None;
+        }
+        let replicas = self.replication_factor(-1).ok()?;
+        Some(PartitionState {
+            leader_epoch: now.leader_epoch + 1,
+            partition_epoch: 1,
+            ..self.placed(id, index, 1, replicas).pop()?
+        })
     }
 
     fn check_partition_count(&self, count: i64) -> Result<(), TopicError> {
