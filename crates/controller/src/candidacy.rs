@@ -12,10 +12,10 @@ use tokio::sync::watch;
 
 use crate::types::{Vote, VoterId};
 
-/// Time without a leader after which a voter stands for election although it stands aside.
+/// Time without a leader after which a voter that stands aside stands for election, or resumes the term that it has given up.
 const ASIDE_ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time for which a voter keeps a term that it has won while it stood aside. No other voter was able to win.
+/// Time for which a voter keeps a term that it has won or resumed while it stood aside. No other voter was able to win.
 const LAST_RESORT_TIME: Duration = Duration::from_secs(10);
 
 /// Longest pause between storing a vote and starting an election.
@@ -42,7 +42,7 @@ struct State {
     stands_aside: bool,
     /// The last time at which this voter had a leader, or did not stand aside.
     waits_since: Duration,
-    /// The last term for which this voter stood while it stood aside, and the time.
+    /// The last term that this voter stood for or resumed while it stood aside, and the time.
     last_resort: Option<(u64, Duration)>,
     /// The last time at which this voter resumed a term that it had given up.
     resumed_at: Option<Duration>,
@@ -151,8 +151,13 @@ impl Candidacy {
     pub(crate) fn stand_aside(&self, stands_aside: bool, led_term: Option<u64>) {
         let now = self.now();
         let mut state = self.state.lock();
-        if !state.stands_aside || led_term.is_some() {
+        let has_resigned = led_term.is_some() && self.resigned_term() == led_term;
+        if !state.stands_aside || (led_term.is_some() && !has_resigned) {
             state.waits_since = now;
+        }
+        // The candidates may need this voter, which rejects them all if its log has entries that it never sent.
+        if has_resigned && now >= state.waits_since + ASIDE_ELECTION_TIMEOUT {
+            state.last_resort = led_term.map(|term| (term, now));
         }
         state.stands_aside = stands_aside;
         let is_kept = state
@@ -163,7 +168,7 @@ impl Candidacy {
         } else {
             None
         };
-        if next.is_none() && led_term.is_some() && self.resigned_term() == led_term {
+        if next.is_none() && has_resigned {
             state.resumed_at = Some(now);
         }
         self.resigned

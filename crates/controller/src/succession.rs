@@ -40,8 +40,8 @@ impl Controller {
     /// It never waits for the disk.
     ///
     /// A leader that stands aside resigns: it sends no appends and decides nothing. It resumes its term if it stops standing
-    /// aside before a successor exists. A voter that stands aside still votes. It stands for election only after some seconds
-    /// without a leader, and then keeps its term for a while.
+    /// aside before a successor exists. A voter that stands aside still votes. After some seconds without a leader, it resumes
+    /// its term or stands for election, and then keeps that term for a while.
     pub fn stand_aside(&self, stands_aside: bool) {
         let own = self.voter();
         let stands_aside = stands_aside && self.voters().iter().any(|voter| *voter != own);

@@ -269,6 +269,27 @@ async fn a_leader_without_a_successor_resumes_its_term() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_resigned_leader_with_an_unsent_entry_does_not_block_elections_forever() {
+    for is_reachable in [true, false] {
+        let quorum = Quorum::start().await;
+        let old = &quorum.nodes[0];
+        quorum.kill(2).await;
+        if !is_reachable {
+            quorum.close_port(0);
+        }
+        let (pending, ()) = tokio::join!(biased; allocate(old, 1), async { old.stand_aside(true) });
+        assert!(matches!(pending, Err(ChangeError::Unknown)));
+        quorum.start_elections();
+        let leads_again = || {
+            old.stand_aside(true);
+            old.leads()
+        };
+        until(15 * SECOND, leads_again).await;
+        allocate(old, 2).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn voters_that_stand_aside_lead_only_as_a_last_resort() {
     let quorum = Quorum::start().await;
     for node in &quorum.nodes[1..] {
