@@ -77,7 +77,7 @@ fn may_lack_markers(log: &LogFacts, decided: Decided, inherited_end: i64) -> boo
     decided.stable < log.holes_before && decided.high_watermark < inherited_end
 }
 
-/// The lowest offset at which a backup can end and still contain the current value of each key. A transactional record replaces
+/// A backup that ends at or after this offset contains the current value of each key. A transactional record replaces
 /// a value only together with its commit marker, which may follow the compacted section of the log.
 fn first_complete_end(log: &LogFacts, markers_end: i64) -> i64 {
     if log.holes_before > log.start {
