@@ -10,6 +10,7 @@ use std::sync::Arc;
 use common::nodes::Nodes;
 use dlog_broker::cluster::{Answer, Command, PEER_LISTENER, Registration};
 use dlog_broker::{Broker, ListenerConfig};
+use dlog_controller::MetadataState;
 use dlog_controller::elections::LostData;
 use dlog_env::Env;
 use dlog_launch::addresses::free_port;
@@ -35,6 +36,37 @@ async fn three_empty_nodes_found_one_cluster_and_a_topic_is_known_everywhere() {
         nodes
             .until_metadata("the topic", |image| image.topic(&topic).is_some())
             .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_change_of_voters_ends_with_three_voters() {
+    for removes_leader in [false, true] {
+        let nodes = Nodes::start(3).await;
+        let controllers = [0, 1, 2].map(|at| &nodes.node(at).broker.state().cluster.controller);
+        let has_three_voters = |state: &MetadataState| matches!(&state.membership.get_joint_config()[..], [voters] if voters.len() == 3);
+        let mut leader = None;
+        common::until("a leader of three voters", || {
+            leader = controllers
+                .iter()
+                .find(|it| it.leads() && has_three_voters(&it.state()));
+            leader.is_some()
+        })
+        .await;
+        let leader = leader.unwrap();
+        let (before, mut voters) = (leader.state(), leader.voters());
+        let removed = voters
+            .iter()
+            .copied()
+            .find(|it| (*it == leader.voter()) == removes_leader);
+        voters.remove(&removed.unwrap());
+        // The caller proposes the second step, so dropping the call interrupts the change.
+        leader.change_voters(voters).now_or_never();
+        common::until("the end of the joint configuration", || {
+            let state = leader.state();
+            state.membership.log_id() > before.membership.log_id() && has_three_voters(&state)
+        })
+        .await;
     }
 }
 

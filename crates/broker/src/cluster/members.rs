@@ -151,6 +151,19 @@ async fn is_there(cluster: &Cluster, member: VoterId, address: &str) -> bool {
     matches!(answer, Ok(PeerAnswer::Hello(hello)) if hello.directory_id == member.directory)
 }
 
+/// The voters that end a joint configuration; `None` if there is only one set of voters. Raft does not finish a change that was
+/// interrupted after its first step, and keeps requiring a majority of both sets. A change that removes the leader is rolled back.
+pub(crate) fn voters_after_interruption(
+    voter_sets: &[BTreeSet<VoterId>],
+    leader: VoterId,
+) -> Option<BTreeSet<VoterId>> {
+    match voter_sets {
+        [_, new] if new.contains(&leader) => Some(new.clone()),
+        [old, _] => Some(old.clone()),
+        _ => None,
+    }
+}
+
 /// The new voters, if they should change: there are too few, or lost ones among them, and enough other nodes have
 /// caught up.
 pub(crate) fn next_voters(

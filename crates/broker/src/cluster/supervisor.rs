@@ -370,7 +370,7 @@ async fn record_addresses(cluster: &Cluster) {
     }
 }
 
-/// Changes the voters when there are too few, or when some are gone for long.
+/// Changes the voters when an earlier change was interrupted, when there are too few, or when some have been down for long.
 async fn change_quorum(cluster: &Cluster, last_answers: &LastAnswers) {
     let controller = &cluster.controller;
     let voters = controller.voters();
@@ -389,7 +389,11 @@ async fn change_quorum(cluster: &Cluster, last_answers: &LastAnswers) {
         .filter(|voter| *voter == controller.voter() || last_answers.is_answering(*voter))
         .filter(|voter| degraded_for(&image, voter.node).is_none())
         .collect();
-    let Some(next) = members::next_voters(&voters, &lost, &up_to_date) else {
+    let state = controller.state();
+    let interrupted =
+        members::voters_after_interruption(state.membership.get_joint_config(), controller.voter());
+    let Some(next) = interrupted.or_else(|| members::next_voters(&voters, &lost, &up_to_date))
+    else {
         return;
     };
     let names: Vec<_> = next.iter().map(|voter| voter.node).collect();
