@@ -125,6 +125,10 @@ impl Run {
     fn cut(&mut self, end: i64) {
         self.records.split_off(&end);
         self.sequences.split_off(&end);
+        // The next leader may have more records of the last remaining epoch.
+        if let Some((_, (.., epoch))) = self.records.last_key_value() {
+            self.epoch = *epoch;
+        }
         self.end = end;
     }
 

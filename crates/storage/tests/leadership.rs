@@ -104,6 +104,34 @@ fn a_leader_that_wrote_nothing_copies_records_of_an_older_epoch() {
 }
 
 #[test]
+fn an_empty_or_truncated_epoch_does_not_return_after_two_restarts() {
+    for is_truncated in [false, true] {
+        let disk = SimDisk::new();
+        let log = open(&disk);
+        log.lead(1, true).unwrap();
+        send(&log, 1).unwrap();
+        log.lead(4, true).unwrap();
+        if is_truncated {
+            send(&log, 4).unwrap();
+            log.follow(5).unwrap();
+            log.truncate_to(2).unwrap();
+        } else {
+            log.close().unwrap();
+        }
+        let disk = disk.process_kill();
+        let log = open(&disk);
+        log.follow(5).unwrap();
+        let mut builder = BatchBuilder::new().base_offset(2).leader_epoch(1);
+        builder.push(5_000, None, Some(b"old"), &[]).unwrap();
+        let copied = AppendMode::Follower { leader_epoch: 5 };
+        log.append_batches(builder.build().unwrap(), copied)
+            .unwrap();
+        log.close().unwrap();
+        assert_eq!(open(&disk).leader_epochs(), [(1, 0)], "{is_truncated}");
+    }
+}
+
+#[test]
 fn a_follower_deletes_only_what_its_leader_deletes() {
     let log = open(&SimDisk::new());
     let config = LogConfig {

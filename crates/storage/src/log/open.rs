@@ -383,8 +383,10 @@ impl Recovery<'_> {
         };
         let (scan_from, scan_position) = (plan.scan_from, plan.scan_position);
         let known = log_start..start_offset;
+        let (epochs, is_epoch_file_stale) =
+            self.epochs_at(&segments[..=scan_from], scan_position, known)?;
         let mut replay = Replay {
-            epochs: self.epochs_at(&segments[..=scan_from], scan_position, known)?,
+            epochs,
             producers: self.producers_at(&segments, scan_from, scan_position, stored)?,
         };
         let mut report = RecoveryReport {
@@ -458,6 +460,8 @@ impl Recovery<'_> {
             end.position,
             replay,
         );
+        // A dropped epoch must leave the file before the recovery point passes its start, or the next open would accept it.
+        writer.epochs_changed = is_epoch_file_stale;
         if !is_stored {
             // The recovery point moves past what was read here with the next checkpoint, which has to store it.
             writer.epochs_changed = true;

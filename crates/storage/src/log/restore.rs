@@ -48,18 +48,18 @@ impl Recovery<'_> {
 
     /// Loads the leader epochs of the offsets in `known`, which end at byte `end` of the last segment. If their file
     /// is missing or damaged, they are read from the batch headers: without them a follower could not find the
-    /// offset where its log diverged from its leader's.
+    /// offset where its log diverged from its leader's. Also returns whether the file contains epochs that start after `known`.
     pub(super) fn epochs_at(
         &self,
         segments: &[Arc<Segment>],
         end: u64,
         known: Range<i64>,
-    ) -> Result<LeaderEpochs> {
+    ) -> Result<(LeaderEpochs, bool)> {
         let found = LeaderEpochs::load(&**self.disk, self.dir)?;
         if found.is_some() || known.is_empty() {
             let mut epochs = found.unwrap_or_default();
-            epochs.truncate_from_end(known.end);
-            return Ok(epochs);
+            let is_file_stale = epochs.truncate_from_end(known.end);
+            return Ok((epochs, is_file_stale));
         }
         tracing::warn!(event = "log_rebuilt", dir = %self.dir.display(), "reading the log for its leader epochs: their file is lost or damaged");
         let mut epochs = LeaderEpochs::default();
@@ -84,7 +84,7 @@ impl Recovery<'_> {
             Err(error) if error.is_disk_full() => {}
             stored => stored?,
         }
-        Ok(epochs)
+        Ok((epochs, false))
     }
 
     /// Loads a producer snapshot; `None` when it cannot be used. The aborted transactions of the last
