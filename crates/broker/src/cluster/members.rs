@@ -9,7 +9,7 @@ use kafka_protocol::ResponseError;
 
 use super::message::{Joining, PeerAnswer};
 use super::plan::check_reader;
-use super::{Cluster, PeerRequest, address_in, ask};
+use super::{Cluster, Links, PeerRequest, address_in, ask};
 use crate::cluster::bootstrap::ANSWER_TIMEOUT;
 
 /// Number of voters in a cluster with at least as many nodes.
@@ -146,8 +146,12 @@ pub(crate) async fn is_member(cluster: &Cluster, node: VoterId) -> PeerAnswer {
 /// Whether a node with this data folder answers.
 async fn is_there(cluster: &Cluster, member: VoterId, address: &str) -> bool {
     let newest = cluster.peer_address(member);
-    let address = newest.as_deref().unwrap_or(address);
-    let answer = ask(&cluster.links, address, &PeerRequest::Hello, ANSWER_TIMEOUT).await;
+    runs_at(&cluster.links, member, newest.as_deref().unwrap_or(address)).await
+}
+
+/// Whether the process at this address uses the data directory of `member`.
+pub(super) async fn runs_at(links: &Links, member: VoterId, address: &str) -> bool {
+    let answer = ask(links, address, &PeerRequest::Hello, ANSWER_TIMEOUT).await;
     matches!(answer, Ok(PeerAnswer::Hello(hello)) if hello.directory_id == member.directory)
 }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::super::bootstrap::ANSWER_TIMEOUT;
 use super::super::message::{Joining, PeerAnswer, PeerRequest};
-use super::super::{Links, ask};
+use super::super::{Links, ask, members};
 use super::verdict::{
     Answers, Outdated, Verdict, committed_end, conclude, find_exclusion, judge_one,
 };
@@ -112,6 +112,23 @@ impl Starting<'_> {
         })
     }
 
+    /// Asks the process at the address of `member`. `None` without a response, or if it comes from an empty node or another cluster
+    /// that has taken over the address: such a response must not shorten the wait for the other voters.
+    async fn ask_about_directory(
+        &self,
+        address: &str,
+        member: Option<VoterId>,
+    ) -> Option<PeerAnswer> {
+        let response = ask(self.links, address, &self.question(), ANSWER_TIMEOUT)
+            .await
+            .ok()?;
+        let counts = match &response {
+            PeerAnswer::FolderCompared(facts) => facts.end > 0 || Some(facts.voter) == member,
+            _ => members::runs_at(self.links, member?, address).await,
+        };
+        counts.then_some(response)
+    }
+
     /// Asks the other nodes about the folder. Also returns whether the controller has answered.
     pub(crate) async fn compare(&self) -> (Verdict, bool) {
         let own = self.stored.voter;
@@ -140,15 +157,13 @@ impl Starting<'_> {
         let mut answers = Answers::new();
         loop {
             let (mut answered, mut others) = (BTreeSet::new(), BTreeSet::new());
-            let question = self.question();
-            let asked = addresses.iter().map(|(address, member)| {
-                let answer = ask(self.links, address, &question, ANSWER_TIMEOUT);
-                async move { (*member, answer.await) }
+            let asked = addresses.iter().map(|(address, member)| async move {
+                (*member, self.ask_about_directory(address, *member).await)
             });
             let mut asked: FuturesUnordered<_> = asked.collect();
             while let Some((member, answer)) = asked.next().await {
                 match answer {
-                    Ok(PeerAnswer::FolderCompared(answer)) if answer.voter != own => {
+                    Some(PeerAnswer::FolderCompared(answer)) if answer.voter != own => {
                         self.ends.note(answer.voter.node, answer.end);
                         if let Some(verdict) = judge_one(self.stored, self.runs, &answer) {
                             return (verdict, answer.leads);
@@ -156,9 +171,9 @@ impl Starting<'_> {
                         answered.insert(answer.voter);
                         answers.insert(answer.voter, answer);
                     }
-                    Ok(PeerAnswer::FolderCompared(_)) | Err(_) => {}
+                    Some(PeerAnswer::FolderCompared(_)) | None => {}
                     // A node of an earlier release does not understand the question.
-                    Ok(_) => others.extend(member),
+                    Some(_) => others.extend(member),
                 }
             }
             let newest = committed_end(self.stored, &answers).max(committed);
@@ -354,9 +369,93 @@ fn log_wait(newest: i32, silent: &BTreeSet<i32>, old_release: Option<&str>) {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test may fail that way")]
+
+    use dlog_controller::MetadataState;
+    use dlog_controller::types::{Membership, StoredMembership};
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
     use uuid::Uuid;
 
     use super::*;
+    use crate::cluster::frames;
+    use crate::cluster::message::{Envelope, Hello};
+
+    fn voter(node: i32) -> VoterId {
+        let directory = Uuid::from_u128(node.unsigned_abs().into());
+        VoterId { node, directory }
+    }
+
+    fn without_entries(voter: VoterId) -> StoredMetadata {
+        StoredMetadata {
+            voter,
+            newest: MetadataState::default(),
+            committed: None,
+        }
+    }
+
+    /// Responds as an empty node, until the peer has continued to ask for longer than [`OTHER_ANSWERS_TIMEOUT`].
+    async fn respond_as_empty_node(listener: TcpListener, own: VoterId, has_joined: bool) {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        assert_eq!(stream.read_u8().await.unwrap(), frames::GREETING);
+        let mut rounds = 0;
+        while ROUND_PAUSE * rounds < OTHER_ANSWERS_TIMEOUT * 3 / 2 {
+            let frame = frames::read(&mut stream).await.unwrap().unwrap();
+            let asked: Envelope<'_, PeerRequest> = serde_json::from_slice(&frame[1..]).unwrap();
+            rounds += u32::from(matches!(asked.request, PeerRequest::CompareFolder(_)));
+            let response = match asked.request {
+                PeerRequest::Hello => PeerAnswer::Hello(Hello {
+                    directory_id: own.directory,
+                    member: None,
+                    you_are: String::new(),
+                    serves: None,
+                }),
+                PeerRequest::CompareFolder(question) if has_joined => PeerAnswer::FolderCompared(
+                    FolderAnswer::from_stored(&without_entries(own), Runs::default(), &question),
+                ),
+                _ => PeerAnswer::Unavailable(String::new()),
+            };
+            frames::write(&mut stream, &serde_json::to_vec(&response).unwrap())
+                .await
+                .unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn an_empty_node_at_the_address_of_a_voter_does_not_confirm_a_directory() {
+        for (responder, has_joined, is_confirmed) in
+            [(2, false, true), (4, false, false), (4, true, false)]
+        {
+            let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+            let voters = vec![BTreeSet::from([voter(1), voter(2)])];
+            let members = Membership::new_with_defaults(voters.clone(), []);
+            let mut nodes: BTreeMap<_, _> =
+                members.nodes().map(|(id, it)| (*id, it.clone())).collect();
+            nodes.get_mut(&voter(2)).unwrap().addr = listener.local_addr().unwrap().to_string();
+            let mut stored = without_entries(voter(1));
+            stored.newest.membership =
+                StoredMembership::new(None, Membership::new(voters, nodes).unwrap());
+            let save_newer: SaveNewer = Box::new(|_| Box::pin(async {}));
+            let starting = Starting {
+                links: &Links::new(dlog_env::Env::real().net),
+                stored: &stored,
+                runs: &Runs::default(),
+                join: &[],
+                ends: &KnownEnds::default(),
+                save_newer: &save_newer,
+            };
+            let verdict = tokio::select! {
+                biased;
+                (verdict, _) = starting.compare() => Some(verdict),
+                () = respond_as_empty_node(listener, voter(responder), has_joined) => None,
+            };
+            assert_eq!(
+                verdict,
+                is_confirmed.then_some(Verdict::Current),
+                "node {responder}, joined: {has_joined}"
+            );
+        }
+    }
 
     #[test]
     fn the_newest_node_is_still_known_after_it_has_stopped() {
