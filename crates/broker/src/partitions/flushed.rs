@@ -112,13 +112,19 @@ impl FlushedPartitions {
             Err(error) => return Err(error),
         };
         if is_new && entries.is_empty() {
-            // Its name becomes durable before its first entry: `write` syncs the folder first.
             disk.open(&path, OpenMode::Create)?;
         } else if !is_tidy {
             let lines: String = entries.iter().map(|entry| line(*entry)).collect();
             disk::replace_file(&**disk, &path, lines.as_bytes())?;
         }
         let file = disk.open(&path, OpenMode::ReadWrite)?;
+        if is_tidy {
+            // A killed process may have written entries without syncing them.
+            file.sync_data()?;
+        }
+        // If a power loss kept the directory of a new partition but not this file, the partition would count as flushed.
+        let folder = disk.open_dir(data_dir)?;
+        folder.sync()?;
         let mut state = State {
             lines: entries.len() as u64,
             room: file.len()? / LINE_BYTES as u64,
@@ -129,7 +135,7 @@ impl FlushedPartitions {
         }
         Ok(Self {
             data_dir: data_dir.to_path_buf(),
-            folder: disk.open_dir(data_dir)?,
+            folder,
             file,
             state: Mutex::new(state),
             written: Condvar::new(),
@@ -316,6 +322,34 @@ mod tests {
             list.add(id(1), 2).unwrap();
             let list = open_with(&disk.power_loss(seed), Vec::new());
             assert!(list.contains(id(1), 2), "{seed}");
+        }
+    }
+
+    #[test]
+    fn a_power_loss_on_a_new_node_does_not_mark_its_partitions_as_flushed() {
+        let disk = SimDisk::new();
+        open_with(&disk, Vec::new());
+        for seed in 0..20 {
+            let list = open_with(&disk.power_loss(seed), vec![(id(1), 2)]);
+            assert!(!list.contains(id(1), 2), "{seed}");
+        }
+    }
+
+    #[test]
+    fn an_unsynced_entry_is_durable_once_the_next_process_has_read_it() {
+        let disk = SimDisk::new();
+        let list = open(&disk);
+        list.reserve().unwrap();
+        // The process ends after the sync of the directory and the write.
+        disk.set_fault(SimFault {
+            power_fails_after: Some(2),
+            ..SimFault::default()
+        });
+        list.add(id(1), 2).unwrap_err();
+        let disk = disk.process_kill();
+        assert!(open(&disk).contains(id(1), 2));
+        for seed in 0..20 {
+            assert!(open(&disk.power_loss(seed)).contains(id(1), 2), "{seed}");
         }
     }
 
