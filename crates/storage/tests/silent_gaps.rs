@@ -7,8 +7,9 @@ use crate::common;
 
 use std::path::{Path, PathBuf};
 
-use dlog_storage::disk::{Disk, SimDisk};
-use dlog_storage::{Format, Log, LogConfig, ReadLimit, StorageError};
+use dlog_storage::disk::{Disk, SimDisk, SimFault};
+use dlog_storage::record::BatchBuilder;
+use dlog_storage::{AppendMode, Format, Log, LogConfig, ReadLimit, StorageError};
 
 use common::env;
 
@@ -132,4 +133,70 @@ fn recovery_of_a_compacted_log_does_not_jump_to_an_impossible_offset() {
     disk.set_content(&path, bytes);
     let (log, _) = Log::open_with(&env(&disk), DIR, config).unwrap();
     assert_eq!(log.log_end_offset(), 0);
+}
+
+/// Copies eight records into four segments with one append, in a section that may have gaps.
+fn copy_with_fault(fault: SimFault) -> SimDisk {
+    let disk = SimDisk::new();
+    let (log, _) = Log::open_with(&env(&disk), DIR, config(Format::V2, 400)).unwrap();
+    log.allow_holes_before(100).unwrap();
+    let batch = |offset| {
+        let mut builder = BatchBuilder::new().base_offset(offset).leader_epoch(0);
+        builder.push(1, None, Some(&[7; 100]), &[]).unwrap();
+        builder.build().unwrap()
+    };
+    disk.set_fault(fault);
+    let copied = log.append_batches(
+        (0..8).flat_map(batch).collect(),
+        AppendMode::Follower { leader_epoch: 0 },
+    );
+    assert_eq!(copied.is_ok(), fault == SimFault::default(), "{fault:?}");
+    disk.process_kill()
+}
+
+fn assert_no_gap_after_power_loss(disk: &SimDisk, fault: SimFault) {
+    for seed in 0..10 {
+        let after = disk.power_loss(seed);
+        let (log, _) = Log::open_with(&env(&after), DIR, config(Format::V2, 400)).unwrap();
+        let offsets: Vec<_> = log.read(0).unwrap().map(|it| it.unwrap().offset).collect();
+        assert_eq!(
+            offsets,
+            Vec::from_iter(0..log.log_end_offset()),
+            "{fault:?}, seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn a_power_loss_after_a_failed_append_leaves_no_gap() {
+    for power_fails_after in (0..45).map(Some).chain([None]) {
+        for (sync_loses_at, capacity_bytes) in [(Some(2), None), (None, Some(1_200))] {
+            let fault = SimFault {
+                power_fails_after,
+                sync_loses_at,
+                capacity_bytes,
+                ..SimFault::default()
+            };
+            assert_no_gap_after_power_loss(&copy_with_fault(fault), fault);
+        }
+    }
+}
+
+#[test]
+fn a_power_loss_while_recovery_cuts_a_log_leaves_no_gap() {
+    let damaged = copy_with_fault(SimFault::default());
+    damaged.flip_bit(&Path::new(DIR).join("00000000000000000000.log"), 300 * 8);
+    for changes in 0.. {
+        let disk = damaged.process_kill();
+        let fault = SimFault {
+            power_fails_after: Some(changes),
+            ..SimFault::default()
+        };
+        disk.set_fault(fault);
+        let opened = Log::open_with(&env(&disk), DIR, config(Format::V2, 400));
+        assert_no_gap_after_power_loss(&disk, fault);
+        if opened.is_ok() {
+            break;
+        }
+    }
 }

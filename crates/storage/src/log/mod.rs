@@ -32,7 +32,8 @@
 //! Invariants:
 //! - one writer at a time holds [`WriterState`]; readers never take its lock;
 //! - `log start ≤ local start ≤ durable end ≤ log end`; all bytes before the durable end were synced, in their segment or in the journal;
-//! - a segment that begins at or before `holes_before` is created only after all earlier ones are durable;
+//! - a segment that begins at or before `holes_before` is created only after all earlier ones are durable, and is durably
+//!   removed before an earlier one is cut;
 //! - the segment list is replaced, never changed, so that readers keep a consistent view;
 //! - after a failed sync, or another I/O error after which the files may not hold what memory says, the log
 //!   stays offline until it is opened again.

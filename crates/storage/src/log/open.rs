@@ -573,6 +573,10 @@ impl Recovery<'_> {
         for segment in dropped.iter().rev() {
             segment.remove()?;
         }
+        if !dropped.is_empty() {
+            // If a power loss brought one back after the cut, the missing records could look like a gap of compaction.
+            disk::sync_dir(&**self.disk, self.dir)?;
+        }
         if len != scanned.position {
             file.set_len(scanned.position)
                 .context("cut", segment.path())?;

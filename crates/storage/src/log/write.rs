@@ -11,8 +11,8 @@ use super::outgoing::Outgoing;
 use super::zeros::{ZEROS, zeros_ahead};
 use super::{LogCore, WriterState};
 use crate::config::{FlushPolicy, Format, LogConfig};
-use crate::disk::DiskFile;
-use crate::error::{Result, StorageError};
+use crate::disk::{self, DirHandle, DiskFile};
+use crate::error::{IoContext, Result, StorageError};
 use crate::flush::Work;
 use crate::index::is_indexable;
 use crate::journal::{self, JournalFault};
@@ -22,9 +22,10 @@ use crate::rolling::{ActiveFacts, NextFrame, is_too_young, should_roll};
 use crate::segment::{Drain, IndexPace, NO_TIMESTAMP, Segment, SegmentList};
 
 /// State before an append that takes more than one write, to undo the first writes when a later one fails.
-struct UndoPoint {
-    /// Kept open, because the undo must not fail for want of a file descriptor.
+struct UndoPoint<'a> {
+    /// Kept open like `dir`, because the undo must not fail for want of a file descriptor.
     _file: Arc<dyn DiskFile>,
+    dir: Box<dyn DirHandle + 'a>,
     segments: Arc<SegmentList>,
     size: u64,
     pace: IndexPace,
@@ -75,10 +76,11 @@ impl LogCore {
     }
 
     /// An error is harmless, since nothing is written yet.
-    fn undo_point(&self, writer: &WriterState) -> Result<UndoPoint> {
+    fn undo_point(&self, writer: &WriterState) -> Result<UndoPoint<'_>> {
         self.drain_for_append(&writer.active)?;
         Ok(UndoPoint {
             _file: writer.active.file()?,
+            dir: disk::open_dir(&*self.env.disk, &self.dir)?,
             segments: self.segments.load_full(),
             size: writer.active.size(),
             pace: writer.pace.clone(),
@@ -87,15 +89,19 @@ impl LogCore {
 
     /// Removes frames that were written before a later one of the same append failed. No reader has seen
     /// them. If they cannot be removed, the log goes offline.
-    fn undo_groups(&self, writer: &mut WriterState, undo_point: UndoPoint) {
+    fn undo_groups(&self, writer: &mut WriterState, undo_point: UndoPoint<'_>) {
         self.ends.lock().require_sync();
         let active = undo_point.segments.last().clone();
         let now = self.segments.load_full();
         let later: Vec<_> = now.iter_from(undo_point.segments.len()).collect();
+        // Recovery accepts gaps before `holes_before`, so a power loss must not keep a segment without all earlier records.
+        // The first sync covers a segment that a failed roll has removed.
+        let sync_dir = || undo_point.dir.sync().context("sync", &self.dir);
         let undone = later
             .into_iter()
             .rev()
-            .try_for_each(|later| later.remove())
+            .try_for_each(|later| sync_dir().and_then(|()| later.remove()))
+            .and_then(|()| sync_dir())
             .and_then(|()| active.truncate(writer.next_offset, undo_point.size))
             .and_then(|()| self.sync_alone(|| active.sync()));
         if let Err(error) = undone {
