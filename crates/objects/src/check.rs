@@ -2,6 +2,8 @@
 //!
 //! GCS and R2 take one write of a name in a second. The check of such a bucket pauses between its writes, and takes four seconds.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use dlog_storage::Clock;
 use serde::{Deserialize, Serialize};
@@ -12,6 +14,9 @@ use crate::store::Store;
 
 /// Largest difference between the clocks of a node and its store with which the node deletes objects, in ms.
 pub const MAX_CLOCK_ERROR_MS: i64 = 60_000;
+
+/// The clock of the store is read from the second write if that was faster than the first by this time, in ms. It costs one request.
+const MIN_PRECISION_GAIN_MS: i64 = 100;
 
 /// The effect of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -106,13 +111,11 @@ pub async fn check(store: &Store, name: &str, clock: &Clock) -> Checked {
         return checked;
     };
     let created = began_ms..=clock();
-    let written_ms = try_object(store, name, first, &mut checked).await;
+    let ahead_ms = try_object(store, name, (first, created), clock, &mut checked).await;
     let deleted = rewrite(store, || store.delete(name)).await;
     // After a failure, the first problem is the one to report.
-    if let Some(written_ms) = written_ms {
-        // Stores round their times to seconds. A time within the request counts as right.
-        checked.store_ahead_ms =
-            written_ms - written_ms.clamp(*created.start(), *created.end().max(created.start()));
+    if let Some(ahead_ms) = ahead_ms {
+        checked.store_ahead_ms = ahead_ms;
         checked.note(
             "clock",
             Severity::NoDeletion,
@@ -161,11 +164,12 @@ async fn write(
     }
 }
 
-/// Returns the time at which the store created the object.
+/// Returns the time of the store less that of `clock`. `created` is the start and end of the request that wrote the `first` version.
 async fn try_object(
     store: &Store,
     name: &str,
-    first: Version,
+    (first, created): (Version, RangeInclusive<i64>),
+    clock: &Clock,
     checked: &mut Checked,
 ) -> Option<i64> {
     let read = store
@@ -191,12 +195,33 @@ async fn try_object(
     let again = rewrite(store, || store.create(name, text("second"))).await;
     checked.ignores_conditions = again.is_ok();
     checked.require("refuse a second create", refused(again))?;
+    let began_ms = clock();
     let replaced = rewrite(store, || write(store, name, "third", Some(first.clone()))).await;
     checked.require("replace", replaced)?;
+    let replaced = began_ms..=clock();
     let stale = rewrite(store, || store.replace(name, text("fourth"), first.clone())).await;
     checked.ignores_conditions = stale.is_ok();
     checked.require("refuse a stale replace", refused(stale))?;
-    Some(written_ms)
+
+    let duration_ms = |request: &RangeInclusive<i64>| request.end() - request.start();
+    if duration_ms(&created) - duration_ms(&replaced) >= MIN_PRECISION_GAIN_MS
+        && let Ok(Some(object)) = store.read(name).await
+    {
+        return Some(store_ahead_ms(object.written_ms, &replaced));
+    }
+    Some(store_ahead_ms(written_ms, &created))
+}
+
+/// Estimates the clock difference from the time that the store gave to a write, and the local start and end of that request.
+///
+/// A time within the request confirms the local clock. Otherwise the lowest possible difference is used: with a time that is ahead
+/// of the store, a backup would claim records that were committed after it.
+fn store_ahead_ms(written_ms: i64, request: &RangeInclusive<i64>) -> i64 {
+    if request.contains(&written_ms) {
+        0
+    } else {
+        written_ms - request.end()
+    }
 }
 
 fn inconsistent(operation: &str) -> String {

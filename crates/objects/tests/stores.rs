@@ -5,6 +5,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use dlog_objects::{
     ErrorKind, Folder, Location, Operation, Severity, SimFaults, SimObjects, Store, Stores, check,
@@ -141,6 +142,35 @@ async fn a_check_names_each_fault() {
     assert!(checked.worst().unwrap().problem.contains("90 s ahead of"));
     let creates = store.counts().of(Operation::Create);
     assert_eq!((creates.requests, creates.failed), (2, 0));
+}
+
+/// Returns how far the estimated time of the store is ahead of its true time, in ms. The machine's clock is ahead by `skew_ms`.
+/// The process stalls for 3 s before and after each of its first `stalls` clock readings.
+async fn clock_estimate_error_ms(skew_ms: i64, stalls: i64) -> i64 {
+    let true_ms = Arc::new(AtomicI64::new(1_750_000_000_000));
+    let store_ms = true_ms.clone();
+    let objects = SimObjects::new(1, Arc::new(move || store_ms.load(Ordering::Relaxed)));
+    let stalls = AtomicI64::new(stalls);
+    let clock: Clock = Arc::new(move || {
+        let stall_ms = 3000 * i64::from(stalls.fetch_sub(1, Ordering::Relaxed) > 0);
+        true_ms.fetch_add(2 * stall_ms, Ordering::Relaxed) + stall_ms + skew_ms
+    });
+    let checked = check(&Store::new("s3://simulated", objects), "checks/1", &clock).await;
+    skew_ms + checked.store_ahead_ms
+}
+
+#[tokio::test]
+async fn one_slow_request_does_not_distort_the_time_of_the_store() {
+    for skew_ms in [-700_000, -1500, 0, 1500, 700_000] {
+        assert_eq!(clock_estimate_error_ms(skew_ms, 2).await, 0, "{skew_ms}");
+    }
+}
+
+#[tokio::test]
+async fn a_corrected_clock_is_not_ahead_of_the_store_if_all_requests_are_slow() {
+    for (skew_ms, error_ms) in [(-700_000, -3000), (0, 0), (700_000, -3000)] {
+        assert_eq!(clock_estimate_error_ms(skew_ms, i64::MAX).await, error_ms);
+    }
 }
 
 #[tokio::test]
