@@ -71,6 +71,12 @@ pub fn facts_of(topic: &TopicImage) -> TopicFacts {
 
 /// As [`facts_of`], with the number of replicas that a topic gets after its restore. Until then it has only one.
 pub fn facts_in(image: &MetadataImage, topic: &TopicImage) -> TopicFacts {
+    debug_assert!(
+        image
+            .topic_by_id(topic.id)
+            .is_some_and(|own| std::ptr::eq(&**own, topic)),
+        "the topic must come from the same metadata as its restore"
+    );
     let mut facts = facts_of(topic);
     if let Some(restore) = image.restore(topic.id) {
         facts.replicas = restore.replicas;

@@ -39,12 +39,14 @@ impl Shared {
     ) -> Result<(), Failed> {
         let (remote, pieces) = (&self.remote, copy.attachable(log.restore.until_ms));
         let local = log.partition.online_log()?;
-        let topic = remote
-            .cluster
-            .image()
-            .topic_by_id(log.partition.topic_id)
-            .cloned();
-        let Some(topic) = topic.filter(|topic| topic.is_tiered()) else {
+        let facts = {
+            // The topic may be deleted during the restore. Later metadata then lacks its replication factor.
+            let image = remote.cluster.image();
+            let topic = image.topic_by_id(log.partition.topic_id);
+            let tiered = topic.filter(|topic| topic.is_tiered());
+            tiered.map(|topic| Arc::new(facts_in(&image, topic)))
+        };
+        let Some(facts) = facts else {
             return Ok(());
         };
         let own_store = {
@@ -84,7 +86,7 @@ impl Shared {
             let is_new = !open.stored().exists();
             let draft = open.writer.begin(remote.node.random.uuid());
             draft.raise_log_start(copy.offsets.start, attaching.session.now_ms(&remote.node));
-            draft.origin.topic = Arc::new(facts_in(&remote.cluster.image(), &topic));
+            draft.origin.topic = facts.clone();
             if is_new {
                 // A leader takes segments without a manifest for a lost manifest, so an empty one is written first.
                 open.commit(archive).await?;

@@ -1,6 +1,7 @@
 //! Tiered storage, with servers of this process and a simulated store.
 
 mod compacted;
+mod deleted_restore;
 mod guards;
 mod reading;
 mod recovery;

@@ -30,7 +30,7 @@ pub(super) async fn start(bucket: &Bucket, count: usize) -> Nodes {
 }
 
 /// Three nodes. The first leads `t`, and the second follows.
-async fn with_follower(bucket: &Bucket) -> Nodes {
+pub(super) async fn with_follower(bucket: &Bucket) -> Nodes {
     let nodes = start(bucket, 3).await;
     nodes.create_on("t", &[0, 1], TIERED_AND_UNCLEAN).await;
     nodes
