@@ -7,6 +7,7 @@ mod accidents;
 mod lost_disks;
 mod moving;
 mod power_cycle;
+mod progress;
 mod sick;
 mod store;
 mod tiered;

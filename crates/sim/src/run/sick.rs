@@ -3,30 +3,15 @@
 //! The other phases end all faults before they check progress. So they miss a cluster that waits for a sick node. Here no operator
 //! helps during the fault, and the clients have the long default timeouts.
 
-use std::sync::Arc;
-
 use anyhow::{Context as _, Result, anyhow, ensure};
-use dlog_client::ClientConfig;
 use dlog_metadata::verdicts;
 
-use super::{PULSED, World};
-use crate::clients::{self, Commit, Pulse, Shared};
+use super::World;
+use super::progress::{Demand, FOREVER_MS, LOOK_INTERVAL_MS, Node, PARTITIONS, TRIPLE, demands};
+use crate::clients::{Commit, Pulse};
 use crate::faults::{Cut, Fault};
-use crate::ledger::Observer;
 use crate::machine::Sickness;
-use crate::watch::{self, report};
-
-/// Number of partitions of each topic of this phase, and of each topic of coordinators.
-const PARTITIONS: i32 = 3;
-
-/// The topic with three replicas.
-const TRIPLE: &str = PULSED[2];
-
-/// The duration of the faults, in ms. It is longer than each check.
-const FOREVER_MS: u64 = 3_600_000;
-
-/// Time between two looks at the cluster, in ms.
-const LOOK_INTERVAL_MS: u64 = 50;
+use crate::watch::report;
 
 /// Time after the start of a fault from which commits count, in ms. Earlier ones may precede its effects.
 const SETTLE_MS: u64 = 4_000;
@@ -62,48 +47,6 @@ const SHARED_STALL_MS: u64 = 4_000;
 /// Time limit for a first verdict to end without an operator, in ms.
 const RETURN_BOUND_MS: u64 = 45_000;
 
-/// Time limit for followers to learn the last high watermark, in ms.
-const FOLLOW_BOUND_MS: u64 = 5_000;
-
-/// A node that served at the start of the phase.
-#[derive(Clone, Copy)]
-struct Node {
-    id: i32,
-    /// The index of its machine.
-    at: usize,
-}
-
-/// The required progress of one client.
-struct Demand<'a> {
-    pulse: &'a Pulse,
-    /// Time limit after the start of the fault, in ms.
-    bound_ms: u64,
-    /// Limit of the duration of the commit, in ms.
-    within_ms: u64,
-}
-
-/// Requires a commit of any duration from each client.
-fn demands<'a>(pulses: &[&'a Pulse], bound_ms: u64) -> Vec<Demand<'a>> {
-    let within_ms = u64::MAX;
-    let demand = |pulse| Demand {
-        pulse,
-        bound_ms,
-        within_ms,
-    };
-    pulses.iter().copied().map(demand).collect()
-}
-
-/// One client for each partition and each coordinator, and one for the controller.
-fn all_pulses() -> Vec<Arc<Pulse>> {
-    let mut pulses = vec![Pulse::new(Commit::Setting, TRIPLE, 0)];
-    for index in 0..PARTITIONS {
-        pulses.extend(PULSED.map(|topic| Pulse::new(Commit::Records, topic, index)));
-        let coordinated = [Commit::Offset, Commit::Transaction];
-        pulses.extend(coordinated.map(|commit| Pulse::new(commit, TRIPLE, index)));
-    }
-    pulses
-}
-
 impl World {
     /// See the module's documentation. The cluster has three nodes, and is healthy before and afterwards.
     pub(super) fn outlast_sick_node(&mut self) -> Result<()> {
@@ -112,54 +55,14 @@ impl World {
     }
 
     fn run_sick_phase(&mut self) -> Result<()> {
-        let (shared, owned) = (self.create_pulsed_topics()?, all_pulses());
-        let begin = |it: &Arc<Pulse>| self.begin("a pulse", it.clone().run(shared.clone()));
-        let working: Vec<_> = owned.iter().map(begin).collect();
-        let pulses: Vec<&Pulse> = owned.iter().map(Arc::as_ref).collect();
-        self.wait_for("the first commit of each pulse", |_| {
-            let waiting = pulses.iter().find(|it| !it.has_committed(0, u64::MAX));
-            Ok(waiting.map(|it| it.describe()))
-        })?;
-        self.heal()?;
-        self.run_scenario(&pulses)?;
+        let load = self.begin_pulses(1..=3, &[])?;
+        self.run_scenario(&load.pulses())?;
         self.cure()?;
-        shared.end_work();
+        load.end();
         if self.random.chance(20) {
             self.expect_return()?;
         }
-        self.finish(&working, "the open work after a sickness")?;
-        self.check_pulsed_topics()
-    }
-
-    /// Returns the state of their clients.
-    fn create_pulsed_topics(&mut self) -> Result<Arc<Shared>> {
-        for (replicas, topic) in (1..).zip(PULSED) {
-            let owner = self.shared.fork(self.shared.config.clone(), replicas);
-            self.call("creating a topic", async move {
-                owner.create_topic(topic, PARTITIONS, &[]).await;
-            })?;
-        }
-        self.heal()?;
-        let config = ClientConfig {
-            timeout: ClientConfig::new("").timeout,
-            ..self.shared.config.clone()
-        };
-        Ok(self.shared.fork(config, self.shared.replicas))
-    }
-
-    fn check_pulsed_topics(&mut self) -> Result<()> {
-        self.heal()?;
-        let readers = PULSED.map(|topic| {
-            let reading = clients::scan_last(self.shared.clone(), topic.to_owned(), false);
-            self.begin(&format!("the last reader of {topic}"), reading)
-        });
-        self.finish(&readers, "reading after a sickness")?;
-        self.wait(Observer::DELAY_MS)?;
-        self.shared.ledger.lock().check_clients()?;
-        self.wait_at_most(FOLLOW_BOUND_MS, "replication", |world| {
-            let difference = watch::compare(&world.machines).err();
-            Ok(difference.map(|it| format!("{it:#}")))
-        })
+        self.check_pulses(&load)
     }
 
     /// Draws the fault and its node, and checks the progress.
@@ -280,25 +183,6 @@ impl World {
         Ok(())
     }
 
-    /// Advances the time until each client has made a commit that began at least `settle_ms` from now.
-    fn expect_progress(&mut self, demands: &[Demand<'_>], settle_ms: u64) -> Result<()> {
-        let begun_ms = self.now_ms();
-        let mut open: Vec<_> = demands.iter().collect();
-        while !open.is_empty() {
-            self.wait(LOOK_INTERVAL_MS)?;
-            open.retain(|it| !it.pulse.has_committed(begun_ms + settle_ms, it.within_ms));
-            let passed_ms = self.now_ms() - begun_ms;
-            let late = open.iter().filter(|it| it.bound_ms <= passed_ms);
-            let late: Vec<_> = late.map(|it| it.pulse.describe()).collect();
-            ensure!(
-                late.is_empty(),
-                "commits are missing or slow {passed_ms} ms after {begun_ms} ms:\n  {}",
-                late.join("\n  ")
-            );
-        }
-        Ok(())
-    }
-
     /// Advances the time until all first verdicts have ended without an operator. Those after a relapse may take minutes.
     fn expect_return(&mut self) -> Result<()> {
         let (image, mut waiting) = (self.image()?, self.judged_nodes());
@@ -340,42 +224,7 @@ impl World {
         Ok(spared)
     }
 
-    fn nodes(&self) -> Vec<Node> {
-        let node = |at: usize| {
-            let id = self.machines[at].server()?.node_id();
-            Some(Node { id, at })
-        };
-        (0..self.machines.len()).filter_map(node).collect()
-    }
-
-    fn is_controller(&self, node: Node) -> bool {
-        self.machines[node.at].is_controller()
-    }
-
-    /// Draws a node. One draw in four chooses the controller on purpose.
-    fn draw_node(&mut self, except: Option<Node>) -> Result<Node> {
-        let mut nodes = self.nodes();
-        nodes.retain(|node| except.is_none_or(|it| it.id != node.id));
-        ensure!(!nodes.is_empty(), "too few servers run");
-        Ok(match nodes.iter().find(|it| self.is_controller(**it)) {
-            Some(controller) if self.random.chance(25) => *controller,
-            _ => nodes[self.random.index(nodes.len())],
-        })
-    }
-
     fn slow_down(&mut self, node: Node, delay_ms: u64) {
         self.impose(Fault::Sick(Sickness::SlowDisk(delay_ms), FOREVER_MS), node);
-    }
-
-    /// Begins a fault that lasts until [`Self::cure`].
-    fn impose(&mut self, fault: Fault, Node { at, .. }: Node) {
-        let now_ms = self.now_ms();
-        self.faults
-            .begin_fault(now_ms, fault, at, &mut self.machines[at], &self.net);
-        self.faults.record(now_ms, fault, Some(at + 1));
-    }
-
-    fn cure(&mut self) -> Result<()> {
-        self.faults.end(&mut self.machines, &self.net)
     }
 }
