@@ -1,7 +1,7 @@
 //! Injects faults into servers and the network. The seed determines each fault and its time.
 //!
-//! A server has one fault at a time, but several servers of a cluster may have faults at the same time. No fault destroys synced
-//! data for good, so no acknowledged record may ever be lost. `clients::operate` simulates the work of operators.
+//! A server has one fault at a time, but several servers of a cluster may have faults at the same time. No fault destroys the last
+//! copy of synced data, so no acknowledged record may ever be lost. `clients::operate` simulates the work of operators.
 //!
 //! The faults here are independent of each other. In half of the runs of a cluster they alternate with the sequences of `aim`.
 
@@ -18,6 +18,7 @@ use dlog_storage::disk::SimFault;
 
 use self::aim::{Aim, Step};
 use crate::Feature;
+use crate::disks::{CallFault, Damage, FileKind};
 use crate::machine::{Machine, PEER_PORT, Sickness};
 
 /// Shortest and longest time between two faults of a server, in ms.
@@ -39,6 +40,12 @@ pub enum Fault {
     BadDisk(u64),
     /// The disk is full. After this time it has space again, and the server is restarted.
     FullDisk(u64),
+    /// A file of this kind is damaged.
+    Damage(Damage, FileKind),
+    /// Disk calls fail until the server starts again.
+    FailingCalls(CallFault),
+    /// The page cache loses its clean pages.
+    EvictedCache,
     /// The process is paused for this time.
     Pause(u64),
     /// The server runs but works badly for this time.
@@ -271,7 +278,7 @@ impl FaultInjector {
         self.log.push(FaultEvent { at_ms, fault, node });
     }
 
-    /// Clears the fault of a server whose machine gets a new disk or leaves the cluster.
+    /// Clears the fault of a server without starting it.
     pub fn clear(&mut self, at: usize, net: &SimNet) {
         if self.active[at].take().is_some() {
             self.cut(net);
@@ -289,8 +296,11 @@ impl FaultInjector {
     ) {
         let lasts_ms = match fault {
             Fault::Clock(off_by_ms) => return machine.set_clock(off_by_ms),
+            Fault::FailingCalls(fault) => return machine.fail_calls(fault),
             Fault::Reset(_)
             | Fault::Slow(_)
+            | Fault::Damage(..)
+            | Fault::EvictedCache
             | Fault::EmptyDisk
             | Fault::OldDisk
             | Fault::Joins
@@ -340,7 +350,10 @@ impl FaultInjector {
     }
 
     /// Ends the fault of one server. After it the server runs, whatever state it was in.
-    fn end_fault(&mut self, at: usize, machine: &mut Machine, net: &SimNet) -> Result<()> {
+    ///
+    /// # Errors
+    /// When the server cannot be started.
+    pub fn end_fault(&mut self, at: usize, machine: &mut Machine, net: &SimNet) -> Result<()> {
         let Some((_, fault)) = self.active[at].take() else {
             return Ok(());
         };

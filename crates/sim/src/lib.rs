@@ -9,7 +9,7 @@
 //! * `process`: a runtime whose clock stands still between steps; `machine`: a server's disk, power and process.
 //! * `entropy`: derives the random numbers of the standard library from the seed.
 //! * `panics`: records panics, because a panic in a task would only end that task.
-//! * `faults`: injects faults.
+//! * `faults`: injects faults; `disks`: damaged files and failing disk calls.
 //! * `watch`: checks the servers from inside.
 //! * [`search`]: many seeds in parallel.
 //! * [`planted`]: the seeds that find each fault that can be put into the server.
@@ -20,6 +20,7 @@
 
 mod clients;
 mod copies;
+mod disks;
 mod entropy;
 mod faults;
 mod features;

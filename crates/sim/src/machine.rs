@@ -12,12 +12,13 @@ use dlog_broker::cluster::{Command, PEER_LISTENER};
 use dlog_broker::{Broker, BrokerConfig, BrokerState, ListenerConfig};
 use dlog_env::task::BoxFuture;
 use dlog_env::{Env, Net, Random, SimNet, SplitMix, Stores};
-use dlog_storage::disk::{self, SimDisk, SimFault, Space};
+use dlog_storage::disk::{self, Disk, SimDisk, SimFault, Space};
 use dlog_storage::{SimThreads, Threads};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::copies::{Bucket, Recover};
+use crate::disks::{CallFault, CallFaults, DATA_DIR, FailingDisk};
 use crate::process::Process;
 use crate::{Feature, Features, provider};
 
@@ -125,6 +126,8 @@ pub struct Machine {
     pub bucket: Option<Arc<Bucket>>,
     /// The recovery that comes before each start of its server.
     pub recover: Option<Arc<Recover>>,
+    /// Whether its disk has lost synced data that may not be repaired yet.
+    pub is_damaged: bool,
     /// Error of its time of day, in ms.
     clock_is_off_by: Arc<AtomicI64>,
     /// The time that each flush takes longer, in ms.
@@ -145,6 +148,7 @@ pub struct Machine {
     is_disk_used: bool,
     /// Whether the disk has a fault. It lasts until the next start, and a server need not start with it.
     is_disk_bad: bool,
+    call_faults: Arc<CallFaults>,
     running: Option<Running>,
 }
 
@@ -170,6 +174,7 @@ impl Machine {
             features: Features::default(),
             bucket: None,
             recover: None,
+            is_damaged: false,
             clock_is_off_by: Arc::default(),
             flush_delay_ms: Arc::default(),
             sickness: Arc::default(),
@@ -182,6 +187,7 @@ impl Machine {
             backup: None,
             is_disk_used: false,
             is_disk_bad: false,
+            call_faults: Arc::default(),
             running: None,
         }
     }
@@ -221,7 +227,7 @@ impl Machine {
         let settings = settings.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let of_store = self.bucket.iter().flat_map(|it| it.settings.clone());
         BrokerConfig {
-            data_dir: PathBuf::from("/data"),
+            data_dir: PathBuf::from(DATA_DIR),
             listeners: vec![listener(protocol, PORT)],
             peer,
             join,
@@ -232,6 +238,7 @@ impl Machine {
     /// Starts the server.
     pub fn start(&mut self) -> Result<()> {
         self.is_disk_bad = false;
+        self.call_faults.set(None);
         if self.is_disk_used && self.random.below(3) > 0 {
             self.backup = Some(self.disk.process_kill());
         }
@@ -256,7 +263,7 @@ impl Machine {
             random: Mutex::new(SplitMix(self.random.next())),
         };
         let env = Env {
-            disk: Arc::new(self.disk.clone()),
+            disk: self.disk_of_server(),
             clock: Arc::new(clock),
             threads: Threads::Simulated(Arc::new(threads)),
             random: Random::seeded(self.random.next()),
@@ -300,15 +307,26 @@ impl Machine {
         Ok(())
     }
 
+    fn disk_of_server(&self) -> Arc<dyn Disk> {
+        let (inner, faults) = (self.disk.clone(), self.call_faults.clone());
+        if self.features.has(Feature::FaultyDisks) {
+            Arc::new(FailingDisk { inner, faults })
+        } else {
+            Arc::new(inner)
+        }
+    }
+
     /// Runs the process until this time, unless it is paused.
     pub fn run_until(&self, now_ms: u64) {
         if let Some(running) = self.running.as_ref().filter(|running| !running.is_paused) {
-            if !self.are_workers_blocked() {
-                running.process.run_until(now_ms);
-            }
-            if let Some(watchdog) = &running.watchdog {
-                watchdog.run_until(now_ms);
-            }
+            self.call_faults.apply_to(|| {
+                if !self.are_workers_blocked() {
+                    running.process.run_until(now_ms);
+                }
+                if let Some(watchdog) = &running.watchdog {
+                    watchdog.run_until(now_ms);
+                }
+            });
         }
     }
 
@@ -407,6 +425,16 @@ impl Machine {
     pub fn break_disk(&mut self, fault: SimFault) {
         self.disk.set_fault(fault);
         self.is_disk_bad = true;
+    }
+
+    /// Makes disk calls of the server fail until its next start.
+    pub fn fail_calls(&self, fault: CallFault) {
+        self.call_faults.set(Some(fault));
+    }
+
+    /// The current disk.
+    pub fn disk(&self) -> &SimDisk {
+        &self.disk
     }
 
     /// The error of a server that failed to start, unless a disk fault explains it.

@@ -62,7 +62,9 @@ impl Watch {
         if has_new_metadata {
             changed = self.commits.partitions();
         }
-        let check = |partition| self.commits.check(partition, &newest, &servers);
+        let damaged = machines.iter().find(|machine| machine.is_damaged);
+        let damaged = damaged.and_then(Machine::server).map(|it| it.node_id());
+        let check = |partition| self.commits.check(partition, &newest, &servers, damaged);
         changed.into_iter().try_for_each(check)
     }
 

@@ -28,6 +28,7 @@ struct Server {
     state: Arc<BrokerState>,
     image: Arc<MetadataImage>,
     is_source: bool,
+    is_damaged: bool,
 }
 
 /// The open logs of a partition.
@@ -68,6 +69,7 @@ impl Observer {
                 image: state.image(),
                 state,
                 is_source: source.is_some_and(|it| it.ip == machine.ip),
+                is_damaged: machine.is_damaged,
             })
         };
         let servers: Vec<_> = all().filter_map(server).collect();
@@ -95,7 +97,7 @@ impl Observer {
         // A server that starts may already delete records, and the ledger cannot see it.
         if is_due && !all().any(Machine::is_starting) {
             ledger.check_answers()?;
-            if all().all(|it| !it.is_in_use || it.server().is_some()) {
+            if all().all(|it| !it.is_in_use || (it.server().is_some() && !it.is_damaged)) {
                 ledger.note_erased(&servers)?;
             }
             ledger.drop_old_policies(&servers);
@@ -150,9 +152,11 @@ impl Ledger {
                 let (id, index) = (PartitionId::from(partition.key()), partition.index);
                 let known = topic.partitions.entry(index).or_default();
                 if log.high_watermark() > known.end && partition.leads() {
-                    let (from, new) = known
-                        .read_new(log)
-                        .with_context(|| format!("cannot read {}", topic.name))?;
+                    let (from, new) = match known.read_new(log) {
+                        // The records are read after the repair, or from the next leader.
+                        Err(_) if server.is_damaged => continue,
+                        read => read.with_context(|| format!("cannot read {}", topic.name))?,
+                    };
                     if let Some(mirrored) = server.image.mirrored(id.topic)
                         && mirrored.state.is_fetching()
                     {

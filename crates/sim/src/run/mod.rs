@@ -4,6 +4,7 @@
 //! modules add the phases and the checks of single features.
 
 mod accidents;
+mod faulty_disk;
 mod lost_disks;
 mod moving;
 mod power_cycle;
@@ -171,6 +172,10 @@ impl World {
                 self.suffer(work_ms / 2)?;
             }
             self.finish_work(work).context("in the new cluster")?;
+        }
+        // The next phase creates a topic with one replica, which could not be repaired.
+        if self.has(Feature::FaultyDisks) {
+            self.survive_faulty_disk()?;
         }
         if self.has(Feature::SickNodes) && self.machines.len() > 1 {
             self.outlast_sick_node()?;

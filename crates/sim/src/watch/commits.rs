@@ -50,7 +50,8 @@ impl Commits {
     }
 
     /// Checks the members of a partition's ISR that serve. `newest` must be at least as new as the metadata of each server. A
-    /// server registers before it serves, so `newest` then shows whether its disk was replaced.
+    /// server registers before it serves, so `newest` then shows whether its disk was replaced. A `damaged` node cannot always
+    /// know of its loss, so it is checked only if it leads.
     ///
     /// # Errors
     /// A member that lacks committed records.
@@ -59,6 +60,7 @@ impl Commits {
         (id, index): PartitionKey,
         newest: &MetadataImage,
         servers: &[Arc<BrokerState>],
+        damaged: Option<i32>,
     ) -> Result<()> {
         let topic = newest.topic_by_id(id);
         let Some((topic, state)) = topic.and_then(|it| Some((it, it.partition(index)?))) else {
@@ -67,6 +69,9 @@ impl Commits {
         let committed_end = self.end((id, index));
         let is_member = |server: &&Arc<BrokerState>| state.isr.contains(&server.node_id());
         for member in servers.iter().filter(is_member) {
+            if damaged == Some(member.node_id()) && damaged != state.leader {
+                continue;
+            }
             let Some(durable_end) = durable_end(member, (id, index)) else {
                 continue;
             };

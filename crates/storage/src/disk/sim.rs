@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, Mapping, OpenMode, Space};
+use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, ExpectedUse, Mapping, OpenMode, Space};
 use content::{Content, SECTOR};
 use names::{Names, Node, NodeId};
 pub use random::{SplitMix, each_seed};
@@ -532,5 +532,13 @@ impl DiskFile for SimFile {
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
+    }
+
+    fn advise(&self, expected: ExpectedUse, position: u64, len: u64) {
+        if expected == ExpectedUse::NotSoon {
+            // As with `posix_fadvise`, a length of 0 means the rest of the file.
+            let end = position.saturating_add(if len == 0 { u64::MAX } else { len });
+            self.with(|file| file.evict(position as usize..end as usize));
+        }
     }
 }

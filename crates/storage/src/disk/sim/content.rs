@@ -3,6 +3,7 @@
 use super::SplitMix;
 use crate::zeros;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 pub(super) const SECTOR: usize = 512;
 
@@ -61,6 +62,23 @@ impl Content {
     /// A failed sync: the kernel marks the pages clean although they were not written.
     pub(super) fn lose(&mut self) {
         self.dirty.clear();
+    }
+
+    /// Drops the clean sectors that lie wholly in a range from the cache. Reads then return the bytes on the disk.
+    pub(super) fn evict(&mut self, range: Range<usize>) {
+        let sectors = self.cached.chunks_mut(SECTOR).enumerate();
+        for (sector, cached) in sectors.skip(range.start.div_ceil(SECTOR)) {
+            let start = sector * SECTOR;
+            if start + cached.len() > range.end {
+                break;
+            }
+            if !self.dirty.contains(&sector) {
+                let durable = self.durable.get(start..).unwrap_or_default();
+                let (stored, missing) = cached.split_at_mut(durable.len().min(cached.len()));
+                stored.copy_from_slice(&durable[..stored.len()]);
+                missing.fill(0);
+            }
+        }
     }
 
     /// The content of the file after a power loss.

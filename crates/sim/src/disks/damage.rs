@@ -1,0 +1,115 @@
+//! Damages the synced contents of a file.
+
+use std::io;
+use std::path::Path;
+
+use bytes::Bytes;
+use dlog_env::SplitMix;
+use dlog_storage::disk::{Disk, SimDisk};
+use dlog_storage::record::Batch;
+
+/// The unit that a disk loses as a whole.
+const SECTOR_BYTES: usize = 512;
+
+/// The start of a batch that its checksum does not cover: base offset, length, leader epoch and magic byte.
+const UNCHECKED_BYTES: usize = 17;
+
+/// A change to a file that no process has made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damage {
+    /// One bit is inverted.
+    FlippedBit,
+    /// One bit is inverted in the part of a batch that has no checksum. In other files, it is one of the first bits.
+    FlippedHeaderBit,
+    /// One sector contains zeros.
+    ZeroedSector,
+    /// The file ends early.
+    Truncated,
+    /// The file ends at the start of a batch, so that it still looks valid. Other files become empty.
+    TruncatedAtBatch,
+    /// The file is missing.
+    Deleted,
+}
+
+impl Damage {
+    /// All kinds of damage.
+    pub const ALL: [Self; 6] = [
+        Self::FlippedBit,
+        Self::FlippedHeaderBit,
+        Self::ZeroedSector,
+        Self::Truncated,
+        Self::TruncatedAtBatch,
+        Self::Deleted,
+    ];
+
+    /// Damages a file that is not empty, both on the disk and in the page cache.
+    ///
+    /// # Errors
+    /// If the file does not exist.
+    pub fn apply(self, disk: &SimDisk, path: &Path, random: &mut SplitMix) -> io::Result<()> {
+        let mut bytes = disk.content(path)?;
+        let len = bytes.len();
+        let position = match self {
+            Self::FlippedHeaderBit => {
+                (draw_batch(&bytes, random) + random.index(UNCHECKED_BYTES)).min(len - 1)
+            }
+            Self::TruncatedAtBatch => draw_batch(&bytes, random),
+            _ => draw_position(&bytes, random),
+        };
+        tracing::info!(damage = ?self, ?path, position, len, "a file is damaged");
+        match self {
+            Self::FlippedBit | Self::FlippedHeaderBit => bytes[position] ^= 1 << random.below(8),
+            Self::ZeroedSector => {
+                let start = position - position % SECTOR_BYTES;
+                bytes[start..len.min(start + SECTOR_BYTES)].fill(0);
+            }
+            Self::Truncated | Self::TruncatedAtBatch => bytes.truncate(position),
+            Self::Deleted => {
+                disk.remove_file(path)?;
+                return disk.sync_dir(path.parent().ok_or(io::ErrorKind::InvalidInput)?);
+            }
+        }
+        disk.set_content(path, bytes);
+        Ok(())
+    }
+}
+
+/// Draws a position before the preallocated zeros. Half of the positions are near that end, where damage resembles a torn write.
+fn draw_position(bytes: &[u8], random: &mut SplitMix) -> usize {
+    let last = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+    let max_distance = if random.chance(50) {
+        last.min(SECTOR_BYTES)
+    } else {
+        last
+    };
+    last - random.index(max_distance + 1)
+}
+
+/// Draws the position of a batch; 0 if the file is not a segment.
+fn draw_batch(bytes: &[u8], random: &mut SplitMix) -> usize {
+    let (mut rest, mut starts) = (Bytes::copy_from_slice(bytes), vec![0]);
+    while let Ok(Some(_)) = Batch::split_first(&mut rest) {
+        starts.push(bytes.len() - rest.len());
+    }
+    // The last position is the end of the last batch.
+    starts[random.index((starts.len() - 1).max(1))]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_damage_durably_changes_the_used_part_of_a_preallocated_file() {
+        let (path, used) = (Path::new("/file"), vec![7; 700]);
+        for damage in Damage::ALL {
+            for seed in 0..20 {
+                let disk = SimDisk::new();
+                disk.set_content(path, [used.clone(), vec![0; 5_000]].concat());
+                damage.apply(&disk, path, &mut SplitMix(seed)).unwrap();
+                let left = disk.power_loss(seed).content(path).unwrap_or_default();
+                assert!(!left.starts_with(&used), "{damage:?}, seed {seed}");
+            }
+        }
+    }
+}
