@@ -42,9 +42,9 @@ pub async fn backup(server: &Server, name: &str) {
         .unwrap();
 }
 
-pub async fn delete_topic(server: &Server) {
+pub async fn delete_topic(server: &Server, name: &str) {
     let state = server.broker.state();
-    let id = state.image().topic("t").unwrap().id;
+    let id = state.image().topic(name).unwrap().id;
     state
         .cluster
         .submit(Command::DeleteTopic { id })
@@ -280,7 +280,7 @@ async fn the_segments_have_the_tails_that_were_deleted_after_the_plan_of_a_resto
     backup(&server, "flushed").await;
     write(&mut client, "t", 30..31).await;
     bucket.until_copied(&server).await;
-    delete_topic(&server).await;
+    delete_topic(&server, "t").await;
     let (archive, image) = (bucket.archive(&server), server.broker.state().image());
     let found = topic::find(&archive, &image, "t", &Source::Newest).await;
     let mut copy = found.unwrap().partitions.remove(0);
@@ -316,7 +316,7 @@ async fn a_recovery_takes_over_a_restore_whose_tail_was_deleted_before_it_began(
         bucket.until_copied(&server).await;
     }
     let before = records_of(&server, "t");
-    delete_topic(&server).await;
+    delete_topic(&server, "t").await;
     let (archive, state, id) = (
         bucket.archive(&server),
         server.broker.state(),
@@ -422,7 +422,7 @@ async fn a_deleted_topic_comes_back_after_its_tails_are_gone_and_not_after_the_d
         .id
         .simple()
         .to_string();
-    delete_topic(&server).await;
+    delete_topic(&server, "t").await;
     client
         .alter(BROKER, "", "dlog.remote.copy.max.age.ms", "100")
         .await;
@@ -494,7 +494,7 @@ async fn a_topic_is_restored_from_a_backup_or_up_to_a_time() {
     .unwrap();
     assert_eq!(records_of(&server, "until"), before[..31]);
 
-    delete_topic(&server).await;
+    delete_topic(&server, "t").await;
     for (source, cause) in [
         (Source::Backup("other".to_owned()), "has no backup other"),
         (Source::Lost, "no lost records"),

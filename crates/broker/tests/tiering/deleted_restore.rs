@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dlog_backup::topic::Source;
-use dlog_broker::cluster::Command;
 use dlog_objects::{Backend, Listed, Object, Pending, SimObjects, Version};
 use tokio::sync::watch;
 
 use super::*;
-use crate::restores::{backup, request};
+use crate::restores::{backup, delete_topic, request};
 
 /// A store that can delay the response that a manifest does not exist.
 #[derive(Debug)]
@@ -61,7 +60,6 @@ async fn a_manifest_written_after_the_deletion_keeps_the_replication_factor() {
     write(&mut nodes.client(0).await, "t", 0..30).await;
     offload(server, "t").await;
     backup(server, "b").await;
-    let state = server.broker.state();
     let original = manifest_name(&bucket, server);
 
     // A node may cancel its restore before it writes the manifest, so one attempt is not always enough.
@@ -74,12 +72,7 @@ async fn a_manifest_written_after_the_deletion_keeps_the_replication_factor() {
         nodes
             .until_metadata("the new topic", |it| it.topic("new").is_some())
             .await;
-        let id = state.image().topic("new").unwrap().id;
-        state
-            .cluster
-            .submit(Command::DeleteTopic { id })
-            .await
-            .unwrap();
+        delete_topic(server, "new").await;
         nodes
             .until_metadata("the deletion", |it| it.topic("new").is_none())
             .await;

@@ -344,7 +344,7 @@ async fn the_objects_of_a_deleted_topic_are_deleted() {
         .with("dlog.remote.delete.delay.ms", "1000")
         .with("dlog.remote.copy.max.age.ms", "100");
     let (server, _) = with_offloaded(&bucket).await;
-    delete_topic(&server).await;
+    delete_topic(&server, "t").await;
     until("the deletion", || bucket.names(SEGMENTS).is_empty()).await;
     until("the metadata to forget it", || {
         server

@@ -126,7 +126,7 @@ async fn a_deleted_topic_is_restored_without_a_disk_for_its_offloaded_records() 
     write(&mut client, "t", 51..55).await;
     backup(&server, "b").await;
     let before = read(&mut client, "t", 0).await;
-    delete_topic(&server).await;
+    delete_topic(&server, "t").await;
 
     for (source, name) in [
         (Source::Deleted, "t"),
