@@ -1,8 +1,7 @@
 //! A histogram of `u64` values, in place of the crate of the same name that openraft depends on.
 //!
-//! The published crate computes lookup tables for sixteen resolutions when the first histogram is created. openraft uses
-//! one of them, and every start of a server pays for all: 27 MiB and 40 ms. This crate computes the bucket of a value
-//! with three instructions and has no tables. `[patch.crates-io]` in the manifest of the workspace selects it.
+//! The server does not use it: openraft 0.10 creates histograms only with its feature `runtime-stats`. The manifests of programs
+//! for 0.3.0 and earlier name this directory in `[patch.crates-io]`, so openraft must still compile with it.
 //!
 //! It has the types and methods that openraft calls. Counts and totals are the same as with the published crate;
 //! percentiles may differ within the width of a bucket.

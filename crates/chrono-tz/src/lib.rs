@@ -1,4 +1,3 @@
 //! Replaces the published crate, which generates and compiles the tables of all time zones.
 //!
-//! openraft depends on `display-more`, which declares `chrono-tz` and uses nothing of it. Remove this crate and its patch when
-//! `display-more` drops that dependency.
+//! Nothing uses it. The manifests of programs for 0.3.0 and earlier name this directory in `[patch.crates-io]`, so it must exist.

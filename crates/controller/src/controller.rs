@@ -19,11 +19,11 @@ use dlog_metadata::checksum::Checksum;
 use dlog_metadata::{MetadataError, MetadataImage, MetadataRecord};
 use dlog_storage::{Log, LogEnv, Threads};
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::Fatal;
-use openraft::impls::ProgressResponder;
+use openraft::errors::RaftError;
+use openraft::impls::{ProgressResponder, TokioRuntime};
 use openraft::raft::ReadPolicy;
 use openraft::rt::deterministic_rng::DeterministicRng;
-use openraft::{Config, Instant, Raft, SnapshotPolicy};
+use openraft::{Config, ConfigError, Instant, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -33,7 +33,6 @@ use crate::error::{ControllerError, Result};
 use crate::network::{Network, Transport};
 use crate::past::MetadataHistory;
 use crate::proposals::{PendingProposal, ProposalCounts, ProposalResult, follow_proposals};
-use crate::runtime::{MIN_ELECTION_TIMEOUT_MS, RaftRuntime};
 use crate::serving::DiskWait;
 use crate::state_machine::{MetadataState, Published};
 use crate::succession::LostLeader;
@@ -183,7 +182,7 @@ impl Controller {
         let starting = async move {
             let config = Arc::new(config(entries_per_snapshot));
             let node = Raft::new(voter, config, network, log, state_machine);
-            let node = DeterministicRng::<RaftRuntime>::scope(seed, node).await?;
+            let node = DeterministicRng::<TokioRuntime>::scope(seed, node).await?;
             tokio::spawn(boxed(follow_proposals(node.clone(), proposals, ends)));
             // Raft's metrics do not contain the voters yet.
             let is_only_voter = node.with_raft_state(move |state| {
@@ -195,7 +194,7 @@ impl Controller {
             if is_only_voter {
                 node.trigger().elect(false).await?;
             }
-            Ok::<(Node, bool), Fatal<RaftTypes>>((node, is_only_voter))
+            Ok::<(Node, bool), RaftError<RaftTypes, ConfigError>>((node, is_only_voter))
         };
         let failed = |reason: String| ControllerError::Incomplete {
             dir: dir.clone(),
@@ -290,6 +289,11 @@ impl Controller {
     /// Index of the next entry.
     pub fn end_offset(&self) -> i64 {
         self.log.log_end_offset()
+    }
+
+    /// Whether entries are waiting for a sync.
+    pub(crate) fn has_unflushed_entries(&self) -> bool {
+        self.log.durable_end() < self.log.log_end_offset()
     }
 
     /// Raft itself, for its metrics.
@@ -610,10 +614,10 @@ fn config(entries_per_snapshot: u64) -> Config {
     Config {
         cluster_name: "dlog".to_owned(),
         enable_pre_vote: Some(true),
-        // A restarted leader that resumed its leadership would answer from old metadata.
+        // A restarted leader would start an election without a pre-vote, and could depose its successor.
         enable_leader_restore: Some(false),
         heartbeat_interval: 150,
-        election_timeout_min: MIN_ELECTION_TIMEOUT_MS,
+        election_timeout_min: 600,
         election_timeout_max: 1_200,
         install_snapshot_timeout: 10_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(entries_per_snapshot),

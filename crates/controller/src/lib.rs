@@ -45,7 +45,6 @@ mod observer;
 mod past;
 mod proposals;
 mod reader;
-mod runtime;
 mod serving;
 pub mod state_machine;
 mod stop;

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
@@ -21,7 +21,7 @@ use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use crate::candidacy::Candidacy;
 use crate::codec::SnapshotAbout;
 use crate::types::{RaftTypes, Vote, VoterId};
-use crate::wire::{Answer, Call};
+use crate::wire::{Answer, Call, last_id};
 
 /// How long a follower may take to install a snapshot of the whole metadata.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -173,14 +173,14 @@ impl RaftNetworkV2<RaftTypes> for Peer {
         &mut self,
         request: AppendEntriesRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<RaftTypes>, RPCError<RaftTypes>> {
-        let vote = request.vote;
+    ) -> Result<AppendResult<RaftTypes>, RPCError<RaftTypes>> {
+        let (vote, previous, sent) = (request.vote, request.prev_log_id, last_id(&request));
         let answer = if self.is_for_heartbeats {
             self.call(request.into(), option.soft_ttl()).await?
         } else {
             self.call_until_stored(request.into(), vote).await?
         };
-        Ok(answer.appended().map_err(unusable)?)
+        Ok(answer.appended(previous, sent).map_err(unusable)?)
     }
 
     async fn vote(

@@ -1,7 +1,7 @@
 //! Answers the requests of other controllers.
 //!
-//! Raft answers a heartbeat only when all earlier writes are on the disk. A leader that needs a slow follower would lose its lease
-//! with each entry. So this module answers a heartbeat for which Raft is late, if the disk already proves the answer:
+//! Raft handles no request while it stores a vote or truncates its log. A leader that needs a slow follower would lose its lease
+//! during that time. So this module responds to a heartbeat for which Raft is late, if the disk already proves the response:
 //!
 //! - The stored vote has no later term, so this voter has helped no later leader.
 //! - The entry that the heartbeat names was flushed under this leader.
@@ -19,13 +19,13 @@ use crate::wire::{Answer, Call};
 /// Time that Raft has to answer a heartbeat itself.
 const HEARTBEAT_WAIT: Duration = Duration::from_millis(10);
 
-/// Time without a finished write after which a disk counts as frozen. Heartbeats then get no answer.
+/// Time without a finished write after which a disk counts as frozen. Heartbeats then fail, so that the node is fenced.
 const MAX_DISK_WAIT: Duration = Duration::from_secs(10);
 
 /// The vote of a leader, and the end of a prefix of its log.
 type Position = (Vote, Option<LogId>);
 
-/// A period in which Raft answers no heartbeat and finishes no write.
+/// A period in which Raft waits for the disk and finishes no write.
 pub(crate) struct DiskWait {
     flushed: Option<Position>,
     since: Instant,
@@ -55,37 +55,40 @@ impl Controller {
         }
         let has_no_leader = self.lost_leader().is_some() || self.resigned_term().is_some();
         let (heartbeat, is_snapshot) = (call.heartbeat(), matches!(call, Call::Snapshot { .. }));
-        let mut answer = pin!(call.of_leaderless(has_no_leader).answer(self.raft()));
-        // A call must not be dropped after Raft has stopped; see `stop`.
+        let call = call.of_leaderless(has_no_leader);
+        let mut answer = pin!(call.answer(self.raft(), self.candidacy.stored_vote()));
+        let frozen = || Answer::Failed("the controller waits for its disk".to_owned());
         if let Some(heartbeat) = heartbeat {
-            if let Ok(answer) = timeout(HEARTBEAT_WAIT, &mut answer).await {
+            let prompt = timeout(HEARTBEAT_WAIT, &mut answer).await.ok();
+            let flushed = self.raft().watch_log_progress().get();
+            let flushed = flushed.map(|point| (point.vote, point.last_log_id));
+            if prompt.is_some() && !self.has_unflushed_entries() {
                 *self.disk_wait.lock() = None;
+            } else if self.time_without_progress(flushed) >= MAX_DISK_WAIT {
+                return frozen();
+            }
+            if let Some(answer) = prompt {
                 return answer;
             }
-            if self.stopped().is_none() && self.can_confirm(heartbeat) {
+            let stored = self.candidacy.stored_vote();
+            if self.stopped().is_none() && is_proven(heartbeat, stored, flushed) {
                 return Answer::Appended;
             }
         }
-        match timeout(MAX_DISK_WAIT, &mut answer).await {
-            Ok(answer) => answer,
-            Err(_) if is_snapshot || self.stopped().is_some() => answer.await,
-            // The sender has given up. Without a limit a frozen node would keep a socket for each request.
-            Err(_) => Answer::Failed("the controller waits for its disk".to_owned()),
+        if is_snapshot {
+            return answer.await;
         }
+        // The sender has given up by then. Without a limit a frozen node would keep a socket for each request.
+        let answer = timeout(MAX_DISK_WAIT, answer).await;
+        answer.unwrap_or_else(|_| frozen())
     }
 
-    /// Whether the disk makes progress, and proves the answer to a heartbeat.
-    fn can_confirm(&self, heartbeat: Position) -> bool {
-        let flushed = self.raft().watch_log_progress().get();
-        let flushed = flushed.map(|point| (point.vote, point.last_log_id));
-        let waited = {
-            let (mut wait, since) = (self.disk_wait.lock(), Instant::now());
-            wait.take_if(|wait| wait.flushed != flushed);
-            wait.get_or_insert(DiskWait { flushed, since })
-                .since
-                .elapsed()
-        };
-        waited < MAX_DISK_WAIT && is_proven(heartbeat, self.candidacy.stored_vote(), flushed)
+    /// Records that Raft is waiting for the disk, and returns the time since `flushed` last changed during this wait.
+    fn time_without_progress(&self, flushed: Option<Position>) -> Duration {
+        let (mut wait, since) = (self.disk_wait.lock(), Instant::now());
+        wait.take_if(|wait| wait.flushed != flushed);
+        let wait = wait.get_or_insert(DiskWait { flushed, since });
+        wait.since.elapsed()
     }
 }
 

@@ -4,15 +4,10 @@
 //! with the sender of its answer. The caller then gets neither an answer nor an error.
 
 use std::fmt::Display;
-use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 
 use crate::controller::Node;
-
-/// Time that a call has after the stop to fail by itself. It must not be dropped while it waits for the end of Raft's task: all
-/// later calls would panic.
-const LAST_ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// The reason why Raft has stopped; `None` while it runs.
 pub(crate) fn reason(node: &Node) -> Option<String> {
@@ -38,15 +33,10 @@ pub(crate) async fn unless_stopped<T>(
     node: &Node,
     call: impl Future<Output = T>,
 ) -> Result<T, String> {
-    let given_up = async {
-        let reason = until_stopped(node).await;
-        tokio::time::sleep(LAST_ANSWER_TIME).await;
-        reason
-    };
     tokio::select! {
         biased;
         answer = call => Ok(answer),
-        reason = given_up => Err(reason),
+        reason = until_stopped(node) => Err(reason),
     }
 }
 

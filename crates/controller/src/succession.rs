@@ -58,7 +58,7 @@ impl Controller {
     /// Waits until this controller has resigned, so that the caller can drop a call of Raft.
     pub(crate) async fn until_resigned(&self) {
         self.candidacy.until_resigned().await;
-        // The calls of a stopped Raft end by themselves, and must not be dropped.
+        // The calls of a stopped Raft end by themselves, with a more precise error.
         if self.stopped().is_some() {
             std::future::pending::<()>().await;
         }

@@ -7,12 +7,11 @@ use std::fmt;
 
 use dlog_metadata::MetadataRecord;
 use openraft::BasicNode;
+use openraft::impls::TokioRuntime;
 use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::vote::leader_id_std;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
-
-use crate::runtime::RaftRuntime;
 
 /// The identity of a member of Raft: a node with one data folder.
 ///
@@ -65,7 +64,7 @@ openraft::declare_raft_types!(
         Term = u64,
         LeaderId = leader_id_std::LeaderId<Self::Term, Self::NodeId>,
         // In a simulation Raft's random timeouts must come from the seed.
-        AsyncRuntime = DeterministicRng<RaftRuntime>,
+        AsyncRuntime = DeterministicRng<TokioRuntime>,
 );
 
 /// A term and an index, which identify an entry.
@@ -76,11 +75,10 @@ pub type Vote = openraft::Vote<leader_id_std::LeaderId<u64, VoterId>>;
 pub type Membership = openraft::Membership<VoterId, BasicNode>;
 /// A [`Membership`] with the id of its entry.
 pub type StoredMembership =
-    openraft::StoredMembership<leader_id_std::CommittedLeaderId<u64>, VoterId, BasicNode>;
+    openraft::StoredMembership<leader_id_std::CommittedLeaderId<u64>, Membership>;
 /// The content of an entry.
-pub type Payload = openraft::EntryPayload<Change, VoterId, BasicNode>;
+pub type Payload = openraft::EntryPayload<Change, Membership>;
 /// An entry of the log.
 pub type Entry = openraft::Entry<leader_id_std::CommittedLeaderId<u64>, Payload>;
 /// The last entry of a snapshot, and the membership at that entry.
-pub type SnapshotMeta =
-    openraft::SnapshotMeta<leader_id_std::CommittedLeaderId<u64>, VoterId, BasicNode>;
+pub type SnapshotMeta = openraft::SnapshotMeta<leader_id_std::CommittedLeaderId<u64>, Membership>;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use dlog_metadata::{MetadataImage, MetadataRecord, snapshot};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, Snapshot};
@@ -146,7 +146,7 @@ impl Call {
             vote: (&request.vote).into(),
             last: request.last_log_id.map(Into::into),
             is_pre_vote,
-            is_transfer: request.leadership_transfer,
+            is_transfer: request.leadership_transfer_from.is_some(),
         }
     }
 
@@ -175,15 +175,15 @@ impl Call {
         self
     }
 
-    /// Hands the request to Raft.
-    pub(crate) async fn answer(self, node: &Node) -> Answer {
-        match self.ask(node).await {
+    /// Hands the request to Raft. `own_vote` is the receiver's vote, whose lease a leadership transfer overrides.
+    pub(crate) async fn answer(self, node: &Node, own_vote: Option<Vote>) -> Answer {
+        match self.ask(node, own_vote).await {
             Ok(answer) => answer,
             Err(reason) => Answer::Failed(reason),
         }
     }
 
-    async fn ask(self, node: &Node) -> Result<Answer, String> {
+    async fn ask(self, node: &Node, own_vote: Option<Vote>) -> Result<Answer, String> {
         match self {
             Self::Append {
                 vote,
@@ -198,14 +198,13 @@ impl Call {
                     entries: entries?,
                     leader_commit: committed.map(Into::into),
                 };
+                let sent = last_id(&request);
                 let appended = node.append_entries(request).await;
                 Ok(match appended.map_err(|error| error.to_string())? {
-                    AppendEntriesResponse::Success => Answer::Appended,
-                    AppendEntriesResponse::PartialSuccess(last) => {
-                        Answer::AppendedUpTo(last.map(Into::into))
-                    }
-                    AppendEntriesResponse::Conflict => Answer::Conflict,
-                    AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote((&vote).into()),
+                    Ok(last) if last == sent => Answer::Appended,
+                    Ok(last) => Answer::AppendedUpTo(last.map(Into::into)),
+                    Err(AppendError::Conflict { .. }) => Answer::Conflict,
+                    Err(AppendError::HigherVote(vote)) => Answer::HigherVote((&vote).into()),
                 })
             }
             Self::Vote {
@@ -217,7 +216,7 @@ impl Call {
                 let request = VoteRequest {
                     vote: vote.into(),
                     last_log_id: last.map(Into::into),
-                    leadership_transfer: is_transfer,
+                    leadership_transfer_from: if is_transfer { own_vote } else { None },
                 };
                 let voted = match is_pre_vote {
                     true => node.pre_vote(request).await,
@@ -259,6 +258,12 @@ impl Call {
     }
 }
 
+/// The last entry that the receiver's log contains if it accepts the whole request.
+pub(crate) fn last_id(request: &AppendEntriesRequest<RaftTypes>) -> Option<LogId> {
+    let last = request.entries.last().map(|entry| entry.log_id);
+    last.or(request.prev_log_id)
+}
+
 /// The error for an answer that does not match the request.
 fn unexpected(answer: &Answer) -> String {
     match answer {
@@ -268,15 +273,18 @@ fn unexpected(answer: &Answer) -> String {
 }
 
 impl Answer {
-    pub(crate) fn appended(self) -> Result<AppendEntriesResponse<RaftTypes>, String> {
-        match self {
-            Self::Appended => Ok(AppendEntriesResponse::Success),
-            Self::AppendedUpTo(last) => {
-                Ok(AppendEntriesResponse::PartialSuccess(last.map(Into::into)))
-            }
-            Self::Conflict => Ok(AppendEntriesResponse::Conflict),
-            Self::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(vote.into())),
-            other => Err(unexpected(&other)),
+    /// The result of an append whose entries follow `previous` and end with `sent`.
+    pub(crate) fn appended(
+        self,
+        previous: Option<LogId>,
+        sent: Option<LogId>,
+    ) -> Result<AppendResult<RaftTypes>, String> {
+        match (self, previous) {
+            (Self::Appended, _) => Ok(Ok(sent)),
+            (Self::AppendedUpTo(last), _) => Ok(Ok(last.map(Into::into))),
+            (Self::Conflict, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+            (Self::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote.into()))),
+            (other, _) => Err(unexpected(&other)),
         }
     }
 
