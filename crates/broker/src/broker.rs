@@ -322,6 +322,7 @@ impl Broker {
         )));
         tasks.spawn(boxed(supervisor::watch_majority(cluster, stop.clone())));
         entered.start_watchdog(&tasks, &stop)?;
+        entered.start_voting(&tasks, &stop);
         if let Some(renewal) = entered.renewal() {
             tasks.spawn(boxed(renewal.run(stop.clone())));
         }

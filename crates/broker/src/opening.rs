@@ -14,6 +14,7 @@ mod entrance;
 mod folder;
 pub(crate) mod journal;
 pub(crate) mod port;
+mod registration;
 mod rejoin;
 mod renewal;
 mod running;
@@ -31,23 +32,21 @@ use dlog_env::Env;
 use dlog_env::task::{boxed, run_blocking};
 use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::{self, BrokerValues};
-use dlog_metadata::record::{BrokerLife, ENCODING_VERSION};
+use dlog_metadata::record::BrokerLife;
 use dlog_metadata::{Endpoint, MetadataImage, TopicImage, before_raft};
 use dlog_storage::LogEnv;
 use dlog_storage::disk::{self, DirLock};
-use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use uuid::Uuid;
 
 use crate::access::{Denials, Passwords, Quotas, Tokens};
 use crate::api::fetch::{FetchSessions, FollowerSessions};
 use crate::cluster::bootstrap::{self, OwnHosts};
 use crate::cluster::locate::{self, Relocations};
 use crate::cluster::outdated::{KnownEnds, Outdated, Split, Starting};
-use crate::cluster::watchdog;
-use crate::cluster::{Answer, Cluster, Command, Links, PEER_LISTENER, RaftTransport, Registration};
+use crate::cluster::{Cluster, Command, Links, PEER_LISTENER, RaftTransport, Registration};
+use crate::cluster::{voting, watchdog};
 use crate::compaction::Cleaners;
 use crate::config::{BrokerConfig, ListenerConfig};
 use crate::coordinator::CoordinatorState;
@@ -64,7 +63,6 @@ use crate::observe::{
 use crate::partitions::{FlushedPartitions, TopicToOpen, folders};
 use crate::reconcile;
 use crate::replication;
-use crate::runs::Runs;
 use crate::settings::Settings;
 use crate::state::BrokerState;
 use crate::upkeep::{self, Upkeep};
@@ -236,8 +234,13 @@ pub(crate) async fn enter(
         history = history.begin_run(&folder).await?;
         port.note_runs(&history.runs);
     }
-    let runs = has_peers.then(|| history.runs.clone());
-    let registration = register(&cluster, registered, lost, runs, replaces);
+    let registration = Registration {
+        runs: has_peers.then(|| history.runs.clone()),
+        replaces,
+        stopped_cleanly: folder.stopped_cleanly,
+        ..registration::describe(&cluster, registered, lost)
+    };
+    let registration = registration::register(&cluster, registration);
     let registered = register_or_leave(&folder, &cluster, &history, &ends, registration).await?;
     let Some(epoch) = registered else {
         return Ok(None);
@@ -337,103 +340,6 @@ pub(crate) struct Entered {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) port: Arc<PeerPort>,
     epoch: i64,
-}
-
-/// Registers this node. Waits for a controller without a time limit.
-async fn register(
-    cluster: &Cluster,
-    endpoints: Vec<Endpoint>,
-    lost: LostData,
-    runs: Option<Runs>,
-    replaces: Option<Uuid>,
-) -> Result<i64> {
-    let identity = &cluster.identity;
-    let known = cluster.image();
-    let mut registration = Registration {
-        cluster_id: identity.cluster_id.clone(),
-        node_id: identity.node_id,
-        directory_id: identity.directory_id,
-        endpoints,
-        rack: cluster.settings.now().server.broker_rack.clone(),
-        reads: ENCODING_VERSION,
-        after: known.broker(identity.node_id).map_or(-1, |own| own.epoch),
-        lost,
-        runs,
-        replaces,
-    };
-    let (epoch, lossy) = loop {
-        match submit_and_report(cluster, Command::Register(registration.clone())).await? {
-            Answer::Registered { epoch, lossy } => break (epoch, lossy),
-            // An earlier process has registered, or an earlier attempt whose answer was lost.
-            Answer::RegisteredSince { epoch } => registration.after = epoch,
-            _ => {
-                return Err(BrokerError::Refused {
-                    reason: "the controller sent an unexpected answer: it may run another release"
-                        .to_owned(),
-                });
-            }
-        }
-    };
-    warn_of_loss(&cluster.image(), &lossy);
-    Ok(epoch)
-}
-
-/// Logs which partitions may lack acknowledged records, and what to do about those without a leader.
-fn warn_of_loss(image: &MetadataImage, lossy: &[String]) {
-    /// Number of partitions that are named; the others are only counted.
-    const EXAMPLES: usize = 10;
-    let has_leader = |name: &&String| {
-        let (topic, index) = name.rsplit_once('-')?;
-        let partition = image.topic(topic)?.partition(index.parse().ok()?)?;
-        partition.leader
-    };
-    let (led, waiting): (Vec<_>, Vec<_>) =
-        lossy.iter().partition(|name| has_leader(name).is_some());
-    let examples = |names: &[&String]| {
-        let names = names.iter().take(EXAMPLES).map(|name| name.as_str());
-        names.collect::<Vec<_>>().join(",")
-    };
-    if !led.is_empty() {
-        tracing::warn!(
-            event = "records_may_be_missing",
-            partitions = led.len(),
-            examples = examples(&led),
-            "acknowledged records may be missing: this machine lost power, or its disk was lost or restored from a backup, and no other node had them"
-        );
-    }
-    if !waiting.is_empty() {
-        tracing::warn!(
-            event = "leader_to_be_chosen",
-            partitions = waiting.len(),
-            examples = examples(&waiting),
-            "these partitions have no leader: only this node had all their records, and it has lost some. To accept the loss, run dlog cluster elect --unclean TOPIC; see docs/RUNBOOKS.md#restoring-a-node-from-its-backup"
-        );
-    }
-}
-
-/// Has the controller carry out a command that the start depends on. Waits for a controller without a time limit.
-async fn submit_and_report(cluster: &Cluster, command: Command) -> Result<Answer> {
-    tokio::select! {
-        biased;
-        done = submit_until_decided(cluster, &command) => done,
-        never = waiting::report_wait(cluster, &command) => match never {},
-    }
-}
-
-async fn submit_until_decided(cluster: &Cluster, command: &Command) -> Result<Answer> {
-    loop {
-        match cluster.submit(command.clone()).await {
-            Err(error) if error.code == ResponseError::RequestTimedOut => {
-                tracing::debug!(reason = %error, "this node cannot enter the cluster yet, and tries again");
-            }
-            Err(error) => {
-                return Err(BrokerError::Refused {
-                    reason: error.message,
-                });
-            }
-            Ok(answer) => return Ok(answer),
-        }
-    }
 }
 
 /// Opens the partitions of this node, and starts its background threads. Waits for the disk.
@@ -553,6 +459,14 @@ impl Entered {
             .map_err(io("start the watchdog of", &self.folder.config.data_dir))
     }
 
+    /// Starts the task that elects leaders by votes.
+    pub(crate) fn start_voting(&self, tasks: &TaskTracker, stop: &CancellationToken) {
+        let port = self.port.clone();
+        let own = Box::new(move || Some(port.state()?.partitions.clone()));
+        let voting = voting::run(self.cluster.clone(), own);
+        tasks.spawn(boxed(stop.clone().run_until_cancelled_owned(voting)));
+    }
+
     /// The lock of the data folder, which is held as long as the server runs.
     pub(crate) fn into_lock(self) -> Box<dyn DirLock> {
         self.folder.lock
@@ -565,7 +479,7 @@ impl Entered {
             epoch: self.epoch,
             life: BrokerLife::Active,
         };
-        submit_and_report(&self.cluster, command).await?;
+        registration::submit_and_report(&self.cluster, command).await?;
         self.cluster.serves.store(true, Ordering::Release);
         Ok(())
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use dlog_metadata::MetadataImage;
-use dlog_metadata::configs::broker::{self, BrokerValues, BudgetValues};
+use dlog_metadata::configs::broker::{self, BrokerValues, BudgetValues, IntegrityValues};
 use dlog_metadata::configs::group::{GroupSettings, GroupValues};
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::configs::{Served, StaticConfigs, Update};
@@ -41,6 +41,7 @@ pub struct CurrentSettings {
     values: BrokerValues,
     /// The limits of memory.
     pub budgets: BudgetValues,
+    pub(crate) integrity: IntegrityValues,
     /// The settings of permissions.
     pub access: AccessSettings,
     /// The users of certificates.
@@ -77,6 +78,7 @@ impl CurrentSettings {
                 .unwrap_or_default(),
             values,
             budgets: BudgetValues::given(&given),
+            integrity: IntegrityValues::resolve(image, node_id, &given),
             any_group: Arc::new(any_group),
             groups: Mutex::default(),
             given,

@@ -125,6 +125,8 @@ async fn cluster(env: &Env, config: &BrokerConfig) -> Arc<Cluster> {
         lost: LostData::Nothing,
         runs: None,
         replaces: None,
+        stopped_cleanly: true,
+        lost_besides_metadata: None,
     };
     let cluster = Cluster::new(
         controller,

@@ -108,6 +108,8 @@ async fn a_registration_that_arrives_late_does_not_end_a_nodes_service() {
         lost: LostData::Nothing,
         runs: None,
         replaces: None,
+        stopped_cleanly: true,
+        lost_besides_metadata: None,
     };
     let cluster = &nodes.node(1).broker.state().cluster;
     let answer = cluster.submit(Command::Register(late)).await.unwrap();

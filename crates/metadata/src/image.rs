@@ -15,6 +15,7 @@ use crate::mirror::{Mirror, Mirrored};
 use crate::record::{
     BrokerLife, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionState,
 };
+use crate::replica_flags::ReplicaFlags;
 use crate::restore::Restore;
 use crate::security::SecurityImage;
 use crate::tiering::Tiering;
@@ -191,6 +192,8 @@ pub struct MetadataImage {
     tiering: Tiering,
     /// A parsed copy of a part of `broker_configs`.
     verdicts: Verdicts,
+    /// A parsed copy of another part.
+    pub(crate) replica_flags: ReplicaFlags,
 }
 
 /// The name of a topic in metrics, where `a.b` and `a_b` are equal. `None` if no other name can collide with it.
@@ -688,6 +691,7 @@ impl MetadataImage {
     ) -> Result<()> {
         if verdicts::is_owner(resource) {
             self.verdicts.apply(name, value);
+            self.replica_flags.apply(name, value);
         }
         match resource {
             ConfigResource::Topic(topic) => {

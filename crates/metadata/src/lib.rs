@@ -25,6 +25,7 @@ pub mod image;
 pub mod mirror;
 pub mod record;
 pub mod renewal;
+pub mod replica_flags;
 pub mod restore;
 pub mod schemas_topic;
 pub mod security;

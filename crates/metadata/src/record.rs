@@ -23,7 +23,7 @@ use crate::restore::Restore;
 use crate::tiering::TieringChange;
 
 /// Newest version of the encoding that this release can read.
-pub const ENCODING_VERSION: u32 = 13;
+pub const ENCODING_VERSION: u32 = 14;
 
 /// The newest version to which [`LevelRaised`](MetadataRecord::LevelRaised) raises a cluster. Records of [`SECURITY_VERSION`] do
 /// without, so that a cluster that has none of them can go back to an older release.
@@ -66,6 +66,10 @@ pub const STREAMS_VERSION: u32 = 12;
 /// The first version of the encoding with ACLs for groups of users, and with other quotas than those for bytes. The rule of
 /// [`SECURITY_VERSION`] applies to it, too.
 pub const TEAMS_VERSION: u32 = 13;
+
+/// The first version whose nodes obey [replica flags](crate::replica_flags) and vote in partition elections. It has no records of
+/// its own, so it does not prevent a downgrade.
+pub const VOTES_VERSION: u32 = 14;
 
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -181,12 +181,12 @@ pub fn set_demoted(node: i32, is_demoted: bool) -> MetadataRecord {
     record(DEMOTED_PREFIX, node, is_demoted.then(|| "true".to_owned()))
 }
 
-/// Whether the settings of a resource are verdicts and demotions.
+/// Whether the settings of a resource are verdicts, demotions and [replica flags](crate::replica_flags).
 pub fn is_owner(resource: &ConfigResource) -> bool {
     *resource == ConfigResource::Broker(OWNER)
 }
 
-fn record(prefix: &str, node: i32, value: Option<String>) -> MetadataRecord {
+pub(crate) fn record(prefix: &str, node: i32, value: Option<String>) -> MetadataRecord {
     MetadataRecord::ConfigChanged {
         resource: ConfigResource::Broker(OWNER),
         name: format!("{prefix}{node}"),

@@ -211,6 +211,15 @@ impl Leadership {
         follower.map_or(i64::MIN, |follower| follower.durable_end)
     }
 
+    /// Whether a follower has reported, in this registration, that its disk contains all committed records.
+    ///
+    /// Only the leader can make this comparison: it may have committed records on a report from before the follower's crash.
+    pub fn has_verified(&self, follower: NodeId, registered: i64) -> bool {
+        let report = self.followers.get(&follower);
+        report
+            .is_some_and(|it| it.registered == registered && it.durable_end >= self.high_watermark)
+    }
+
     /// The in-sync follower among `nodes` with the most records, if it has all records before `offset`.
     pub fn most_caught_up(&self, nodes: &[NodeId], offset: i64) -> Option<NodeId> {
         let in_sync = nodes.iter().filter(|node| self.state.isr.contains(node));

@@ -3,6 +3,7 @@
 //! | node | decision | function or type |
 //! |---|---|---|
 //! | controller | the leader and the ISR (the in-sync replicas) | [`PartitionState`] |
+//! | controller | the leader after a crash, when a disk may have lost records | [`election`] |
 //! | broker | whether it leads or follows, according to the metadata | [`ReplicaRole::of`] |
 //! | leader | the high watermark, and the next ISR change to propose | [`Leadership`] |
 //! | controller and leader | the preference for nodes that work well | [`Rank`] |
@@ -26,6 +27,7 @@
 //! `tests/every_order.rs` runs these functions in every order of messages, flushes, crashes and elections, within bounds,
 //! and shows for each rule what breaks without it.
 
+pub mod election;
 mod follower;
 mod leader;
 mod partition;

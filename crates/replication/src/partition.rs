@@ -149,7 +149,7 @@ impl PartitionState {
         there.count() >= self.min_isr_size(min_insync)
     }
 
-    fn next(&self) -> Self {
+    pub(crate) fn next(&self) -> Self {
         Self {
             partition_epoch: self.partition_epoch + 1,
             ..self.clone()
@@ -165,7 +165,7 @@ impl PartitionState {
         }
     }
 
-    fn led_by(self, leader: Option<NodeId>) -> Self {
+    pub(crate) fn led_by(self, leader: Option<NodeId>) -> Self {
         // A new epoch begins also without a new leader, so that the old leader cannot continue in its epoch.
         Self {
             leader,

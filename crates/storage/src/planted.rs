@@ -106,11 +106,17 @@ pub enum Fault {
     UnstoredGaps,
     /// The timer of a share-partition keeps sleeping when an earlier deadline appears.
     MissedDeadline,
+    /// The replicas of a node stay verified after its crash.
+    CrashedReplicaTrusted,
+    /// An unverified replica is elected without waiting for a second vote.
+    SingleVote,
+    /// An ISR shrinks although no verified member is running.
+    ShrinkToUnverified,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 50] = [
+    pub const ALL: [Self; 53] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -161,6 +167,9 @@ impl Fault {
         Self::ScanPastStableOffset,
         Self::UnstoredGaps,
         Self::MissedDeadline,
+        Self::CrashedReplicaTrusted,
+        Self::SingleVote,
+        Self::ShrinkToUnverified,
     ];
 }
 

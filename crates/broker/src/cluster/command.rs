@@ -7,6 +7,7 @@
 
 mod ranks;
 mod target;
+mod unverified;
 
 use std::ops::Range;
 
@@ -16,6 +17,7 @@ use dlog_metadata::record::{BrokerLife, NEWEST_LEVEL, PartitionState};
 use dlog_metadata::verdicts::Verdict;
 use dlog_metadata::{
     BrokerImage, ConfigResource, Endpoint, MetadataImage, MetadataRecord, TopicImage, renewal,
+    replica_flags,
 };
 use dlog_storage::FlushPolicy;
 use kafka_protocol::ResponseError;
@@ -24,6 +26,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::isr::{self, IsrProposal};
+use super::message::votes::{Verification, VotingRound};
 use super::mirror::MirrorChange;
 use super::moves::{Each, Election, PartitionName};
 use super::plan::{NewTopic, Planner, SecurityChange, TopicError, check_reader};
@@ -131,6 +134,9 @@ pub enum Command {
         node: i32,
         /// Ids of topics, and indexes in them.
         partitions: Vec<(Uuid, i32)>,
+        /// Whether the replicas cannot be read either. They then stop leading even if a successor needs an election by votes.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        are_offline: bool,
     },
     /// Have other replicas take over a partition in which a broker's replica is damaged. The broker then copies it
     /// again.
@@ -203,6 +209,10 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         directory_id: Option<Uuid>,
     },
+    /// Elect the leaders of partitions by the votes of their replicas.
+    ElectByVotes(VotingRound),
+    /// Record that unverified followers have all committed records.
+    Verify(Vec<Verification>),
 }
 
 /// The registration of a broker that has started.
@@ -231,6 +241,38 @@ pub struct Registration {
     /// The earlier directory id of a data folder that has joined again. Earlier releases do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<Uuid>,
+    /// Whether its last process shut down cleanly. Otherwise its replicas become unverified. Earlier releases do not send it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped_cleanly: bool,
+    /// Replaces `lost` if the node has a new directory id only because its metadata was damaged. Earlier releases ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_besides_metadata: Option<LostData>,
+}
+
+impl Registration {
+    /// The data that the node has lost, according to its own report and its last registration.
+    fn loss(&self, image: &MetadataImage) -> LostData {
+        let known = image.broker(self.node_id).zip(self.runs.as_ref());
+        let has_forgotten = known.is_some_and(|(it, runs)| runs.has_forgotten(it.epoch, it.run));
+        if let Some(lost) = self.lost_besides_metadata
+            && !has_forgotten
+            && replica_flags::are_in_force(image)
+        {
+            return lost;
+        }
+        match self.lost {
+            // The directory id is a new one, and the logs are there.
+            LostData::RolledBack => LostData::RolledBack,
+            _ if self.has_new_disk(image) => LostData::Everything,
+            _ if has_forgotten => LostData::RolledBack,
+            lost => lost,
+        }
+    }
+
+    fn has_new_disk(&self, image: &MetadataImage) -> bool {
+        let known = image.broker(self.node_id).and_then(|it| it.directory_id);
+        known.is_some_and(|directory| directory != self.directory_id)
+    }
 }
 
 /// The result of a command.
@@ -327,10 +369,11 @@ impl Command {
         self.check_target(planner.image)?;
         let (mut records, answer) = self.plan_unranked(planner)?;
         ranks::adjust(planner, self, &mut records);
+        unverified::adjust(planner, self, &mut records);
         Ok((records, answer))
     }
 
-    /// As [`Self::plan`], without the effect of verdicts and demotions on partitions.
+    /// As [`Self::plan`], without the effect of verdicts, demotions and unverified replicas on partitions.
     fn plan_unranked(&self, planner: &Planner<'_>) -> Plan {
         let image = planner.image;
         if self.is_done(image) {
@@ -385,7 +428,9 @@ impl Command {
             Self::RollBackRemoval { node, .. } => roll_back_removal(planner, *node),
             Self::Unregister { node, .. } => unregister(planner, *node),
             Self::ChangeIsr { node, changes } => Ok(isr::change(planner, *node, changes)),
-            Self::GiveUp { node, partitions } => done(isr::give_up(planner, *node, partitions)),
+            Self::GiveUp {
+                node, partitions, ..
+            } => done(isr::give_up(planner, *node, partitions)),
             Self::ReplaceReplica { node, partition } => {
                 done(isr::replace_replica(planner, *node, *partition)?)
             }
@@ -404,6 +449,8 @@ impl Command {
             Self::Judge { node, verdict } => {
                 done(Vec::from_iter(ranks::judge(image, *node, *verdict)))
             }
+            Self::ElectByVotes(round) => done(unverified::elect(planner, round)),
+            Self::Verify(verifications) => done(unverified::verify(image, verifications)),
             Self::ApplyVerdicts => done(Vec::new()),
             Self::Demote {
                 node, is_demoted, ..
@@ -571,24 +618,8 @@ fn register(planner: &Planner<'_>, new: &Registration) -> Plan {
     if last != new.after {
         return Ok((Vec::new(), Answer::RegisteredSince { epoch: last }));
     }
-    let has_new_disk = known
-        .and_then(|known| known.directory_id)
-        .is_some_and(|directory| directory != new.directory_id);
-    let has_forgotten = known.zip(new.runs.as_ref());
-    let has_forgotten =
-        has_forgotten.is_some_and(|(known, runs)| runs.has_forgotten(known.epoch, known.run));
-    let lost = match new.lost {
-        // The directory id is a new one, and the logs are there.
-        LostData::RolledBack => LostData::RolledBack,
-        _ if has_new_disk => LostData::Everything,
-        _ if has_forgotten => LostData::RolledBack,
-        lost => lost,
-    };
-    let relaxed = |topic: &TopicImage| {
-        let settings = &planner.settings;
-        let resolved = TopicSettings::resolve(&topic.configs, image, new.node_id, settings);
-        resolved.log.flush != FlushPolicy::Always
-    };
+    let (lost, has_new_disk) = (new.loss(image), new.has_new_disk(image));
+    let relaxed = |topic: &TopicImage| is_relaxed(planner, topic, new.node_id);
     let min_insync = |topic: &TopicImage, now: &PartitionState| {
         let is_away = |node: &i32| *node == new.node_id || planner.silent.contains(node);
         match now.isr.iter().all(is_away) {
@@ -625,6 +656,12 @@ fn register(planner: &Planner<'_>, new: &Registration) -> Plan {
     records.extend(ranks::clear_outdated(image, new, has_new_disk));
     records.extend(partitions);
     Ok((records, Answer::Registered { epoch, lossy }))
+}
+
+/// Whether a node acknowledges the records of a topic before it flushes them.
+fn is_relaxed(planner: &Planner<'_>, topic: &TopicImage, node: i32) -> bool {
+    let resolved = TopicSettings::resolve(&topic.configs, planner.image, node, &planner.settings);
+    resolved.log.flush != FlushPolicy::Always
 }
 
 fn change_life(
@@ -728,6 +765,8 @@ mod tests {
                 lost: LostData::Nothing,
                 runs: None,
                 replaces: None,
+                stopped_cleanly: true,
+                lost_besides_metadata: None,
             });
             carry_out_without(silent, &mut image, &register).unwrap();
             let partition = image.topic("t").unwrap().partition(0).unwrap();

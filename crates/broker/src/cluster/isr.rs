@@ -1,7 +1,10 @@
 //! Changes of in-sync replicas by the controller, as leaders and brokers with a broken disk request them.
 
+use std::collections::BTreeSet;
+
 use dlog_controller::elections;
 use dlog_metadata::record::PartitionState;
+use dlog_metadata::replica_flags::{self, Flag, ReplicaFlags};
 use dlog_metadata::{MetadataRecord, TopicImage, verdicts};
 use dlog_replication::{IsrChange, Rank};
 use kafka_protocol::ResponseError;
@@ -93,15 +96,20 @@ pub(crate) fn give_up(
     partitions: &[(Uuid, i32)],
 ) -> Vec<MetadataRecord> {
     let mut changes = Changes::default();
-    for key in partitions {
+    let (image, flags) = (planner.image, ReplicaFlags::of(planner.image));
+    // A partition may be listed twice, and two changes from the same state would be refused.
+    for key in BTreeSet::from_iter(partitions) {
         change_one(planner, &mut changes, *key, |topic, now| {
             let min_insync = planner.min_insync(topic, now);
-            Some(elections::without_broker(
-                planner.image,
-                now,
-                node,
-                min_insync,
-            ))
+            let next = elections::without_broker(image, now, node, min_insync);
+            let is_follower = now.leader.is_some_and(|it| it != node) && now.isr.contains(&node);
+            let becomes_unverified =
+                replica_flags::are_in_force(image) && !flags.has(Flag::Unverified, node, *key);
+            if is_follower && (next != *now || becomes_unverified) {
+                // Otherwise the leader would readmit or verify the replica because of its last report.
+                return Some(next.with_epoch_above(now.leader_epoch));
+            }
+            Some(next)
         });
     }
     changes.into_records()
@@ -132,7 +140,6 @@ pub(crate) fn replace_replica(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
 
     use dlog_metadata::MetadataImage;
 

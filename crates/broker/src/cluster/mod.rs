@@ -13,6 +13,7 @@
 //! * `restore`: the records that begin, place and end restores from object storage.
 //! * `supervisor`: the controller's own tasks: it fences silent brokers, admits those that return, and adds replicas.
 //!   `fencings`: when it lost them. `auto_rebalance`: when it spreads the replicas.
+//! * `voting`: collects the votes of replicas after a crash. `liveness`: whether a registered process still runs.
 //! * `watchdog`: finds nodes that run but work badly.
 //! * `conditions`: the nodes that are sick, degraded or demoted; `notices`: the log lines about them.
 //! * `health`: the in-sync replicas that clients and operators see.
@@ -37,6 +38,7 @@ pub(crate) mod frames;
 pub mod health;
 mod isr;
 mod links;
+mod liveness;
 pub(crate) mod locate;
 pub(crate) mod majority;
 pub(crate) mod members;
@@ -55,6 +57,7 @@ pub(crate) mod restore;
 mod room;
 pub(crate) mod supervisor;
 pub mod tiering;
+pub(crate) mod voting;
 pub(crate) mod waiting;
 pub(crate) mod watchdog;
 
@@ -239,16 +242,6 @@ impl Cluster {
             .collect()
     }
 
-    /// The registered brokers that have not answered this controller since its election.
-    fn silent_brokers(&self) -> BTreeSet<i32> {
-        let answered = self.controller.answered();
-        let answered: BTreeSet<_> = answered.keys().map(|member| member.node).collect();
-        let image = self.image();
-        let brokers = image.brokers().map(|broker| broker.node_id);
-        let others = brokers.filter(|node| *node != self.identity.node_id);
-        others.filter(|node| !answered.contains(node)).collect()
-    }
-
     /// Has the controller carry out a command, wherever it is. When this returns, this node knows the result.
     ///
     /// # Errors
@@ -401,10 +394,7 @@ impl Cluster {
         {
             return refused(error);
         }
-        let silent = match command {
-            Command::Register(_) => self.silent_brokers(),
-            _ => BTreeSet::new(),
-        };
+        let silent = self.stopped_brokers(command).await;
         let disks = self.disks_for(command).await;
         let decided = self.controller.change(|image| {
             let mut planner = self.planner(image);

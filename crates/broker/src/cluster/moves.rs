@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::record::{PartitionChange, PartitionState};
+use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage, verdicts};
 use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
@@ -201,8 +202,9 @@ impl Planner<'_> {
         };
         let only_changes = wanted.is_none();
         for name in wanted.map_or_else(|| all().collect(), <[_]>::to_vec) {
-            let elected = find(self.image, &name)
-                .and_then(|(topic, now)| Ok((topic, now, self.elected(election, topic, now)?)));
+            let elected = find(self.image, &name).and_then(|(topic, now)| {
+                Ok((topic, now, self.elected(election, topic, name.index, now)?))
+            });
             let result = elected.map(|(topic, now, state)| {
                 changes.add(topic, name.index, now, state);
             });
@@ -218,6 +220,7 @@ impl Planner<'_> {
         &self,
         election: Election,
         topic: &TopicImage,
+        index: i32,
         now: &PartitionState,
     ) -> Result<PartitionState, TopicError> {
         let can_lead = |node| self.image.is_active(node);
@@ -231,8 +234,12 @@ impl Planner<'_> {
             _ => now.leader.is_some(),
         };
         let rank = |node| verdicts::rank(self.image, node);
+        let flags = ReplicaFlags::of(self.image);
+        let is_verified = |node| !flags.has(Flag::Unverified, node, (topic.id, index));
         let next = match election {
-            Election::Preferred => now.elect_preferred(|node| now.ranks_first(node, rank)),
+            Election::Preferred => {
+                now.elect_preferred(|node| is_verified(node) && now.ranks_first(node, rank))
+            }
             _ if is_led => now.clone(),
             Election::UncleanWhereAllowed if !self.may_elect_unclean(topic) => now.clone(),
             Election::Unclean | Election::UncleanWhereAllowed => now.elect_unclean(can_lead),
@@ -258,7 +265,7 @@ impl Planner<'_> {
         Err(TopicError::new(code, message))
     }
 
-    fn may_elect_unclean(&self, topic: &TopicImage) -> bool {
+    pub(super) fn may_elect_unclean(&self, topic: &TopicImage) -> bool {
         let (own, given) = (Some(&topic.configs), &self.settings.given);
         TopicValues::resolve(own, self.image, self.node_id, given).unclean_leader_election_enable
     }

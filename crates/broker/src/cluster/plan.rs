@@ -50,7 +50,7 @@ pub(crate) struct Planner<'a> {
     pub(crate) node_id: i32,
     /// Its settings.
     pub(crate) settings: Guard<Arc<CurrentSettings>>,
-    /// Brokers that have not answered this controller yet. After a restart of all nodes they still count as active.
+    /// Brokers whose registered process was found not to be running. After a restart of all nodes they still count as active.
     pub(crate) silent: BTreeSet<i32>,
     /// The disks of the brokers.
     pub(crate) disks: Disks,

@@ -23,7 +23,7 @@ use super::auto_rebalance::AutoRebalance;
 use super::ends::ProcessWatcher;
 use super::moves::Election;
 use super::restore::Restorers;
-use super::{Answer, Cluster, Command, PeerAnswer, PeerRequest, address_in, ask, members, room};
+use super::{Answer, Cluster, Command, PeerAnswer, address_in, members, room};
 
 /// Interval of the checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -40,10 +40,6 @@ const ELECTION_RETRY: Duration = Duration::from_millis(100);
 
 /// Time in which a running node has answered a new controller: several heartbeats.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
-
-/// Time limit for a node that has just answered Raft to say whether it serves. The controller checks no other node
-/// meanwhile.
-const HELLO_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Interval of the checks whether a majority can be reached.
 const MAJORITY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -150,7 +146,7 @@ async fn check_brokers(cluster: &Cluster, leads_for: Duration) {
             continue;
         };
         let (node, epoch) = (broker.node_id, broker.epoch);
-        if life == BrokerLife::Active && !is_registered(cluster, &image, node).await {
+        if life == BrokerLife::Active && cluster.is_serving(node).await != Some(true) {
             continue;
         }
         tracing::info!(
@@ -189,20 +185,6 @@ async fn check_brokers(cluster: &Cluster, leads_for: Duration) {
     }
     change_quorum(cluster, &last_answers).await;
     record_addresses(cluster).await;
-}
-
-/// Whether the process that answers for a fenced broker is the registered one, and serves. A new process answers Raft before it
-/// registers: its logs are closed, and may lack records.
-async fn is_registered(cluster: &Cluster, image: &MetadataImage, node: i32) -> bool {
-    if node == cluster.identity.node_id {
-        return true;
-    }
-    let Some(address) = address_in(image, node) else {
-        return false;
-    };
-    let answer = ask(&cluster.links, &address, &PeerRequest::Hello, HELLO_TIMEOUT).await;
-    // Earlier releases do not say whether they serve.
-    matches!(answer, Ok(PeerAnswer::Hello(hello)) if hello.serves != Some(false))
 }
 
 /// The time since each node last answered this controller.

@@ -11,6 +11,7 @@ use dlog_metadata::{MetadataImage, MetadataRecord, before_raft};
 use dlog_storage::disk::DirLock;
 use dlog_storage::{Journal, LogEnv, lock_dir};
 
+use super::running::Mark;
 use super::security::first_image;
 use super::{empty_folder, io, journal, log_limits, rejoin};
 use crate::config::BrokerConfig;
@@ -32,6 +33,8 @@ pub(crate) struct Folder {
     pub(super) journal: Arc<Journal>,
     pub(crate) disk_watch: Arc<DiskWatch>,
     pub(super) lost: LostData,
+    /// Whether the last server closed all its logs.
+    pub(super) stopped_cleanly: bool,
     pub(super) lock: Box<dyn DirLock>,
     pub(super) owner: Owner,
 }
@@ -65,6 +68,7 @@ impl Folder {
         logs.flusher.observe(flush_metrics);
         let peer = peer.unwrap_or_default();
         let owner = find_owner(process, &logs, &config, peer, may_be_unmounted)?;
+        let stopped_cleanly = Mark::read(&*logs.disk, &dir)?.is_none();
         let (journal, lost) = journal::start(&logs, &dir, &process.boot, &config.settings)?;
         let disk_watch = Arc::new(DiskWatch::open(&logs, &dir));
         Ok(Self {
@@ -76,6 +80,7 @@ impl Folder {
             journal: Arc::new(journal),
             disk_watch,
             lost,
+            stopped_cleanly,
             lock,
             owner,
         })

@@ -25,7 +25,7 @@ use crate::cluster::message::{
     Report,
 };
 use crate::cluster::outdated::{self, FolderAnswer};
-use crate::cluster::{Cluster, members, watchdog};
+use crate::cluster::{Cluster, members, voting, watchdog};
 use crate::identity::Identity;
 use crate::net::clients;
 use crate::net::transport::Transport;
@@ -376,6 +376,12 @@ impl PeerPort {
                 Some(state) => {
                     crate::share::letters::resume_here(state, parts);
                     PeerAnswer::Ack
+                }
+                None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
+            },
+            (PeerRequest::Votes(requested), Some(cluster)) => match self.state.get() {
+                Some(state) => {
+                    PeerAnswer::Votes(voting::vote(cluster, &state.partitions, &requested))
                 }
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },

@@ -1,5 +1,7 @@
 //! The names that requests give topics.
 
+use dlog_metadata::record::PartitionState;
+use dlog_metadata::{MetadataImage, TopicImage};
 use uuid::Uuid;
 
 /// How a request names a topic.
@@ -9,4 +11,13 @@ pub enum TopicRef<'a> {
     Name(&'a str),
     /// By its id.
     Id(Uuid),
+}
+
+/// The topic and the state of a partition in the metadata.
+pub(crate) fn state_in(
+    image: &MetadataImage,
+    (id, index): (Uuid, i32),
+) -> Option<(&TopicImage, &PartitionState)> {
+    let topic = image.topic_by_id(id)?;
+    Some((topic, topic.partition(index)?))
 }

@@ -26,6 +26,7 @@ mod role;
 mod settings;
 mod slots;
 mod upstream;
+mod vote;
 mod waiting;
 
 pub use crate::tiering::Tiering;
@@ -35,6 +36,7 @@ pub use folders::folder_name;
 pub(crate) use followers::Commits;
 pub use followers::{FetchNotice, Followers, Notified};
 pub use lookup::TopicRef;
+pub(crate) use lookup::state_in;
 pub use markers::append_marker;
 pub(crate) use open::{Opener, TopicToOpen, check_descriptors};
 pub use partition::Partition;

@@ -152,6 +152,11 @@ impl Partitions {
         self.by_id.0[shard_of_id(id)].load().get(&id).cloned()
     }
 
+    /// The partition with this key.
+    pub(crate) fn by_key(&self, (id, index): super::PartitionKey) -> Option<Arc<Partition>> {
+        self.topic_by_id(id)?.partition(index).cloned()
+    }
+
     /// A partition by topic name and index.
     pub fn partition(&self, topic: &str, index: i32) -> Option<Arc<Partition>> {
         let shard = self.by_name.0[shard_of_name(topic)].load();

@@ -433,7 +433,7 @@ impl Partition {
 
     /// Runs a step of the leader's state, and advances the high watermark accordingly. `None` when this node does not
     /// lead with followers.
-    fn with_leadership<T>(&self, act: impl FnOnce(&mut Leadership) -> T) -> Option<T> {
+    pub(super) fn with_leadership<T>(&self, act: impl FnOnce(&mut Leadership) -> T) -> Option<T> {
         let (result, high_watermark) = {
             let mut role_state = self.roles.role_state.lock();
             let RoleState::Lead(leads) = &mut *role_state else {

@@ -104,14 +104,23 @@ pub(super) async fn give_up(
                 tracing::debug!(%topic, partition, reason, "this node gives up a further replica");
             }
         }
-        let command = Command::GiveUp {
-            node: replication.node.node_id(),
-            partitions: partitions.drain(..).map(|one| one.key()).collect(),
-        };
-        tokio::select! {
-            biased;
-            () = replication.node.stopping.cancelled() => return,
-            _ = decide(&replication.cluster, command) => {}
+        let (offline, readable): (Vec<_>, Vec<_>) = partitions
+            .drain(..)
+            .partition(|it| it.offline_reason().is_some());
+        for (group, are_offline) in [(offline, true), (readable, false)] {
+            if group.is_empty() {
+                continue;
+            }
+            let command = Command::GiveUp {
+                node: replication.node.node_id(),
+                partitions: group.iter().map(|one| one.key()).collect(),
+                are_offline,
+            };
+            tokio::select! {
+                biased;
+                () = replication.node.stopping.cancelled() => return,
+                _ = decide(&replication.cluster, command) => {}
+            }
         }
     }
 }

@@ -12,6 +12,7 @@
 //!   and `copy` applies them to the logs.
 //! * `upstream`: the tasks for one leader.
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
+//! * `verification`: reports the followers that have caught up after a crash.
 //! * `lagging`: announces the followers that lag and must stay in the ISR.
 //! * `offloaded`: lets a follower begin at the local start of its leader.
 //! * `room`: keeps copies from filling the disk.
@@ -33,6 +34,7 @@ mod offloaded;
 mod room;
 mod throttled;
 mod upstream;
+mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -232,6 +234,10 @@ pub(crate) fn start(
         overdue,
     )));
     runtime.spawn(boxed(lagging::run(cluster.clone(), to_announce)));
+    let verifying = verification::run(cluster.clone(), replication.partitions.clone());
+    runtime.spawn(boxed(
+        node.stopping.clone().run_until_cancelled_owned(verifying),
+    ));
     runtime.spawn(boxed(isr::give_up(replication.clone(), broken)));
 }
 

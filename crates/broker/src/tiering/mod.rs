@@ -20,4 +20,6 @@ pub(crate) use changes::{
 pub(crate) use mirrored::{mirror_conflict, mirror_refusal, plan_or_keep_all};
 pub use mode::Tiering;
 pub(crate) use offsets::{announced_local_start, has_own_records, newest_timestamp, reset_offset};
-pub(crate) use stale::{mark_after_election, mark_after_restart, mark_all_stale, must_compare};
+pub(crate) use stale::{
+    mark_after_election, mark_after_restart, mark_after_votes, mark_all_stale, must_compare,
+};

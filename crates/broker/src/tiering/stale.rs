@@ -27,6 +27,15 @@ pub(crate) fn mark_after_election(image: &MetadataImage, records: &mut Vec<Metad
     });
 }
 
+/// Adds the mark to the records of an election by votes. All voters of a `relaxed` topic may have lost unflushed records.
+pub(crate) fn mark_after_votes(
+    image: &MetadataImage,
+    records: &mut Vec<MetadataRecord>,
+    relaxed: impl Fn(&TopicImage) -> bool,
+) {
+    mark_stale(image, records, |topic, _, _| relaxed(topic));
+}
+
 /// Adds the mark to the records of a restart, for partitions that `node` leads although it has lost data. A `relaxed` topic
 /// acknowledges records before they are flushed.
 pub(crate) fn mark_after_restart(

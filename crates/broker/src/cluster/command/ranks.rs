@@ -102,12 +102,15 @@ pub(super) fn adjust(planner: &Planner<'_>, command: &Command, records: &mut Vec
         Command::Judge { .. }
         | Command::Demote { .. }
         | Command::ApplyVerdicts
+        | Command::Verify(_)
         | Command::ChangeLife {
             life: BrokerLife::Active,
             ..
         } => records.extend(elections::change_partitions(&after, |topic, now| {
             ranking.ranked(topic, now, now)
         })),
+        // Only the winner is known to have all committed records.
+        Command::ElectByVotes(_) => {}
         _ => {
             for record in records {
                 ranking.rewrite(record);

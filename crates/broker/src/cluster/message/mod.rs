@@ -9,6 +9,7 @@ pub mod mirror;
 pub mod remote;
 mod report;
 pub(crate) mod vitals;
+pub(crate) mod votes;
 
 use std::borrow::Cow;
 
@@ -117,6 +118,8 @@ pub enum PeerRequest {
     Vitals(Box<vitals::Vitals>),
     /// Write the dead letters of these share-partitions: group, topic and partition.
     ResumeLetters(Vec<(String, Uuid, i32)>),
+    /// Vote in the elections of these leaderless partitions.
+    Votes(Vec<votes::PartitionEpoch>),
 }
 
 /// The identity of the node that answers.
@@ -220,6 +223,8 @@ pub enum PeerAnswer {
     Mirror(mirror::MirrorAnswer),
     /// The answer to `Vitals`.
     Vitals(Box<vitals::Vitals>),
+    /// The response to `Votes`.
+    Votes(votes::NodeVotes),
     /// The request succeeded and has no result.
     #[serde(rename = "heard")]
     Ack,

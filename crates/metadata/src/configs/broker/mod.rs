@@ -9,6 +9,7 @@ mod dead_letters;
 mod development;
 mod disk;
 mod groups;
+mod integrity;
 mod mirror;
 mod remote;
 mod security;
@@ -34,6 +35,7 @@ pub use dead_letters::DeadLetterValues;
 pub use development::DevelopmentValues;
 pub use disk::DiskValues;
 pub use groups::CoordinatorValues;
+pub use integrity::IntegrityValues;
 pub use mirror::MirrorValues;
 pub use remote::RemoteValues;
 pub use security::SecurityValues;
@@ -135,6 +137,7 @@ pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
         DeadLetterValues::DEFS,
         TransactionValues::DEFS,
         UpkeepValues::DEFS,
+        IntegrityValues::DEFS,
         BudgetValues::DEFS,
         DiskValues::DEFS,
         RemoteValues::DEFS,

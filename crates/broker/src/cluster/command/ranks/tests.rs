@@ -77,6 +77,8 @@ impl World {
             lost: LostData::Nothing,
             runs: None,
             replaces: None,
+            stopped_cleanly: true,
+            lost_besides_metadata: None,
         }));
         self.change_life(node_id, BrokerLife::Active);
     }
@@ -185,6 +187,7 @@ fn a_broken_replica_does_not_get_the_leadership_back() {
     world.demote(1, true);
     let partitions = vec![(Uuid::nil(), 0)];
     world.run(&Command::GiveUp {
+        are_offline: true,
         node: 2,
         partitions,
     });

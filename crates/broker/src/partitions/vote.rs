@@ -1,0 +1,32 @@
+//! The part of a replica in [elections after a crash](dlog_replication::election).
+
+use dlog_replication::election::Vote;
+use dlog_replication::{NodeId, ReplicaRole};
+
+use super::Partition;
+
+/// Number of leader epochs in a vote. They show whether a replica outside the ISR has diverged.
+const MAX_EPOCHS: usize = 8;
+
+impl Partition {
+    /// Whether the replica waits for a leader in this epoch. Its log then accepts nothing from an earlier leader, so it may vote.
+    pub(crate) fn is_waiting_in(&self, epoch: i32) -> bool {
+        let standing = self.standing();
+        standing.part == ReplicaRole::Wait && standing.state.leader_epoch == epoch
+    }
+
+    /// The end of the log; `None` if it is offline.
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        let log = self.log().ok().filter(|it| it.offline_reason().is_none())?;
+        let mut epochs = log.leader_epochs();
+        epochs.drain(..epochs.len().saturating_sub(MAX_EPOCHS));
+        let end = log.log_end_offset();
+        Some(Vote { end, epochs })
+    }
+
+    /// Whether this node leads in `epoch`, and the follower has reported all committed records in this registration.
+    pub(crate) fn has_verified(&self, epoch: i32, follower: NodeId, registered: i64) -> bool {
+        self.with_leadership(|it| it.epoch() == epoch && it.has_verified(follower, registered))
+            == Some(true)
+    }
+}

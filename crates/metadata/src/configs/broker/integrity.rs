@@ -1,0 +1,26 @@
+//! Settings of the protection against faulty disks.
+
+use super::setting;
+use crate::configs::Check::AtLeast;
+use crate::configs::Section::Upkeep;
+use crate::configs::Update::ClusterWide;
+use crate::configs::typed::settings;
+use crate::configs::{StaticConfigs, resolve_broker};
+use crate::image::MetadataImage;
+
+settings! {
+    /// Settings of the protection against faulty disks.
+    #[non_exhaustive]
+    pub struct IntegrityValues = setting, Upkeep;
+
+    /// How long a partition waits for a second replica to compare logs with, after all its in-sync replicas crashed. After this
+    /// time, the most complete running replica leads.
+    dlog_election_wait_ms: u64 = ("dlog.election.wait.ms", Some("30000"), AtLeast(0), ClusterWide);
+}
+
+impl IntegrityValues {
+    /// The current values on a node.
+    pub fn resolve(image: &MetadataImage, node_id: i32, statics: &StaticConfigs) -> Self {
+        Self::read(&|def| resolve_broker(def, image, Some(node_id), statics))
+    }
+}
