@@ -122,7 +122,7 @@ pub struct ElectionRules {
 pub struct Elected {
     /// The partition with its new leader.
     pub state: PartitionState,
-    /// The replicas that a timed election did without. They may have committed records that the leader lacks.
+    /// The replicas that did not vote, and may have committed records that the leader lacks.
     pub missing: Vec<NodeId>,
 }
 
@@ -153,6 +153,11 @@ pub fn tally<'a>(
         // A newer epoch proves nothing outside the ISR: a later leader may have committed older records at the same offsets.
         others.retain(|(_, vote)| vote.extends(longest));
         leader = most_complete(&others).map_or(leader, |(node, _)| node);
+        missing.extend(
+            now.isr
+                .iter()
+                .filter(|node| matches!(ballot(**node), Ballot::Abstained)),
+        );
     } else {
         return None;
     }

@@ -1,6 +1,6 @@
 //! Three replicas and a controller run the decisions of this crate in every order of appends, flushes, fetches, reports,
-//! changes of the ISR, repeated requests, elections, crashes, lost disks and restored backups, within bounds. Beyond the bounds
-//! they run in random order.
+//! changes of the ISR, repeated requests, elections, votes, crashes, silent losses, lost disks and restored backups, within bounds.
+//! Beyond the bounds they run in random order.
 //!
 //! After every step the tests check that records which consumers have read do not change, that a leader of a later epoch has
 //! every acknowledged record, and that only one leader acknowledges in an epoch. Then each rule is disabled in turn, and the
@@ -22,12 +22,7 @@ fn hash_of(world: &World) -> u64 {
 }
 
 /// Searches all orders, breadth first, up to `max_states` different states. Returns the number of states.
-fn search(
-    bounds: Bounds,
-    disabled: Option<Rule>,
-    max_states: usize,
-) -> Result<usize, (String, Steps)> {
-    let first = World::new(bounds, disabled);
+fn search(first: World, max_states: usize) -> Result<usize, (String, Steps)> {
     let mut seen = HashSet::from([hash_of(&first)]);
     // Each state with the index of its predecessor, so that the steps to it can be reported.
     let mut states = vec![(first, 0, None)];
@@ -59,9 +54,9 @@ fn steps_to(states: &[(World, usize, Option<Step>)], mut at: usize) -> Steps {
 }
 
 /// Runs one random order, chosen by a seed.
-fn walk(bounds: Bounds, disabled: Option<Rule>, seed: u64) -> Result<(), (String, Steps)> {
+fn walk(mut world: World, seed: u64) -> Result<(), (String, Steps)> {
     let mut random = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
-    let (mut world, mut way) = (World::new(bounds, disabled), Vec::new());
+    let mut way = Vec::new();
     for _ in 0..120 {
         let mut steps = world.steps();
         if steps.is_empty() {
@@ -86,6 +81,7 @@ const SMALL: Bounds = Bounds {
     crashes: 1,
     disks: 0,
     repetitions: 1,
+    silent_losses: None,
 };
 
 const LARGE: Bounds = Bounds {
@@ -94,6 +90,29 @@ const LARGE: Bounds = Bounds {
     crashes: 3,
     disks: 1,
     repetitions: 2,
+    silent_losses: None,
+};
+
+const FAULTY_DISK: Bounds = Bounds {
+    crashes: 4,
+    disks: 0,
+    silent_losses: Some(1),
+    ..LARGE
+};
+
+/// The leader commits a record with both followers.
+const COMMIT: [Step; 8] = {
+    use Step::*;
+    [
+        Append(0),
+        Flush(0),
+        Fetch(1),
+        Flush(1),
+        Report(1),
+        Fetch(2),
+        Flush(2),
+        Report(2),
+    ]
 };
 
 /// Factor for the number of random orders, from the environment.
@@ -104,7 +123,7 @@ fn times() -> u64 {
 
 #[test]
 fn no_order_loses_or_changes_an_acknowledged_record() {
-    match search(SMALL, None, 60_000) {
+    match search(World::new(SMALL, None), 60_000) {
         Ok(states) => println!("{states} states"),
         Err((violation, way)) => panic!("{violation}: {way:#?}"),
     }
@@ -113,8 +132,26 @@ fn no_order_loses_or_changes_an_acknowledged_record() {
 #[test]
 fn no_long_random_order_does_either() {
     for seed in 0..2_000 * times() {
-        if let Err((violation, way)) = walk(LARGE, None, seed) {
+        if let Err((violation, way)) = walk(World::new(LARGE, None), seed) {
             panic!("seed {seed}: {violation}: {way:#?}");
+        }
+    }
+}
+
+#[test]
+fn no_order_loses_a_record_when_one_disk_does() {
+    // The searches begin with a record on two or three disks, which few random orders would reach before their last crash.
+    for prefix in [&COMMIT[..5], &COMMIT] {
+        let small = Bounds {
+            crashes: 3,
+            repetitions: 0,
+            silent_losses: Some(1),
+            ..SMALL
+        };
+        search(go(small, prefix, None).1, 60_000).unwrap();
+        let first = go(FAULTY_DISK, prefix, None).1;
+        for seed in 0..1_000 * times() {
+            assert_eq!(walk(first.clone(), seed), Ok(()), "seed {seed}");
         }
     }
 }
@@ -133,6 +170,7 @@ fn steps_without(rule: Rule) -> Steps {
         ProposeToJoin(0),
         Repeat(0),
     ];
+    let after_commit = |steps: &[Step]| [&COMMIT, steps].concat();
     match rule {
         // The old leader keeps a record that no other node has, and counts as if it had the new leader's record.
         Rule::Truncation => vec![
@@ -273,12 +311,55 @@ fn steps_without(rule: Rule) -> Steps {
             .chain(with_1)
             .chain([DecideDelayed(None), Kill(1), Suspect(0), Learn(2), Learn(2)])
             .collect(),
+        Rule::Unverified => after_commit(&[Shorten(0), Restart(0), Learn(0)]),
+        Rule::SecondVote => after_commit(&[
+            Kill(1),
+            Kill(2),
+            Shorten(0),
+            Restart(0),
+            Learn(0),
+            Vote(0),
+            Tally,
+            Learn(0),
+        ]),
+        // The deposed leader combines the report from before the loss with one from after the vote.
+        Rule::Fencing => with_1
+            .into_iter()
+            .chain([Shorten(1), Restart(1), Kill(2), Restart(2), Suspect(0)])
+            .chain([Vote(1), Vote(2), Truncate(2), Fetch(2), Flush(2), Report(2)])
+            .chain([Tally, Learn(1), Learn(1)])
+            .collect(),
+        Rule::Verification => after_commit(&[
+            Shorten(1),
+            Restart(1),
+            Truncate(1),
+            Report(1),
+            Confirm(1),
+            Verify,
+            Suspect(0),
+            Learn(1),
+        ]),
+        Rule::VoteExpiry => COMMIT
+            .into_iter()
+            .chain([Kill(0), Kill(1), Kill(2), Restart(0), Restart(1), Learn(0)])
+            .chain([Vote(0), Vote(1), Shorten(0), Restart(0), Tally, Learn(0)])
+            .collect(),
+        Rule::VerificationExpiry => COMMIT
+            .into_iter()
+            .chain([Kill(1), Restart(1), Report(1), Confirm(1)])
+            .chain([Shorten(1), Restart(1), Verify, Suspect(0), Learn(1)])
+            .collect(),
+        Rule::AllReplicasVote => COMMIT
+            .into_iter()
+            .chain([Suspect(1), Kill(2), Shorten(0), Restart(0), Learn(0)])
+            .chain([Learn(1), Learn(1), Vote(0), Vote(1), TimedTally, Learn(0)])
+            .collect(),
     }
 }
 
 /// Executes the steps in order, until one is not possible. Returns the number of executed steps.
-fn go(way: &[Step], disabled: Option<Rule>) -> (usize, World) {
-    let mut world = World::new(LARGE, disabled);
+fn go(bounds: Bounds, way: &[Step], disabled: Option<Rule>) -> (usize, World) {
+    let mut world = World::new(bounds, disabled);
     for (at, step) in way.iter().enumerate() {
         let next = world.steps().into_iter().find(|(open, _)| open == step);
         match next {
@@ -293,21 +374,23 @@ fn go(way: &[Step], disabled: Option<Rule>) -> (usize, World) {
 fn every_rule_is_needed() {
     for rule in Rule::ALL {
         let way = steps_without(rule);
-        let (steps, world) = go(&way, Some(rule));
+        let is_silent = way.iter().any(|step| matches!(step, Step::Shorten(_)));
+        let bounds = if is_silent { FAULTY_DISK } else { LARGE };
+        let (steps, world) = go(bounds, &way, Some(rule));
         let violation = world.violation();
         assert!(
             violation.is_some(),
             "{rule:?}, {steps} of {} steps: {world:#?}",
             way.len()
         );
-        assert_eq!(go(&way, None).1.violation(), None, "{rule:?}");
+        assert_eq!(go(bounds, &way, None).1.violation(), None, "{rule:?}");
     }
 }
 
 #[test]
 fn acknowledgements_go_on_when_the_faults_end() {
-    for seed in 0..60 {
-        let mut world = World::new(LARGE, None);
+    for seed in 0..120 {
+        let mut world = World::new(if seed < 60 { LARGE } else { FAULTY_DISK }, None);
         let mut random = seed * 2 + 1;
         for _ in 0..40 {
             let mut steps = world.steps();

@@ -1,6 +1,8 @@
 //! Three replicas of a partition and its controller, as one value that can be copied. It has the state of each node, and
 //! computes all possible next steps. The controller always knows its own state, but may be wrong about which nodes are alive.
 
+mod votes;
+
 use std::collections::BTreeSet;
 
 use dlog_replication::{
@@ -35,10 +37,24 @@ pub enum Rule {
     UnknownOutcome,
     /// The refusal of a replica raises the partition epoch.
     FinalRefusal,
+    /// A replica that has crashed is not appointed as the leader.
+    Unverified,
+    /// The vote of one unverified replica is not enough.
+    SecondVote,
+    /// A replica stops following the old leader before it votes.
+    Fencing,
+    /// A follower is verified only when it has reported the leader's high watermark.
+    Verification,
+    /// A vote expires when its replica registers again.
+    VoteExpiry,
+    /// A verification expires when its replica registers again.
+    VerificationExpiry,
+    /// A timed election includes the replicas outside the ISR.
+    AllReplicasVote,
 }
 
 impl Rule {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 18] = [
         Self::Truncation,
         Self::NewEpoch,
         Self::CaughtUp,
@@ -50,6 +66,13 @@ impl Rule {
         Self::RolledBack,
         Self::UnknownOutcome,
         Self::FinalRefusal,
+        Self::Unverified,
+        Self::SecondVote,
+        Self::Fencing,
+        Self::Verification,
+        Self::VoteExpiry,
+        Self::VerificationExpiry,
+        Self::AllReplicasVote,
     ];
 }
 
@@ -64,6 +87,8 @@ pub struct Bounds {
     pub disks: u8,
     /// Proposals that a leader sends again, because it got no answer.
     pub repetitions: u8,
+    /// Crashes that remove a flushed record unnoticed. With `None`, no replica is ever unverified, as in a cluster of mixed releases.
+    pub silent_losses: Option<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -92,6 +117,16 @@ pub enum Step {
     /// Kills a node, and replaces its disk by the backup.
     RollBack(usize),
     Restart(usize),
+    /// Kills a node, and removes its last flushed record.
+    Shorten(usize),
+    Vote(usize),
+    Tally,
+    /// The controller stops waiting for votes.
+    TimedTally,
+    /// The leader sends the verification of this follower.
+    Confirm(usize),
+    /// The controller receives that verification.
+    Verify,
 }
 
 /// The node that the controller takes for dead during a decision.
@@ -144,6 +179,7 @@ pub struct World {
     /// The newest epoch in which a leader acknowledged, and the leader.
     acknowledged: (i32, usize),
     appended: u8,
+    voting: votes::Voting,
     loss_recorded: bool,
     violation: Option<&'static str>,
 }
@@ -186,6 +222,7 @@ impl World {
             seen: Vec::new(),
             acknowledged: (0, 0),
             appended: 0,
+            voting: votes::Voting::default(),
             loss_recorded: false,
             violation: None,
         };
@@ -240,6 +277,7 @@ impl World {
         }
         if self.changes_left() {
             self.steps_of_controller(&mut steps);
+            self.steps_of_voting(&mut steps);
         }
         steps
     }
@@ -343,6 +381,9 @@ impl World {
                 steps.push((Step::RollBack(r), rolled_back));
             }
         }
+        if self.bounds.silent_losses > Some(0) && me.durable > 0 {
+            steps.push((Step::Shorten(r), killed.with(|next| next.shorten(r))));
+        }
         steps.push((Step::Kill(r), killed));
     }
 
@@ -353,7 +394,7 @@ impl World {
             self.decisions(suspected, steps);
         }
         for r in 0..NODES {
-            let without = now.without(node(r), self.min_insync(), is_up);
+            let without = self.restricted(now.without(node(r), self.min_insync(), is_up), Some(r));
             if without != *now {
                 steps.push((
                     Step::Suspect(r),
@@ -361,7 +402,7 @@ impl World {
                 ));
             }
         }
-        let elected = now.elect(is_up);
+        let elected = self.restricted(now.elect(is_up), None);
         if now.leader.is_none() && elected.leader.is_some() {
             steps.push((Step::Elect, self.with(|next| next.images.push(elected))));
         }
@@ -486,6 +527,9 @@ impl World {
         };
         let next = now.after_proposal(node(r), &change, self.min_insync(), registration);
         let next = next.filter(|next| self.holds(Rule::FinalRefusal) || next.isr != now.isr);
+        let next = next
+            .map(|next| self.restricted(next, suspected))
+            .filter(|next| next != now);
         next.map(|next| self.images.push(next)).is_some()
     }
 
@@ -536,6 +580,8 @@ impl World {
             self.violation =
                 Some("fewer disks than min.insync.replicas took acknowledged records with them");
         }
+        self.mark_unverified(r);
+        let next = self.restricted(next, None);
         if next != now {
             self.images.push(next);
         }
@@ -544,6 +590,7 @@ impl World {
 
     /// Checks the committed records of all leaders, and drops metadata that all nodes have replaced.
     fn settle(&mut self) {
+        self.drop_obsolete_flags();
         for r in 0..NODES {
             let Some(leads) = self.replicas[r]
                 .leads
@@ -588,6 +635,7 @@ impl World {
             crashes: 0,
             disks: 0,
             repetitions: 0,
+            ..self.bounds
         };
         for _ in 0..300 {
             let last = world.seen.last().map_or(0, |(_, number)| *number);
@@ -598,7 +646,7 @@ impl World {
                 Step::Learn(_) => 0,
                 Step::Restart(_) => 1,
                 Step::Decide(_, None) => 2,
-                Step::Elect => 3,
+                Step::Elect | Step::Vote(_) | Step::Tally => 3,
                 Step::Truncate(_) => 4,
                 Step::Fetch(_) => 5,
                 Step::Flush(_) => 6,
