@@ -16,6 +16,9 @@ use crate::search::reported_failure;
 /// A fault, the arguments of `dlog-sim`, and seeds of which at least one finds the fault.
 pub type Search = (Fault, &'static str, RangeInclusive<u64>);
 
+/// The arguments of a short run whose main part is the phase with a faulty disk.
+const FAULTY_DISKS: &str = "--nodes 3 --work 1 --queues --without queues --with faulty-disks";
+
 /// One search for each fault.
 #[rustfmt::skip]
 pub const SEARCHES: &[Search] = &[
@@ -70,6 +73,13 @@ pub const SEARCHES: &[Search] = &[
     (Fault::ScanPastStableOffset,      "--nodes 1 --work 5 --queues",  1..=500),
     (Fault::UnstoredGaps,              "--nodes 1 --work 5 --queues",  1..=500),
     (Fault::MissedDeadline,            "--nodes 1 --work 1 --queues",  1..=500),
+    (Fault::CrashedReplicaTrusted, FAULTY_DISKS, 1..=2000),
+    (Fault::SingleVote,            FAULTY_DISKS, 1..=2000),
+    (Fault::ShrinkToUnverified,    FAULTY_DISKS, 1..=2000),
+    (Fault::TrustedPageCache,      FAULTY_DISKS, 1..=2000),
+    (Fault::UncheckedDurableEnd,   FAULTY_DISKS, 1..=2000),
+    (Fault::FailingLeaderStays,    FAULTY_DISKS, 1..=2000),
+    (Fault::NoScrubbing,           FAULTY_DISKS, 1..=2000),
 ];
 
 /// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a

@@ -1,5 +1,6 @@
 //! The start offset of each leader epoch (KIP-101), in Kafka's file `leader-epoch-checkpoint`: a line `0`
-//! for the version, the number of entries, then lines `epoch start-offset`.
+//! for the version, the number of entries, then lines `epoch start-offset`. A last line `crc` contains the CRC32C of all
+//! other lines. Releases up to 0.3.0 neither write nor read that line.
 //!
 //! Pure apart from reading and writing that file. Invariant: epochs and start offsets both ascend.
 
@@ -8,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::{Disk, read_file, replace_file_named};
 use crate::error::{IoContext, Result};
+use crate::record::crc32c;
 
 const FILE_NAME: &str = "leader-epoch-checkpoint";
 
@@ -128,7 +130,8 @@ impl LeaderEpochs {
             .iter()
             .map(|s| format!("{} {}\n", s.epoch, s.start_offset))
             .collect();
-        format!("0\n{}\n{lines}", self.starts.len())
+        let text = format!("0\n{}\n{lines}", self.starts.len());
+        format!("{text}crc {:08x}\n", crc32c(text.as_bytes()))
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
@@ -152,7 +155,11 @@ impl LeaderEpochs {
             }
             epochs.starts.push(start);
         }
-        (epochs.starts.len() == count).then_some(epochs)
+        let is_intact = match lines.next() {
+            Some(_) => epochs.encode().as_bytes() == bytes,
+            None => bytes.ends_with(b"\n"),
+        };
+        (is_intact && epochs.starts.len() == count).then_some(epochs)
     }
 }
 

@@ -28,6 +28,7 @@ pub mod checkpoint;
 mod compaction;
 mod config;
 pub mod disk;
+mod epoch_check;
 mod error;
 mod flush;
 pub mod index;
@@ -36,6 +37,7 @@ mod leader_epoch;
 mod log;
 mod manifest;
 pub mod offline;
+mod page_cache;
 pub mod planted;
 mod producer_state;
 pub mod record;
@@ -62,6 +64,8 @@ pub use index::AbortedTransaction;
 pub use journal::{
     DeferredCommit, Journal, JournalFigures, JournalOptions, LastUse, ReplayReport, WriteGuard,
 };
+#[doc(hidden)]
+pub use log::integrity;
 pub use log::{
     Acknowledged, AppendMode, Appended, BatchSpan, Clock, Committed, CommittedAppend, Conditional,
     Cut, History, Listener, LocalRetention, Log, LogCore, LogEnv, LogEvent, LogSlice, NewRecord,

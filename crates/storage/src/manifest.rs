@@ -269,6 +269,9 @@ impl Listed {
             return Ok(listed);
         }
         let path = path(dir);
+        if let Ok(file) = disk.open(&path, OpenMode::Read) {
+            crate::page_cache::evict_from(&*file, 0);
+        }
         let bytes = match read_file(disk, &path, MAX_BYTES) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {

@@ -112,11 +112,19 @@ pub enum Fault {
     SingleVote,
     /// An ISR shrinks although no verified member is running.
     ShrinkToUnverified,
+    /// Recovery reads pages that a failed sync has left in the page cache.
+    TrustedPageCache,
+    /// A voter does not compare its log with the recorded durable end.
+    UncheckedDurableEnd,
+    /// A leader whose reads or writes keep failing does not hand over.
+    FailingLeaderStays,
+    /// Segments are not scrubbed.
+    NoScrubbing,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 53] = [
+    pub const ALL: [Self; 57] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -170,6 +178,10 @@ impl Fault {
         Self::CrashedReplicaTrusted,
         Self::SingleVote,
         Self::ShrinkToUnverified,
+        Self::TrustedPageCache,
+        Self::UncheckedDurableEnd,
+        Self::FailingLeaderStays,
+        Self::NoScrubbing,
     ];
 }
 

@@ -16,7 +16,9 @@ use dlog_sort::ColdSort;
 
 use crate::checkpoint::{Checkpoint, Found};
 use crate::disk::DirEntry;
+use crate::epoch_check::EpochCheck;
 use crate::error::{IoContext, Result};
+use crate::page_cache;
 use crate::replay::Replay;
 use crate::segment::{IndexBuilder, Segment, parse_base_offset};
 use crate::walk::{Depth, Step};
@@ -205,9 +207,11 @@ pub(crate) fn scan(
     next_offset: i64,
     index: IndexBuilder,
     replay: &mut Replay,
+    epochs: &mut EpochCheck,
 ) -> Result<Scanned> {
     let file = segment.file()?;
     let len = file.len().context("measure", segment.path())?;
+    page_cache::reconcile(&*file, position..len);
     let mut walker = segment
         .walker_over(file, Depth::Checksum, position..len, next_offset)
         .contiguous(contiguous);
@@ -221,6 +225,7 @@ pub(crate) fn scan(
         match walker.step().context("read", segment.path())? {
             Step::Frame(frame) => {
                 scanned.index.add(&frame);
+                epochs.add(segment.base_offset(), &frame);
                 let aborted = replay
                     .take(segment.base_offset(), &mut walker, &frame)
                     .context("read", segment.path())?;

@@ -12,7 +12,7 @@ use crate::disk::DiskFile;
 use crate::index::MAX_RELATIVE_OFFSET;
 use crate::planted::{Fault, is_planted};
 use crate::record::{BATCH_HEADER_BYTES, BatchHeader, crc32c, v1};
-use crate::zeros;
+use crate::{system, zeros};
 
 /// How thoroughly frames are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +101,7 @@ pub(crate) struct Walker {
     holes_before: i64,
     /// Whether `next_offset` is only a lower bound, because the walk starts behind frames that it has not read.
     has_skipped_frames: bool,
+    bypasses_cache: bool,
     window: Vec<u8>,
     window_start: u64,
 }
@@ -127,6 +128,7 @@ impl Walker {
             contiguous: false,
             holes_before: 0,
             has_skipped_frames: false,
+            bypasses_cache: false,
             window,
             window_start: position,
         }
@@ -148,6 +150,12 @@ impl Walker {
     /// Accepts a first frame at any distance above the expected offset, unless the walk begins at the start of the file.
     pub(crate) fn after_skipped_frames(mut self) -> Self {
         self.has_skipped_frames = self.position > 0;
+        self
+    }
+
+    /// Reads the disk instead of the page cache, where the system supports that. No other reader may share the file handle.
+    pub(crate) fn bypassing_cache(mut self) -> Self {
+        self.bypasses_cache = true;
         self
     }
 
@@ -365,7 +373,18 @@ impl Walker {
         let want = usual.max(len).min(left);
         zeros::resize(&mut self.window, want);
         self.window_start = position;
-        let read = self.file.read_at(&mut self.window, position)?;
+        let mut direct = None;
+        if self.bypasses_cache
+            && let Some(descriptor) = self.file.descriptor()
+        {
+            direct = system::read_uncached(descriptor, &mut self.window, position);
+        }
+        // A file that ends early may still contain the requested frame.
+        direct.take_if(|it| {
+            it.as_ref()
+                .is_err_and(|error| error.kind() == io::ErrorKind::UnexpectedEof)
+        });
+        let read = direct.unwrap_or_else(|| self.file.read_at(&mut self.window, position))?;
         self.window.truncate(read);
         if read < len {
             return Err(io::ErrorKind::UnexpectedEof.into());

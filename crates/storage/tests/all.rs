@@ -15,6 +15,7 @@ mod distant_offsets;
 mod follower_faults;
 mod follower_model;
 mod history;
+mod integrity;
 mod late_records;
 mod leadership;
 mod log;

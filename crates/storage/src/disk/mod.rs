@@ -268,6 +268,9 @@ pub trait DiskFile: Send + Sync + Debug {
     /// Starts writing the dirty pages of a range, without waiting for them. This makes nothing durable, and leaves write errors
     /// to the next sync.
     fn start_write_back(&self, _position: u64, _len: u64) {}
+    /// Reports that a range which a log has returned could not be read, for example by `sendfile`.
+    #[doc(hidden)]
+    fn report_unreadable(&self) {}
     /// Whether the file has no bytes.
     ///
     /// # Errors

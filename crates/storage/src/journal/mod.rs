@@ -268,8 +268,27 @@ impl Journal {
         config: LogConfig,
         history: &History,
     ) -> Result<(Arc<Log>, RecoveryReport)> {
+        self.open_replica(dir, config, history, None)
+    }
+
+    /// As [`Self::open_log`]. With `max_epoch`, the current epoch of the partition, recovery corrects a damaged leader epoch.
+    #[doc(hidden)]
+    pub fn open_replica(
+        &self,
+        dir: &Path,
+        config: LogConfig,
+        history: &History,
+        max_epoch: Option<i32>,
+    ) -> Result<(Arc<Log>, RecoveryReport)> {
         self.core.expect_folder_name(dir)?;
-        Log::open_in(&self.core.env, dir, config, history, Some(&self.core))
+        Log::open_in(
+            &self.core.env,
+            dir,
+            config,
+            history,
+            Some(&self.core),
+            max_epoch,
+        )
     }
 
     /// Lets the appends that this thread makes before it drops the result share one frame.

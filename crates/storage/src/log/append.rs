@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 
+use super::integrity::Operation;
 use super::outgoing::{Outgoing, follower_offset, split_batches};
 use super::places::BatchPlace;
 use super::transactions::position_of;
@@ -122,7 +123,8 @@ impl LogCore {
             next = frame.last_offset + 1;
         }
         let now_ms = self.now_ms();
-        self.write_frames(&mut writer, &config, &frames, now_ms)?;
+        self.write_frames(&mut writer, &config, &frames, now_ms)
+            .inspect_err(|error| self.report_failure(Operation::Write, error))?;
         self.publish(&mut writer, &config, &frames, now_ms);
         let appended = self.summary(&frames, mode);
         self.after_append(writer, &config, appended.last_offset);

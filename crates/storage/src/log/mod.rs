@@ -48,6 +48,7 @@ mod embedded;
 mod ends;
 mod gaps;
 mod history;
+pub mod integrity;
 mod journaled;
 mod lifecycle;
 mod listing;
@@ -279,6 +280,7 @@ pub struct LogCore {
     leadership: ArcSwap<Leadership>,
     segments: ArcSwap<SegmentList>,
     listener: OnceLock<Listener>,
+    failure_listener: OnceLock<integrity::FailureListener>,
     this: Weak<LogCore>,
     journal: Option<JournalLink>,
     starts: Starts,

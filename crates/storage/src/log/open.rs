@@ -24,6 +24,7 @@ use crate::checkpoint::{self, Checkpoint, Found};
 use crate::compaction::swap;
 use crate::config::{Format, LogConfig};
 use crate::disk::{self, DirEntry, Disk, OpenMode, replace_file_named};
+use crate::epoch_check::EpochCheck;
 use crate::error::{IoContext, Result, StorageError};
 use crate::journal::JournalCore;
 use crate::manifest::{Listed, Manifest};
@@ -74,16 +75,17 @@ impl Log {
         config: LogConfig,
         history: &History,
     ) -> Result<(Arc<Self>, RecoveryReport)> {
-        Self::open_in(env, dir, config, history, None)
+        Self::open_in(env, dir, config, history, None, None)
     }
 
-    /// As [`Log::open_known`], with the journal that the log uses.
+    /// As [`Log::open_known`], with the journal that the log uses. With `max_epoch`, recovery checks leader epochs.
     pub(crate) fn open_in(
         env: &LogEnv,
         dir: &Path,
         config: LogConfig,
         history: &History,
         journal: Option<&Arc<JournalCore>>,
+        max_epoch: Option<i32>,
     ) -> Result<(Arc<Self>, RecoveryReport)> {
         config.validate()?;
         let disk = &env.disk;
@@ -107,7 +109,7 @@ impl Log {
             history,
             listed: RefCell::default(),
         }
-        .run(found)?;
+        .run(found, max_epoch)?;
         let report = recovered.report.clone();
         if has_stream
             && report
@@ -138,6 +140,7 @@ impl Log {
             journal: journal.map(JournalLink::new),
             manifest: Mutex::new(recovered.manifest),
             listener: OnceLock::new(),
+            failure_listener: OnceLock::new(),
             lifecycle: Lifecycle::new(lock),
             this: this.clone(),
         });
@@ -220,12 +223,14 @@ pub(super) struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn run(&self, mut found: Found) -> Result<Recovered> {
+    fn run(&self, mut found: Found, max_epoch: Option<i32>) -> Result<Recovered> {
         let mut files = match self.disk.list(self.dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Err(self.lost()),
             listed => listed.context("list", self.dir)?,
         };
-        if self.is_never_flushed() {
+        // The owner's list of flushed logs may be damaged.
+        let has_synced_records = found.whole().is_some_and(|it| it.recovery_point > 0);
+        if self.is_never_flushed() && !has_synced_records {
             if !files.iter().any(|file| file.name == log_file_name(0)) {
                 found = Found::Missing;
                 self.begin_anew(&mut files)?;
@@ -238,7 +243,7 @@ impl Recovery<'_> {
         let mut listed = Listed::load(&**self.disk, self.dir, found.whole())?;
         if swap::finish_pending(&**self.disk, self.dir, &files, &mut listed)? {
             files = self.disk.list(self.dir).context("list", self.dir)?;
-            if !self.is_never_flushed() {
+            if !self.is_never_flushed() || has_synced_records {
                 // The recovery point may have been in a replaced segment.
                 found = checkpoint::read(&**self.disk, self.dir)?;
             }
@@ -269,7 +274,7 @@ impl Recovery<'_> {
             }
             return self.create(plan);
         }
-        let recovered = self.recover(&plan, found)?;
+        let recovered = self.recover(&plan, found, max_epoch)?;
         log_report(self.dir, &recovered.report);
         Ok(recovered)
     }
@@ -367,7 +372,7 @@ impl Recovery<'_> {
         }
     }
 
-    fn recover(&self, plan: &Plan, found: Found) -> Result<Recovered> {
+    fn recover(&self, plan: &Plan, found: Found, max_epoch: Option<i32>) -> Result<Recovered> {
         let stored = found.whole();
         let mut segments = self.open_segments(plan, stored)?;
         let log_start = stored.map_or(segments[0].base_offset(), |checkpoint| checkpoint.log_start);
@@ -407,6 +412,7 @@ impl Recovery<'_> {
             None => self.config.cleanup.compact,
         };
         let mut active = plan.scan_from;
+        let mut epochs = EpochCheck::new(replay.epochs.latest().map(|it| it.epoch));
         let scanned = loop {
             let segment = segments[active].clone();
             let builder = match index.take() {
@@ -421,6 +427,7 @@ impl Recovery<'_> {
                 next_offset,
                 builder,
                 &mut replay,
+                &mut epochs,
             )?;
             report.scanned_bytes += scanned.position - position;
             let last = active + 1 == segments.len();
@@ -440,6 +447,10 @@ impl Recovery<'_> {
             position = 0;
             next_offset = segments[active].base_offset();
         };
+        if let Some(field) = max_epoch.and_then(|max| epochs.finish(max)) {
+            field.write(&**self.disk, self.dir)?;
+            return self.recover(plan, found, None);
+        }
         let dropped = segments.split_off(active + 1);
         self.truncate_tail(&segments[active], &scanned, &dropped, &mut report)?;
         let end = LogPosition {

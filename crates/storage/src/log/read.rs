@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::integrity::Operation;
 use super::places::BatchPlace;
 use super::{LogCore, LogEnds, LogPosition};
 use crate::config::{FlushPolicy, Format};
@@ -121,7 +122,8 @@ impl LogSlice {
                 len,
             } => {
                 let mut buffer = vec![0; *len];
-                read_exact_at(&**file, &mut buffer, *position)?;
+                read_exact_at(&**file, &mut buffer, *position)
+                    .inspect_err(|_| file.report_unreadable())?;
                 Ok(buffer.into())
             }
         }
@@ -173,11 +175,13 @@ impl LogCore {
         }
         let visible = visible_bytes(active, limit);
         if let Some(batch) = remembered.filter(|batch| batch.position + batch.len <= visible) {
+            self.report_unreadable(active);
             return file_slice(active, batch, visible, max_bytes);
         }
         let Some((segment, frame)) = self.frame_at(segments, from)? else {
             return Ok(LogSlice::empty(from));
         };
+        self.report_unreadable(segment);
         let visible = visible_bytes(segment, limit);
         if frame.end() > visible {
             return Ok(LogSlice::empty(from));
@@ -245,7 +249,7 @@ impl LogCore {
             match read(&segments) {
                 Err(StorageError::Io { .. } | StorageError::Damaged { .. })
                     if !Arc::ptr_eq(&segments, &self.segments.load()) => {}
-                result => return result,
+                result => return result.inspect_err(|it| self.report_failure(Operation::Read, it)),
             }
         }
     }

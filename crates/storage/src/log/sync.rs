@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::acknowledge::{FlushGroup, Waiters};
+use super::integrity::Operation;
 use super::journaled::BufferId;
 use super::{LogCore, LogEnds, LogEvent, LogPosition, WriterState, snapshots};
 use crate::checkpoint::Checkpoint;
@@ -568,6 +569,7 @@ impl Flushable for LogCore {
                 if may_repeat(&error) && self.offline_reason().is_none() && work == Work::Flush =>
             {
                 tracing::debug!(dir = %self.dir.display(), %error, "a flush is put off");
+                self.report_failure(Operation::Write, &error);
                 self.request_flush_after(SHORTAGE_PAUSE);
             }
             Err(error) => {

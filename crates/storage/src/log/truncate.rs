@@ -20,6 +20,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::integrity::Operation;
 use super::restore::locate_open_transactions;
 use super::snapshots;
 use super::sync::SHORTAGE_PAUSE;
@@ -116,7 +117,8 @@ impl LogCore {
 
     /// The checkpoint's lock is held: nothing else trims, compacts or truncates the log meanwhile.
     fn truncate_at(&self, offset: i64, checkpoint: &mut Checkpoint) -> Result<LogPosition> {
-        let target = self.find_target(offset, checkpoint)?;
+        let target = self.find_target(offset, checkpoint);
+        let target = target.inspect_err(|error| self.report_failure(Operation::Read, error))?;
         let end = target.end;
         // A flush from here on could acknowledge records that are about to be removed.
         let _flushing = self.durability.flushing.lock();

@@ -51,6 +51,12 @@ impl FileSlot {
         (kept.clone(), is_new)
     }
 
+    /// Closes the file, which must be synced. Readers that have a handle keep it.
+    pub(super) fn close(&self) {
+        let closed = self.file.write().take();
+        drop(closed);
+    }
+
     /// Forbids closing the file, or allows it again.
     pub(super) fn pin(&self, is_pinned: bool) {
         self.is_pinned.store(is_pinned, Ordering::Release);

@@ -27,6 +27,8 @@ pub(crate) struct KeptFile {
     /// Whether drains may still write. The lock is held during a drain.
     may_drain: Mutex<bool>,
     pub(super) was_used: AtomicBool,
+    /// Set when a reader has reported a failure that the log has not seen yet.
+    pub(super) has_failed_read: AtomicBool,
     /// Set after each change and cleared before each sync, so it stays set when a change happens during a
     /// sync, which may have missed it.
     has_unsynced: AtomicBool,
@@ -38,6 +40,7 @@ impl KeptFile {
             file,
             buffer: Mutex::new(None),
             may_drain: Mutex::new(true),
+            has_failed_read: AtomicBool::new(false),
             was_used: AtomicBool::new(true),
             has_unsynced: AtomicBool::new(false),
         }
@@ -224,6 +227,10 @@ impl DiskFile for KeptFile {
 
     fn advise(&self, expected: ExpectedUse, position: u64, len: u64) {
         self.file.advise(expected, position, len);
+    }
+
+    fn report_unreadable(&self) {
+        self.has_failed_read.store(true, Ordering::Relaxed);
     }
 
     fn start_write_back(&self, position: u64, len: u64) {

@@ -294,6 +294,21 @@ impl Segment {
         Ok(self.keep(file.context("open", &self.path)?))
     }
 
+    /// Makes later reads open the file by name again, because a repair has replaced it. The segment must be sealed and synced.
+    pub(crate) fn reopen_file(&self) {
+        self.file.close();
+    }
+
+    /// An error if a reader has reported the file as unreadable since the last call.
+    pub(crate) fn take_read_failure(&self) -> Option<StorageError> {
+        let has_failed = self.file.with(|file| {
+            let flag = &file.has_failed_read;
+            flag.load(Ordering::Relaxed) && flag.swap(false, Ordering::Relaxed)
+        })?;
+        let cause = || io::Error::other("records could not be sent from the file");
+        has_failed.then(|| StorageError::io("read", &self.path, cause()))
+    }
+
     /// Keeps the file open until descriptors run short.
     fn keep(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         let (file, is_new) = self.file.keep(file);

@@ -7,7 +7,8 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+use rustix::fd::BorrowedFd;
+use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate, fcntl_getfl, fcntl_setfl};
 use rustix::io::Errno;
 
 pub(crate) use super::portable::space;
@@ -72,6 +73,33 @@ pub(crate) fn advise(file: &File, expected: ExpectedUse, position: u64, len: u64
     };
     // Ignored advice only costs memory.
     let _ = fadvise(file, position, NonZeroU64::new(len), advice);
+}
+
+/// Reads with `O_DIRECT`, which neither uses nor fills the page cache. `None` if the file system does not support that.
+pub(crate) fn read_uncached(
+    file: BorrowedFd<'_>,
+    buffer: &mut [u8],
+    position: u64,
+) -> Option<io::Result<usize>> {
+    /// The alignment of address, position and length.
+    const BLOCK_BYTES: usize = 4096;
+    let skipped = (position % BLOCK_BYTES as u64) as usize;
+    let len = (skipped + buffer.len()).next_multiple_of(BLOCK_BYTES);
+    let mut memory = vec![0_u8; len + BLOCK_BYTES];
+    let start = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+    let blocks = &mut memory[start..start + len];
+    let flags = fcntl_getfl(file).ok()?;
+    fcntl_setfl(file, flags | OFlags::DIRECT).ok()?;
+    let read = rustix::io::pread(file, &mut *blocks, position - skipped as u64);
+    match fcntl_setfl(file, flags).and(read) {
+        Ok(read) if read >= skipped + buffer.len() => {
+            buffer.copy_from_slice(&blocks[skipped..skipped + buffer.len()]);
+            Some(Ok(buffer.len()))
+        }
+        Ok(_) => Some(Err(io::ErrorKind::UnexpectedEof.into())),
+        Err(Errno::INVAL | Errno::INTR) => None,
+        Err(error) => Some(Err(error.into())),
+    }
 }
 
 #[expect(unsafe_code, reason = "no safe wrapper has this call")]

@@ -22,8 +22,8 @@ use linux as selected;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 use portable as selected;
 pub(crate) use selected::{
-    MORE_MAPPINGS, MORE_SYSTEM_FILES, advise, allocate, free_tail, max_mappings, open, space,
-    start_write_back, sync_folder,
+    MORE_MAPPINGS, MORE_SYSTEM_FILES, advise, allocate, free_tail, max_mappings, open,
+    read_uncached, space, start_write_back, sync_folder,
 };
 
 /// Makes the bytes and the size of a file durable.

@@ -68,3 +68,12 @@ pub(super) fn space_of(block_bytes: u64, [all, free, usable]: [u64; 3]) -> crate
         free_bytes: bytes(usable),
     }
 }
+
+/// Reads always use the page cache.
+pub(crate) fn read_uncached(
+    _: std::os::fd::BorrowedFd<'_>,
+    _: &mut [u8],
+    _: u64,
+) -> Option<io::Result<usize>> {
+    None
+}

@@ -1,0 +1,129 @@
+//! Scrubbing finds any flipped bit in a segment, and a repair restores the original bytes.
+
+#![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dlog_storage::disk::{SimDisk, SimFault};
+use dlog_storage::integrity::{DamagedSegment, Scrub, Scrubbed, SegmentRepair, sound_batches};
+use dlog_storage::record::BatchBuilder;
+use dlog_storage::{AppendMode, FlushPolicy, Log, LogConfig};
+
+use crate::common::env;
+
+const DIR: &str = "/data/t-0";
+
+fn open(disk: &SimDisk) -> Arc<Log> {
+    let config = LogConfig {
+        flush: FlushPolicy::Os,
+        zero_ahead_bytes: 0,
+        ..LogConfig::default()
+    };
+    Log::open_with(&env(disk), DIR, config).unwrap().0
+}
+
+fn append(log: &Log, leader_epoch: i32, bytes: usize) {
+    log.lead(leader_epoch, true).unwrap();
+    let mut batch = BatchBuilder::new();
+    batch.push(1, None, Some(&vec![7; bytes]), &[]).unwrap();
+    let mode = AppendMode::Leader {
+        leader_epoch,
+        log_append_time: None,
+    };
+    log.append_batches(batch.build().unwrap(), mode).unwrap();
+}
+
+/// A log with one batch for each of these epochs.
+fn replica(epochs: &[i32]) -> (SimDisk, Arc<Log>) {
+    let disk = SimDisk::new();
+    let log = open(&disk);
+    epochs.iter().for_each(|epoch| append(&log, *epoch, 3));
+    log.checkpoint().unwrap();
+    (disk, log)
+}
+
+fn segment() -> PathBuf {
+    Path::new(DIR).join("00000000000000000000.log")
+}
+
+fn flip(disk: &SimDisk, path: &Path, bit: usize) {
+    let mut bytes = disk.content(path).unwrap();
+    bytes[bit / 8] ^= 1 << (bit % 8);
+    disk.set_content(path, bytes);
+}
+
+fn damage(log: &Log) -> Option<DamagedSegment> {
+    let mut scrub = Scrub::new(0..log.log_end_offset());
+    loop {
+        match scrub.step(log).unwrap() {
+            Scrubbed::Sound(_) => {}
+            Scrubbed::Damaged(damage) => return Some(damage),
+            Scrubbed::Finished => return None,
+        }
+    }
+}
+
+/// Repairs the first segment. Returns the number of fetched batches; `None` if the peer's batch is refused.
+fn repair(log: &Arc<Log>, peer: &Log) -> Option<usize> {
+    let (mut repair, mut fetched) = (SegmentRepair::of_open_log(log, 0).unwrap().unwrap(), 0);
+    while repair.missing_bytes() > 0 {
+        if !repair.copy_own().unwrap() {
+            let batch = sound_batches(peer, repair.next_offset(), 1).unwrap();
+            fetched += repair.append(&batch).unwrap().then_some(1)?;
+        }
+    }
+    repair.finish().unwrap();
+    Some(fetched)
+}
+
+#[test]
+fn each_flipped_bit_is_found_and_repaired_with_one_batch() {
+    let ((disk, log), (_, peer)) = (replica(&[2, 2, 3]), replica(&[2, 2, 3]));
+    let sound = disk.content(&segment()).unwrap();
+    for bit in 0..sound.len() * 8 {
+        flip(&disk, &segment(), bit);
+        let batch = (bit / 8 / (sound.len() / 3)) as i64;
+        assert_eq!(
+            damage(&log).map(|it| it.offsets),
+            Some(batch..3),
+            "bit {bit}"
+        );
+        assert_eq!(repair(&log, &peer), Some(1), "bit {bit}");
+        assert_eq!(disk.content(&segment()).unwrap(), sound, "bit {bit}");
+    }
+    assert_eq!(sound_batches(&log, 0, 1 << 20).unwrap(), sound);
+}
+
+#[test]
+fn a_diverged_replica_is_not_used_for_a_repair() {
+    let ((disk, log), (_, peer)) = (replica(&[2]), replica(&[3]));
+    flip(&disk, &segment(), 500);
+    let damaged = disk.content(&segment()).unwrap();
+    assert_eq!(repair(&log, &peer), None);
+    assert_eq!(disk.content(&segment()).unwrap(), damaged);
+}
+
+#[test]
+fn a_flipped_bit_in_the_stored_epochs_does_not_change_them() {
+    let (disk, log) = replica(&[2, 2, 6]);
+    log.close().unwrap();
+    let path = Path::new(DIR).join("leader-epoch-checkpoint");
+    for bit in 0..disk.content(&path).unwrap().len() * 8 {
+        flip(&disk, &path, bit);
+        assert_eq!(open(&disk).leader_epochs(), [(2, 0), (6, 2)], "bit {bit}");
+    }
+}
+
+#[test]
+fn recovery_does_not_build_on_pages_that_a_failed_sync_left_in_the_cache() {
+    let (disk, log) = replica(&[1]);
+    append(&log, 1, 20_000);
+    disk.set_fault(SimFault {
+        sync_loses_at: Some(0),
+        ..SimFault::default()
+    });
+    log.flush().unwrap_err();
+    log.abandon();
+    assert_eq!(open(&disk).log_end_offset(), 1);
+}
