@@ -18,6 +18,7 @@
 //! <folder>/
 //!   voter                     the owner of the folder, its vote, the first index of its log
 //!   committed                 an entry that is known to be committed; a hint
+//!   durable-end               the last entry that was reported as flushed
 //!   snapshot-<offset>.jsonl   the metadata after all entries before this offset
 //!   log/                      the entries: the index of an entry is its offset
 //! ```
@@ -35,9 +36,11 @@
 mod candidacy;
 mod codec;
 pub mod controller;
+mod durable_end;
 pub mod elections;
 mod error;
 pub mod founding;
+mod id_file;
 pub mod log;
 mod members;
 pub mod network;

@@ -5,7 +5,7 @@
 //! a flush.
 //!
 //! Invariants:
-//! - Entries are reported to Raft as flushed when they are on the disk. No task blocks on the flush.
+//! - Entries are reported to Raft as flushed when they are on the disk, and `durable-end` says so. No task blocks on the flush.
 //! - A vote is saved only after all earlier entries are on the disk. Raft assumes that a saved vote proves this, and confirms the
 //!   entries to the old leader. A power loss could otherwise remove confirmed entries.
 //! - All pending flushes are reported before the log is truncated or purged. Otherwise Raft would get a failed write, and stop
@@ -13,14 +13,14 @@
 //! - Before entries are purged, the file `voter` has the new first index. The next open finishes an interrupted purge.
 //! - Readers never see a partly truncated or purged log.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use dlog_env::task::run_blocking;
-use dlog_storage::disk::{DiskFile, OpenMode};
+use dlog_storage::integrity::{Scrub, Scrubbed};
 use dlog_storage::record::BatchBuilder;
 use dlog_storage::{AppendMode, Appended, FlushPolicy, History, Log, LogConfig, LogEnv, Threads};
 use openraft::OptionalSend;
@@ -31,13 +31,12 @@ use tokio::task::JoinSet;
 
 use crate::candidacy::Candidacy;
 use crate::codec;
+use crate::durable_end::DurableEnd;
 use crate::error::{ControllerError, Result, failed};
+use crate::id_file::IdFile;
 use crate::reader::LogReader;
 use crate::types::{Entry, LogId, RaftTypes, Vote, VoterId};
 use crate::voter::{self, VoterFile};
-
-/// Term, index, and the checksum of both.
-const COMMITTED_BYTES: usize = 20;
 
 /// Raft's log and vote. Only Raft writes to it, one call after the other; readers are clones of [`LogReader`].
 pub struct RaftLog {
@@ -45,7 +44,10 @@ pub struct RaftLog {
     /// One task for each append that is not flushed yet. They are dropped with the log. Then, as after a crash, the flushes are
     /// not reported.
     flushing: JoinSet<()>,
-    committed: Arc<dyn DiskFile>,
+    /// Only a hint, and never synced, so a missing or damaged file is no error.
+    committed: IdFile,
+    /// The lock is fair, so flushes are reported in the order in which they end.
+    durable_end: Arc<tokio::sync::Mutex<DurableEnd>>,
     candidacy: Arc<Candidacy>,
 }
 
@@ -93,7 +95,7 @@ impl RaftLog {
 
     /// The last entry that is known to be committed, according to the folder.
     pub(crate) fn committed(&self) -> Result<Option<LogId>> {
-        match self.written_committed()? {
+        match self.committed.read()? {
             Some(hint) => self.shared.check_committed(hint),
             None => Ok(None),
         }
@@ -155,9 +157,12 @@ impl RaftLog {
         };
         shared.check_joins_snapshot(&known, snapshot)?;
         shared.purge_before(known.log_begins)?;
-        *shared.last.lock() = shared.find_last()?;
+        verify(&shared.log, dir)?;
+        let last = shared.find_last()?;
+        *shared.last.lock() = last;
         Ok(Self {
-            committed: open_committed(env, dir)?,
+            durable_end: Arc::new(DurableEnd::open(disk, dir, last)?.into()),
+            committed: IdFile::open(disk, dir.join("committed"))?,
             candidacy: Arc::new(Candidacy::new(env.threads.clone(), known.vote())),
             shared: Arc::new(shared),
             flushing: JoinSet::new(),
@@ -185,22 +190,30 @@ impl RaftLog {
         blocking(&self.shared, work).await
     }
 
-    fn written_committed(&self) -> Result<Option<LogId>> {
-        let path = self.shared.dir.join("committed");
-        let mut bytes = [0; COMMITTED_BYTES];
-        let read = self.committed.read_at(&mut bytes, 0);
-        if read.map_err(failed("read", &path))? < COMMITTED_BYTES {
-            return Ok(None);
+    /// Prepares the removal of the entries after `last`. No flush may be pending.
+    async fn lower_durable_end(&self, last: Option<LogId>) -> io::Result<()> {
+        let mut durable_end = self.durable_end.clone().lock_owned().await;
+        self.blocking(move |shared| {
+            let _wait = shared.env.flusher.waits().direct(0);
+            durable_end.lower(last)
+        })
+        .await
+    }
+}
+
+/// Verifies all entries. Raft also reads those that the snapshot includes, and would stop at a damaged one.
+fn verify(log: &Log, dir: &Path) -> Result<()> {
+    let mut scrub = Scrub::new(log.log_start_offset()..log.log_end_offset());
+    loop {
+        match scrub.step(log)? {
+            Scrubbed::Sound(_) => {}
+            Scrubbed::Finished => return Ok(()),
+            Scrubbed::Damaged(it) => {
+                let reason = format!("entry {} is damaged: {}", it.offsets.start, it.reason);
+                let dir = dir.to_path_buf();
+                return Err(ControllerError::Incomplete { dir, reason });
+            }
         }
-        let (id, crc) = bytes.split_at(16);
-        if crc32c::crc32c(id).to_be_bytes() != crc {
-            return Ok(None);
-        }
-        let number = |at: usize| {
-            let bytes = id[at..at + 8].try_into();
-            u64::from_be_bytes(bytes.expect("eight bytes were taken"))
-        };
-        Ok(Some(LogId::new_term_index(number(0), number(8))))
     }
 }
 
@@ -254,19 +267,6 @@ async fn simulate_vote_syncs(threads: &Threads) {
         // The drop of the sender is the signal.
         let _ = ended.await;
     }
-}
-
-/// Opens the file `committed`, and creates it if it is missing. It is only a hint and never synced, so a missing or damaged one is
-/// no error.
-fn open_committed(env: &LogEnv, dir: &Path) -> Result<Arc<dyn DiskFile>> {
-    let path = dir.join("committed");
-    match env.disk.open(&path, OpenMode::ReadWrite) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            env.disk.open(&path, OpenMode::Create)
-        }
-        opened => opened,
-    }
-    .map_err(failed("open", &path))
 }
 
 impl Shared {
@@ -453,14 +453,8 @@ impl RaftLogStorage<RaftTypes> for RaftLog {
         // Written without a flush. After the process is killed, the restarted node does not return to an older state. After a
         // power loss it waits for the leader's commit index, which is no more than a delay.
         let Some(id) = committed else { return Ok(()) };
-        let mut bytes = [0; COMMITTED_BYTES];
-        bytes[..8].copy_from_slice(&id.leader_id.term.to_be_bytes());
-        bytes[8..16].copy_from_slice(&id.index.to_be_bytes());
-        let crc = crc32c::crc32c(&bytes[..16]);
-        bytes[16..].copy_from_slice(&crc.to_be_bytes());
         let _wait = self.shared.env.flusher.waits().direct(0);
-        let written = self.committed.write_all_at(&mut [IoSlice::new(&bytes)], 0);
-        if let Err(error) = written {
+        if let Err(error) = self.committed.write(Some(id)) {
             // Not returned, because Raft would stop for good, and the file is only a hint.
             tracing::debug!(%error, "cannot store the commit index");
         }
@@ -468,7 +462,7 @@ impl RaftLogStorage<RaftTypes> for RaftLog {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        let Some(hint) = self.written_committed()? else {
+        let Some(hint) = self.committed.read()? else {
             return Ok(None);
         };
         self.blocking(move |shared| shared.check_committed(hint))
@@ -493,20 +487,43 @@ impl RaftLogStorage<RaftTypes> for RaftLog {
         let appended = self.shared.append(&entries)?;
         let flushed = self.shared.log.acknowledged_append(&appended);
         while self.flushing.try_join_next().is_some() {}
+        let (shared, durable_end) = (self.shared.clone(), self.durable_end.clone());
+        let term = entries
+            .last()
+            .map_or(0, |entry| entry.log_id.leader_id.term);
         self.flushing.spawn(async move {
-            callback.io_completed(flushed.await.map_err(io::Error::other));
+            if let Err(error) = flushed.await {
+                return callback.io_completed(Err(io::Error::other(error)));
+            }
+            let mut durable_end = durable_end.lock_owned().await;
+            let recorded = blocking(&shared, move |shared| {
+                let _wait = shared.env.flusher.waits().direct(0);
+                // This includes later appends that shared the flush, so they need no further sync.
+                let last = index(shared.log.durable_end() - 1);
+                durable_end.raise(LogId::new_term_index(term, last))?;
+                Ok(durable_end)
+            });
+            match recorded.await {
+                Ok(_locked) => callback.io_completed(Ok(())),
+                Err(error) => callback.io_completed(Err(error)),
+            }
         });
         Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         self.report_flushes().await;
+        self.lower_durable_end(last_log_id).await?;
         self.blocking(move |shared| shared.truncate_after(last_log_id))
             .await
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         self.report_flushes().await;
+        if offset(log_id.index + 1) >= self.shared.log.log_end_offset() {
+            // A snapshot may replace uncommitted entries of a later term.
+            self.lower_durable_end(Some(log_id)).await?;
+        }
         self.blocking(move |shared| shared.purge(log_id)).await
     }
 }

@@ -1,14 +1,15 @@
 //! The metadata in a voter's folder, read before Raft starts on it.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use dlog_metadata::MetadataRecord;
 use dlog_metadata::checksum::Checksum;
 use dlog_storage::LogEnv;
-use openraft::EntryPayload;
+use openraft::{BasicNode, EntryPayload};
 
 use crate::error::Result;
-use crate::types::{LogId, VoterId};
+use crate::types::{LogId, Membership, StoredMembership, VoterId};
 use crate::{MetadataState, Start};
 
 /// The metadata in a voter's folder.
@@ -62,6 +63,26 @@ impl StoredMetadata {
             newest: state,
             committed,
         })
+    }
+
+    /// Stands in for metadata that cannot be read. It contains only these members with their peer addresses, all as voters.
+    pub fn of_members(voter: VoterId, members: Vec<(VoterId, String)>) -> Self {
+        let nodes = members
+            .into_iter()
+            .map(|(id, address)| (id, BasicNode::new(address)));
+        let nodes: BTreeMap<_, _> = nodes.collect();
+        // This fails only without members.
+        let membership =
+            Membership::new(vec![nodes.keys().copied().collect()], nodes).unwrap_or_default();
+        let newest = MetadataState {
+            membership: StoredMembership::new(None, membership),
+            ..MetadataState::default()
+        };
+        Self {
+            voter,
+            newest,
+            committed: None,
+        }
     }
 
     /// Number of entries that are known to be committed.

@@ -103,3 +103,21 @@ async fn a_lost_snapshot_or_log_does_not_become_an_empty_cluster() {
     disk.remove_dir_all(&path("log")).unwrap();
     assert!(matches!(refusal(&disk), ControllerError::Storage(_)));
 }
+
+#[tokio::test]
+async fn flushed_entries_that_are_missing_after_a_crash_are_not_taken_for_a_torn_write() {
+    let disk = SimDisk::new();
+    let (mut log, _) = open(&disk).unwrap();
+    let entries: Vec<_> = (0..3).map(|i| entry(1, i)).collect();
+    append(&mut log, entries).await.unwrap().await.unwrap();
+    log.log().abandon();
+    drop(log);
+    disk.set_content(&path("log/00000000000000000000.log"), Vec::new());
+    for _ in 0..2 {
+        let error = refusal(&disk).to_string();
+        assert!(error.contains("flushed entries 0 to 2"), "{error}");
+    }
+    // The runbook accepts the loss in this way.
+    disk.remove_file(&path("durable-end")).unwrap();
+    open(&disk).unwrap();
+}

@@ -65,7 +65,15 @@ async fn files() {
     let names = disk.list(std::path::Path::new(DIR)).unwrap();
     let names: Vec<_> = names.iter().map(|entry| &*entry.name).collect();
     let snapshot = "snapshot-00000000000000000002.jsonl";
-    assert_eq!(names, ["committed", "log", snapshot, "voter"]);
+    assert_eq!(
+        names,
+        ["committed", "durable-end", "log", snapshot, "voter"]
+    );
+    let end = disk
+        .content(&std::path::Path::new(DIR).join("durable-end"))
+        .unwrap();
+    assert_eq!(end[..16], [1_u64.to_be_bytes(); 2].concat());
+    assert_eq!(end[16..], crc32c::crc32c(&end[..16]).to_be_bytes());
     let snapshot = text(&disk, snapshot);
     let about: serde_json::Value = serde_json::from_str(snapshot.lines().next().unwrap()).unwrap();
     let about = &about["about"];
