@@ -566,3 +566,28 @@ tests:
               summary: "Nodes were degraded three times or more within an hour"
               runbook: docs/ALERTS.md#dlognoderelapses
       - { eval_time: 70m, alertname: DlogNodeRelapses }
+
+  - interval: 1m
+    input_series:
+      - series: dlog_damaged_partitions{job="dlog", instance="a"}
+        values: 0 1x20 0x9
+      - series: dlog_recent_disk_faults{job="dlog", instance="a", cause="damaged_log"}
+        values: 0 1x20 0x9
+    alert_rule_test:
+      - { eval_time: 0m, alertname: DlogDiskFault }
+      - eval_time: 2m
+        alertname: DlogDiskFault
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, instance: a, cause: damaged_log }
+            exp_annotations:
+              summary: "a had a storage fault: damaged_log"
+              runbook: docs/ALERTS.md#dlogdiskfault
+      - { eval_time: 10m, alertname: DlogDamageNotRepaired }
+      - eval_time: 18m
+        alertname: DlogDamageNotRepaired
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dlog, instance: a }
+            exp_annotations:
+              summary: 1 damaged partition(s) on a are not repaired
+              runbook: docs/ALERTS.md#dlogdamagenotrepaired
+      - { eval_time: 25m, alertname: DlogDamageNotRepaired }

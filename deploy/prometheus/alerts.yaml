@@ -103,6 +103,21 @@ groups:
 
   - name: dlog-disks
     rules:
+      - alert: DlogDamageNotRepaired
+        expr: dlog_damaged_partitions > 0
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} damaged partition(s) on {{ $labels.instance }} are not repaired"
+          runbook: docs/ALERTS.md#dlogdamagenotrepaired
+
+      - alert: DlogDiskFault
+        expr: dlog_recent_disk_faults > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} had a storage fault: {{ $labels.cause }}"
+          runbook: docs/ALERTS.md#dlogdiskfault
+
       - alert: DlogDiskFillsUp
         expr: dlog_disk_used_ratio and dlog_disk_level >= 1
         for: 5m

@@ -133,6 +133,28 @@ pub fn adopt(disk: &dyn Disk, data_dir: &Path, voter: VoterId) -> Result<()> {
     }
 }
 
+/// Rewrites the file if it contradicts the metadata, which has checksums.
+pub(crate) fn repair(
+    disk: &dyn Disk,
+    data_dir: &Path,
+    image: &MetadataImage,
+    voter: VoterId,
+) -> Result<()> {
+    let Some(cluster_id) = image.cluster_id().map(str::to_owned) else {
+        return Ok(());
+    };
+    let identity = Identity {
+        cluster_id,
+        node_id: voter.node,
+        directory_id: voter.directory,
+    };
+    if read(disk, data_dir).as_ref() == Some(&identity) {
+        return Ok(());
+    }
+    tracing::warn!(event = "file_made_again", path = %data_dir.join(FILE).display(), cluster = identity.cluster_id, "the file was damaged or missing: it is created again from the metadata");
+    write(disk, data_dir, &identity)
+}
+
 /// The identity of a folder that has one.
 pub fn read(disk: &dyn Disk, data_dir: &Path) -> Option<Identity> {
     read_file(disk, &data_dir.join(FILE))

@@ -12,7 +12,7 @@
 //!   their state.
 //! * [`topics`]: creates, grows, configures and deletes topics, for every API that does so.
 //! * `reconcile`: opens, leads, follows and closes partitions as the metadata say.
-//! * `replacement`: deletes damaged replicas, so that they are copied again.
+//! * `repair`: finds damaged or failing replicas, and repairs them from other replicas.
 //! * [`backup`]: makes backups, cleans the store, and answers operators about both.
 //! * [`remote`]: copies partitions to object storage, and restores them from there.
 //! * [`replication`]: copies partitions from their leaders, and tells leaders how far their followers are.
@@ -44,6 +44,7 @@ mod context;
 pub mod coordinator;
 mod deletions;
 pub mod dev;
+mod disk_faults;
 mod disk_watch;
 pub mod error;
 pub mod expiry_clock;
@@ -69,7 +70,7 @@ pub mod producer_ids;
 mod reconcile;
 pub mod recover;
 pub mod remote;
-mod replacement;
+mod repair;
 pub mod replication;
 pub mod request_id;
 pub mod runs;

@@ -9,6 +9,7 @@
 //! 5. Tell the cluster that the node serves. From then on it may lead.
 
 mod admin_file;
+mod damaged_metadata;
 mod empty_folder;
 mod entrance;
 mod folder;
@@ -50,6 +51,7 @@ use crate::cluster::{voting, watchdog};
 use crate::compaction::Cleaners;
 use crate::config::{BrokerConfig, ListenerConfig};
 use crate::coordinator::CoordinatorState;
+use crate::disk_faults::Cause;
 use crate::error::{BrokerError, Result};
 use crate::host::HostState;
 use crate::identity::Identity;
@@ -62,6 +64,7 @@ use crate::observe::{
 };
 use crate::partitions::{FlushedPartitions, TopicToOpen, folders};
 use crate::reconcile;
+use crate::repair;
 use crate::replication;
 use crate::settings::Settings;
 use crate::state::BrokerState;
@@ -123,7 +126,13 @@ pub(crate) async fn enter(
         true => History::read(&folder).await?,
         false => History::default(),
     };
-    let port = PeerPort::new(directory_id, known, history.stored.clone());
+    // Other nodes must not compare their metadata with a substitute, or they would take themselves for the only sound voter.
+    let comparable = if history.damage.is_none() {
+        history.stored.clone()
+    } else {
+        None
+    };
+    let port = PeerPort::new(directory_id, known, comparable);
     port.note_runs(&history.runs);
     let mut peer = peers
         .listener
@@ -234,10 +243,12 @@ pub(crate) async fn enter(
         history = history.begin_run(&folder).await?;
         port.note_runs(&history.runs);
     }
+    let metadata_damage = history.rejoin_reason(&folder).await?;
     let registration = Registration {
         runs: has_peers.then(|| history.runs.clone()),
         replaces,
-        stopped_cleanly: folder.stopped_cleanly,
+        stopped_cleanly: folder.stopped_cleanly && metadata_damage.is_none(),
+        lost_besides_metadata: metadata_damage.is_some().then_some(folder.lost),
         ..registration::describe(&cluster, registered, lost)
     };
     let registration = registration::register(&cluster, registration);
@@ -263,6 +274,10 @@ pub(crate) async fn enter(
     }
     if has_peers {
         port.note_runs(&history.registered(&folder, epoch).await?);
+        let recording = damaged_metadata::record_peers(cluster.clone(), logs.clone(), dir.clone());
+        peers.tasks.spawn(boxed(
+            peers.stop.clone().run_until_cancelled_owned(recording),
+        ));
     }
     cluster.settings.refresh(|| cluster.image());
     Ok(Some(Entered {
@@ -270,6 +285,7 @@ pub(crate) async fn enter(
         cluster,
         port,
         epoch,
+        metadata_damage,
     }))
 }
 
@@ -340,6 +356,8 @@ pub(crate) struct Entered {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) port: Arc<PeerPort>,
     epoch: i64,
+    /// The damage because of which the node has copied the metadata again.
+    metadata_damage: Option<String>,
 }
 
 /// Opens the partitions of this node, and starts its background threads. Waits for the disk.
@@ -419,8 +437,22 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         receivers.uncommitted,
         receivers.broken,
     );
-    let replacing = crate::replacement::run(state.host.clone(), receivers.damaged);
-    state.runtime.spawn(boxed(replacing));
+    if let Some(damage) = entered.metadata_damage.clone() {
+        state
+            .partitions
+            .disk_faults
+            .record(Cause::DamagedMetadata, damage);
+    }
+    if folder.lost != LostData::Unflushed {
+        repair::report_recovery_cuts(&state);
+    }
+    state
+        .runtime
+        .spawn(boxed(repair::run(state.host.clone(), receivers.damaged)));
+    let scrubbing = repair::scrubber::run(state.host.clone());
+    state.runtime.spawn(boxed(
+        state.stopping.clone().run_until_cancelled_owned(scrubbing),
+    ));
     state.runtime.spawn(boxed(lag::run(state.clone())));
     view::start(&state);
     Ok((state, (upkeep, cleaners)))

@@ -237,6 +237,30 @@ pub(crate) fn replace_replica(state: &Arc<HostState>, old: &Arc<Partition>) -> b
     is_retired
 }
 
+/// Closes an offline replica, and recovers its log as a restart would.
+pub(crate) fn reopen_replica(state: &Arc<HostState>, old: &Arc<Partition>) {
+    {
+        let _changing = state.partitions.changing.topic(&old.topic);
+        let Some(known) = state.partitions.topic_by_id(old.topic_id) else {
+            return;
+        };
+        // Recovery may shorten the log, so the replica must not count as complete.
+        if old.log().is_ok() && old.is_verified_in(&state.image(), state.node_id()) {
+            return;
+        }
+        let mut others = known.partitions().to_vec();
+        others.retain(|it| !Arc::ptr_eq(it, old));
+        if others.len() == known.partitions().len() {
+            return;
+        }
+        keep_only(state, &known, others);
+        old.abandon();
+        state.partitions.forget(old);
+        notify_coordinator(state, old);
+    }
+    topic(state, old.topic_id);
+}
+
 /// Gives a partition the role that this node has in the metadata: lead, follow the leader, or wait for one.
 pub(crate) fn apply_role(
     state: &Arc<HostState>,
@@ -247,6 +271,7 @@ pub(crate) fn apply_role(
     let Some(now) = topic.partition(partition.index) else {
         return;
     };
+    partition.report_if_offline();
     let (node, given) = (state.node_id(), state.settings().given.clone());
     let min_insync = TopicSettings::min_insync(&topic.configs, image, node, &given, now);
     let is_new = partition.log().is_ok_and(|log| log.role() == Role::Alone);
@@ -282,9 +307,6 @@ pub(crate) fn apply_role(
         }
         ReplicaRole::Wait => partition.wait(now, min_insync),
     };
-    if partition.is_damaged() {
-        partition.request_replacement();
-    }
     if let Err(error) = taken {
         tracing::error!(event = "partition_not_changed", topic = %topic.name, partition = partition.index, %error, "the partition cannot change its role");
         return;

@@ -76,8 +76,10 @@ impl Runs {
         };
         match disk::read_file(disk, &path, MAX_FILE_BYTES) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            read => serde_json::from_slice(&read.map_err(failed)?)
-                .map_err(|error| failed(io::Error::other(error))),
+            read => Ok(serde_json::from_slice(&read.map_err(failed)?).unwrap_or_else(|error| {
+                tracing::warn!(event = "file_damaged", path = %path.display(), %error, "the file is damaged, so the data directory is treated as restored from a backup");
+                Self::default()
+            })),
         }
     }
 

@@ -127,7 +127,14 @@ pub(crate) fn replace_replica(
     let mut changes = Changes::default();
     let begins = change_one(planner, &mut changes, partition, |topic, now| {
         let is_there = |other| planner.image.is_active(other);
-        now.reset_replica(node, planner.min_insync(topic, now), is_there)
+        // Commits cannot complete while they wait for an offline member, so the ISR may fall below its minimum.
+        let is_unverified = ReplicaFlags::of(planner.image).has(Flag::Unverified, node, partition);
+        let min_insync = if is_unverified {
+            1
+        } else {
+            planner.min_insync(topic, now)
+        };
+        now.reset_replica(node, min_insync, is_there)
     });
     let refused = || {
         TopicError::new(

@@ -98,8 +98,8 @@ pub(super) async fn run<K: Kind>(state: Arc<CoordinatorState>, shard: Arc<Shard<
             return K::all_of(&state).tick_sooner();
         };
         if error.is_damage() {
-            // Another replica may be intact, and leads then.
-            shard.partition.request_replacement();
+            // Another replica may be intact.
+            shard.partition.report_damage(None);
         }
         // Logged once: on a full disk all shards are retried every few seconds, and the log file may be on that disk.
         if std::mem::take(&mut is_first) {

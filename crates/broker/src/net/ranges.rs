@@ -62,7 +62,9 @@ pub(super) fn load(parts: &mut VecDeque<ReplyPart>, mut room: usize) -> Result<(
         } = part
         {
             let mut bytes = vec![0; wanted];
-            if file.read_at(&mut bytes, *position)? < wanted {
+            let read = file.read_at(&mut bytes, *position);
+            if read.inspect_err(|_| file.report_unreadable())? < wanted {
+                file.report_unreadable();
                 return Err(WriteError::FileEnded);
             }
             let loaded = ReplyPart::Bytes(bytes.into());

@@ -21,6 +21,7 @@ use dlog_env::tls::TlsConnection;
 use dlog_env::{Stream, spawn_blocking};
 use dlog_storage::Threads;
 use dlog_storage::disk::DiskFile;
+use rustix::io::Errno;
 use tokio::sync::mpsc::{self, error::TryRecvError};
 use tokio::time::Instant;
 
@@ -67,6 +68,17 @@ pub enum WriteError {
     /// The operating system's error.
     #[error("cannot write: {0}")]
     Io(#[from] io::Error),
+}
+
+impl WriteError {
+    /// Whether the cause is a file, and not the connection.
+    fn is_of_file(&self) -> bool {
+        match self {
+            Self::FileEnded => true,
+            Self::Io(error) => Errno::from_io_error(error) == Some(Errno::IO),
+            Self::Timeout(_) => false,
+        }
+    }
 }
 
 /// Writes the replies of a connection until the reading half closes the queue.
@@ -228,7 +240,11 @@ impl ResponseWriter<'_> {
                     len,
                 }) => {
                     let (file, position, len) = (file.clone(), *position, *len);
-                    self.send_file(stream, &file, position, len).await?
+                    let sent = self.send_file(stream, &file, position, len).await;
+                    if sent.as_ref().is_err_and(WriteError::is_of_file) {
+                        file.report_unreadable();
+                    }
+                    sent?
                 }
             };
             self.advance(sent);
@@ -373,6 +389,7 @@ impl ResponseWriter<'_> {
         let reading = spawn_blocking(self.threads, move || {
             let mut buffer = vec![0; len];
             file.read_at(&mut buffer, position)
+                .inspect_err(|_| file.report_unreadable())
                 .map(|read| (buffer, read))
         });
         let (buffer, read) = reading.await.map_err(io::Error::other)??;

@@ -66,6 +66,7 @@ struct Sums {
     partitions: i64,
     led: i64,
     offline: i64,
+    damaged: i64,
     under_replicated: i64,
     under_min_isr: i64,
     replication_lag: i64,
@@ -82,6 +83,7 @@ impl Sums {
     fn add(&mut self, partition: &Partition, isr: Option<ReportedIsr>, now_ms: i64) {
         self.partitions += 1;
         self.offline += i64::from(partition.offline_reason().is_some());
+        self.damaged += i64::from(partition.is_damaged() || partition.first_damage().is_some());
         if let Some(isr) = isr {
             let standing = partition.standing();
             self.led += 1;
@@ -113,6 +115,11 @@ impl Sums {
                 "offline_partitions",
                 "Partitions on this node that cannot be served",
                 self.offline,
+            ),
+            (
+                "damaged_partitions",
+                "Partitions on this node with damage that is not repaired yet",
+                self.damaged,
             ),
             (
                 "under_replicated_partitions",
@@ -200,6 +207,14 @@ impl Collector for NodeCollector {
         self.coordinators.encode(encoder, &state)?;
         super::queues::encode(encoder, &state)?;
         encode_disk(encoder, &state)?;
+        let faults = state
+            .partitions
+            .disk_faults
+            .counts()
+            .map(|(cause, count)| ([("cause", cause)], count));
+        let help =
+            "Storage faults on this node, until a day has passed without one of the same cause";
+        encode::gauges(encoder, "recent_disk_faults", help, faults)?;
         super::journal::encode(encoder, &state.journal.figures())?;
         super::copies::encode(encoder, &state)?;
         Vitals::of(&state.cluster).encode_all(encoder)?;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use crate::cluster::message::{FullDisk, Offline, OfflineReplica};
-use crate::cluster::{PeerAnswer, PeerRequest};
+use crate::cluster::{PeerAnswer, PeerRequest, voting};
 use crate::observe::status::{Status, missing_replicas};
+use crate::repair;
 use crate::state::BrokerState;
 
 /// Timeout for the answers of other nodes.
@@ -16,15 +17,25 @@ const MAX_NAMED: usize = 20;
 /// Maximum length of a reason in characters: some contain a path and an error of the operating system.
 const MAX_REASON_CHARS: usize = 400;
 
-/// The offline replicas and the full disk of this node.
-pub(crate) fn here(state: &BrokerState) -> Offline {
+/// The offline replicas and the disk problems of this node. It is public only for the simulation.
+#[doc(hidden)]
+pub fn here(state: &BrokerState) -> Offline {
     let mut offline = Offline {
         full_disks: full_disk(state).into_iter().collect(),
         paused_moves: state.cluster.room.pauses.reasons(),
+        disk_faults: state.partitions.disk_faults.describe(state.node_id()),
         ..Offline::default()
     };
     for topic in state.partitions.topics() {
         for partition in topic.partitions() {
+            if let Some(damage) = partition.first_damage()
+                && offline.damaged.len() < MAX_NAMED
+            {
+                let (node, damage) = (state.node_id(), repair::describe(partition, &damage));
+                offline
+                    .damaged
+                    .push(format!("NOT REPAIRED on node {node}: {damage}"));
+            }
             let Some(reason) = partition.offline_reason() else {
                 continue;
             };
@@ -32,7 +43,7 @@ pub(crate) fn here(state: &BrokerState) -> Offline {
             if offline.examples.len() < MAX_NAMED {
                 offline.examples.push(OfflineReplica {
                     node: state.node_id(),
-                    partition: format!("{}-{}", partition.topic, partition.index),
+                    partition: partition.name(),
                     reason: reason.chars().take(MAX_REASON_CHARS).collect(),
                 });
             }
@@ -64,6 +75,7 @@ pub(crate) async fn full_status(state: &Arc<BrokerState>) -> Status {
         .filter_map(|node| Some(conditions.get(&node.id)?.report(node.leads)));
     offline.conditions = reports.collect();
     offline.missing_replicas = missing_replicas(&state.image());
+    offline.waiting_elections = voting::describe_waits(&state.image());
     Status { offline, ..status }
 }
 
@@ -79,6 +91,8 @@ async fn everywhere(state: &Arc<BrokerState>) -> Offline {
             Some(PeerAnswer::Offline(offline)) => {
                 all.count += offline.count;
                 all.paused_moves.extend(offline.paused_moves);
+                all.damaged.extend(offline.damaged);
+                all.disk_faults.extend(offline.disk_faults);
                 all.examples.extend(offline.examples);
                 all.full_disks.extend(offline.full_disks);
             }

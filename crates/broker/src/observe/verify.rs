@@ -2,7 +2,7 @@
 //!
 //! Any node can run it. It has the leader read a piece, and then each other replica the same piece. Each node reads from its own
 //! disk and verifies the checksum of every batch. *Replicas may differ where compaction has run, so there only the checksums are
-//! verified.* A replica that is damaged or differs is copied again (`replacement`).
+//! verified.* A replica that is damaged is repaired, and one that differs from the majority is copied again (`repair`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +20,7 @@ use crate::cluster::{Cluster, Purpose};
 use crate::state::BrokerState;
 use crate::topics::TopicError;
 
-/// Size of a piece, and of one read in it, in bytes.
-const PIECE_BYTES: usize = 16 << 20;
+/// Size of one read, in bytes.
 const READ_BYTES: usize = 1 << 20;
 
 /// Timeout for reading a piece.
@@ -53,7 +52,7 @@ pub struct Verified {
 fn read(log: &Log, piece: &RecordRange) -> Result<Sum, StorageError> {
     let (until, limit) = match piece.to {
         Some(to) => (to, ReadLimit::End),
-        None => (i64::MAX, ReadLimit::Acknowledged),
+        None => (RecordRange::LOG_END, ReadLimit::Acknowledged),
     };
     let from = piece.from.max(log.local_start_offset());
     let mut sum = Sum {
@@ -63,7 +62,7 @@ fn read(log: &Log, piece: &RecordRange) -> Result<Sum, StorageError> {
         crc: 0,
         has_holes: from < log.holes_before() || log.config().cleanup.compact,
     };
-    while sum.to < until && (piece.to.is_some() || sum.bytes < PIECE_BYTES) {
+    while sum.to < until && (until != RecordRange::LOG_END || sum.bytes < RecordRange::MAX_BYTES) {
         let slice = log.read_range(sum.to, READ_BYTES, limit)?;
         let bytes = slice.to_bytes();
         let mut rest = bytes.map_err(|error| StorageError::io("read", log.dir(), error))?;
@@ -89,7 +88,7 @@ fn read(log: &Log, piece: &RecordRange) -> Result<Sum, StorageError> {
     Ok(sum)
 }
 
-/// Reads a piece of this node's replica. If it is damaged, it is copied again.
+/// Reads a piece of this node's replica. If it is damaged, it is repaired.
 pub(crate) async fn read_here(state: &Arc<BrokerState>, piece: RecordRange) -> Read {
     let topic = state.partitions.topic_by_id(piece.topic);
     let partition = topic.and_then(|topic| topic.partition(piece.partition).cloned());
@@ -99,11 +98,21 @@ pub(crate) async fn read_here(state: &Arc<BrokerState>, piece: RecordRange) -> R
     let Ok(log) = partition.log().cloned() else {
         return Read::Nothing(partition.offline_reason().unwrap_or_default());
     };
+    if piece.to == Some(RecordRange::LOG_END)
+        && let Some(damage) = partition.first_damage()
+    {
+        // Another replica is about to be deleted. The page cache could hide damage that the scrubber has found on the disk.
+        return Read::Damaged(damage.reason);
+    }
     let read = state.run_blocking(move || read(&log, &piece)).await;
     match read {
         Ok(Ok(sum)) => Read::Sum(sum),
-        Ok(Err(error @ (StorageError::Damaged { .. } | StorageError::Record(_)))) => {
-            partition.request_replacement();
+        Ok(Err(
+            error @ (StorageError::Damaged { .. }
+            | StorageError::Record(_)
+            | StorageError::Io { .. }),
+        )) if !error.is_shortage() => {
+            partition.report_damage(None);
             Read::Damaged(error.to_string())
         }
         Ok(Err(error)) => Read::Nothing(error.to_string()),
@@ -188,7 +197,9 @@ impl Cluster {
         (piece.from, piece.to) = (right.from, Some(right.to));
         let others = now.isr.iter().copied().filter(|node| *node != leader);
         let compared = others.map(|node| self.compare(state, (leader, node), &right, &piece, now));
-        let compared = join_all(compared).await.into_iter().flatten();
+        let mut compared: Vec<_> = join_all(compared).await.into_iter().flatten().collect();
+        // Each follower of the majority blames the leader.
+        compared.dedup();
         let behind = now.settled().filter(|node| !now.isr.contains(node));
         let behind = behind.map(|node| Finding {
             node,
@@ -198,7 +209,7 @@ impl Cluster {
         Ok(Verified {
             next: (right.to > right.from).then_some(right.to),
             bytes: right.bytes,
-            findings: compared.chain(behind).collect(),
+            findings: compared.into_iter().chain(behind).collect(),
         })
     }
 
@@ -221,7 +232,7 @@ impl Cluster {
         let unread = |reason: &str| finding(false, format!("not compared: {reason}"));
         match self.read_at(state, node, piece).await {
             Read::Nothing(reason) => return unread(&reason),
-            // The node itself has the replica copied again.
+            // The node repairs its replica itself.
             Read::Damaged(reason) => return finding(true, reason),
             read => drop(difference(right, &read)?),
         }
@@ -243,17 +254,43 @@ impl Cluster {
         if !is_current || !is_same {
             return unread("its replicas changed meanwhile");
         }
+        let (node, reason) = if self.outvotes_leader(state, &read, piece, now).await {
+            (
+                leader,
+                format!(
+                    "its records {} to {} differ from those of most replicas",
+                    right.from, right.to
+                ),
+            )
+        } else {
+            (node, reason)
+        };
         let request = PeerRequest::ReplaceReplica {
             topic: piece.topic,
             partition: piece.partition,
         };
-        match self.ask_of_checks(node, &request).await {
-            Ok(_) => finding(true, reason),
-            Err(error) => finding(
-                true,
-                format!("{reason}; the request to copy it again failed: {error}"),
-            ),
-        }
+        let reason = match self.ask_of_checks(node, &request).await {
+            Ok(_) => reason,
+            Err(error) => format!("{reason}; the request to copy it again failed: {error}"),
+        };
+        Some(Finding {
+            node,
+            is_damaged: true,
+            reason,
+        })
+    }
+
+    /// Whether most in-sync replicas read the same complete range as a follower that differs from the leader.
+    async fn outvotes_leader(
+        &self,
+        state: &Arc<BrokerState>,
+        read: &Read,
+        piece: &RecordRange,
+        now: &PartitionState,
+    ) -> bool {
+        let reads = join_all(now.isr.iter().map(|node| self.read_at(state, *node, piece))).await;
+        let is_complete = matches!(read, Read::Sum(sum) if Some(sum.to) == piece.to);
+        is_complete && reads.iter().filter(|other| *other == read).count() * 2 > now.isr.len()
     }
 
     async fn read_at(&self, state: &Arc<BrokerState>, node: i32, piece: &RecordRange) -> Read {

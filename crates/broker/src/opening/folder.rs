@@ -4,13 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dlog_controller::elections::LostData;
-use dlog_controller::{Start, VoterId};
+use dlog_controller::{ControllerError, Start, VoterId};
 use dlog_env::Env;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_metadata::{MetadataImage, MetadataRecord, before_raft};
 use dlog_storage::disk::DirLock;
 use dlog_storage::{Journal, LogEnv, lock_dir};
 
+use super::damaged_metadata::{self, DamagedMetadata};
 use super::running::Mark;
 use super::security::first_image;
 use super::{empty_folder, io, journal, log_limits, rejoin};
@@ -37,6 +38,8 @@ pub(crate) struct Folder {
     pub(super) stopped_cleanly: bool,
     pub(super) lock: Box<dyn DirLock>,
     pub(super) owner: Owner,
+    /// Set if the vote or the snapshot of the metadata cannot be used.
+    pub(super) damage: Option<DamagedMetadata>,
 }
 
 /// The owner of a data folder.
@@ -67,7 +70,16 @@ impl Folder {
         guard::make_room_to_open(&*logs.disk, &dir, &values.disk);
         logs.flusher.observe(flush_metrics);
         let peer = peer.unwrap_or_default();
-        let owner = find_owner(process, &logs, &config, peer, may_be_unmounted)?;
+        let (owner, damage) = match find_owner(process, &logs, &config, peer, may_be_unmounted) {
+            Err(error) if config.peer.is_some() => {
+                let damage = DamagedMetadata::from_error(&*logs.disk, &dir, error)?;
+                (
+                    Owner::Member(damage.identity.clone(), Start::Again),
+                    Some(damage),
+                )
+            }
+            owner => (owner?, None),
+        };
         let stopped_cleanly = Mark::read(&*logs.disk, &dir)?.is_none();
         let (journal, lost) = journal::start(&logs, &dir, &process.boot, &config.settings)?;
         let disk_watch = Arc::new(DiskWatch::open(&logs, &dir));
@@ -83,6 +95,7 @@ impl Folder {
             stopped_cleanly,
             lock,
             owner,
+            damage,
         })
     }
 }
@@ -117,6 +130,13 @@ fn find_owner(
     };
     let voter = dlog_controller::voter_of(logs, &raft)?;
     if voter.is_none()
+        && !rejoin::is_admitted(disk, dir)
+        && damaged_metadata::has_other_voter(disk, dir)
+    {
+        let path = raft.join("voter");
+        return Err(ControllerError::MissingVote { path }.into());
+    }
+    if voter.is_none()
         && let Some(identity) = rejoin::new_identity(disk, dir)
     {
         // The controller has admitted the node, but has not sent the metadata yet.
@@ -126,6 +146,9 @@ fn find_owner(
         // A crash may have come before `meta.properties` was written.
         identity::adopt(disk, dir, voter)?;
         let image = dlog_controller::newest_snapshot(logs, &raft)?;
+        if damaged_metadata::has_other_voter(disk, dir) {
+            identity::repair(disk, dir, &image, voter)?;
+        }
         let identity = identify(&image, Some(voter))?;
         return Ok(Owner::Member(identity, Start::Again));
     }

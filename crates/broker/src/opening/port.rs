@@ -385,6 +385,10 @@ impl PeerPort {
                 }
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },
+            (PeerRequest::Batches(range), Some(_)) => match self.state.get() {
+                Some(state) => crate::repair::segment::supply(state, range).await,
+                None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
+            },
             (PeerRequest::Clients, Some(_)) => match self.state.get() {
                 Some(state) => PeerAnswer::Clients(clients::connected_here(state).await),
                 None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),

@@ -1,5 +1,5 @@
 //! Joins the cluster again with a data folder that is older than the state that the node had confirmed: it was restored
-//! from a backup.
+//! from a backup, or its [metadata is damaged](super::damaged_metadata).
 //!
 //! The node keeps its logs, but its old votes must not count. So it joins the cluster under a new directory id, as a
 //! node with an empty folder does. It has no vote until it has caught up. When it registers, it leaves each ISR that
@@ -23,6 +23,7 @@ use dlog_metadata::record::ENCODING_VERSION;
 use dlog_storage::LogEnv;
 use dlog_storage::disk::{self, Disk};
 
+use super::damaged_metadata::DamagedMetadata;
 use super::folder::Owner;
 use super::{Folder, blocking};
 use crate::cluster::bootstrap::{self, OwnHosts};
@@ -41,6 +42,9 @@ const REJOIN_FILE: &str = "rejoin.properties";
 /// this folder by mistake. Removed when the node registers.
 const NEWER_FILE: &str = "newer-metadata";
 
+/// File with a description of the damage, if only damaged metadata has made the node rejoin. Its logs then stay in their ISRs.
+const DAMAGE_FILE: &str = "rejoin-reason";
+
 /// Folder that keeps the old metadata.
 const OUTDATED_FOLDER: &str = "raft-outdated";
 
@@ -52,6 +56,8 @@ pub(super) struct History {
     pub(super) stored: Option<Arc<StoredMetadata>>,
     /// The new identity, if an earlier process has begun to join again.
     pub(super) new_identity: Option<Identity>,
+    /// Why the metadata cannot be read. `stored` is then a substitute.
+    pub(super) damage: Option<String>,
 }
 
 impl History {
@@ -62,19 +68,42 @@ impl History {
             _ => None,
         };
         let (logs, dir) = (folder.logs.clone(), folder.config.data_dir.clone());
+        let mut damage = folder.damage.clone();
         blocking(&folder.process, move || {
-            let disk = &*logs.disk;
-            let stored = voter.map(|voter| {
-                let raft = dir.join(FOLDER);
-                StoredMetadata::read(&logs, &raft, voter, |_, _| ())
-            });
+            let (disk, mut stored) = (&*logs.disk, None);
+            if let (Some(voter), None) = (voter, &damage) {
+                match StoredMetadata::read(&logs, &dir.join(FOLDER), voter, |_, _| ()) {
+                    Ok(read) => stored = Some(Arc::new(read)),
+                    Err(error) => {
+                        damage = Some(DamagedMetadata::from_error(disk, &dir, error.into())?);
+                    }
+                }
+            }
+            let (substitute, damage) = damage.map(|it| (it.substitute, it.reason)).unzip();
             Ok(Self {
                 runs: Runs::read(disk, &dir)?,
-                stored: stored.transpose()?.map(Arc::new),
+                stored: stored.or(substitute),
                 new_identity: new_identity(disk, &dir),
+                damage,
             })
         })
         .await
+    }
+
+    /// The damage to the metadata, if that is the only reason why the node has a new identity.
+    pub(super) async fn rejoin_reason(&self, folder: &Folder) -> Result<Option<String>> {
+        if self.new_identity.is_none() {
+            return Ok(None);
+        }
+        let (disk, path) = (
+            folder.logs.disk.clone(),
+            folder.config.data_dir.join(DAMAGE_FILE),
+        );
+        let text = blocking(&folder.process, move || {
+            Ok(disk::read_file(&*disk, &path, 64 << 10).ok())
+        })
+        .await?;
+        Ok(text.map(|it| String::from_utf8_lossy(&it).into_owned()))
     }
 
     /// Chooses the run id with which this process registers.
@@ -109,6 +138,11 @@ impl History {
 /// The new identity of a node that has begun to join again.
 pub(super) fn new_identity(disk: &dyn Disk, data_dir: &Path) -> Option<Identity> {
     identity::read_file(disk, &data_dir.join(REJOIN_FILE))
+}
+
+/// Whether a controller has admitted the new identity, and the old metadata has been moved aside.
+pub(super) fn is_admitted(disk: &dyn Disk, data_dir: &Path) -> bool {
+    new_identity(disk, data_dir).is_some_and(|new| Some(new) == identity::read(disk, data_dir))
 }
 
 /// A node that starts with metadata in its folder.
@@ -198,14 +232,21 @@ impl Returning<'_> {
             ends: self.ends,
             save_newer: &newer_note(self.folder),
         };
-        let next = match self.history.new_identity.clone() {
-            Some(next) if next == *identity => {
+        let next = match (self.history.new_identity.clone(), &self.history.damage) {
+            (Some(next), _) if next != *identity => next,
+            (earlier, Some(damage)) => {
+                // Nothing is written before that, so the next start can use the metadata if the fault was temporary.
+                starting.until_controller(damage).await;
+                let is_only_reason = earlier.is_none();
+                self.begin(identity, is_only_reason.then(|| damage.clone()))
+                    .await?
+            }
+            (Some(_), None) => {
                 return Ok(Returned::Unchanged {
                     has_controller: false,
                 });
             }
-            Some(next) => next,
-            None => {
+            (None, None) => {
                 let (verdict, has_controller) = starting.compare().await;
                 let outdated = match verdict {
                     Verdict::Current => return Ok(Returned::Unchanged { has_controller }),
@@ -218,16 +259,7 @@ impl Returning<'_> {
                     reason = outdated.reason(),
                     "the data folder is outdated: this node joins its cluster again, keeps its logs, and copies missing records from other nodes"
                 );
-                let next = Identity {
-                    directory_id: process.random.uuid(),
-                    ..identity.clone()
-                };
-                let (logs, path, begins) = (logs.clone(), dir.join(REJOIN_FILE), next.clone());
-                blocking(process, move || {
-                    identity::write_file(&*logs.disk, &path, &begins)
-                })
-                .await?;
-                next
+                self.begin(identity, None).await?
             }
         };
         let host = self.host(identity).await;
@@ -244,6 +276,29 @@ impl Returning<'_> {
         let (logs, dir, joined) = (logs.clone(), dir.clone(), next.clone());
         blocking(process, move || move_metadata_aside(&logs, &dir, &joined)).await?;
         Ok(Returned::Renewed(next, host))
+    }
+
+    /// Chooses and stores a new identity.
+    async fn begin(&self, old: &Identity, damage: Option<String>) -> Result<Identity> {
+        let (disk, dir) = (
+            self.folder.logs.disk.clone(),
+            self.folder.config.data_dir.clone(),
+        );
+        let next = Identity {
+            directory_id: self.folder.process.random.uuid(),
+            ..old.clone()
+        };
+        blocking(&self.folder.process, move || {
+            let path = dir.join(DAMAGE_FILE);
+            match damage {
+                Some(text) => disk::replace_file(&*disk, &path, text.as_bytes())
+                    .map_err(super::io("write", &path))?,
+                None => remove_file(&*disk, &dir, DAMAGE_FILE)?,
+            }
+            identity::write_file(&*disk, &dir.join(REJOIN_FILE), &next)?;
+            Ok(next)
+        })
+        .await
     }
 
     /// The host under which other nodes reach this one.
@@ -265,8 +320,10 @@ impl Returning<'_> {
 fn move_metadata_aside(logs: &LogEnv, dir: &Path, identity: &Identity) -> Result<()> {
     let disk = &*logs.disk;
     let (raft, outdated) = (dir.join(FOLDER), dir.join(OUTDATED_FOLDER));
-    let voter = dlog_controller::voter_of(logs, &raft)?;
-    if voter.is_some_and(|voter| voter != identity.voter()) {
+    let entries = disk.list(dir).map_err(super::io("list", dir))?;
+    let is_new =
+        dlog_controller::voter_of(logs, &raft).is_ok_and(|it| it == Some(identity.voter()));
+    if !is_new && entries.iter().any(|entry| entry.name == FOLDER) {
         remove_folder(disk, &outdated)?;
         let moved = disk.rename(&raft, &outdated);
         let moved = moved.and_then(|()| disk.sync_dir(dir));
@@ -290,6 +347,7 @@ fn remove_folder(disk: &dyn Disk, folder: &Path) -> Result<()> {
 /// When the folder cannot be written.
 pub(crate) fn finish(disk: &dyn Disk, dir: &Path) -> Result<()> {
     remove_file(disk, dir, REJOIN_FILE)?;
+    remove_file(disk, dir, DAMAGE_FILE)?;
     remove_file(disk, dir, NEWER_FILE)
 }
 

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dlog_storage::StorageError;
-use dlog_storage::disk::{self, DirHandle, Disk, DiskFile, OpenMode};
+use dlog_storage::disk::{self, DirHandle, Disk, DiskFile, ExpectedUse, OpenMode};
 use dlog_storage::record::crc32c;
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
@@ -85,6 +85,10 @@ impl FlushedPartitions {
         found: impl FnOnce() -> io::Result<Vec<Entry>>,
     ) -> io::Result<Self> {
         let path = data_dir.join(FILE);
+        if let Ok(file) = disk.open(&path, OpenMode::Read) {
+            // After a failed sync, the page cache contains lines that are not on the disk.
+            file.advise(ExpectedUse::NotSoon, 0, 0);
+        }
         let mut is_new = false;
         let (entries, is_tidy) = match disk::read_file(&**disk, &path, MAX_BYTES) {
             Ok(bytes) => {

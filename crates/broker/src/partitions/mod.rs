@@ -13,6 +13,7 @@
 mod agenda;
 pub(crate) mod case;
 mod deposed;
+mod faults;
 pub(crate) mod filler;
 mod flushed;
 pub(crate) mod folders;

@@ -99,8 +99,12 @@ impl Opener<'_> {
         config: LogConfig,
     ) -> Result<Arc<Log>, Unopened> {
         let history = self.claim_folder(dir, topic, index)?;
+        let replicated = topic.partition(index).filter(|now| now.replicas.len() > 1);
+        let max_epoch = replicated.map(|now| now.leader_epoch);
         // The storage engine logs the result of the recovery.
-        let (log, _) = self.journal.open_log(dir, config, &history)?;
+        let (log, _) = self
+            .journal
+            .open_replica(dir, config, &history, max_epoch)?;
         Ok(log)
     }
 

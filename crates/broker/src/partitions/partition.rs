@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use dlog_replication::PartitionState;
-use dlog_storage::{Log, LogEvent, StorageError};
+use dlog_storage::{Log, LogEvent, StorageError, integrity};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::agenda::{ALL_MARKS, Agendas, PartitionKey};
+use super::faults::Faults;
 use super::followers::Followers;
 use super::role::{PartitionAlerts, Roles};
 use super::waiting::WaitList;
@@ -32,6 +33,8 @@ pub struct Partition {
     unopened: Mutex<Option<Unopened>>,
     /// Its role among the replicas.
     pub(super) roles: Roles,
+    /// Present while the repair task attends to the partition.
+    pub(super) faults: Mutex<Option<Box<Faults>>>,
     waiters: WaitList,
     /// The sum of log start and local start at the last notification of the followers.
     notified_start: AtomicI64,
@@ -50,6 +53,8 @@ pub(crate) struct Unopened {
     pub(super) can_retry: bool,
     /// Whether records are damaged or gone.
     pub(super) is_damaged: bool,
+    /// The base offset of the segment that could not be read.
+    segment: Option<i64>,
 }
 
 impl Unopened {
@@ -58,6 +63,7 @@ impl Unopened {
             reason,
             can_retry: false,
             is_damaged: false,
+            segment: None,
         }
     }
 
@@ -80,6 +86,7 @@ impl From<StorageError> for Unopened {
             reason: error.to_string(),
             can_retry: matches!(error, StorageError::Io { .. }) && !error.is_failed_sync(),
             is_damaged: error.is_damage(),
+            segment: integrity::segment_of(&error),
         }
     }
 }
@@ -121,6 +128,7 @@ impl Partition {
             log: OnceLock::new(),
             unopened: Mutex::new(None),
             roles: Roles::new(now, alerts),
+            faults: Mutex::new(None),
             waiters: WaitList::default(),
             notified_start: AtomicI64::new(0),
             marks: AtomicU8::new(0),
@@ -141,6 +149,15 @@ impl Partition {
                         partition.handle_event(event);
                     }
                 }));
+                let watched = Arc::downgrade(self);
+                integrity::on_failure(
+                    &log,
+                    Box::new(move |operation, error| {
+                        if let Some(partition) = watched.upgrade() {
+                            partition.report_failure(operation, error);
+                        }
+                    }),
+                );
                 // It is opened once: the name of the topic is locked, and only one without a log is tried again.
                 let _ = self.log.set(log);
                 *self.unopened.lock() = None;
@@ -219,6 +236,16 @@ impl Partition {
             .is_some_and(|unopened| unopened.is_damaged)
     }
 
+    /// The base offset of the segment that keeps the log from opening.
+    pub(crate) fn unopened_segment(&self) -> Option<i64> {
+        self.unopened.lock().as_ref()?.segment
+    }
+
+    /// The topic and index, as in `orders-0`.
+    pub(crate) fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.index)
+    }
+
     /// Wakes all waiting fetches: there is more to read, or the partition is gone.
     pub fn wake(&self) {
         self.waiters.wake();
@@ -247,6 +274,7 @@ impl Partition {
                 let reason = self.offline_reason().unwrap_or_default();
                 tracing::error!(event = "partition_offline", topic = %self.topic, partition = self.index, %reason, "the partition is offline");
                 self.give_up();
+                self.report_if_offline();
                 self.wake();
             }
         }

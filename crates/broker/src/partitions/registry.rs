@@ -12,6 +12,7 @@ use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
 use super::{Agendas, Partition, PartitionAlerts, TopicSettings};
+use crate::disk_faults::DiskFaults;
 use crate::metrics::TopicMetrics;
 
 /// One topic with the partitions that this node hosts.
@@ -126,6 +127,7 @@ pub struct Partitions {
     pub alerts: PartitionAlerts,
     /// Held while a topic changes, from the decision to the published result.
     pub changing: TopicLocks,
+    pub(crate) disk_faults: DiskFaults,
 }
 
 impl Partitions {
@@ -138,6 +140,7 @@ impl Partitions {
             agendas: Arc::default(),
             alerts,
             changing: TopicLocks::default(),
+            disk_faults: DiskFaults::default(),
         }
     }
 

@@ -70,7 +70,7 @@ pub struct PartitionAlerts {
     pub uncommitted: UnboundedSender<Uncommitted>,
     /// Partitions that cannot be written here any more, and have other replicas.
     pub broken: UnboundedSender<Arc<Partition>>,
-    /// Partitions whose log is damaged here, and that have other replicas.
+    /// Partitions whose log is damaged, failing or offline here.
     pub damaged: UnboundedSender<Arc<Partition>>,
 }
 
@@ -116,15 +116,13 @@ pub(super) struct Roles {
     /// The followers that fetch from here.
     pub(super) followers: Followers,
     pub(super) deposal: Deposal,
-    alerts: PartitionAlerts,
+    pub(super) alerts: PartitionAlerts,
     /// Whether a check for late followers is planned.
     is_watched: AtomicBool,
     /// The leader epoch in which that check was planned.
     watched_epoch: AtomicI32,
     /// Whether a progress report to the leader is queued.
     is_reporting: AtomicBool,
-    /// Whether the replacement of the damaged log was requested.
-    is_replacement_requested: AtomicBool,
     /// No progress reports to the leader: this log is about to be deleted.
     reports_paused: AtomicBool,
 }
@@ -165,7 +163,6 @@ impl Roles {
             is_watched: AtomicBool::new(false),
             watched_epoch: AtomicI32::new(0),
             is_reporting: AtomicBool::new(false),
-            is_replacement_requested: AtomicBool::new(false),
             reports_paused: AtomicBool::new(false),
         }
     }
@@ -376,6 +373,12 @@ impl Partition {
 
     /// Closes a partition that this node no longer has. Its records are not needed, so nothing is flushed.
     pub(crate) fn leave(&self, journal: &Journal) {
+        self.abandon();
+        journal.discard_log(&self.dir);
+    }
+
+    /// Closes the partition as a crash would. The journal keeps its records for the next open.
+    pub(crate) fn abandon(&self) {
         let _changing = self.roles.changing.lock();
         self.change_role_state(RoleState::Nothing);
         // Otherwise its coordinator would continue.
@@ -384,7 +387,6 @@ impl Partition {
         if let Ok(log) = self.log() {
             log.abandon();
         }
-        journal.discard_log(&self.dir);
         self.roles.followers.wake(self.key());
     }
 
@@ -592,6 +594,12 @@ impl Partition {
             // The flushes of this node are too slow. Another replica should lead.
             self.give_up();
         }
+        if self.has_failed_reads() && !self.lagging_followers(planned_in, overdue).is_empty() {
+            // The followers may lag because of this disk, and must not leave it with the only copy of new records.
+            self.give_up();
+            self.watch();
+            return NextStep::default();
+        }
         let next = self.step(brokers, overdue, |_| ());
         let is_committed = |log: &Arc<Log>| log.high_watermark() >= log.log_end_offset();
         if !self.log().is_ok_and(is_committed) {
@@ -609,27 +617,11 @@ impl Partition {
     }
 
     /// Has the other replicas take over, since this node cannot write to the partition any more.
-    pub(super) fn give_up(self: &Arc<Self>) {
-        if self.standing().state.replicas.len() > 1 {
+    pub(crate) fn give_up(self: &Arc<Self>) {
+        if self.has_other_replicas() {
             // The receiver ends with the server.
             let _ = self.roles.alerts.broken.send(self.clone());
         }
-    }
-
-    /// Requests the replacement of a damaged log: it is deleted and copied again, once the other replicas go on without
-    /// it. Returns `false` when there are no others.
-    pub fn request_replacement(self: &Arc<Self>) -> bool {
-        let has_others = self.standing().state.replicas.len() > 1;
-        if has_others
-            && !self
-                .roles
-                .is_replacement_requested
-                .swap(true, Ordering::SeqCst)
-        {
-            // The receiver ends with the server.
-            let _ = self.roles.alerts.damaged.send(self.clone());
-        }
-        has_others
     }
 
     /// Pauses the progress reports to the leader, or resumes them.
@@ -704,10 +696,14 @@ impl Partition {
     }
 
     /// The progress report for a leader; `None` when there is nothing to report to that one any more.
-    pub(crate) fn held(self: &Arc<Self>, leader: NodeId) -> Option<Held> {
+    pub(crate) fn held(self: &Arc<Self>, own: NodeId, leader: NodeId) -> Option<Held> {
         // This comes first, so that a later flush queues the next report.
         self.roles.is_reporting.store(false, Ordering::SeqCst);
-        let log = self.log().ok()?;
+        let log = self.log().ok().filter(|it| it.offline_reason().is_none())?;
+        if self.lasting_failure().is_some() && !self.standing().is_in_sync(own) {
+            // A report would bring the replica back into the ISR.
+            return None;
+        }
         // This is read before the end: once the leader has confirmed the records, none before the end are truncated in
         // this epoch.
         let (epoch, follows) = match &*self.roles.role_state.lock() {

@@ -1,9 +1,11 @@
 //! The part of a replica in [elections after a crash](dlog_replication::election).
 
+use dlog_metadata::MetadataImage;
+use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_replication::election::Vote;
 use dlog_replication::{NodeId, ReplicaRole};
 
-use super::Partition;
+use super::{Partition, state_in};
 
 /// Number of leader epochs in a vote. They show whether a replica outside the ISR has diverged.
 const MAX_EPOCHS: usize = 8;
@@ -13,6 +15,12 @@ impl Partition {
     pub(crate) fn is_waiting_in(&self, epoch: i32) -> bool {
         let standing = self.standing();
         standing.part == ReplicaRole::Wait && standing.state.leader_epoch == epoch
+    }
+
+    /// Whether the replica on `node` is a verified member of the ISR in this metadata.
+    pub(crate) fn is_verified_in(&self, image: &MetadataImage, node: NodeId) -> bool {
+        state_in(image, self.key()).is_some_and(|(_, now)| now.isr.contains(&node))
+            && !ReplicaFlags::of(image).has(Flag::Unverified, node, self.key())
     }
 
     /// The end of the log; `None` if it is offline.

@@ -104,7 +104,8 @@ fn append(log: &Log, slice: &LogSlice, out: &mut Vec<u8>) -> Result<(), Failed> 
         } => {
             let begin = out.len();
             out.resize(begin + len, 0);
-            let read = read_exact_at(&**file, &mut out[begin..], *position);
+            let read = read_exact_at(&**file, &mut out[begin..], *position)
+                .inspect_err(|_| file.report_unreadable());
             read.map_err(|error| {
                 Failed::Other(format!("cannot read {}: {error}", log.dir().display()))
             })?;
@@ -173,8 +174,8 @@ fn whole_batch(bytes: &[u8]) -> Result<Option<BatchHeader>, RecordError> {
 }
 
 fn damaged(led: &Led, offset: i64, error: &RecordError) -> Failed {
-    let way_out = match led.partition.request_replacement() {
-        true => "this replica is copied again from another one",
+    let way_out = match led.partition.report_damage(Some(offset)) {
+        true => "this replica is repaired from another one",
         false => "`dlog log salvage` gives the damaged records up",
     };
     Failed::Other(format!(

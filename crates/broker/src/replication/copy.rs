@@ -3,14 +3,16 @@
 //! *The log refuses to append, truncate and delete in a leader epoch that is over.*
 
 use bytes::Bytes;
+use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_replication::truncation_offset;
 use dlog_storage::record::{Batch, BatchHeader, RecordError};
-use dlog_storage::{AppendMode, Log, OffloadedPrefix, StorageError};
+use dlog_storage::{AppendMode, Log, OffloadedPrefix, StorageError, integrity};
 use kafka_protocol::ResponseError;
 
 use super::Replication;
 use super::answer::PartitionAnswer;
 use super::compacted::Compacted;
+use crate::disk_faults::Cause;
 use crate::partitions::{CopyError, Partition};
 use crate::tiering;
 
@@ -181,7 +183,12 @@ impl DiskStep {
         let (topic, index) = (&partition.topic, partition.index);
         match self {
             Self::Truncate(diverging) => {
-                let cut = partition.while_following(epoch, |log| truncate(log, diverging));
+                let cut = partition.while_following(epoch, |log| {
+                    let own_end = |epoch| log.end_offset_for_epoch(epoch);
+                    let to = truncation_offset(diverging, log.log_end_offset(), own_end);
+                    save_if_committed(replication, partition, log, to);
+                    truncate(log, to)
+                });
                 let (from, to) = cut?;
                 tracing::info!(event = "log_truncated", %topic, partition = index, from, to, "records that the leader does not have were truncated");
             }
@@ -213,10 +220,36 @@ impl DiskStep {
     }
 }
 
+/// Saves and reports the records from `offset` on, if they may have been acknowledged.
+fn save_if_committed(replication: &Replication, partition: &Partition, log: &Log, offset: i64) {
+    let (image, own) = (replication.cluster.image(), replication.node.node_id());
+    let last = log.log_end_offset() - 1;
+    let reason = if offset < log.high_watermark() {
+        "the leader lacks committed records"
+    } else if offset <= last
+        && ReplicaFlags::of(&image).has(Flag::MissedElection, own, partition.key())
+    {
+        "the leader was elected without this replica"
+    } else {
+        return;
+    };
+    let outcome = match integrity::save_tail(log, offset, reason) {
+        Ok(path) => format!("They are saved in {}", path.display()),
+        Err(error) => format!("They could not be saved: {error}"),
+    };
+    let detail = format!(
+        "offsets {offset} to {last} of {} were truncated, because {reason}. {outcome}",
+        partition.name()
+    );
+    replication
+        .partitions
+        .disk_faults
+        .record(Cause::DiscardedRecords, detail);
+}
+
 /// Truncates records that the leader does not have. Returns the log end offsets before and after.
-fn truncate(log: &Log, diverging: (i32, i64)) -> Result<(i64, i64), StorageError> {
+fn truncate(log: &Log, to: i64) -> Result<(i64, i64), StorageError> {
     let end = log.log_end_offset();
-    let to = truncation_offset(diverging, end, |epoch| log.end_offset_for_epoch(epoch));
     if let Some(to) = tiering::reset_offset(log, to) {
         log.reset_to(to)?;
         return Ok((end, to));

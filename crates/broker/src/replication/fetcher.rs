@@ -304,6 +304,10 @@ impl Fetcher {
         } else {
             tracing::debug!(%topic, partition, leader, %error, "a partition cannot be copied from its leader for now");
         }
+        if next == MAX_RETRY_PAUSE && copied.pause < next && matches!(error, CopyError::Record(_)) {
+            self.replication
+                .report_invalid_batch(leader, &copied.partition);
+        }
         copied.pause = next;
         self.pause_until(slot, until);
     }

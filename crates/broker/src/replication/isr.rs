@@ -95,11 +95,13 @@ pub(super) async fn give_up(
         for partition in &partitions {
             // In case no other replica can lead for now.
             replication.check_later(partition);
-            let reason = partition.offline_reason();
+            let reason = partition
+                .offline_reason()
+                .or_else(|| partition.lasting_failure());
             let reason = reason.as_deref().unwrap_or("flushes take too long");
             let (topic, partition) = (&partition.topic, partition.index);
             if failures.begins(Instant::now()) {
-                tracing::warn!(event = "replica_given_up", %topic, partition, reason, "this node cannot write to its replica of a partition, and others may fail too: other replicas take over");
+                tracing::warn!(event = "replica_given_up", %topic, partition, reason, "this node cannot read or write its replica of a partition, and others may fail too: other replicas take over");
             } else {
                 tracing::debug!(%topic, partition, reason, "this node gives up a further replica");
             }

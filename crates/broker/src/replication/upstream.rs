@@ -155,7 +155,9 @@ impl Reporter {
             let (mut held, mut answer_now) = (Vec::with_capacity(received.await), false);
             for message in &self.unconfirmed[earlier..] {
                 match message {
-                    ReporterMessage::Progress(partition) => held.extend(partition.held(leader)),
+                    ReporterMessage::Progress(partition) => {
+                        held.extend(partition.held(self.replication.node.node_id(), leader));
+                    }
                     ReporterMessage::AnswerFetch => answer_now = true,
                 }
             }

@@ -465,7 +465,14 @@ fn print(status: &Status) -> Result<()> {
             full.reserve_bytes >> 20
         )?;
     }
-    for reason in offline.paused_moves.iter().chain(&offline.missing_replicas) {
+    let messages = [
+        &offline.waiting_elections,
+        &offline.damaged,
+        &offline.disk_faults,
+        &offline.paused_moves,
+        &offline.missing_replicas,
+    ];
+    for reason in messages.into_iter().flatten() {
         write_line!(out, "{reason}")?;
     }
     for node in &offline.silent {
@@ -479,6 +486,7 @@ fn print(status: &Status) -> Result<()> {
         && offline.count == 0
         && offline.silent.is_empty()
         && offline.full_disks.is_empty()
+        && offline.damaged.is_empty()
         && offline.missing_replicas.is_empty()
         && offline.conditions.iter().all(|it| it.sign.is_none());
     if is_well && status.has_majority {

@@ -188,7 +188,7 @@ mod tests {
             TransactionValues::rows(),
             UpkeepValues::rows(),
             BudgetValues::rows(),
-            crate::configs::broker::IntegrityValues::rows(),
+            IntegrityValues::rows(),
             DevelopmentValues::rows(),
             DiskValues::rows(),
             RemoteValues::rows(),

@@ -325,8 +325,8 @@ fn refusal(
         return storage_error_code(error);
     }
     topic.metrics.damaged.inc();
-    match partition.request_replacement() {
-        // Another node is about to lead.
+    match partition.report_damage(Some(offset)) {
+        // The segment is about to be repaired, or another node is about to lead.
         true => ResponseError::NotLeaderOrFollower,
         // The same answer as Kafka's. Consumers report this error. After a storage error they would retry for ever, and their users
         // would not know why they stand still.

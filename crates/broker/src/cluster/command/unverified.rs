@@ -236,14 +236,14 @@ impl Plan<'_> {
         if let Command::Register(new) = self.command {
             flag_restarted(image, new, flags);
         }
-        let is_leader_chosen = matches!(
+        let is_forced = matches!(
             self.command,
-            Command::ElectByVotes(_)
-                | Command::Elect {
-                    election: Election::Unclean,
-                    ..
-                }
+            Command::Elect {
+                election: Election::Unclean,
+                ..
+            }
         );
+        let is_leader_chosen = is_forced || matches!(self.command, Command::ElectByVotes(_));
         let (without_log, mut restricted) = (self.node_without_log(), BTreeMap::new());
         for key in changed {
             let (Some((topic, before)), Some((_, planned))) =
@@ -263,6 +263,17 @@ impl Plan<'_> {
             let next = election::restrict(before, planned, min_insync, status);
             if next != *planned {
                 restricted.insert(key, next);
+            }
+            if is_forced
+                && planned
+                    .leader
+                    .is_some_and(|it| flags.has(Flag::Unverified, it, key))
+            {
+                // No logs were compared, so the other replicas must save what they truncate.
+                for node in planned.replicas.iter().copied() {
+                    flags.set(Flag::MissedElection, node, key);
+                    flags.set(Flag::Unverified, node, key);
+                }
             }
             if let Command::GiveUp { node, .. } = self.command {
                 // If it has to stay in the ISR, it must not lead before it reports progress again.

@@ -49,6 +49,15 @@ pub struct Offline {
     /// Warnings about topics in which some partitions have fewer replicas than others. Only the cluster status contains them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_replicas: Vec<String>,
+    /// Messages about damage that is not repaired yet. Nodes of earlier releases do not send them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub damaged: Vec<String>,
+    /// Messages about the storage faults of the last day, repaired or not. Nodes of earlier releases do not send them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disk_faults: Vec<String>,
+    /// Messages about the nodes that elections are waiting for. Only the cluster status contains them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waiting_elections: Vec<String>,
 }
 
 /// A range of records of a partition.
@@ -62,6 +71,13 @@ pub struct RecordRange {
     pub from: i64,
     /// The offset after the last one. Without it, the range has as many committed records as are read at a time.
     pub to: Option<i64>,
+}
+
+impl RecordRange {
+    /// The size at which a range without a fixed end is cut off.
+    pub(crate) const MAX_BYTES: usize = 16 << 20;
+    /// As `to`, this selects committed and uncommitted records up to that size. Earlier releases read the whole log.
+    pub(crate) const LOG_END: i64 = i64::MAX;
 }
 
 /// The result of reading a range of records on a replica.

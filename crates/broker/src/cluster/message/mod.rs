@@ -120,6 +120,8 @@ pub enum PeerRequest {
     ResumeLetters(Vec<(String, Uuid, i32)>),
     /// Vote in the elections of these leaderless partitions.
     Votes(Vec<votes::PartitionEpoch>),
+    /// Return sound batches from the start of the range, for the repair of a segment.
+    Batches(RecordRange),
 }
 
 /// The identity of the node that answers.
@@ -225,6 +227,8 @@ pub enum PeerAnswer {
     Vitals(Box<vitals::Vitals>),
     /// The response to `Votes`.
     Votes(votes::NodeVotes),
+    /// The response to `Batches`, in Base64. It is empty if the replica cannot supply the first batch.
+    Batches(String),
     /// The request succeeded and has no result.
     #[serde(rename = "heard")]
     Ack,

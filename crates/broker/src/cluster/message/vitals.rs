@@ -18,6 +18,9 @@ pub struct Vitals {
     pub(crate) resigned_term: Option<u64>,
     /// The receiver, according to the sender's metadata.
     pub(crate) receiver: Standing,
+    /// Makes the message fill the largest packets. The response repeats it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) padding: String,
 }
 
 /// The measurements of a node on itself.

@@ -319,6 +319,36 @@ impl Starting<'_> {
         }
     }
 
+    /// Waits until the other voters have elected a controller, because the metadata of this node is damaged.
+    pub(crate) async fn until_controller(&self, damage: &str) {
+        let mut next_report = Instant::now() + FIRST_REPORT;
+        loop {
+            for address in self.addresses().keys() {
+                // A node may still name the controller from before its restart.
+                if let Some(controller) = self.controller_known_at(address).await
+                    && let Ok(PeerAnswer::Quorum(_)) = ask(
+                        self.links,
+                        &controller,
+                        &PeerRequest::Quorum,
+                        ANSWER_TIMEOUT,
+                    )
+                    .await
+                {
+                    return;
+                }
+            }
+            if Instant::now() >= next_report {
+                next_report = Instant::now() + REPORT_INTERVAL;
+                tracing::warn!(
+                    event = "waiting_to_join",
+                    damage,
+                    "the metadata of this node is damaged, so it does not vote. Start all other voters: they must elect a controller without it. See docs/RUNBOOKS.md#the-metadata-is-damaged"
+                );
+            }
+            tokio::time::sleep(ROUND_PAUSE).await;
+        }
+    }
+
     /// The address of the controller, as the node at an address knows it.
     async fn controller_known_at(&self, address: &str) -> Option<String> {
         let answer = ask(self.links, address, &PeerRequest::Hello, ANSWER_TIMEOUT).await;

@@ -32,6 +32,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A report is too old after its interval and this time.
 const LATE_REPORT_MS: u64 = 700;
 
+/// Size of a padded report. It exceeds a jumbo frame, so a link that drops only large packets counts as failed.
+const PADDING_BYTES: usize = 10_000;
+
+/// Time after a successful padded report at which the next one is due.
+const PADDING_INTERVAL_MS: u64 = 3_000;
+
 /// Time in which the workers answer the requests that have waited for them.
 const BACKLOG_MS: u64 = 500;
 
@@ -105,32 +111,37 @@ impl Sender {
 
 async fn call(cluster: Arc<Cluster>, links: Arc<Links>, node: i32, address: String) {
     let watchdog = &cluster.watchdog;
-    watchdog
-        .peers
-        .lock()
-        .entry(node)
-        .or_default()
-        .unanswered_since
-        .get_or_insert(watchdog.now_ms());
-    let request = PeerRequest::Vitals(Box::new(report_to(&cluster, node)));
+    let now_ms = watchdog.now_ms();
+    let is_padded = {
+        let mut peers = watchdog.peers.lock();
+        let peer = peers.entry(node).or_default();
+        peer.unanswered_since.get_or_insert(now_ms);
+        now_ms >= peer.padding_due_ms
+    };
+    let padding = " ".repeat(if is_padded { PADDING_BYTES } else { 0 });
+    let request = PeerRequest::Vitals(Box::new(report_to(&cluster, node, padding)));
     // An earlier release answers that it cannot read the request.
     let Ok(answer) = ask(&links, &address, &request, ANSWER_TIMEOUT).await else {
         return;
     };
-    watchdog
-        .peers
-        .lock()
-        .entry(node)
-        .or_default()
-        .unanswered_since = None;
+    if let Some(peer) = watchdog.peers.lock().get_mut(&node) {
+        peer.unanswered_since = None;
+        if is_padded {
+            peer.padding_due_ms = now_ms + PADDING_INTERVAL_MS;
+        }
+    }
     if let PeerAnswer::Vitals(vitals) = answer {
         receive(&cluster, *vitals);
     }
 }
 
 /// The answer to [`PeerRequest::Vitals`].
-pub(crate) fn answer(cluster: &Cluster, vitals: Vitals) -> PeerAnswer {
-    let own = report_to(cluster, vitals.from.node);
+pub(crate) fn answer(cluster: &Cluster, mut vitals: Vitals) -> PeerAnswer {
+    let own = report_to(
+        cluster,
+        vitals.from.node,
+        std::mem::take(&mut vitals.padding),
+    );
     let watchdog = &cluster.watchdog;
     if !watchdog.backlog.lock().is_possible(watchdog.now_ms()) {
         receive(cluster, vitals);
@@ -138,13 +149,14 @@ pub(crate) fn answer(cluster: &Cluster, vitals: Vitals) -> PeerAnswer {
     PeerAnswer::Vitals(Box::new(own))
 }
 
-fn report_to(cluster: &Cluster, node: i32) -> Vitals {
+fn report_to(cluster: &Cluster, node: i32, padding: String) -> Vitals {
     let condition = cluster.watchdog.results.lock().own.clone();
     Vitals {
         from: cluster.controller.voter(),
         condition,
         resigned_term: cluster.controller.resigned_term(),
         receiver: standing(cluster, node),
+        padding,
     }
 }
 

@@ -63,6 +63,8 @@ struct Peer {
     report: Option<(Vitals, u64)>,
     /// The time of the first report that it has not answered, in ms.
     unanswered_since: Option<u64>,
+    /// From this time on, reports are padded until one gets a response.
+    padding_due_ms: u64,
 }
 
 /// The results of the last check.

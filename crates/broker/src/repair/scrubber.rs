@@ -1,0 +1,143 @@
+//! Verifies every local segment once per `dlog.scrub.interval.ms`, at a limited rate.
+//!
+//! The file `scrub-progress` lets a pass resume after a restart. Without it, a new pass begins.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_storage::integrity::{Scrub, Scrubbed};
+use dlog_storage::planted::{Fault, is_planted};
+use dlog_storage::{StorageError, disk};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::{blocking, scrub_step};
+use crate::host::HostState;
+use crate::partitions::PartitionKey;
+
+const FILE: &str = "scrub-progress";
+const MAX_FILE_BYTES: u64 = 1 << 10;
+
+/// Time after a start in which the scrubber leaves the disk to replicas that catch up, unless its interval is shorter.
+const START_DELAY: Duration = Duration::from_secs(300);
+
+/// Interval of the checks whether a pass is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A small segment counts as this many bytes, which limits the rate of seeks.
+const MIN_STEP_BYTES: u64 = 64 << 10;
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Progress {
+    /// The start of the last pass, Unix ms.
+    started_ms: i64,
+    /// The partition and offset at which that pass continues; `None` if it is complete.
+    next: Option<(PartitionKey, i64)>,
+}
+
+/// Runs passes. Never returns.
+pub(crate) async fn run(state: Arc<HostState>) {
+    let began = Instant::now();
+    wait_until(&state, |interval| {
+        began.elapsed() >= START_DELAY.min(interval)
+    })
+    .await;
+    let mut progress = load(&state).await.unwrap_or_default();
+    loop {
+        if progress.next.is_none() {
+            // The clock may have been set back.
+            let age = || Duration::from_millis((state.env.clock)().abs_diff(progress.started_ms));
+            wait_until(&state, |interval| age() >= interval).await;
+            progress.started_ms = (state.env.clock)();
+        }
+        let bytes = Box::pin(run_pass(&state, progress)).await;
+        tracing::info!(
+            event = "scrub_finished",
+            bytes,
+            "all online partitions of this node were verified"
+        );
+        progress.next = None;
+        save(&state, progress).await;
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Waits until the scrubber is enabled, and `is_due` accepts its interval.
+async fn wait_until(state: &HostState, is_due: impl Fn(Duration) -> bool) {
+    loop {
+        let interval = Duration::from_millis(state.settings().integrity.dlog_scrub_interval_ms);
+        if !interval.is_zero() && is_due(interval) && !is_planted(Fault::NoScrubbing) {
+            return;
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Verifies the rest of a pass, and returns the number of sound bytes.
+async fn run_pass(state: &HostState, mut progress: Progress) -> u64 {
+    let (first, first_offset) = progress.next.unwrap_or_default();
+    let mut keys = Vec::new();
+    for topic in state.partitions.topics() {
+        keys.extend(
+            topic
+                .partitions()
+                .iter()
+                .map(|it| it.key())
+                .filter(|key| *key >= first),
+        );
+    }
+    keys.sort_unstable();
+    let (mut total_bytes, mut saved_at) = (0, Instant::now());
+    for key in keys {
+        let Some(partition) = state.partitions.by_key(key) else {
+            continue;
+        };
+        let start = if key == first { first_offset } else { 0 };
+        let mut scrub = Scrub::new(start..partition.log().map_or(0, |log| log.log_end_offset()));
+        loop {
+            wait_until(state, |_| true).await;
+            let bytes = match scrub_step(state, &partition, &mut scrub).await {
+                Ok(Scrubbed::Sound(bytes)) => bytes,
+                Ok(Scrubbed::Damaged(_)) => 0,
+                Ok(Scrubbed::Finished)
+                | Err(StorageError::Closed { .. } | StorageError::Offline { .. }) => break,
+                Err(error) => {
+                    tracing::warn!(event = "scrub_skipped", topic = %partition.topic, partition = partition.index, %error, "the partition cannot be verified in this pass");
+                    break;
+                }
+            };
+            total_bytes += bytes;
+            if saved_at.elapsed() >= SAVE_INTERVAL {
+                (progress.next, saved_at) = (Some((key, scrub.resume_offset())), Instant::now());
+                save(state, progress).await;
+            }
+            let rate = state.settings().integrity.dlog_scrub_bytes_per_second;
+            sleep(Duration::from_secs_f64(
+                bytes.max(MIN_STEP_BYTES) as f64 / rate as f64,
+            ))
+            .await;
+        }
+    }
+    total_bytes
+}
+
+async fn load(state: &HostState) -> Option<Progress> {
+    let (disk, path) = (state.env.disk.clone(), state.config.data_dir.join(FILE));
+    let read = state.run_blocking(move || disk::read_file(&*disk, &path, MAX_FILE_BYTES));
+    serde_json::from_slice(&read.await.ok()?.ok()?).ok()
+}
+
+async fn save(state: &HostState, progress: Progress) {
+    let (disk, path) = (state.env.disk.clone(), state.config.data_dir.join(FILE));
+    // Cannot fail: the value consists of numbers and an id.
+    let json = serde_json::to_vec(&progress).unwrap_or_default();
+    let write = move || {
+        disk::replace_file(&*disk, &path, &json)
+            .map_err(|error| StorageError::io("write", &path, error))
+    };
+    if let Err(error) = blocking(state, write).await {
+        tracing::debug!(%error, "the progress of the scrubber is not saved");
+    }
+}
