@@ -19,6 +19,8 @@ mod disk;
 mod disk_guard;
 mod documented;
 mod everyday;
+mod failed_sync;
+mod faulty_disks;
 mod files;
 mod footprint;
 mod foreign_names;

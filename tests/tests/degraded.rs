@@ -71,6 +71,14 @@ fn a_controller_with_a_dropped_peer_port_is_replaced() {
 }
 
 #[test]
+fn a_node_whose_large_packets_are_dropped_is_avoided() {
+    Site::run(THREE_NODES, |site| {
+        let node = site.other;
+        goes_on_without(site, node, Fault::LargePacketsDropped, &[UNREACHABLE]);
+    });
+}
+
+#[test]
 fn a_node_whose_syncs_hang_is_avoided() {
     Site::run(THREE_NODES, |site| {
         let node = site.other;

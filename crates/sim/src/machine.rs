@@ -52,6 +52,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("group.streams.num.standby.replicas", "1"),
     ("group.initial.rebalance.delay.ms", "100"),
     ("log.cleaner.backoff.ms", "300"),
+    ("dlog.scrub.interval.ms", "20000"),
     ("log.cleaner.dedupe.buffer.size", "1048576"),
     ("log.segment.delete.delay.ms", "1000"),
     // The timestamps of most clients are small numbers.

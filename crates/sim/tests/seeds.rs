@@ -252,3 +252,16 @@ fn new_seeds_find_nothing() {
     find_nothing("3", None, "4");
     find_nothing("4", None, "2");
 }
+
+#[test]
+fn a_cluster_survives_a_faulty_disk() {
+    let options =
+        "--seed=1 --seeds=2 --nodes=3 --work=1 --queues --without=queues --with=faulty-disks";
+    assert!(
+        simulation()
+            .args(options.split(' '))
+            .status()
+            .unwrap()
+            .success()
+    );
+}

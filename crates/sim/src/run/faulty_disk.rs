@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use dlog_broker::observe::offline;
 use dlog_env::SplitMix;
 use dlog_metadata::MetadataImage;
 
@@ -100,6 +101,19 @@ impl World {
     pub(super) fn survive_faulty_disk(&mut self) -> Result<()> {
         self.run_faulty_disk_phase()
             .map_err(|error| anyhow!("{error:#}\n{}", report(&self.machines)))
+    }
+
+    /// Checks that crashes and power losses were not mistaken for damage.
+    pub(super) fn expect_no_damage_report(&self) -> Result<()> {
+        for server in self.machines.iter().filter_map(|it| it.server()) {
+            let mut faults = offline::here(&server).disk_faults;
+            faults.retain(|it| it.contains("of type damaged_"));
+            ensure!(
+                faults.is_empty(),
+                "a sound disk is reported as damaged: {faults:?}"
+            );
+        }
+        Ok(())
     }
 
     fn run_faulty_disk_phase(&mut self) -> Result<()> {

@@ -173,6 +173,7 @@ impl World {
             }
             self.finish_work(work).context("in the new cluster")?;
         }
+        self.expect_no_damage_report()?;
         // The next phase creates a topic with one replica, which could not be repaired.
         if self.has(Feature::FaultyDisks) {
             self.survive_faulty_disk()?;

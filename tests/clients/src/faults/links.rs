@@ -21,6 +21,21 @@ pub(super) fn drop_peer_ports(network: &Network, host: usize) -> Result<Holder> 
     add_rules(network, &[rule])
 }
 
+/// Drops the packets above 1,400 bytes from the peer ports of a host, and the ICMP messages that would reveal that limit.
+pub(super) fn drop_large_packets(network: &Network, host: usize) -> Result<Vec<Holder>> {
+    let (address, table) = (network.address(host), FIRST_TABLE + host);
+    let change = format!(
+        "ip route show | while read -r route; do ip route add $route table {table} mtu lock 1400 || exit 1; done"
+    );
+    let undo = format!("ip route flush table {table}");
+    let routes = Holder::shell(network.on_router("sh")?, &change, &undo, &[])?;
+    let rules = [
+        format!("to {address} ipproto 1 blackhole"),
+        format!("from {address} ipproto tcp sport {PEER_PORTS} lookup {table}"),
+    ];
+    Ok(vec![routes, add_rules(network, &rules)?])
+}
+
 /// Drops all packets between two hosts.
 pub(super) fn cut(network: &Network, one: usize, other: usize) -> Result<Holder> {
     let (one, other) = (network.address(one), network.address(other));

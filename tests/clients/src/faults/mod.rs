@@ -43,6 +43,8 @@ pub enum Fault {
     Full,
     /// Packets to its peer port are dropped.
     PeerPortDropped,
+    /// Packets above 1,400 bytes from its peer port are dropped, as with a wrong MTU.
+    LargePacketsDropped,
     /// Packets between it and the node at this place are dropped.
     LinkCut(usize),
     /// Each packet from and to it takes this much longer.
@@ -58,6 +60,7 @@ impl fmt::Display for Fault {
             Self::Frozen => write!(f, "the file system is frozen"),
             Self::Full => write!(f, "the disk is full"),
             Self::PeerPortDropped => write!(f, "packets to the peer port are dropped"),
+            Self::LargePacketsDropped => write!(f, "large packets from the peer port are dropped"),
             Self::LinkCut(_) => write!(f, "the link to another node is cut"),
             Self::Distant(time) => write!(f, "each packet takes {} ms", time.as_millis()),
         }
@@ -96,6 +99,7 @@ impl Target<'_> {
             Fault::Full if self.kafka_logs.is_some() => Box::new(disk()?.fill(0)?),
             Fault::Full => Box::new(disk()?.fill(1)?),
             Fault::PeerPortDropped => Box::new(links::drop_peer_ports(network, host)?),
+            Fault::LargePacketsDropped => Box::new(links::drop_large_packets(network, host)?),
             Fault::LinkCut(other) => Box::new(links::cut(network, host, other)?),
             Fault::Distant(time) => Box::new(links::delay(network, host, time)?),
         };
