@@ -1,6 +1,6 @@
 //! Flags on single replicas, for [elections after a crash](dlog_replication::election).
 //!
-//! They are stored beside the [verdicts](crate::verdicts), as one setting for each flag and node. Its value is JSON that maps topic
+//! They are stored beside the [verdicts], as one setting for each flag and node. Its value is JSON that maps topic
 //! ids to partition indexes. Earlier releases keep these settings and ignore them.
 
 use std::collections::{BTreeMap, BTreeSet};
