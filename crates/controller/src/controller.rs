@@ -36,6 +36,7 @@ use crate::proposals::{PendingProposal, ProposalCounts, ProposalResult, follow_p
 use crate::serving::DiskWait;
 use crate::state_machine::{MetadataState, Published};
 use crate::succession::LostLeader;
+use crate::succession::end_restored_lease;
 use crate::types::{Change, RaftTypes, VoterId};
 use crate::wire::Answer;
 use crate::{Start, StateMachine, Touched, stop};
@@ -193,6 +194,8 @@ impl Controller {
             // No other voter can lead, so the election starts without a timeout.
             if is_only_voter {
                 node.trigger().elect(false).await?;
+            } else {
+                end_restored_lease(&node, voter).await?;
             }
             Ok::<(Node, bool), RaftError<RaftTypes, ConfigError>>((node, is_only_voter))
         };

@@ -6,8 +6,10 @@ use std::time::Duration;
 use dlog_metadata::verdicts::avoids_leading;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::raft::TransferLeaderRequest;
 
-use crate::controller::Controller;
+use crate::controller::{Controller, Node};
 use crate::stop;
 use crate::types::{RaftTypes, Vote, VoterId};
 
@@ -33,6 +35,21 @@ pub(crate) struct LostLeader {
     leader: VoterId,
     term: u64,
     noted_at: Duration,
+}
+
+/// Ends the lease that a starting follower grants to its last leader, which would delay the first election after an outage.
+///
+/// That lease protects only lease reads, and the controller uses none. A running leader renews it with its next heartbeat.
+pub(crate) async fn end_restored_lease(node: &Node, own: VoterId) -> Result<(), Fatal<RaftTypes>> {
+    let vote = node.with_raft_state(|state| *state.vote_ref()).await?;
+    let leader = vote.leader_id.voted_for;
+    if vote.committed && leader != own {
+        // A transfer to another node only ends the lease, and is never refused.
+        let _ = node
+            .handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None))
+            .await?;
+    }
+    Ok(())
 }
 
 impl Controller {
