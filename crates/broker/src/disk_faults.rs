@@ -18,6 +18,7 @@ const IO_LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cause {
     DamagedLog,
+    DamagedJournal,
     DamagedMetadata,
     FailingIo,
     /// A replica had to truncate records that may have been acknowledged.
@@ -25,8 +26,9 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    const ALL: [Self; 4] = [
+    const ALL: [Self; 5] = [
         Self::DamagedLog,
+        Self::DamagedJournal,
         Self::DamagedMetadata,
         Self::FailingIo,
         Self::DiscardedRecords,
@@ -35,6 +37,7 @@ impl Cause {
     fn name(self) -> &'static str {
         match self {
             Self::DamagedLog => "damaged_log",
+            Self::DamagedJournal => "damaged_journal",
             Self::DamagedMetadata => "damaged_metadata",
             Self::FailingIo => "failing_io",
             Self::DiscardedRecords => "discarded_records",
@@ -89,7 +92,7 @@ impl DiskFaults {
     }
 
     /// The name and the number of faults of each cause.
-    pub(crate) fn counts(&self) -> [(&'static str, i64); 4] {
+    pub(crate) fn counts(&self) -> [(&'static str, i64); Cause::ALL.len()] {
         self.with_recent(|all| {
             Cause::ALL.map(|cause| (cause.name(), all.get(&cause).map_or(0, |it| it.count)))
         })

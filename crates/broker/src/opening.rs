@@ -443,6 +443,13 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
             .disk_faults
             .record(Cause::DamagedMetadata, damage);
     }
+    if folder.lost == LostData::RolledBack {
+        let detail = "records of the journal were damaged or discarded; see the event records_may_be_missing in the log";
+        state
+            .partitions
+            .disk_faults
+            .record(Cause::DamagedJournal, detail.to_owned());
+    }
     if folder.lost != LostData::Unflushed {
         repair::report_recovery_cuts(&state);
     }

@@ -23,6 +23,7 @@ use std::io;
 use std::path::Path;
 
 use dlog_storage::disk::{self, Disk};
+use dlog_storage::integrity::read_or_zeros;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -74,7 +75,7 @@ impl Runs {
             path: path.clone(),
             source,
         };
-        match disk::read_file(disk, &path, MAX_FILE_BYTES) {
+        match read_or_zeros(disk, &path, MAX_FILE_BYTES) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             read => Ok(serde_json::from_slice(&read.map_err(failed)?).unwrap_or_else(|error| {
                 tracing::warn!(event = "file_damaged", path = %path.display(), %error, "the file is damaged, so the data directory is treated as restored from a backup");

@@ -78,7 +78,7 @@ pub fn restrict(
 /// The end of a replica's log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Vote {
-    /// The log end offset.
+    /// The end of the records that are as safe as the flush policy requires.
     pub end: i64,
     /// The newest leader epochs that contain records, each with its first offset, in ascending order.
     pub epochs: Vec<(i32, i64)>,

@@ -57,7 +57,7 @@ pub enum Feature {
     Queues,
     /// The workers with transactions form a streams group.
     StreamsGroups,
-    /// The disk of one node damages files or fails calls. No seed draws this, because the server does not tolerate it.
+    /// The disk of one node damages files or fails calls.
     FaultyDisks,
 }
 
@@ -65,11 +65,6 @@ impl Feature {
     /// All features. Each comes after those that it needs.
     pub fn all() -> impl Iterator<Item = Self> + Clone {
         Self::value_variants().iter().copied()
-    }
-
-    /// The features that a seed can draw.
-    pub fn drawable() -> impl Iterator<Item = Self> + Clone {
-        Self::all().filter(|it| it.percent() > 0)
     }
 
     /// The features without which this one has no effect.
@@ -96,7 +91,6 @@ impl Feature {
             }
             Self::Secure | Self::Mirror => 20,
             Self::Accidents => 10,
-            Self::FaultyDisks => 0,
             _ => 50,
         }
     }
@@ -202,9 +196,9 @@ mod tests {
     #[test]
     fn seeds_draw_each_pair_of_features_and_leave_each_feature_out() {
         let drawn: Vec<_> = (0..1_000).map(Features::draw).collect();
-        for one in Feature::drawable() {
+        for one in Feature::all() {
             assert!(drawn.iter().any(|it| !it.has(one)), "{one}");
-            for other in Feature::drawable() {
+            for other in Feature::all() {
                 let has_both = |it: &Features| it.has(one) && it.has(other);
                 assert!(drawn.iter().any(has_both), "{one} and {other}");
             }

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::copies::{Bucket, Recover};
-use crate::disks::{CallFault, CallFaults, DATA_DIR, FailingDisk};
+use crate::disks::{CallFault, CallFaults, DATA_DIR, Damage, FailingDisk};
 use crate::process::Process;
 use crate::{Feature, Features, provider};
 
@@ -431,6 +431,18 @@ impl Machine {
     /// Makes disk calls of the server fail until its next start.
     pub fn fail_calls(&self, fault: CallFault) {
         self.call_faults.set(Some(fault));
+    }
+
+    /// Damages a file that is not empty.
+    ///
+    /// # Errors
+    /// If the file does not exist.
+    pub fn damage(&mut self, damage: Damage, path: &Path) -> Result<()> {
+        if damage == Damage::BadSector {
+            self.call_faults.expect_bad_sectors();
+        }
+        self.is_damaged = true;
+        Ok(damage.apply(&self.disk, path, &mut self.random)?)
     }
 
     /// The current disk.

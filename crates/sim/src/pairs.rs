@@ -30,7 +30,7 @@ impl Pairs {
 
 impl fmt::Display for Pairs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all: Vec<_> = pairs_in(Feature::drawable().collect()).collect();
+        let all: Vec<_> = pairs_in(Feature::all().collect()).collect();
         let (met, possible) = (self.0.len(), all.len());
         write!(f, "{met} of {possible} pairs of features met on one topic")?;
         if let Some(((one, other), runs)) = self.0.iter().min_by_key(|(_, runs)| **runs) {
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn features_on_different_topics_have_not_met() {
-        let all_but = |left_out| Feature::drawable().filter(|it| *it != left_out).collect();
+        let all_but = |left_out| Feature::all().filter(|it| *it != left_out).collect();
         let mut pairs = Pairs::default();
         pairs.add([all_but(Feature::Mirror), all_but(Feature::Moves)]);
         let text = pairs.to_string();

@@ -17,7 +17,8 @@ use crate::search::reported_failure;
 pub type Search = (Fault, &'static str, RangeInclusive<u64>);
 
 /// The arguments of a short run whose main part is the phase with a faulty disk.
-const FAULTY_DISKS: &str = "--nodes 3 --work 1 --queues --without queues --with faulty-disks";
+const FAULTY_DISKS: &str =
+    "--nodes 3 --work 1 --queues --without queues,journal --with faulty-disks";
 
 /// One search for each fault.
 #[rustfmt::skip]
@@ -76,10 +77,21 @@ pub const SEARCHES: &[Search] = &[
     (Fault::CrashedReplicaTrusted, FAULTY_DISKS, 1..=2000),
     (Fault::SingleVote,            FAULTY_DISKS, 1..=2000),
     (Fault::ShrinkToUnverified,    FAULTY_DISKS, 1..=2000),
-    (Fault::TrustedPageCache,      FAULTY_DISKS, 1..=2000),
     (Fault::UncheckedDurableEnd,   FAULTY_DISKS, 1..=2000),
     (Fault::FailingLeaderStays,    FAULTY_DISKS, 1..=2000),
     (Fault::NoScrubbing,           FAULTY_DISKS, 1..=2000),
+    (Fault::EarlyVerification,     FAULTY_DISKS, 1..=2000),
+    (Fault::StaleVerification,     FAULTY_DISKS, 1..=2000),
+    (Fault::CleanRestartVerifies,  FAULTY_DISKS, 1..=2000),
+    (Fault::UnverifiedAppointed,   FAULTY_DISKS, 1..=2000),
+    (Fault::UnfencedVote,          FAULTY_DISKS, 1..=2000),
+    (Fault::OnlyMembersVote,       FAULTY_DISKS, 1..=2000),
+    (Fault::UnsavedTruncation,     FAULTY_DISKS, 1..=2000),
+    (Fault::UncheckedEpochs,       FAULTY_DISKS, 1..=2000),
+    (Fault::UncheckedPeer,         FAULTY_DISKS, 1..=2000),
+    (Fault::IncompleteReplicaOpens, FAULTY_DISKS, 1..=2000),
+    // In a cluster, a repair hides the fault.
+    (Fault::TrustedPageCache, "--nodes 1 --work 1 --queues --without queues,journal --with faulty-disks", 1..=2000),
 ];
 
 /// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a

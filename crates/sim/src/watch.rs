@@ -2,10 +2,12 @@
 //!
 //! * `observe` runs all the time. Nodes that have applied the same entry must have the same metadata, and a partition must have
 //!   one leader in each leader epoch. A voter must keep its disk, and an in-sync replica all committed records (`commits`).
+//!   Replicas must leave their leader epoch before they vote (`fencing`).
 //! * `find_problem` runs after the last fault. All nodes must be active and free to lead, and all replicas in sync.
 //! * `compare` runs at the end. Replicas must have the same record at every offset that both have.
 
 mod commits;
+mod fencing;
 mod report;
 
 use std::collections::BTreeMap;
@@ -16,7 +18,8 @@ use anyhow::{Context as _, Result, ensure};
 use dlog_broker::BrokerState;
 use dlog_controller::{MetadataState, VoterId};
 use dlog_metadata::{MetadataImage, verdicts};
-use dlog_storage::record::Record;
+use dlog_storage::record::{Batch, Record};
+use dlog_storage::{Log, ReadLimit};
 use uuid::Uuid;
 
 use self::commits::{Commits, PartitionKey};
@@ -42,6 +45,8 @@ pub struct Watch {
     /// The machine of each member of the metadata quorum, and the number of its disk there.
     disks: BTreeMap<VoterId, (IpAddr, u32)>,
     commits: Commits,
+    /// Whether the faults exceed the fault model, so that an ISR may lack committed records.
+    pub may_lose_records: bool,
 }
 
 impl Watch {
@@ -50,6 +55,7 @@ impl Watch {
     /// # Errors
     /// A state that contradicts an earlier one.
     pub fn observe(&mut self, machines: &[Machine]) -> Result<()> {
+        let before = self.newest().cloned();
         let has_new_metadata = self.observe_metadata(machines)?;
         let Some(newest) = self.newest().cloned() else {
             return Ok(());
@@ -61,10 +67,18 @@ impl Watch {
         }
         if has_new_metadata {
             changed = self.commits.partitions();
+            if let Some(before) = before {
+                fencing::check(&before, &newest, &servers)?;
+            }
         }
-        let damaged = machines.iter().find(|machine| machine.is_damaged);
-        let damaged = damaged.and_then(Machine::server).map(|it| it.node_id());
-        let check = |partition| self.commits.check(partition, &newest, &servers, damaged);
+        if self.may_lose_records {
+            return Ok(());
+        }
+        let damaged = machines.iter().filter(|machine| machine.is_damaged);
+        let damaged: Vec<_> = damaged
+            .filter_map(|it| Some(it.server()?.node_id()))
+            .collect();
+        let check = |partition| self.commits.check(partition, &newest, &servers, &damaged);
         changed.into_iter().try_for_each(check)
     }
 
@@ -274,6 +288,9 @@ pub fn records(server: &BrokerState, topic: &str, index: i32) -> Result<BTreeMap
     let partition = server.partitions.partition(topic, index);
     let partition = partition.context("the partition does not exist")?;
     let log = partition.online_log()?;
+    if PULSED.contains(&topic) {
+        check_epochs(log, partition.leader_epoch())?;
+    }
     let records = log.read(log.local_start_offset())?;
     let records = records.map(|record| record.map(|record| (record.offset, record)));
     Ok(records.collect::<Result<_, _>>()?)
@@ -301,4 +318,25 @@ mod tests {
         watch.observe(&[machine]).unwrap();
         assert!(watch.newest().is_some());
     }
+}
+
+/// Checks that the leader epochs of the batches never fall, and do not exceed the `current` one.
+fn check_epochs(log: &Log, current: i32) -> Result<()> {
+    let (mut offset, mut previous) = (log.local_start_offset(), 0);
+    while offset < log.log_end_offset() {
+        let mut rest = log
+            .read_range(offset, 1 << 20, ReadLimit::End)?
+            .to_bytes()?;
+        let start = offset;
+        while let Some(batch) = Batch::split_first(&mut rest)? {
+            let epoch = batch.header().partition_leader_epoch;
+            ensure!(
+                (previous..=current).contains(&epoch),
+                "the batch at offset {offset} has a damaged leader epoch"
+            );
+            (offset, previous) = (batch.header().next_offset(), epoch);
+        }
+        ensure!(offset > start, "offset {start} cannot be read");
+    }
+    Ok(())
 }

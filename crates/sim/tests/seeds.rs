@@ -64,7 +64,7 @@ fn the_fixed_seeds_draw_every_feature_in_a_cluster() {
     let [single, clusters @ ..] = DEFAULT_LENGTH_SEEDS.map(Features::draw);
     // Clusters get their accidents in `no_accident_loses_offloaded_records`.
     assert!(single.has(Feature::Accidents));
-    for feature in Feature::drawable().filter(|it| *it != Feature::Accidents) {
+    for feature in Feature::all().filter(|it| *it != Feature::Accidents) {
         assert!(
             clusters.iter().any(|it| it.has(feature)),
             "no cluster has {feature}"
@@ -105,7 +105,7 @@ fn default_length_run_of_four_nodes() {
 /// Accidents take long, and have their own test.
 #[test]
 fn the_same_seed_gives_the_same_run_with_all_features_together() {
-    let features = Features::from_iter(Feature::drawable());
+    let features = Features::from_iter(Feature::all());
     is_repeated_for(
         "1",
         "3",

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use crate::disk::{Disk, OpenMode};
 use crate::error::{IoContext, Result};
+use crate::planted::{Fault, is_planted};
 use crate::segment::log_file_name;
 use crate::walk::Frame;
 
@@ -83,7 +84,7 @@ impl EpochCheck {
     fn check_last(&mut self, next: i32) {
         let Some(last) = self.last else { return };
         let previous = self.before_last.replace(last.epoch).unwrap_or(0);
-        if self.correction.is_none() {
+        if self.correction.is_none() && !is_planted(Fault::UncheckedEpochs) {
             self.correction =
                 corrected(previous, last.epoch, next).map(|epoch| EpochField { epoch, ..last });
         }

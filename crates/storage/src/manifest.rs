@@ -38,7 +38,7 @@ use crate::error::{IoContext, Result, StorageError};
 use crate::index::TimeEntry;
 use crate::producer_state::AbortedFacts;
 use crate::record::crc32c;
-use crate::segment::log_file_name;
+use crate::segment::{log_file_name, parse_base_offset};
 
 const FILE_NAME: &str = "manifest";
 const MAGIC: &[u8; 8] = b"dlogman1";
@@ -269,9 +269,6 @@ impl Listed {
             return Ok(listed);
         }
         let path = path(dir);
-        if let Ok(file) = disk.open(&path, OpenMode::Read) {
-            crate::page_cache::evict_from(&*file, 0);
-        }
         let bytes = match read_file(disk, &path, MAX_BYTES) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -299,6 +296,14 @@ impl Listed {
     /// Drops entries whose segments need not exist, and returns those of the others whose file is missing
     /// or too short. `files` must be sorted by name.
     pub(crate) fn compare(&mut self, checkpoint: &Checkpoint, files: &[DirEntry]) -> Vec<Missing> {
+        let mut missing = self.compare_entries(checkpoint, files);
+        if missing.is_empty() {
+            missing.extend(missing_start(checkpoint, files));
+        }
+        missing
+    }
+
+    fn compare_entries(&mut self, checkpoint: &Checkpoint, files: &[DirEntry]) -> Vec<Missing> {
         self.segments = expected(std::mem::take(&mut self.segments), checkpoint);
         let segments = self.segments.values();
         let missing: Vec<_> = segments
@@ -387,6 +392,22 @@ fn expected(mut segments: SealedSegments, checkpoint: &Checkpoint) -> SealedSegm
         _ => start,
     };
     segments.split_off(&first)
+}
+
+/// Checks that a segment contains the log start. This detects the loss of the oldest segments together with their entries.
+fn missing_start(checkpoint: &Checkpoint, files: &[DirEntry]) -> Option<Missing> {
+    let mut segments = files.iter().filter(|it| it.name.ends_with(".log"));
+    let first = segments.find_map(|it| parse_base_offset(&it.name))?;
+    let (start, end) = (checkpoint.log_start, first.min(checkpoint.segment));
+    (checkpoint.has_manifest && start < end).then(|| Missing {
+        base_offset: start,
+        file: log_file_name(start),
+        position: 0,
+        reason: format!(
+            "the segments with offsets {start} to {} are missing",
+            end - 1
+        ),
+    })
 }
 
 /// Checks that the file of a segment exists and is long enough.

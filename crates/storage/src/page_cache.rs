@@ -4,8 +4,9 @@
 
 use std::io::IoSlice;
 use std::ops::Range;
+use std::path::Path;
 
-use crate::disk::{DiskFile, ExpectedUse, read_exact_at};
+use crate::disk::{Disk, DiskFile, ExpectedUse, OpenMode, read_exact_at};
 use crate::planted::{Fault, is_planted};
 use crate::system;
 
@@ -19,6 +20,13 @@ pub(crate) fn reconcile(file: &dyn DiskFile, range: Range<u64>) {
     // Eviction is the second choice, because ext4 may then fail reads of the lost pages until it is mounted again.
     if !range.is_empty() && rewrite_differences(file, range.clone()).is_none() {
         evict_from(file, range.start);
+    }
+}
+
+/// Ensures that the next sync makes durable whatever can be read in a file. Errors are left to the read that follows.
+pub fn reconcile_file(disk: &dyn Disk, path: &Path) {
+    if let Ok(file) = disk.open(path, OpenMode::ReadWrite) {
+        reconcile(&*file, 0..file.len().unwrap_or(0));
     }
 }
 
@@ -38,7 +46,7 @@ fn rewrite_differences(file: &dyn DiskFile, range: Range<u64>) -> Option<()> {
 }
 
 /// Evicts the clean pages of a file from `position` on.
-pub(crate) fn evict_from(file: &dyn DiskFile, position: u64) {
+fn evict_from(file: &dyn DiskFile, position: u64) {
     if !is_planted(Fault::TrustedPageCache) {
         file.advise(
             ExpectedUse::NotSoon,

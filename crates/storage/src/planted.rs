@@ -120,11 +120,31 @@ pub enum Fault {
     FailingLeaderStays,
     /// Segments are not scrubbed.
     NoScrubbing,
+    /// A leader verifies a follower that has not caught up.
+    EarlyVerification,
+    /// A leader verifies a follower by a report from before its crash.
+    StaleVerification,
+    /// A clean restart makes the replicas of a node verified.
+    CleanRestartVerifies,
+    /// An unverified replica is elected without votes.
+    UnverifiedAppointed,
+    /// A replica votes while it may still follow the previous leader.
+    UnfencedVote,
+    /// An election ignores the replicas outside the ISR.
+    OnlyMembersVote,
+    /// A replica does not save the records that a timed election has discarded.
+    UnsavedTruncation,
+    /// Recovery and the scrubber ignore the leader epochs of batches.
+    UncheckedEpochs,
+    /// A damaged replica is deleted before another one has been verified.
+    UncheckedPeer,
+    /// A replica opens without the files that would reveal a missing segment.
+    IncompleteReplicaOpens,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 57] = [
+    pub const ALL: [Self; 67] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -182,6 +202,16 @@ impl Fault {
         Self::UncheckedDurableEnd,
         Self::FailingLeaderStays,
         Self::NoScrubbing,
+        Self::EarlyVerification,
+        Self::StaleVerification,
+        Self::CleanRestartVerifies,
+        Self::UnverifiedAppointed,
+        Self::UnfencedVote,
+        Self::OnlyMembersVote,
+        Self::UnsavedTruncation,
+        Self::UncheckedEpochs,
+        Self::UncheckedPeer,
+        Self::IncompleteReplicaOpens,
     ];
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dlog_storage::disk::{SimDisk, SimFault};
 use dlog_storage::integrity::{DamagedSegment, Scrub, Scrubbed, SegmentRepair, sound_batches};
 use dlog_storage::record::BatchBuilder;
-use dlog_storage::{AppendMode, FlushPolicy, Log, LogConfig};
+use dlog_storage::{AppendMode, FlushPolicy, Log, LogConfig, ReadLimit};
 
 use crate::common::env;
 
@@ -93,6 +93,18 @@ fn each_flipped_bit_is_found_and_repaired_with_one_batch() {
         assert_eq!(disk.content(&segment()).unwrap(), sound, "bit {bit}");
     }
     assert_eq!(sound_batches(&log, 0, 1 << 20).unwrap(), sound);
+}
+
+#[test]
+fn a_batch_with_known_damage_is_not_served() {
+    let (disk, log) = replica(&[0, 0, 0]);
+    let read = |offset| log.read_range(offset, 1 << 20, ReadLimit::End);
+    let batch_bytes = read(2).unwrap().len();
+    flip(&disk, &segment(), 2 * batch_bytes * 8 - 1);
+    damage(&log).unwrap();
+    assert_eq!(read(0).unwrap().len(), batch_bytes);
+    assert!(read(1).unwrap_err().is_damage());
+    assert_eq!(read(2).unwrap().len(), batch_bytes);
 }
 
 #[test]

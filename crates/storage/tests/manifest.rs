@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dlog_storage::disk::{Disk, SimDisk, SimFault};
-use dlog_storage::{CompactionOptions, FlushPolicy, Log, LogConfig, StorageError, Unhurried};
+use dlog_storage::{
+    CompactionOptions, FlushPolicy, Log, LogConfig, StorageError, Unhurried, offline,
+};
 
 use common::env;
 
@@ -83,6 +85,21 @@ fn a_sealed_segment_that_is_gone_or_short_is_named_and_nothing_is_changed() {
             assert_eq!(log.read(0).unwrap().count() as i64, log.log_end_offset());
         }
     }
+}
+
+#[test]
+fn the_loss_of_the_first_segment_is_reported_even_without_the_manifest() {
+    let (disk, paths) = closed_log(3);
+    disk.remove_file(&paths[0]).unwrap();
+    disk.remove_file(&Path::new(DIR).join("manifest")).unwrap();
+    let error = open(&disk).unwrap_err().to_string();
+    assert!(error.contains("the segments with offsets 0 to"), "{error}");
+
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    let mended = offline::mend_on(&shared, Path::new(DIR), offline::Behind::Keep, 0).unwrap();
+    let log = open(&disk).unwrap();
+    let kept = log.read(0).unwrap().count() as i64;
+    assert_eq!(mended.losses[0].offsets, 0..log.log_end_offset() - kept);
 }
 
 #[test]

@@ -71,6 +71,8 @@ pub struct Snapshot {
     pub nodes: Vec<NodeSummary>,
     /// The conditions of the nodes that have one, by id. [`Snapshot::new`] leaves this empty.
     pub conditions: BTreeMap<i32, Condition>,
+    /// The unrepaired damage and the recent storage faults of the nodes that have any, by id. [`Snapshot::new`] leaves this empty.
+    pub storage_faults: BTreeMap<i32, Vec<String>>,
     /// The topics, by name.
     pub topics: Vec<TopicSummary>,
     /// The groups, by name.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dlog_controller::elections;
+use dlog_metadata::MetadataImage;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::replica_flags::{self, Flag, ReplicaFlags};
 use dlog_metadata::{MetadataRecord, TopicImage, verdicts};
@@ -16,6 +17,7 @@ use super::command::Answer;
 use super::moves::Changes;
 use crate::cluster::plan::{Planner, TopicError};
 use crate::partitions::Brokers;
+use crate::partitions::{PartitionKey, state_in};
 
 /// A change of the in-sync replicas of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +117,24 @@ pub(crate) fn give_up(
     changes.into_records()
 }
 
+/// The state of a partition while the damaged replica on `node` is copied again. `None` if the copy has to wait for other replicas.
+pub(crate) fn state_without_replica(
+    image: &MetadataImage,
+    key: PartitionKey,
+    node: i32,
+    min_insync: usize,
+) -> Option<PartitionState> {
+    let (_, now) = state_in(image, key)?;
+    let is_unverified = ReplicaFlags::of(image).has(Flag::Unverified, node, key);
+    let others_needed = if is_unverified || now.leader == Some(node) {
+        // An offline member blocks commits, and a damaged leader blocks reads. Waiting would not keep the partition available.
+        1
+    } else {
+        min_insync.min(now.settled().filter(|other| *other != node).count())
+    };
+    now.reset_replica(node, others_needed, |other| image.is_active(other))
+}
+
 /// Takes a damaged replica out of the ISR.
 ///
 /// # Errors
@@ -126,15 +146,12 @@ pub(crate) fn replace_replica(
 ) -> Result<Vec<MetadataRecord>, TopicError> {
     let mut changes = Changes::default();
     let begins = change_one(planner, &mut changes, partition, |topic, now| {
-        let is_there = |other| planner.image.is_active(other);
-        // Commits cannot complete while they wait for an offline member, so the ISR may fall below its minimum.
-        let is_unverified = ReplicaFlags::of(planner.image).has(Flag::Unverified, node, partition);
-        let min_insync = if is_unverified {
-            1
-        } else {
-            planner.min_insync(topic, now)
-        };
-        now.reset_replica(node, min_insync, is_there)
+        state_without_replica(
+            planner.image,
+            partition,
+            node,
+            planner.min_insync(topic, now),
+        )
     });
     let refused = || {
         TopicError::new(
@@ -148,11 +165,32 @@ pub(crate) fn replace_replica(
 #[cfg(test)]
 mod tests {
 
-    use dlog_metadata::MetadataImage;
-
     use super::*;
     use crate::settings::Settings;
     use crate::tests::{apply, registered, serves, topic_records};
+
+    #[test]
+    fn a_full_copy_waits_only_for_replicas_that_can_keep_the_partition_available() {
+        for (replicas, damaged, expected) in [(3, 2, None), (3, 1, Some(2)), (2, 2, Some(1))] {
+            let mut image = MetadataImage::default();
+            let now = PartitionState {
+                isr: [1, 2].into(),
+                ..PartitionState::new((1..=replicas).collect())
+            };
+            apply(&mut image, topic_records("t", vec![now]));
+            apply(
+                &mut image,
+                [
+                    registered(1, None),
+                    serves(1),
+                    registered(2, None),
+                    serves(2),
+                ],
+            );
+            let next = state_without_replica(&image, (image.topic("t").unwrap().id, 0), damaged, 2);
+            assert_eq!(next.map(|it| it.isr), expected.map(|node| [node].into()));
+        }
+    }
 
     #[test]
     fn a_delayed_copy_of_a_refused_proposal_adds_no_replica() {

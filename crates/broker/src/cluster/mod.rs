@@ -85,6 +85,7 @@ use crate::settings::Settings;
 
 pub use command::{Answer, Command, Registration};
 pub use isr::IsrProposal;
+pub(crate) use isr::state_without_replica;
 pub use links::{Links, Purpose};
 use locate::Relocations;
 use majority::Majority;

@@ -180,7 +180,7 @@ fn log_timed_elections(before: &MetadataImage, after: &MetadataImage) {
             event = "timed_election",
             node,
             partitions,
-            "leaders were elected without the vote of this node: it will save any records that they lack"
+            "leaders were elected without the vote of node {node}: it will save any records that they lack"
         );
     }
 }

@@ -5,7 +5,6 @@
 //! verified.* A replica that is damaged is repaired, and one that differs from the majority is copied again (`repair`).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use dlog_metadata::record::PartitionState;
 use dlog_storage::record::{BATCH_HEADER_BYTES, Batch, crc32c};
@@ -17,14 +16,12 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::message::{PeerAnswer, PeerRequest};
 pub use crate::cluster::message::{Read, RecordRange, Sum};
 use crate::cluster::{Cluster, Purpose};
+use crate::repair::peer_check;
 use crate::state::BrokerState;
 use crate::topics::TopicError;
 
 /// Size of one read, in bytes.
 const READ_BYTES: usize = 1 << 20;
-
-/// Timeout for reading a piece.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A replica that differs from its leader, or that could not be compared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +49,7 @@ pub struct Verified {
 fn read(log: &Log, piece: &RecordRange) -> Result<Sum, StorageError> {
     let (until, limit) = match piece.to {
         Some(to) => (to, ReadLimit::End),
-        None => (RecordRange::LOG_END, ReadLimit::Acknowledged),
+        None => (i64::MAX, ReadLimit::Acknowledged),
     };
     let from = piece.from.max(log.local_start_offset());
     let mut sum = Sum {
@@ -62,7 +59,7 @@ fn read(log: &Log, piece: &RecordRange) -> Result<Sum, StorageError> {
         crc: 0,
         has_holes: from < log.holes_before() || log.config().cleanup.compact,
     };
-    while sum.to < until && (until != RecordRange::LOG_END || sum.bytes < RecordRange::MAX_BYTES) {
+    while sum.to < until && (piece.to.is_some() || sum.bytes < RecordRange::MAX_BYTES) {
         let slice = log.read_range(sum.to, READ_BYTES, limit)?;
         let bytes = slice.to_bytes();
         let mut rest = bytes.map_err(|error| StorageError::io("read", log.dir(), error))?;
@@ -90,19 +87,15 @@ fn read(log: &Log, piece: &RecordRange) -> Result<Sum, StorageError> {
 
 /// Reads a piece of this node's replica. If it is damaged, it is repaired.
 pub(crate) async fn read_here(state: &Arc<BrokerState>, piece: RecordRange) -> Read {
-    let topic = state.partitions.topic_by_id(piece.topic);
-    let partition = topic.and_then(|topic| topic.partition(piece.partition).cloned());
-    let Some(partition) = partition else {
+    let Some(partition) = state.partitions.by_key((piece.topic, piece.partition)) else {
         return Read::Nothing("it does not have the partition yet".to_owned());
     };
     let Ok(log) = partition.log().cloned() else {
         return Read::Nothing(partition.offline_reason().unwrap_or_default());
     };
-    if piece.to == Some(RecordRange::LOG_END)
-        && let Some(damage) = partition.first_damage()
-    {
-        // Another replica is about to be deleted. The page cache could hide damage that the scrubber has found on the disk.
-        return Read::Damaged(damage.reason);
+    if piece.to == Some(RecordRange::LOG_END) {
+        let checked = peer_check::respond(state, &partition, piece.from).await;
+        return checked.unwrap_or_else(|error| Read::Nothing(error.to_string()));
     }
     let read = state.run_blocking(move || read(&log, &piece)).await;
     match read {
@@ -180,7 +173,8 @@ impl Cluster {
             Read::Damaged(reason) => {
                 let node = leader;
                 return Ok(Verified {
-                    next: Some(from),
+                    // The client repeats the range until the leader is repaired or replaced, which needs another replica.
+                    next: (now.replicas.len() > 1).then_some(from),
                     bytes: 0,
                     findings: vec![Finding {
                         node,
@@ -307,7 +301,7 @@ impl Cluster {
     }
 
     async fn ask_of_checks(&self, node: i32, request: &PeerRequest) -> std::io::Result<PeerAnswer> {
-        self.ask_node(node, Purpose::Checks, request, READ_TIMEOUT)
+        self.ask_node(node, Purpose::Checks, request, RecordRange::TIMEOUT)
             .await
     }
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use dlog_controller::{ControllerError, StoredMetadata, VoterId};
 use dlog_env::task::run_blocking;
 use dlog_metadata::MetadataError;
-use dlog_storage::LogEnv;
 use dlog_storage::disk::{self, Disk};
+use dlog_storage::{LogEnv, integrity};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
@@ -121,6 +121,19 @@ fn describe_damage(error: &BrokerError) -> Option<String> {
             Some(format!("{}: {reason}", path.display()))
         }
         ControllerError::MissingVote { path } => Some(format!("{} is missing", path.display())),
+        ControllerError::Storage(cause) if integrity::is_unreadable(cause) => {
+            Some(error.to_string())
+        }
+        ControllerError::Io {
+            operation: "read" | "open",
+            source,
+            ..
+        }
+        | ControllerError::Metadata(MetadataError::Snapshot {
+            operation: "read" | "open",
+            source,
+            ..
+        }) if integrity::is_media_error(source) => Some(error.to_string()),
         _ => None,
     }
 }

@@ -21,6 +21,7 @@ use crate::error::{BrokerError, Result};
 use crate::guard;
 use crate::identity::{self, Identity};
 use crate::metrics::Metrics;
+use crate::partitions::FlushedPartitions;
 use crate::partitions::folders;
 
 /// A locked data folder with its owner.
@@ -34,7 +35,7 @@ pub(crate) struct Folder {
     pub(super) journal: Arc<Journal>,
     pub(crate) disk_watch: Arc<DiskWatch>,
     pub(super) lost: LostData,
-    /// Whether the last server closed all its logs.
+    /// Whether the last server closed all its logs, and their list is intact.
     pub(super) stopped_cleanly: bool,
     pub(super) lock: Box<dyn DirLock>,
     pub(super) owner: Owner,
@@ -80,7 +81,8 @@ impl Folder {
             }
             owner => (owner?, None),
         };
-        let stopped_cleanly = Mark::read(&*logs.disk, &dir)?.is_none();
+        let stopped_cleanly = Mark::read(&*logs.disk, &dir)?.is_none()
+            && FlushedPartitions::is_intact(&*logs.disk, &dir);
         let (journal, lost) = journal::start(&logs, &dir, &process.boot, &config.settings)?;
         let disk_watch = Arc::new(DiskWatch::open(&logs, &dir));
         Ok(Self {

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use dlog_controller::elections::LostData;
 use dlog_storage::disk::{self, Disk};
+use dlog_storage::integrity::read_or_zeros;
 use dlog_storage::{LastUse, StorageError};
 
 const FILE: &str = "running";
@@ -40,7 +41,7 @@ impl Mark {
     /// Reads the file; `None` after an orderly stop.
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
         let path = dir.join(FILE);
-        let bytes = match disk::read_file(disk, &path, MAX_BYTES) {
+        let bytes = match read_or_zeros(disk, &path, MAX_BYTES) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|error| StorageError::io("read", &path, error))?,
         };

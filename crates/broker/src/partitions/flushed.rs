@@ -14,9 +14,9 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dlog_storage::StorageError;
-use dlog_storage::disk::{self, DirHandle, Disk, DiskFile, ExpectedUse, OpenMode};
+use dlog_storage::disk::{self, DirHandle, Disk, DiskFile, OpenMode};
 use dlog_storage::record::crc32c;
+use dlog_storage::{StorageError, integrity};
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
@@ -85,10 +85,7 @@ impl FlushedPartitions {
         found: impl FnOnce() -> io::Result<Vec<Entry>>,
     ) -> io::Result<Self> {
         let path = data_dir.join(FILE);
-        if let Ok(file) = disk.open(&path, OpenMode::Read) {
-            // After a failed sync, the page cache contains lines that are not on the disk.
-            file.advise(ExpectedUse::NotSoon, 0, 0);
-        }
+        integrity::reconcile_file(&**disk, &path);
         let mut is_new = false;
         let (entries, is_tidy) = match disk::read_file(&**disk, &path, MAX_BYTES) {
             Ok(bytes) => {
@@ -111,6 +108,10 @@ impl FlushedPartitions {
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 is_new = true;
+                (found()?, false)
+            }
+            Err(error) if integrity::is_media_error(&error) => {
+                tracing::warn!(event = "file_damaged", path = %path.display(), %error, "the disk cannot read the file, so it is rebuilt from the partition directories");
                 (found()?, false)
             }
             Err(error) => return Err(error),
@@ -144,6 +145,12 @@ impl FlushedPartitions {
             state: Mutex::new(state),
             written: Condvar::new(),
         })
+    }
+
+    /// Whether the file exists without a damaged line. Otherwise a lost log may be taken for a new one.
+    pub(crate) fn is_intact(disk: &dyn Disk, data_dir: &Path) -> bool {
+        disk::read_file(disk, &data_dir.join(FILE), MAX_BYTES)
+            .is_ok_and(|it| parse(&it).damaged == 0)
     }
 
     /// Whether something of the partition was ever flushed.

@@ -7,7 +7,8 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
 use dlog_metadata::{MetadataImage, TopicImage, before_raft};
-use dlog_storage::disk::{self, Disk, OpenMode};
+use dlog_storage::disk::{Disk, OpenMode};
+use dlog_storage::integrity::read_or_zeros;
 use uuid::Uuid;
 
 use super::case::are_twins;
@@ -83,7 +84,7 @@ pub(crate) enum Owner {
 /// # Errors
 /// The operating system's error.
 pub(crate) fn owner(disk: &dyn Disk, dir: &Path) -> io::Result<Option<Owner>> {
-    let text = match disk::read_file(disk, &dir.join(PARTITION_METADATA), 4096) {
+    let text = match read_or_zeros(disk, &dir.join(PARTITION_METADATA), 4096) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
             return Ok(Some(Owner::Damaged));

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_storage::disk::{self, OpenMode};
+use dlog_storage::integrity::ReplicaContext;
 use dlog_storage::{History, Journal, Log, LogConfig, LogEnv, NoteFirstFlush, StorageError};
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -100,11 +101,13 @@ impl Opener<'_> {
     ) -> Result<Arc<Log>, Unopened> {
         let history = self.claim_folder(dir, topic, index)?;
         let replicated = topic.partition(index).filter(|now| now.replicas.len() > 1);
-        let max_epoch = replicated.map(|now| now.leader_epoch);
+        let replica = ReplicaContext {
+            max_epoch: replicated.map(|now| now.leader_epoch),
+            has_in_sync_peer: replicated
+                .is_some_and(|now| now.isr.iter().any(|it| *it != self.node_id)),
+        };
         // The storage engine logs the result of the recovery.
-        let (log, _) = self
-            .journal
-            .open_replica(dir, config, &history, max_epoch)?;
+        let (log, _) = self.journal.open_replica(dir, config, &history, replica)?;
         Ok(log)
     }
 

@@ -53,6 +53,8 @@ pub(crate) struct Unopened {
     pub(super) can_retry: bool,
     /// Whether records are damaged or gone.
     pub(super) is_damaged: bool,
+    /// Whether the disk cannot read a file. This counts as damage only if it lasts.
+    is_unreadable: bool,
     /// The base offset of the segment that could not be read.
     segment: Option<i64>,
 }
@@ -63,6 +65,7 @@ impl Unopened {
             reason,
             can_retry: false,
             is_damaged: false,
+            is_unreadable: false,
             segment: None,
         }
     }
@@ -86,9 +89,15 @@ impl From<StorageError> for Unopened {
             reason: error.to_string(),
             can_retry: matches!(error, StorageError::Io { .. }) && !error.is_failed_sync(),
             is_damaged: error.is_damage(),
-            segment: integrity::segment_of(&error),
+            is_unreadable: integrity::is_unreadable(&error),
+            segment: integrity::segment_of(&error).filter(|_| !concerns_index(&error)),
         }
     }
+}
+
+/// Whether an I/O error concerns a file that the repair of a segment would not replace.
+fn concerns_index(error: &StorageError) -> bool {
+    matches!(error, StorageError::Io { path, .. } if path.extension().is_some_and(|it| it != "log"))
 }
 
 /// The identity of a partition.
@@ -234,6 +243,24 @@ impl Partition {
         unopened
             .as_ref()
             .is_some_and(|unopened| unopened.is_damaged)
+    }
+
+    /// Whether it could not be opened because the disk cannot read a file.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        self.unopened
+            .lock()
+            .as_ref()
+            .is_some_and(|it| it.is_unreadable)
+    }
+
+    /// Ends the attempts to open it, so that its files can be repaired. Returns `false` if it is open. The topic must be locked.
+    pub(crate) fn stop_open_attempts(&self) -> bool {
+        let mut slot = self.unopened.lock();
+        let Some(unopened) = slot.as_mut() else {
+            return false;
+        };
+        unopened.can_retry = false;
+        true
     }
 
     /// The base offset of the segment that keeps the log from opening.

@@ -174,7 +174,7 @@ fn counts_before_flush(log: &Log) -> bool {
 }
 
 /// Records before this offset are as safe in this log as the topic's flush policy asks for.
-fn safe_end(log: &Log) -> i64 {
+pub(super) fn safe_end(log: &Log) -> i64 {
     let (durable_end, end) = (log.durable_end(), log.log_end_offset());
     if durable_end != end && counts_before_flush(log) {
         end

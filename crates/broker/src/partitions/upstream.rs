@@ -54,6 +54,14 @@ pub enum CopyError {
 }
 
 impl CopyError {
+    /// Whether a batch has a wrong checksum, offset or epoch, which points to the leader's disk.
+    pub(crate) fn is_invalid_batch(&self) -> bool {
+        matches!(
+            self,
+            Self::Record(_) | Self::Storage(StorageError::Record(_))
+        )
+    }
+
     /// Whether the leader epoch is over. Then this node gets another role in a moment.
     pub(crate) fn is_over(&self) -> bool {
         let fenced = |error: &RecordError| matches!(error, RecordError::FencedLeaderEpoch { .. });

@@ -3,8 +3,10 @@
 use dlog_metadata::MetadataImage;
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_replication::election::Vote;
-use dlog_replication::{NodeId, ReplicaRole};
+use dlog_replication::{Leadership, NodeId, ReplicaRole};
+use dlog_storage::planted::{Fault, is_planted};
 
+use super::role::safe_end;
 use super::{Partition, state_in};
 
 /// Number of leader epochs in a vote. They show whether a replica outside the ISR has diverged.
@@ -14,7 +16,8 @@ impl Partition {
     /// Whether the replica waits for a leader in this epoch. Its log then accepts nothing from an earlier leader, so it may vote.
     pub(crate) fn is_waiting_in(&self, epoch: i32) -> bool {
         let standing = self.standing();
-        standing.part == ReplicaRole::Wait && standing.state.leader_epoch == epoch
+        (standing.part == ReplicaRole::Wait && standing.state.leader_epoch == epoch)
+            || is_planted(Fault::UnfencedVote)
     }
 
     /// Whether the replica on `node` is a verified member of the ISR in this metadata.
@@ -26,15 +29,24 @@ impl Partition {
     /// The end of the log; `None` if it is offline.
     pub(crate) fn vote(&self) -> Option<Vote> {
         let log = self.log().ok().filter(|it| it.offline_reason().is_none())?;
-        let mut epochs = log.leader_epochs();
+        // Records that were copied again after a loss count only once they are flushed.
+        let (end, mut epochs) = (safe_end(log), log.leader_epochs());
+        epochs.retain(|(_, start)| *start < end);
         epochs.drain(..epochs.len().saturating_sub(MAX_EPOCHS));
-        let end = log.log_end_offset();
         Some(Vote { end, epochs })
     }
 
     /// Whether this node leads in `epoch`, and the follower has reported all committed records in this registration.
     pub(crate) fn has_verified(&self, epoch: i32, follower: NodeId, registered: i64) -> bool {
-        self.with_leadership(|it| it.epoch() == epoch && it.has_verified(follower, registered))
-            == Some(true)
+        let first = if is_planted(Fault::StaleVerification) {
+            0
+        } else {
+            registered
+        };
+        let has_verified = |leadership: &mut Leadership| {
+            leadership.epoch() == epoch
+                && (first..=registered).any(|it| leadership.has_verified(follower, it))
+        };
+        is_planted(Fault::EarlyVerification) || self.with_leadership(has_verified) == Some(true)
     }
 }

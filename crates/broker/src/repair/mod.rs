@@ -6,13 +6,17 @@
 //! | a read has failed | its segment is verified; `scrubber` verifies all segments periodically |
 //! | a segment is damaged | `segment` fetches the damaged batches from other replicas |
 //! | no replica can supply them, as in a compacted range | `replacement` copies the whole log |
+//! | a bad sector keeps the log from opening | it is repaired or copied like a damaged one |
 //! | the log is offline after an I/O error | it is recovered as after a crash |
 //!
 //! *No file is replaced or deleted before a sound copy of its records has been verified.*
 
+pub(crate) mod peer_check;
 mod replacement;
 pub(crate) mod scrubber;
 pub(crate) mod segment;
+mod state_file;
+mod unrepaired;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,6 +36,7 @@ use crate::host::HostState;
 use crate::partitions::Partition;
 use crate::reconcile;
 use segment::Outcome;
+use unrepaired::Unrepaired;
 
 /// Interval of the checks of a faulty replica.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,22 +53,28 @@ const PARALLEL_REPAIRS: usize = 2;
 /// Attends to each partition that reports a fault.
 pub(crate) async fn run(state: Arc<HostState>, mut faulty: UnboundedReceiver<Arc<Partition>>) {
     let slots = Semaphore::new(PARALLEL_REPAIRS);
+    let unrepaired = Unrepaired::load(&state).await;
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
             () = state.stopping.cancelled() => return,
             Some(()) = running.next() => {}
-            Some(partition) = faulty.recv() => running.push(attend(&state, partition, &slots)),
+            Some(partition) = faulty.recv() => running.push(attend(&state, partition, &slots, &unrepaired)),
         }
     }
 }
 
-async fn attend(state: &Arc<HostState>, partition: Arc<Partition>, slots: &Semaphore) {
+async fn attend(
+    state: &Arc<HostState>,
+    partition: Arc<Partition>,
+    slots: &Semaphore,
+    unrepaired: &Unrepaired,
+) {
     tokio::select! {
         biased;
         () = hand_over_while_failing(state, &partition) => {}
-        () = repair_until_resolved(state, &partition, slots) => partition.report(),
+        () = repair_until_resolved(state, &partition, slots, unrepaired) => partition.report(),
     }
 }
 
@@ -76,7 +87,7 @@ async fn hand_over_while_failing(state: &HostState, partition: &Arc<Partition>) 
         let failure = offline.or_else(|| partition.lasting_failure());
         match &failure {
             Some(error) if !was_failing => {
-                let cause = if partition.is_damaged() {
+                let cause = if partition.is_damaged() || partition.first_damage().is_some() {
                     Cause::DamagedLog
                 } else {
                     Cause::FailingIo
@@ -112,6 +123,7 @@ async fn repair_until_resolved(
     state: &Arc<HostState>,
     partition: &Arc<Partition>,
     slots: &Semaphore,
+    unrepaired: &Unrepaired,
 ) {
     let began = Instant::now();
     while state
@@ -123,6 +135,10 @@ async fn repair_until_resolved(
         let attempt_began = Instant::now();
         if let Err(error) = Box::pin(attempt(state, partition, began.elapsed())).await {
             tracing::debug!(partition = partition.name(), %error, "a repair has failed and will be retried");
+        } else {
+            unrepaired
+                .set(state, partition.key(), damaged_segments(partition))
+                .await;
         }
         drop(slot);
         if partition.finish_repair() {
@@ -138,11 +154,7 @@ async fn repair_until_resolved(
 async fn attempt(state: &Arc<HostState>, partition: &Arc<Partition>, age: Duration) -> Result<()> {
     let mut needs_copy = partition.with_faults(|faults| faults.needs_copy);
     if partition.is_damaged() {
-        let outcome = match partition.unopened_segment() {
-            Some(base_offset) => segment::repair(state, partition, base_offset).await?,
-            None => Outcome::Impossible,
-        };
-        match outcome {
+        match repair_unopened_segment(state, partition).await? {
             Outcome::Repaired { fetched_bytes: 1.. } => return reopen(state, partition).await,
             Outcome::Postponed => {}
             // Without a fetched batch, the same error would occur again.
@@ -150,15 +162,46 @@ async fn attempt(state: &Arc<HostState>, partition: &Arc<Partition>, age: Durati
         }
     } else if partition.offline_reason().is_none() {
         needs_copy |= repair_open_log(state, partition).await?;
-    } else if age >= RETRY_INTERVAL && !partition.can_retry_open() && partition.has_other_replicas()
-    {
-        return reopen(state, partition).await;
+    } else if age >= RETRY_INTERVAL && partition.has_other_replicas() {
+        if partition.is_unreadable() {
+            return repair_unreadable_log(state, partition).await;
+        } else if !partition.can_retry_open() {
+            return reopen(state, partition).await;
+        }
     }
     // If the disk refuses the deletion, the replica is reopened as damaged. Each attempt begins a leader epoch, so it waits first.
     if needs_copy && partition.has_other_replicas() && age >= CHECK_INTERVAL {
         replacement::replace(state, partition).await;
     }
     Ok(())
+}
+
+async fn repair_unopened_segment(state: &HostState, partition: &Arc<Partition>) -> Result<Outcome> {
+    match partition.unopened_segment() {
+        Some(base_offset) => segment::repair(state, partition, base_offset).await,
+        None => Ok(Outcome::Impossible),
+    }
+}
+
+/// Replaces the file that the disk cannot read. The log is then reopened in any case, because the error may have ended.
+async fn repair_unreadable_log(state: &Arc<HostState>, partition: &Arc<Partition>) -> Result<()> {
+    let (host, unopened) = (state.clone(), partition.clone());
+    let is_unopened = blocking(state, move || {
+        let _changing = host.partitions.changing.topic(&unopened.topic);
+        Ok(unopened.stop_open_attempts())
+    });
+    if !is_unopened.await? {
+        return Ok(());
+    }
+    let outcome = repair_unopened_segment(state, partition).await;
+    if matches!(outcome, Ok(Outcome::Impossible)) {
+        replacement::replace(state, partition).await;
+    }
+    reopen(state, partition).await
+}
+
+fn damaged_segments(partition: &Arc<Partition>) -> Vec<i64> {
+    partition.with_faults(|faults| faults.damaged.keys().copied().collect())
 }
 
 /// Verifies the suspect segments, and repairs the damaged ones. Returns whether the whole log must be copied.
@@ -172,9 +215,8 @@ async fn repair_open_log(state: &Arc<HostState>, partition: &Arc<Partition>) -> 
         )
         .await?;
     }
-    let damaged: Vec<_> = partition.with_faults(|faults| faults.damaged.keys().copied().collect());
     let mut needs_copy = false;
-    for base in damaged {
+    for base in damaged_segments(partition) {
         let outcome = segment::repair(state, partition, base).await?;
         // Retention or a truncation may also have removed the damage.
         if verify(state, partition, base..base + 1).await? {
@@ -224,6 +266,7 @@ async fn scrub_step(
             .partitions
             .disk_faults
             .record(Cause::DamagedLog, describe(partition, damage));
+        state.metrics.damaged_on_disk.inc();
     }
     Ok(result)
 }
@@ -232,7 +275,7 @@ async fn scrub_step(
 pub(crate) fn describe(partition: &Partition, damage: &DamagedSegment) -> String {
     let (first, last) = (damage.offsets.start, damage.offsets.end - 1);
     format!(
-        "{} is damaged within offsets {first} to {last}: {}",
+        "damage was found in {} within offsets {first} to {last}: {}",
         partition.name(),
         damage.reason
     )

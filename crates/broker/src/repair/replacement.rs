@@ -4,23 +4,30 @@
 //! ISR in a new leader epoch, so that the progress that it had reported no longer counts. Until then it reports no new progress.*
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use crate::cluster::message::{Read, RecordRange};
-use crate::cluster::{Command, PeerAnswer, PeerRequest, Purpose};
+use dlog_storage::planted::{Fault, is_planted};
+
+use super::peer_check;
+use crate::cluster::{Command, state_without_replica};
 use crate::host::HostState;
 use crate::partitions::{Partition, state_in};
 use crate::reconcile;
 
-/// Time limit for another replica to read one range.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+const TOO_FEW_IN_SYNC: &str = "too few other replicas are in sync";
 
 /// Replaces a damaged replica, if that is safe now.
 pub(super) async fn replace(state: &Arc<HostState>, partition: &Arc<Partition>) {
     let (own, topic, index) = (state.node_id(), &partition.topic, partition.index);
+    let postpone = |reason: &str| {
+        tracing::warn!(event = "replica_damaged", %topic, partition = index, "a damaged replica is not replaced yet: {reason}");
+    };
+    // The controller decides this later. Checking it here avoids reading a peer's whole log for a refusal.
+    let min_insync = partition.standing().min_insync;
+    if state_without_replica(&state.image(), partition.key(), own, min_insync).is_none() {
+        return postpone(TOO_FEW_IN_SYNC);
+    }
     if !has_sound_peer(state, partition).await {
-        tracing::warn!(event = "replica_damaged", %topic, partition = index, "a damaged replica is not replaced yet: no other in-sync replica can be read completely");
-        return;
+        return postpone("no other in-sync replica can be read completely");
     }
     partition.set_reports_paused(true);
     let command = Command::ReplaceReplica {
@@ -32,8 +39,7 @@ pub(super) async fn replace(state: &Arc<HostState>, partition: &Arc<Partition>) 
         state_in(&state.image(), partition.key()).is_some_and(|(_, now)| now.is_dispensable(own));
     if decided.is_err() || !is_dispensable {
         partition.set_reports_paused(false);
-        tracing::warn!(event = "replica_damaged", %topic, partition = index, "a damaged replica is not replaced yet: too few other replicas are in sync");
-        return;
+        return postpone(TOO_FEW_IN_SYNC);
     }
     tracing::warn!(event = "replica_damaged", %topic, partition = index, reason = partition.offline_reason(), "a damaged replica is deleted, and copied again from its leader");
     let (host, old) = (state.clone(), partition.clone());
@@ -54,35 +60,11 @@ async fn has_sound_peer(state: &HostState, partition: &Partition) -> bool {
     });
     peers.sort_by_key(|node| Some(*node) != now.leader);
     for peer in peers {
-        if is_sound(state, peer, partition).await {
+        if is_planted(Fault::UncheckedPeer)
+            || peer_check::is_sound(&state.cluster, peer, partition.key()).await
+        {
             return true;
         }
     }
     false
-}
-
-/// Has another node verify the checksums of its whole replica.
-async fn is_sound(state: &HostState, peer: i32, partition: &Partition) -> bool {
-    let (topic, partition) = partition.key();
-    let mut from = 0;
-    loop {
-        // This includes uncommitted records: after a restart, the high watermark may be waiting for the damaged replica.
-        let request = PeerRequest::Read(RecordRange {
-            topic,
-            partition,
-            from,
-            to: Some(RecordRange::LOG_END),
-        });
-        match state
-            .cluster
-            .ask_node(peer, Purpose::Checks, &request, READ_TIMEOUT)
-            .await
-        {
-            Ok(PeerAnswer::Read(Read::Sum(sum))) if sum.bytes < RecordRange::MAX_BYTES => {
-                return true;
-            }
-            Ok(PeerAnswer::Read(Read::Sum(sum))) => from = sum.to,
-            _ => return false,
-        }
-    }
 }

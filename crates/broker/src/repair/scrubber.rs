@@ -5,18 +5,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_storage::StorageError;
 use dlog_storage::integrity::{Scrub, Scrubbed};
 use dlog_storage::planted::{Fault, is_planted};
-use dlog_storage::{StorageError, disk};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::{blocking, scrub_step};
+use super::{scrub_step, state_file};
 use crate::host::HostState;
 use crate::partitions::PartitionKey;
 
 const FILE: &str = "scrub-progress";
-const MAX_FILE_BYTES: u64 = 1 << 10;
 
 /// Time after a start in which the scrubber leaves the disk to replicas that catch up, unless its interval is shorter.
 const START_DELAY: Duration = Duration::from_secs(300);
@@ -44,7 +43,7 @@ pub(crate) async fn run(state: Arc<HostState>) {
         began.elapsed() >= START_DELAY.min(interval)
     })
     .await;
-    let mut progress = load(&state).await.unwrap_or_default();
+    let mut progress: Progress = state_file::load(&state, FILE).await;
     loop {
         if progress.next.is_none() {
             // The clock may have been set back.
@@ -56,10 +55,10 @@ pub(crate) async fn run(state: Arc<HostState>) {
         tracing::info!(
             event = "scrub_finished",
             bytes,
-            "all online partitions of this node were verified"
+            "the scrubber has finished a pass; any damage was logged as disk_fault"
         );
         progress.next = None;
-        save(&state, progress).await;
+        state_file::save(&state, FILE, &progress).await;
         sleep(CHECK_INTERVAL).await;
     }
 }
@@ -111,7 +110,7 @@ async fn run_pass(state: &HostState, mut progress: Progress) -> u64 {
             total_bytes += bytes;
             if saved_at.elapsed() >= SAVE_INTERVAL {
                 (progress.next, saved_at) = (Some((key, scrub.resume_offset())), Instant::now());
-                save(state, progress).await;
+                state_file::save(state, FILE, &progress).await;
             }
             let rate = state.settings().integrity.dlog_scrub_bytes_per_second;
             sleep(Duration::from_secs_f64(
@@ -121,23 +120,4 @@ async fn run_pass(state: &HostState, mut progress: Progress) -> u64 {
         }
     }
     total_bytes
-}
-
-async fn load(state: &HostState) -> Option<Progress> {
-    let (disk, path) = (state.env.disk.clone(), state.config.data_dir.join(FILE));
-    let read = state.run_blocking(move || disk::read_file(&*disk, &path, MAX_FILE_BYTES));
-    serde_json::from_slice(&read.await.ok()?.ok()?).ok()
-}
-
-async fn save(state: &HostState, progress: Progress) {
-    let (disk, path) = (state.env.disk.clone(), state.config.data_dir.join(FILE));
-    // Cannot fail: the value consists of numbers and an id.
-    let json = serde_json::to_vec(&progress).unwrap_or_default();
-    let write = move || {
-        disk::replace_file(&*disk, &path, &json)
-            .map_err(|error| StorageError::io("write", &path, error))
-    };
-    if let Err(error) = blocking(state, write).await {
-        tracing::debug!(%error, "the progress of the scrubber is not saved");
-    }
 }

@@ -1,13 +1,14 @@
 //! Repairs one segment with batches from other replicas, and supplies such batches to them.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use dlog_storage::Result;
 use dlog_storage::integrity::{self, SegmentRepair};
+use dlog_storage::{Result, StorageError};
 
 use super::blocking;
 use crate::cluster::message::RecordRange;
@@ -60,7 +61,12 @@ pub(super) async fn repair(
             .admit(state, it.missing_bytes() as usize)
             .is_ok()
     };
-    let Some(mut repair) = begun.await?.filter(has_space) else {
+    let begun = match begun.await {
+        // The whole directory is missing.
+        Err(StorageError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => None,
+        begun => begun?,
+    };
+    let Some(mut repair) = begun.filter(has_space) else {
         return Ok(Outcome::Impossible);
     };
     let mut fetched_bytes = 0;

@@ -2,9 +2,12 @@
 //!
 //! *The log refuses to append, truncate and delete in a leader epoch that is over.*
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_replication::truncation_offset;
+use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::{Batch, BatchHeader, RecordError};
 use dlog_storage::{AppendMode, Log, OffloadedPrefix, StorageError, integrity};
 use kafka_protocol::ResponseError;
@@ -74,6 +77,7 @@ impl Step {
 /// When the leader answers with an error, or its answer is invalid.
 pub(super) fn read(
     log: &Log,
+    epoch: i32,
     accepted: Option<Compacted>,
     is_in_isr: impl FnOnce() -> bool,
     data: &mut PartitionAnswer,
@@ -101,7 +105,10 @@ pub(super) fn read(
         // Otherwise keys that were deleted while this replica was away would reappear.
         return Ok(Step::Disk(DiskStep::BeginAt(data.log_start)));
     }
-    let records = whole_batches(std::mem::take(&mut data.records))?;
+    let records = whole_batches(
+        std::mem::take(&mut data.records),
+        log.latest_epoch().unwrap_or(-1)..=epoch,
+    )?;
     if records.is_empty() {
         return Ok(Step::Append(records));
     }
@@ -138,7 +145,9 @@ fn has_nothing_left(log: &Log, leader_start: i64) -> bool {
 }
 
 /// The whole batches at the beginning, whose checksums are right. A range of a log may end inside a batch.
-fn whole_batches(mut records: Bytes) -> Result<Bytes, RecordError> {
+/// `epochs` reaches from the epoch of the last record here to the current one.
+fn whole_batches(mut records: Bytes, epochs: RangeInclusive<i32>) -> Result<Bytes, RecordError> {
+    let (mut before_last, mut last) = (*epochs.start(), *epochs.start());
     let mut rest = &records[..];
     while !rest.is_empty() {
         let header = match BatchHeader::parse(rest) {
@@ -149,10 +158,26 @@ fn whole_batches(mut records: Bytes) -> Result<Bytes, RecordError> {
             break;
         };
         header.verify_crc(batch)?;
+        check_epoch(before_last, last, header.partition_leader_epoch)?;
+        (before_last, last) = (last, header.partition_leader_epoch);
     }
+    check_epoch(before_last, last, *epochs.end())?;
     let whole_bytes = records.len() - rest.len();
     records.truncate(whole_bytes);
     Ok(records)
+}
+
+/// Refuses a leader epoch that exceeds both its neighbours. No checksum covers that field, and a flipped bit would enter the epoch
+/// history of this log. An epoch that is too low does not, so the scrubber can repair it.
+fn check_epoch(previous: i32, epoch: i32, next: i32) -> Result<(), RecordError> {
+    if (previous..epoch).contains(&next) {
+        return Err(RecordError::BadField {
+            field: "the leader epoch",
+            value: epoch.into(),
+            allowed: "at most that of the next batch and of the partition",
+        });
+    }
+    Ok(())
 }
 
 /// Appends records as they came. The disk guard must have admitted them.
@@ -186,7 +211,9 @@ impl DiskStep {
                 let cut = partition.while_following(epoch, |log| {
                     let own_end = |epoch| log.end_offset_for_epoch(epoch);
                     let to = truncation_offset(diverging, log.log_end_offset(), own_end);
-                    save_if_committed(replication, partition, log, to);
+                    if !is_planted(Fault::UnsavedTruncation) {
+                        save_if_committed(replication, partition, log, to);
+                    }
                     truncate(log, to)
                 });
                 let (from, to) = cut?;
@@ -280,7 +307,7 @@ mod tests {
             },
             ..PartitionAnswer::default()
         };
-        let step = read(&log, None, || false, &mut answer).unwrap();
+        let step = read(&log, 0, None, || false, &mut answer).unwrap();
         assert!(matches!(step, Step::Disk(DiskStep::BeginAt(0))), "{step:?}");
     }
 
@@ -290,13 +317,13 @@ mod tests {
         builder.push(1, None, Some(b"value"), &[]).unwrap();
         let one = builder.build().unwrap();
         let two = [&one[..], &one[..]].concat();
-        assert_eq!(whole_batches(two.clone().into()).unwrap(), two);
+        assert_eq!(whole_batches(two.clone().into(), -1..=0).unwrap(), two);
         for len in [0, 5, one.len() - 1, one.len(), two.len() - 1] {
-            let whole = whole_batches(Bytes::copy_from_slice(&two[..len])).unwrap();
+            let whole = whole_batches(Bytes::copy_from_slice(&two[..len]), -1..=0).unwrap();
             assert_eq!(whole.len(), len / one.len() * one.len());
         }
         let mut damaged = two;
         *damaged.last_mut().unwrap() ^= 1;
-        assert!(whole_batches(damaged.into()).is_err());
+        assert!(whole_batches(damaged.into(), -1..=0).is_err());
     }
 }

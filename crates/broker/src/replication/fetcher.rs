@@ -304,7 +304,7 @@ impl Fetcher {
         } else {
             tracing::debug!(%topic, partition, leader, %error, "a partition cannot be copied from its leader for now");
         }
-        if next == MAX_RETRY_PAUSE && copied.pause < next && matches!(error, CopyError::Record(_)) {
+        if next == MAX_RETRY_PAUSE && copied.pause < next && error.is_invalid_batch() {
             self.replication
                 .report_invalid_batch(leader, &copied.partition);
         }
@@ -530,7 +530,7 @@ impl Fetcher {
         let Ok(log) = partition.log() else { return };
         let own = self.replication.node.node_id();
         let is_in_isr = || partition.standing().is_in_sync(own);
-        let step = match copy::read(log, copied.accepted, is_in_isr, &mut data) {
+        let step = match copy::read(log, epoch, copied.accepted, is_in_isr, &mut data) {
             Ok(step) => step,
             Err(error) => return self.pause_after_error(slot, &error),
         };

@@ -46,13 +46,13 @@ use dlog_storage::Journal;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
-use crate::cluster::message::RecordRange;
-use crate::cluster::{self, Cluster, IsrProposal, PeerRequest, Purpose, Report};
+use crate::cluster::{self, Cluster, IsrProposal, Report};
 use crate::compaction::Compaction;
 use crate::node::NodeState;
 use crate::partitions::{
     FetchNotice, NextStep, Partition, PartitionKey, Partitions, Uncommitted, Upstream,
 };
+use crate::repair::peer_check;
 use crate::throttle::Throttle;
 pub(crate) use compacted::Compacted;
 pub(crate) use offloaded::LOCAL_START_TAG;
@@ -196,19 +196,11 @@ impl Replication {
 
     /// Has a leader verify the next records of a partition, which starts their repair. It sends them without verifying them.
     fn report_invalid_batch(&self, leader: NodeId, partition: &Partition) {
-        const TIMEOUT: Duration = Duration::from_secs(60);
-        let request = PeerRequest::Read(RecordRange {
-            topic: partition.topic_id,
-            partition: partition.index,
-            from: partition.log().map_or(0, |log| log.log_end_offset()),
-            to: Some(RecordRange::LOG_END),
-        });
-        let cluster = self.cluster.clone();
+        let from = partition.log().map_or(0, |log| log.log_end_offset());
+        let (cluster, key) = (self.cluster.clone(), partition.key());
         self.node.runtime.spawn(boxed(async move {
             // If the request is lost, the leader's scrubber finds the damage later.
-            let _ = cluster
-                .ask_node(leader, Purpose::Checks, &request, TIMEOUT)
-                .await;
+            peer_check::request(&cluster, leader, key, from).await;
         }));
     }
 

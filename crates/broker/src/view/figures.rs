@@ -56,10 +56,7 @@ fn collect(state: &BrokerState, lag: Option<&LagSnapshot>) -> Figures {
     Figures {
         release: dlog_env::release::name().to_owned(),
         disk: disk(state),
-        offline_replicas: {
-            let offline = offline::here(state);
-            offline.count + offline.damaged.len()
-        },
+        offline_replicas: offline::here(state).count,
         groups,
         groups_left_out,
         has_all_lags: lag.is_some_and(|lag| lag.left_out == 0 && lags.len() == measured.len()),

@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{PeerAnswer, PeerRequest, Purpose};
 use crate::internal_topics::is_internal;
-use crate::observe::status;
+use crate::observe::{offline, status};
 use crate::state::BrokerState;
 pub use events::events;
 pub(crate) use figures::figures_here;
@@ -100,10 +100,14 @@ async fn ask_nodes(state: &Arc<BrokerState>) {
             true => ask(state, node).await,
             false => Err(Contact::Silent),
         };
+        let has_responded = answer.is_ok();
         answers.send_modify(|answers| match answer {
             Ok(figures) => answers.readings.answered(node, figures, state.now_ms()),
             Err(contact) => answers.readings.missed(node, contact),
         });
+        if has_responded {
+            update_storage_faults(state, node).await;
+        }
     });
     join_all(asking).await;
     answers.send_modify(|answers| {
@@ -124,6 +128,34 @@ async fn ask(state: &Arc<BrokerState>, node: i32) -> Result<Figures, Contact> {
         Ok(PeerAnswer::Unavailable(_)) => Err(Contact::OlderRelease),
         _ => Err(Contact::Silent),
     }
+}
+
+async fn update_storage_faults(state: &BrokerState, node: i32) {
+    let report = if node == state.node_id() {
+        offline::here(state)
+    } else {
+        let response =
+            state
+                .cluster
+                .ask_node(node, Purpose::View, &PeerRequest::Offline, ANSWER_TIMEOUT);
+        let Ok(PeerAnswer::Offline(report)) = response.await else {
+            return;
+        };
+        report
+    };
+    let faults: Vec<_> = report
+        .damaged
+        .into_iter()
+        .take(1)
+        .chain(report.disk_faults)
+        .collect();
+    state.view.answers.send_if_modified(|answers| {
+        if faults.is_empty() {
+            answers.storage_faults.remove(&node).is_some()
+        } else {
+            answers.storage_faults.insert(node, faults.clone()) != Some(faults)
+        }
+    });
 }
 
 async fn check_majority(state: &BrokerState) {
@@ -178,6 +210,7 @@ fn make_snapshot(state: &BrokerState, answers: &Answers) -> Snapshot {
         };
         let mut snapshot = Snapshot::new(&facts, &answers.readings);
         snapshot.conditions = state.cluster.conditions(planner.image);
+        snapshot.storage_faults.clone_from(&answers.storage_faults);
         snapshot
     })
 }

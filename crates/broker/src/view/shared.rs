@@ -1,5 +1,6 @@
 //! The state that the tasks and the readers of the view share.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -53,6 +54,8 @@ pub(super) struct Answers {
     pub(super) readings: Readings,
     /// Whether the majority of the voters failed to answer in the last round.
     pub(super) has_lost_majority: bool,
+    /// See [`Snapshot::storage_faults`].
+    pub(super) storage_faults: BTreeMap<i32, Vec<String>>,
     /// When all nodes had answered or timed out for the last time.
     pub(super) round_ended: Option<Instant>,
 }

@@ -475,6 +475,12 @@ fn print(status: &Status) -> Result<()> {
     for reason in messages.into_iter().flatten() {
         write_line!(out, "{reason}")?;
     }
+    if !offline.damaged.is_empty() || !offline.disk_faults.is_empty() {
+        write_line!(
+            out,
+            "for storage faults, see docs/RUNBOOKS.md#a-disk-is-faulty"
+        )?;
+    }
     for node in &offline.silent {
         writeln!(out, "node {node} did not report its offline partitions")?;
     }

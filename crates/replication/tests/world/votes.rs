@@ -98,9 +98,13 @@ impl World {
 
     fn vote(&mut self, r: usize) {
         let me = &self.replicas[r];
-        let mut epochs: Vec<_> = me.log.iter().map(|(epoch, _)| *epoch).zip(0..).collect();
+        let mut epochs: Vec<_> = me.log[..me.durable]
+            .iter()
+            .map(|(epoch, _)| *epoch)
+            .zip(0..)
+            .collect();
         epochs.dedup_by_key(|(epoch, _)| *epoch);
-        let end = me.log.len() as i64;
+        let end = me.durable as i64;
         self.voting.votes[r] = Some((
             (self.now().leader_epoch, me.registration),
             Vote { end, epochs },

@@ -187,6 +187,13 @@ impl Shared {
         .await;
     }
 
+    /// Begins to move a partition to these nodes. Repeats the request until it succeeds.
+    pub async fn move_partition(&self, topic: &str, partition: i32, nodes: Vec<i32>) {
+        let client = self.connect().await;
+        self.retry(|| client.move_replicas(topic, vec![(partition, Some(nodes.clone()))]))
+            .await;
+    }
+
     /// Records that the process restarts. The results of its open operations are unknown.
     fn crash(&self, process: u32) {
         self.recorder.record(process, Phase::Info, Op::Crash);

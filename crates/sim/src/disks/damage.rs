@@ -14,6 +14,9 @@ const SECTOR_BYTES: usize = 512;
 /// The start of a batch that its checksum does not cover: base offset, length, leader epoch and magic byte.
 const UNCHECKED_BYTES: usize = 17;
 
+/// The content of a bad sector. It moves with its file and ends when it is overwritten, as a real one does.
+pub(super) const BAD_SECTOR: &[u8] = b"\xbaBAD\x5e\xc7\x02\xff";
+
 /// A change to a file that no process has made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
@@ -23,6 +26,8 @@ pub enum Damage {
     FlippedHeaderBit,
     /// One sector contains zeros.
     ZeroedSector,
+    /// Reads of one place fail with `EIO`.
+    BadSector,
     /// The file ends early.
     Truncated,
     /// The file ends at the start of a batch, so that it still looks valid. Other files become empty.
@@ -33,10 +38,11 @@ pub enum Damage {
 
 impl Damage {
     /// All kinds of damage.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::FlippedBit,
         Self::FlippedHeaderBit,
         Self::ZeroedSector,
+        Self::BadSector,
         Self::Truncated,
         Self::TruncatedAtBatch,
         Self::Deleted,
@@ -62,6 +68,11 @@ impl Damage {
             Self::ZeroedSector => {
                 let start = position - position % SECTOR_BYTES;
                 bytes[start..len.min(start + SECTOR_BYTES)].fill(0);
+            }
+            Self::BadSector => {
+                let start = position.min(len.saturating_sub(BAD_SECTOR.len()));
+                let end = len.min(start + BAD_SECTOR.len());
+                bytes[start..end].copy_from_slice(&BAD_SECTOR[..end - start]);
             }
             Self::Truncated | Self::TruncatedAtBatch => bytes.truncate(position),
             Self::Deleted => {

@@ -13,6 +13,7 @@ use dlog_storage::disk::{
 use parking_lot::Mutex;
 
 use super::FileKind;
+use super::damage::BAD_SECTOR;
 
 /// The groups of calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,12 +82,19 @@ pub struct CallFault {
 pub struct CallFaults {
     fault: Mutex<Option<CallFault>>,
     is_server_running: AtomicBool,
+    /// Whether reads must look for bad sectors.
+    has_bad_sectors: AtomicBool,
 }
 
 impl CallFaults {
     /// Begins or ends a fault.
     pub fn set(&self, fault: Option<CallFault>) {
         *self.fault.lock() = fault;
+    }
+
+    /// Makes reads of bad sectors fail from now on.
+    pub fn expect_bad_sectors(&self) {
+        self.has_bad_sectors.store(true, Ordering::Relaxed);
     }
 
     /// Runs a step of the server. Only these calls fail, because the checks between two steps read through the same open files.
@@ -231,7 +239,17 @@ impl DiskFile for Handle<Arc<dyn DiskFile>> {
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.attempt(Call::Read)?.read_at(buffer, position)
+        let len = self.attempt(Call::Read)?.read_at(buffer, position)?;
+        let faults = &self.disk.faults;
+        if faults.has_bad_sectors.load(Ordering::Relaxed)
+            && faults.is_server_running.load(Ordering::Relaxed)
+            && buffer[..len]
+                .windows(BAD_SECTOR.len())
+                .any(|it| it == BAD_SECTOR)
+        {
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
+        Ok(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -3,6 +3,7 @@
 mod damage;
 mod failing;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -63,6 +64,30 @@ pub fn files(disk: &SimDisk) -> io::Result<Vec<PathBuf>> {
         }
     }
     Ok(files)
+}
+
+/// The segments among `files`, in ascending order, by the directory of their partition.
+pub fn segments(mut files: Vec<PathBuf>) -> BTreeMap<PathBuf, Vec<PathBuf>> {
+    files.retain(|path| FileKind::of(path) == FileKind::Segment);
+    files.sort();
+    let mut logs = BTreeMap::<_, Vec<_>>::new();
+    for path in files {
+        logs.entry(path.with_file_name("")).or_default().push(path);
+    }
+    logs
+}
+
+/// The last segment of each partition among `files`.
+pub fn last_segments(files: Vec<PathBuf>) -> Vec<PathBuf> {
+    segments(files)
+        .into_values()
+        .filter_map(|mut it| it.pop())
+        .collect()
+}
+
+/// The directory of a partition.
+pub fn log_dir(topic: &str, index: i32) -> PathBuf {
+    Path::new(DATA_DIR).join(format!("{topic}-{index}"))
 }
 
 /// Evicts all clean pages from the page cache, as memory pressure does. Data that a failed sync did not write is then lost.

@@ -1,29 +1,34 @@
 //! The phase in which the disk of one node damages files or fails calls. No committed record may be lost.
 //!
 //! The cluster is healthy at the start, and all other disks are sound. So each partition has at most one bad replica, and the
-//! controller has at most one bad voter. A single server has no second copy, so its files are not damaged.
+//! controller has at most one bad voter. A single server has no second copy, so its files are not damaged. In one variant all
+//! replicas of a partition are damaged, each in another segment.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use dlog_broker::observe::offline;
 use dlog_env::SplitMix;
 use dlog_metadata::MetadataImage;
 
-use super::progress::{FOREVER_MS, Node, PARTITIONS, PulseLoad, TRIPLE, demands};
-use super::{HEAL_TIMEOUT_MS, World};
+use super::progress::{DOUBLE, FOREVER_MS, Node, PARTITIONS, PulseLoad, TRIPLE, demands};
+use super::{HEAL_TIMEOUT_MS, Task, World};
 use crate::disks::{self, Call, CallFault, DATA_DIR, Damage, Failure, FileKind, Files};
 use crate::faults::Fault;
 use crate::watch::report;
 
 /// The settings of the topics of this phase. They get sealed segments before the fault.
-const TOPIC_SETTINGS: &[(&str, &str)] = &[("segment.ms", "2000")];
+pub(super) const TOPIC_SETTINGS: &[(&str, &str)] = &[("segment.ms", "2000")];
 
 /// Longest time for which clients write between two steps, in ms.
 const MAX_WRITE_MS: u64 = 6_000;
 
+/// The approximate duration of a move, in ms.
+const MAX_MOVE_MS: u64 = 100;
+
 /// Time by which one node may start after the others, in ms. They elect leaders without it.
-const LATE_START_MS: u64 = 8_000;
+pub(super) const LATE_START_MS: u64 = 8_000;
 
 /// Time that a server gets for a clean shutdown, in ms.
 const SHUTDOWN_MS: u64 = 3_000;
@@ -80,20 +85,19 @@ fn draw_call_fault(random: &mut SplitMix, is_cluster: bool) -> CallFault {
     CallFault { failure, files }
 }
 
-/// The directories in which a node may have the only copy of a committed record.
+/// The paths on which the only copy of a committed record may depend.
 fn sole_copies(image: &MetadataImage, node: i32) -> Vec<PathBuf> {
-    let mut names = Vec::new();
+    let mut paths = Vec::new();
     for topic in image.topics() {
-        for (index, state) in topic.partitions.iter().enumerate() {
+        for (index, state) in (0..).zip(topic.partitions.iter()) {
             if state.isr.iter().all(|member| *member == node) {
-                names.extend([format!("{}-{index}", topic.name), "journal".to_owned()]);
+                paths.push(disks::log_dir(&topic.name, index));
+                // Without `runs`, the node cannot rule out that it was restored from a backup.
+                paths.extend(["journal", "runs"].map(|it| Path::new(DATA_DIR).join(it)));
             }
         }
     }
-    names
-        .iter()
-        .map(|name| Path::new(DATA_DIR).join(name))
-        .collect()
+    paths
 }
 
 impl World {
@@ -121,19 +125,49 @@ impl World {
         let load = self.begin_pulses(if is_cluster { 2..=3 } else { 1..=1 }, TOPIC_SETTINGS)?;
         self.let_clients_write()?;
         let faulty = self.draw_node(None)?;
-        match self.random.below(10) {
-            0..=3 if is_cluster => self.damage_stopped_node(faulty)?,
-            4 if is_cluster => self.damage_file(faulty)?,
-            5 if is_cluster => self.ignore_syncs(faulty)?,
+        let moves = self.begin_moves()?;
+        match self.random.below(20) {
+            0..=5 if is_cluster => self.damage_stopped_node(faulty)?,
+            6..=10 if is_cluster => self.lose_newest_records(faulty)?,
+            11 if is_cluster => self.lose_newest_metadata(faulty)?,
+            12 if is_cluster => self.damage_files(faulty)?,
+            13 if is_cluster => self.ignore_syncs(faulty)?,
+            14 if is_cluster => self.damage_each_replica()?,
             _ => self.fail_calls(faulty, &load)?,
         }
+        self.finish(&moves, "moving partitions")?;
         self.expect_progress(&demands(&load.pulses(), PROGRESS_BOUND_MS), 0)
             .context("after a disk fault")?;
         load.end();
         self.heal()?;
         self.wait_for_equal_replicas(HEAL_TIMEOUT_MS, "the repair")?;
-        self.machines[faulty.at].is_damaged = false;
+        self.machines
+            .iter_mut()
+            .for_each(|it| it.is_damaged = false);
         self.check_pulses(&load)
+    }
+
+    /// In some runs, moves the partitions with two replicas: one shortly before the fault, and the others during the repair.
+    fn begin_moves(&mut self) -> Result<Vec<Task>> {
+        let mut moves = Vec::new();
+        if self.machines.len() == 1 || self.random.chance(70) {
+            return Ok(moves);
+        }
+        for index in 0..PARTITIONS {
+            let first = self.draw_node(None)?;
+            let nodes = vec![first.id, self.draw_node(Some(first))?.id];
+            let (shared, delay_ms) = (
+                self.shared.clone(),
+                index as u64 * self.random.below(LATE_START_MS),
+            );
+            moves.push(self.begin("a move", async move {
+                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+                shared.move_partition(DOUBLE, index, nodes).await;
+            }));
+        }
+        let head_start_ms = self.random.below(MAX_MOVE_MS);
+        self.wait(head_start_ms)?;
+        Ok(moves)
     }
 
     fn let_clients_write(&mut self) -> Result<()> {
@@ -143,12 +177,9 @@ impl World {
 
     /// Stops the node or the whole cluster, and damages a file before the restart.
     fn damage_stopped_node(&mut self, faulty: Node) -> Result<()> {
-        let stopping = self.draw_stopping_nodes(faulty);
-        if stopping.len() > 1 && self.random.chance(40) {
-            // This node misses the newest records and metadata, so only one sound copy of them remains.
-            let lagging = self.draw_node(Some(faulty))?;
-            self.impose(Fault::Kill(FOREVER_MS), lagging);
-            self.wait(MAX_WRITE_MS)?;
+        let (all, stopping) = (self.nodes(), self.draw_stopping_nodes(faulty));
+        if self.random.chance(40) {
+            self.let_other_node_lag(faulty)?;
         }
         let stops = [Fault::Kill, Fault::Kill, Fault::PowerLoss, Fault::Restart];
         let stop = one_of(&stops, &mut self.random)(FOREVER_MS);
@@ -159,24 +190,123 @@ impl World {
             self.wait(SHUTDOWN_MS)?;
             self.machines[faulty.at].kill();
         }
-        self.damage_file(faulty)?;
-        self.start_in_any_order(&stopping)
+        self.damage_files(faulty)?;
+        self.start_in_any_order(&all, faulty)?;
+        if self.random.chance(30) {
+            let faults_ms = self.random.below(MAX_WRITE_MS);
+            self.suffer(faults_ms)?;
+            self.end_faults()?;
+        }
+        Ok(())
     }
 
-    fn damage_file(&mut self, faulty: Node) -> Result<()> {
-        let spared = sole_copies(&*self.image()?, faulty.id);
-        let disk = self.machines[faulty.at].disk();
-        let mut files = disks::files(disk)?;
+    /// Kills a sound node for a while, and returns it. Only one sound copy of the newest records and metadata then remains.
+    pub(super) fn let_other_node_lag(&mut self, faulty: Node) -> Result<Node> {
+        let lagging = self.draw_node(Some(faulty))?;
+        self.impose(Fault::Kill(FOREVER_MS), lagging);
+        self.wait(MAX_WRITE_MS)?;
+        Ok(lagging)
+    }
+
+    /// The files of a node whose damage is within the fault model.
+    pub(super) fn redundant_files(&self, node: Node) -> Result<Vec<PathBuf>> {
+        let spared = sole_copies(&*self.image()?, node.id);
+        let mut files = disks::files(self.machines[node.at].disk())?;
         files.retain(|path| !spared.iter().any(|it| path.starts_with(it)));
+        Ok(files)
+    }
+
+    /// Damages one file, the last segment of each partition, or several files of each partition.
+    fn damage_files(&mut self, faulty: Node) -> Result<()> {
+        let mut files = self.redundant_files(faulty)?;
+        if self.random.chance(25) {
+            return self.delete_several_files(faulty, files);
+        }
         let mut kinds = FILE_KINDS.to_vec();
         kinds.retain(|kind| files.iter().any(|path| FileKind::of(path) == *kind));
         let kind = one_of(&kinds, &mut self.random);
         files.retain(|path| FileKind::of(path) == kind);
         let damage = one_of(&Damage::ALL, &mut self.random);
-        damage.apply(disk, &one_of(&files, &mut self.random), &mut self.random)?;
-        self.machines[faulty.at].is_damaged = true;
-        self.impose(Fault::Damage(damage, kind), faulty);
+        if kind == FileKind::Segment && self.random.chance(50) {
+            files = disks::last_segments(files);
+        } else {
+            files = vec![one_of(&files, &mut self.random)];
+        }
+        self.damage(faulty, damage, &files)
+    }
+
+    /// Deletes segments together with the files that would reveal their loss, as the repair of a file system may do.
+    fn delete_several_files(&mut self, faulty: Node, mut files: Vec<PathBuf>) -> Result<()> {
+        let percent = one_of(&[15, 40, 40, 100], &mut self.random);
+        files.retain(|path| {
+            let describes_log =
+                matches!(FileKind::of(path), FileKind::Segment | FileKind::Partition);
+            (describes_log || path.ends_with("flushed-partitions")) && self.random.chance(percent)
+        });
+        self.damage(faulty, Damage::Deleted, &files)
+    }
+
+    pub(super) fn damage(&mut self, node: Node, damage: Damage, files: &[PathBuf]) -> Result<()> {
+        for path in files {
+            self.machines[node.at].damage(damage, path)?;
+        }
+        if let Some(path) = files.first() {
+            self.impose(Fault::Damage(damage, FileKind::of(path)), node);
+        }
         Ok(())
+    }
+
+    /// The segments of a partition on a node that are not empty, in ascending order.
+    pub(super) fn segments_of(&self, node: Node, topic: &str, index: i32) -> Result<Vec<PathBuf>> {
+        let mut logs = disks::segments(disks::files(self.machines[node.at].disk())?);
+        Ok(logs
+            .remove(&disks::log_dir(topic, index))
+            .unwrap_or_default())
+    }
+
+    /// Advances the time until the status of a node contains this text.
+    pub(super) fn expect_report(&mut self, node: Node, text: &str) -> Result<()> {
+        self.wait_for("the report of a storage fault", |world| {
+            let status = world.machines[node.at]
+                .server()
+                .map(|it| offline::here(&it));
+            let mut lines = status
+                .iter()
+                .flat_map(|it| it.damaged.iter().chain(&it.disk_faults));
+            Ok((!lines.any(|it| it.contains(text)))
+                .then(|| format!("node {} does not report {text:?}", node.id)))
+        })
+    }
+
+    /// The nodes with a replica of a partition.
+    pub(super) fn replicas_of(&self, topic: &str, index: i32) -> Result<Vec<Node>> {
+        let (image, mut nodes) = (self.image()?, self.nodes());
+        let state = image.topic(topic).and_then(|it| it.partition(index));
+        nodes.retain(|node| state.is_some_and(|it| it.replicas.contains(&node.id)));
+        Ok(nodes)
+    }
+
+    /// Damages another sealed segment of one partition on each node. Each node must report that.
+    fn damage_each_replica(&mut self) -> Result<()> {
+        let nodes = self.replicas_of(TRIPLE, 0)?;
+        self.wait_for("rolling segments", |world| {
+            for node in &nodes {
+                if world.segments_of(*node, TRIPLE, 0)?.len() <= nodes.len() + 1 {
+                    return Ok(Some(format!("node {} has too few segments", node.id)));
+                }
+            }
+            Ok(None)
+        })?;
+        for (number, node) in nodes.iter().enumerate() {
+            let (segments, damage) = (
+                self.segments_of(*node, TRIPLE, 0)?,
+                one_of(&Damage::ALL, &mut self.random),
+            );
+            self.damage(*node, damage, &segments[number..=number])?;
+        }
+        nodes
+            .iter()
+            .try_for_each(|node| self.expect_report(*node, "of type damaged_log"))
     }
 
     /// The disk acknowledges syncs from a volatile cache, and then loses power.
@@ -193,7 +323,7 @@ impl World {
             // A voter cannot detect this loss, so an election without one of the sound voters is outside the fault model.
             return self.cure();
         }
-        self.start_in_any_order(&stopping)
+        self.start_in_any_order(&stopping, faulty)
     }
 
     /// A cluster must keep serving while calls fail. The server then restarts with its page cache, and loses the cache later.
@@ -240,16 +370,25 @@ impl World {
         }
     }
 
-    /// Starts all stopped servers. In most runs, one of them starts late.
-    fn start_in_any_order(&mut self, stopped: &[Node]) -> Result<()> {
+    /// Starts all stopped servers. In most runs one of them starts late, and the faulty one may restart meanwhile.
+    pub(super) fn start_in_any_order(&mut self, nodes: &[Node], faulty: Node) -> Result<()> {
         if self.random.chance(75) {
-            let late = one_of(stopped, &mut self.random);
-            for Node { at, .. } in stopped.iter().filter(|it| it.id != late.id) {
-                self.faults
-                    .end_fault(*at, &mut self.machines[*at], &self.net)?;
-            }
+            let late = one_of(nodes, &mut self.random);
+            self.start_all_except(nodes, late)?;
             self.wait(LATE_START_MS)?;
+            if self.machines[faulty.at].server().is_some() && self.random.chance(60) {
+                self.impose(Fault::Restart(FOREVER_MS), faulty);
+                self.wait(SHUTDOWN_MS)?;
+            }
         }
         self.cure()
+    }
+
+    pub(super) fn start_all_except(&mut self, nodes: &[Node], late: Node) -> Result<()> {
+        for Node { at, .. } in nodes.iter().filter(|it| it.id != late.id) {
+            self.faults
+                .end_fault(*at, &mut self.machines[*at], &self.net)?;
+        }
+        Ok(())
     }
 }

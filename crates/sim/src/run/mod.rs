@@ -4,12 +4,14 @@
 //! modules add the phases and the checks of single features.
 
 mod accidents;
+mod beyond_model;
 mod faulty_disk;
 mod lost_disks;
 mod moving;
 mod power_cycle;
 mod progress;
 mod sick;
+mod silent_loss;
 mod store;
 mod tiered;
 mod work;
@@ -185,6 +187,9 @@ impl World {
             self.have_accident()?;
             self.wait_for_cleaning()?;
         }
+        if self.has(Feature::FaultyDisks) && self.random.chance(beyond_model::PERCENT) {
+            return self.exceed_fault_model();
+        }
         // Quotas delay writes on purpose, and a start waits for the store.
         if self.machines.len() > 1 && !self.has(Feature::Secure) && !self.has(Feature::Copies) {
             self.cycle_power()?;
@@ -199,6 +204,7 @@ impl World {
             Feature::Journal,
             Feature::Copies,
             Feature::SickNodes,
+            Feature::FaultyDisks,
         ];
         let of_servers = of_servers.into_iter().filter(|it| self.has(*it));
         let ledger = self.shared.ledger.lock();

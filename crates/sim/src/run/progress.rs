@@ -15,6 +15,9 @@ use crate::watch;
 /// Number of partitions of each topic of such a phase, and of each topic of coordinators.
 pub(super) const PARTITIONS: i32 = 3;
 
+/// The topic with two replicas.
+pub(super) const DOUBLE: &str = PULSED[1];
+
 /// The topic with three replicas.
 pub(super) const TRIPLE: &str = PULSED[2];
 
@@ -60,7 +63,7 @@ pub(super) struct PulseLoad {
     topics: Vec<&'static str>,
     shared: Arc<Shared>,
     pulses: Vec<Arc<Pulse>>,
-    tasks: Vec<Task>,
+    pub(super) tasks: Vec<Task>,
 }
 
 impl PulseLoad {
@@ -206,6 +209,13 @@ impl World {
         self.faults
             .begin_fault(now_ms, fault, at, &mut self.machines[at], &self.net);
         self.faults.record(now_ms, fault, Some(at + 1));
+    }
+
+    /// Kills servers until [`Self::cure`].
+    pub(super) fn kill(&mut self, nodes: &[Node]) {
+        for node in nodes {
+            self.impose(Fault::Kill(FOREVER_MS), *node);
+        }
     }
 
     pub(super) fn cure(&mut self) -> Result<()> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use dlog_broker::BrokerState;
+use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_storage::FlushPolicy;
 use uuid::Uuid;
@@ -51,7 +52,7 @@ impl Commits {
 
     /// Checks the members of a partition's ISR that serve. `newest` must be at least as new as the metadata of each server. A
     /// server registers before it serves, so `newest` then shows whether its disk was replaced. A `damaged` node cannot always
-    /// know of its loss, so it is checked only if it leads.
+    /// know of its loss, so it is checked only while it is verified.
     ///
     /// # Errors
     /// A member that lacks committed records.
@@ -60,7 +61,7 @@ impl Commits {
         (id, index): PartitionKey,
         newest: &MetadataImage,
         servers: &[Arc<BrokerState>],
-        damaged: Option<i32>,
+        damaged: &[i32],
     ) -> Result<()> {
         let topic = newest.topic_by_id(id);
         let Some((topic, state)) = topic.and_then(|it| Some((it, it.partition(index)?))) else {
@@ -69,7 +70,10 @@ impl Commits {
         let committed_end = self.end((id, index));
         let is_member = |server: &&Arc<BrokerState>| state.isr.contains(&server.node_id());
         for member in servers.iter().filter(is_member) {
-            if damaged == Some(member.node_id()) && damaged != state.leader {
+            let node = member.node_id();
+            if damaged.contains(&node)
+                && ReplicaFlags::of(newest).has(Flag::Unverified, node, (id, index))
+            {
                 continue;
             }
             let Some(durable_end) = durable_end(member, (id, index)) else {

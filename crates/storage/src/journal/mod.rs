@@ -67,6 +67,7 @@ pub(crate) use stream::Stream;
 use crate::config::LogConfig;
 use crate::disk::{DirLock, Disk};
 use crate::error::{Result, StorageError};
+use crate::integrity::ReplicaContext;
 use crate::log::{History, Log, LogCore, LogEnv, RecoveryReport};
 use crate::waits::Ticket;
 use commit::{Pending, Writer};
@@ -268,17 +269,17 @@ impl Journal {
         config: LogConfig,
         history: &History,
     ) -> Result<(Arc<Log>, RecoveryReport)> {
-        self.open_replica(dir, config, history, None)
+        self.open_replica(dir, config, history, ReplicaContext::default())
     }
 
-    /// As [`Self::open_log`]. With `max_epoch`, the current epoch of the partition, recovery corrects a damaged leader epoch.
+    /// As [`Self::open_log`], for a replica of a partition.
     #[doc(hidden)]
     pub fn open_replica(
         &self,
         dir: &Path,
         config: LogConfig,
         history: &History,
-        max_epoch: Option<i32>,
+        replica: ReplicaContext,
     ) -> Result<(Arc<Log>, RecoveryReport)> {
         self.core.expect_folder_name(dir)?;
         Log::open_in(
@@ -287,7 +288,7 @@ impl Journal {
             config,
             history,
             Some(&self.core),
-            max_epoch,
+            replica,
         )
     }
 

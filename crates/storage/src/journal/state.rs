@@ -13,8 +13,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::checkpoint::{with_checksum, without_checksum};
-use crate::disk::{Disk, read_file, replace_file_named};
+use crate::disk::{Disk, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
+use crate::integrity::read_or_zeros;
 
 const FILE_NAME: &str = "state";
 const MAGIC: &str = "dlog-journal ";
@@ -68,7 +69,7 @@ pub(super) fn write(disk: &dyn Disk, folder: &Path, files: &[Listed]) -> Result<
 /// An I/O error, also for the state of a newer version.
 pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<Found> {
     let path = path(folder);
-    let bytes = match read_file(disk, &path, MAX_BYTES) {
+    let bytes = match read_or_zeros(disk, &path, MAX_BYTES) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Missing),
         Err(error) if error.kind() == io::ErrorKind::FileTooLarge => return Ok(Found::Unreadable),
         read => read.context("read", &path)?,

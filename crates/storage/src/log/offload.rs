@@ -14,7 +14,7 @@ use super::starts::max_ms_in;
 use super::{LogCore, LogPosition, RetentionReport};
 use crate::checkpoint::{Checkpoint, Offloaded};
 use crate::config::{CleanupPolicy, LogConfig};
-use crate::disk::{Disk, OpenMode, replace_file_named};
+use crate::disk::{DirEntry, Disk, OpenMode, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
 use crate::leader_epoch::LeaderEpochs;
 use crate::producer_state::{self, Snapshot};
@@ -90,6 +90,14 @@ pub(super) fn without_checkpoint(
         start: 0,
         max_timestamp_ms: i64::MAX,
     }))
+}
+
+/// Writes the mark again if it is not among the files.
+pub(super) fn restore_mark(disk: &dyn Disk, dir: &Path, files: &[DirEntry]) {
+    if !files.iter().any(|file| file.name == MARK) {
+        // The checkpoint is sound, so the log does not need the mark now. The next recovery repeats a failed write.
+        let _ = replace_file_named(disk, &dir.join(MARK), &[]);
+    }
 }
 
 impl LogCore {

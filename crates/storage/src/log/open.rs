@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::acknowledge::Waiters;
 use super::history::FirstFlush;
+use super::integrity::{ReplicaContext, completeness};
 use super::journaled::JournalLink;
 use super::report::{RecoveryReport, Truncation, log_report};
 use super::restore::locate_open_transactions;
@@ -28,6 +29,7 @@ use crate::epoch_check::EpochCheck;
 use crate::error::{IoContext, Result, StorageError};
 use crate::journal::JournalCore;
 use crate::manifest::{Listed, Manifest};
+use crate::planted::{Fault, is_planted};
 use crate::producer_state::AbortedFacts;
 use crate::recovery::{self, FoundSegment, Plan, Scanned};
 use crate::replay::Replay;
@@ -75,17 +77,17 @@ impl Log {
         config: LogConfig,
         history: &History,
     ) -> Result<(Arc<Self>, RecoveryReport)> {
-        Self::open_in(env, dir, config, history, None, None)
+        Self::open_in(env, dir, config, history, None, ReplicaContext::default())
     }
 
-    /// As [`Log::open_known`], with the journal that the log uses. With `max_epoch`, recovery checks leader epochs.
+    /// As [`Log::open_known`], with the journal that the log uses.
     pub(crate) fn open_in(
         env: &LogEnv,
         dir: &Path,
         config: LogConfig,
         history: &History,
         journal: Option<&Arc<JournalCore>>,
-        max_epoch: Option<i32>,
+        replica: ReplicaContext,
     ) -> Result<(Arc<Self>, RecoveryReport)> {
         config.validate()?;
         let disk = &env.disk;
@@ -109,7 +111,7 @@ impl Log {
             history,
             listed: RefCell::default(),
         }
-        .run(found, max_epoch)?;
+        .run(found, replica)?;
         let report = recovered.report.clone();
         if has_stream
             && report
@@ -223,7 +225,7 @@ pub(super) struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn run(&self, mut found: Found, max_epoch: Option<i32>) -> Result<Recovered> {
+    fn run(&self, mut found: Found, replica: ReplicaContext) -> Result<Recovered> {
         let mut files = match self.disk.list(self.dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Err(self.lost()),
             listed => listed.context("list", self.dir)?,
@@ -240,6 +242,10 @@ impl Recovery<'_> {
                 found = Found::Whole(Checkpoint::default());
             }
         }
+        let manifest = crate::manifest::path(self.dir);
+        if files.iter().any(|file| manifest.ends_with(&file.name)) {
+            crate::page_cache::reconcile_file(&**self.disk, &manifest);
+        }
         let mut listed = Listed::load(&**self.disk, self.dir, found.whole())?;
         if swap::finish_pending(&**self.disk, self.dir, &files, &mut listed)? {
             files = self.disk.list(self.dir).context("list", self.dir)?;
@@ -253,6 +259,12 @@ impl Recovery<'_> {
         let missing = stored.map(|stored| listed.compare(&stored, &files));
         if let Some(first) = missing.into_iter().flatten().next() {
             return Err(first.into_error(self.dir));
+        }
+        if replica.has_in_sync_peer
+            && matches!(self.history, History::Flushed)
+            && !is_planted(Fault::IncompleteReplicaOpens)
+        {
+            completeness::check(self.dir, &files, stored, &listed)?;
         }
         self.listed.replace(listed);
         if let Found::Whole(decided) = found
@@ -274,7 +286,10 @@ impl Recovery<'_> {
             }
             return self.create(plan);
         }
-        let recovered = self.recover(&plan, found, max_epoch)?;
+        let recovered = self.recover(&plan, found, replica.max_epoch)?;
+        if recovered.checkpoint.offloaded.is_some() {
+            offload::restore_mark(&**self.disk, self.dir, &files);
+        }
         log_report(self.dir, &recovered.report);
         Ok(recovered)
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::integrity::Operation;
+use super::integrity::{Operation, sound_prefix_len};
 use super::places::BatchPlace;
 use super::{LogCore, LogEnds, LogPosition};
 use crate::config::{FlushPolicy, Format};
@@ -518,11 +518,26 @@ fn file_slice(
         position: first.position,
         len,
     };
-    Ok(LogSlice {
+    let slice = LogSlice {
         bytes,
         base_offset: first.base_offset,
         first_batch_bytes,
-    })
+    };
+    if segment.has_damage() {
+        return without_damage(slice, segment, first.position);
+    }
+    Ok(slice)
+}
+
+/// Ends a slice before its first damaged batch. Some clients would pass that batch to their application.
+#[cold]
+fn without_damage(mut slice: LogSlice, segment: &Segment, position: u64) -> Result<LogSlice> {
+    let len = sound_prefix_len(&slice.to_bytes().context("read", segment.path())?);
+    if len == 0 {
+        return Err(segment.damaged(position, "the checksum of the batch is wrong".to_owned()));
+    }
+    slice.truncate(len);
+    Ok(slice)
 }
 
 /// How many messages of a v1 segment are converted into one batch at most.

@@ -24,6 +24,7 @@ use crate::compaction::swap::{self, Swap};
 use crate::config::Format;
 use crate::disk::{Disk, OpenMode, RealDisk, open_dir, read_exact_at};
 use crate::error::{IoContext, Result};
+use crate::integrity::completeness;
 use crate::record::control::EndTxnMarker;
 use crate::record::{BatchBuilder, Compression, patch_base_offset_and_epoch};
 use crate::salvage::{self, Cut, CutFrom};
@@ -103,6 +104,7 @@ pub fn mend_on(disk: &Arc<dyn Disk>, dir: &Path, behind: Behind, now_ms: i64) ->
     let _lock = lock_log(&**disk, dir)?;
     finish_compaction(&**disk, dir)?;
     let mut surveys = survey::log(disk, dir, behind, |_| {})?;
+    completeness::accept(&**disk, dir)?;
     surveys.retain(|one| !one.losses.is_empty());
     let Some(first) = surveys.first() else {
         return Ok(Mended::default());

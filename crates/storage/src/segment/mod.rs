@@ -59,6 +59,8 @@ pub(crate) struct Segment {
     replaced: AtomicBool,
     /// Whether offsets may be missing because the log is compacted.
     holes: AtomicBool,
+    /// Whether a verification has found damage that is not repaired yet.
+    has_damage: AtomicBool,
     /// The checkpoint's `holes_before` when the segment was opened, but at most the segment's end. It confirms the long gaps in
     /// segments of earlier releases: see [`is_indexable`].
     holes_before: i64,
@@ -116,6 +118,7 @@ impl Segment {
             sealed: AtomicBool::new(true),
             replaced: AtomicBool::new(false),
             holes: AtomicBool::new(false),
+            has_damage: AtomicBool::new(false),
             holes_before: 0,
             indexes: Arc::default(),
             index_interval_bytes,
@@ -297,6 +300,15 @@ impl Segment {
     /// Makes later reads open the file by name again, because a repair has replaced it. The segment must be sealed and synced.
     pub(crate) fn reopen_file(&self) {
         self.file.close();
+    }
+
+    /// Records the result of a verification. Reads of a damaged segment verify their batches.
+    pub(crate) fn set_damaged(&self, has_damage: bool) {
+        self.has_damage.store(has_damage, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_damage(&self) -> bool {
+        self.has_damage.load(Ordering::Relaxed)
     }
 
     /// An error if a reader has reported the file as unreadable since the last call.

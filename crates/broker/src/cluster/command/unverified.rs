@@ -74,6 +74,9 @@ pub(super) fn elect(planner: &Planner<'_>, round: &VotingRound) -> Vec<MetadataR
         let is_verified = |node: i32| !flags.has(Flag::Unverified, node, key);
         let is_lost = |node: i32| round.long_down.contains(&node) || image.broker(node).is_none();
         let ballot = |node: i32| match ballots.get(&(partition, node)) {
+            _ if is_planted(Fault::OnlyMembersVote) && !now.isr.contains(&node) => {
+                Ballot::Abstained
+            }
             Some(ballot) => *ballot,
             None if is_lost(node) && !now.isr.contains(&node) => Ballot::Abstained,
             None => Ballot::Missing,
@@ -206,6 +209,11 @@ fn flag_restarted(image: &MetadataImage, new: &Registration, flags: &mut Replica
         .broker(node)
         .is_some_and(|it| it.reads >= VOTES_VERSION);
     let is_intact = new.stopped_cleanly && ran_this_release && new.loss(image) == LostData::Nothing;
+    if is_intact && is_planted(Fault::CleanRestartVerifies) {
+        for (_, key) in ReplicaFlags::of(image).replicas(Flag::Unverified) {
+            flags.clear(Flag::Unverified, node, key);
+        }
+    }
     if is_intact || is_planted(Fault::CrashedReplicaTrusted) {
         return;
     }
@@ -243,7 +251,9 @@ impl Plan<'_> {
                 ..
             }
         );
-        let is_leader_chosen = is_forced || matches!(self.command, Command::ElectByVotes(_));
+        let is_leader_chosen = is_forced
+            || matches!(self.command, Command::ElectByVotes(_))
+            || is_planted(Fault::UnverifiedAppointed);
         let (without_log, mut restricted) = (self.node_without_log(), BTreeMap::new());
         for key in changed {
             let (Some((topic, before)), Some((_, planned))) =

@@ -76,8 +76,10 @@ pub struct RecordRange {
 impl RecordRange {
     /// The size at which a range without a fixed end is cut off.
     pub(crate) const MAX_BYTES: usize = 16 << 20;
-    /// As `to`, this selects committed and uncommitted records up to that size. Earlier releases read the whole log.
+    /// As `to`, this requests a [check of the disk](crate::repair::peer_check). Earlier releases read the whole log.
     pub(crate) const LOG_END: i64 = i64::MAX;
+    /// Time limit for reading a range.
+    pub(crate) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
 }
 
 /// The result of reading a range of records on a replica.

@@ -99,7 +99,9 @@ fn print_report(remote: &RemoteArgs, report: &Report) -> Result<()> {
     }
     println!("{partitions} partitions, {bytes} bytes");
     if damaged > 0 {
-        println!("{damaged} replica(s) were damaged, and are copied again from their leaders");
+        println!(
+            "{damaged} replica(s) were damaged, and are repaired if another replica is sound; see docs/RUNBOOKS.md#a-disk-is-faulty"
+        );
     }
     if unread > 0 {
         println!(

@@ -2,15 +2,22 @@
 //!
 //! `scrub` verifies segments, `repair` rebuilds one, and `source` reads the batches that another replica needs for that.
 
+pub(crate) mod completeness;
 mod repair;
 mod scrub;
 mod source;
+mod unreadable;
 
 use std::path::PathBuf;
 
+pub use completeness::ReplicaContext;
 pub use repair::SegmentRepair;
 pub use scrub::{DamagedSegment, Scrub, Scrubbed};
+pub(super) use source::sound_prefix_len;
 pub use source::{sound_batches, sound_batches_in};
+pub use unreadable::{is_media_error, is_unreadable, read_or_zeros};
+
+pub use crate::page_cache::reconcile_file;
 
 use super::LogCore;
 use crate::error::{Result, StorageError};

@@ -8,7 +8,8 @@ use crate::disk::OpenMode;
 use crate::error::{IoContext, Result, StorageError};
 use crate::leader_epoch::LeaderEpochs;
 use crate::log::LogCore;
-use crate::segment::Segment;
+use crate::planted::{Fault, is_planted};
+use crate::segment::{Segment, log_file_name};
 use crate::walk::{Depth, Frame, Step};
 
 /// Bytes after which a step ends.
@@ -100,10 +101,16 @@ impl Scrub {
         let start = self.position;
         let reason = match self.verify(log, &segment, size, end) {
             Ok(()) => return Ok(Scrubbed::Sound(self.position - start)),
-            Err(StorageError::Damaged { reason, .. }) => reason,
+            Err(StorageError::Damaged {
+                reason, position, ..
+            }) => format!(
+                "{reason} (byte {position} of {})",
+                log_file_name(base_offset)
+            ),
             Err(error) if indicates_damage(&error) => error.to_string(),
             Err(error) => return Err(error),
         };
+        segment.set_damaged(true);
         self.offsets.start = end;
         Ok(Scrubbed::Damaged(DamagedSegment {
             base_offset,
@@ -126,7 +133,7 @@ impl Scrub {
             segment.walker_over(file, Depth::Checksum, self.position..size, self.next_offset);
         let mut walker = walker.contiguous(is_contiguous).bypassing_cache();
         // Epochs matter only between replicas, and the history omits those of deleted records.
-        let epochs = if log.is_replicated() {
+        let epochs = if log.is_replicated() && !is_planted(Fault::UncheckedEpochs) {
             log.writer.lock().epochs.clone()
         } else {
             LeaderEpochs::default()
@@ -154,6 +161,7 @@ impl Scrub {
                     continue;
                 }
                 Step::End if is_complete => {
+                    segment.set_damaged(false);
                     self.offsets.start = end;
                     break;
                 }

@@ -23,13 +23,18 @@ pub fn sound_batches(log: &LogCore, offset: i64, max_bytes: usize) -> Result<Byt
     if offset < log.holes_before() {
         return Ok(Bytes::new());
     }
+    Ok(bytes.slice(..sound_prefix_len(&bytes)))
+}
+
+/// The size of the leading batches that are complete and have a valid checksum.
+pub(in crate::log) fn sound_prefix_len(bytes: &Bytes) -> usize {
     let (mut rest, mut len) = (bytes.clone(), 0);
     while let Ok(Some(batch)) = Batch::split_first(&mut rest)
         && batch.verify_crc().is_ok()
     {
         len += batch.bytes().len();
     }
-    Ok(bytes.slice(..len))
+    len
 }
 
 /// As [`sound_batches`], from the directory of a log that is not open.

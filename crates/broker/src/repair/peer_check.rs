@@ -1,0 +1,80 @@
+//! Has another node verify its replica on its disk, as its scrubber would. That node repairs the damage that it finds.
+
+use std::sync::Arc;
+
+use dlog_storage::Result;
+use dlog_storage::integrity::{Scrub, Scrubbed};
+
+use super::scrub_step;
+use crate::cluster::message::{Read, RecordRange, Sum};
+use crate::cluster::{Cluster, PeerAnswer, PeerRequest, Purpose};
+use crate::host::HostState;
+use crate::partitions::{Partition, PartitionKey};
+
+/// Has `peer` verify at least the segment that contains `from`. `None` if that is damaged, or the peer does not respond.
+pub(crate) async fn request(
+    cluster: &Cluster,
+    peer: i32,
+    (topic, partition): PartitionKey,
+    from: i64,
+) -> Option<Sum> {
+    // This includes uncommitted records: after a restart, the high watermark may be waiting for a damaged replica.
+    let to = Some(RecordRange::LOG_END);
+    let request = PeerRequest::Read(RecordRange {
+        topic,
+        partition,
+        from,
+        to,
+    });
+    match cluster
+        .ask_node(peer, Purpose::Checks, &request, RecordRange::TIMEOUT)
+        .await
+    {
+        Ok(PeerAnswer::Read(Read::Sum(sum))) => Some(sum),
+        _ => None,
+    }
+}
+
+/// Whether the whole replica of `peer` is sound.
+pub(super) async fn is_sound(cluster: &Cluster, peer: i32, partition: PartitionKey) -> bool {
+    let mut from = 0;
+    while let Some(sum) = request(cluster, peer, partition, from).await {
+        if sum.bytes < RecordRange::MAX_BYTES {
+            return true;
+        }
+        from = sum.to;
+    }
+    false
+}
+
+/// The response to [`request`]. Its sum contains no checksum.
+///
+/// # Errors
+/// If the log is offline, or an I/O error that does not indicate damage.
+pub(crate) async fn respond(
+    state: &HostState,
+    partition: &Arc<Partition>,
+    from: i64,
+) -> Result<Read> {
+    if let Some(damage) = partition.first_damage() {
+        return Ok(Read::Damaged(damage.reason));
+    }
+    let mut scrub = Scrub::new(from..partition.online_log()?.log_end_offset());
+    let mut bytes = 0;
+    // A verification can resume only at the start of a segment.
+    while bytes < RecordRange::MAX_BYTES || scrub.resume_offset() == from {
+        match scrub_step(state, partition, &mut scrub).await? {
+            Scrubbed::Sound(sound) => bytes += sound as usize,
+            Scrubbed::Damaged(damage) => return Ok(Read::Damaged(damage.reason)),
+            Scrubbed::Finished => break,
+        }
+    }
+    let to = scrub.resume_offset();
+    Ok(Read::Sum(Sum {
+        from,
+        to,
+        bytes,
+        crc: 0,
+        has_holes: false,
+    }))
+}
