@@ -70,6 +70,8 @@ pub(super) struct NodeRow {
     pub(super) disk: Option<Disk>,
     /// Replicas whose logs cannot be used; null for a user without DESCRIBE on the cluster.
     pub(super) offline_replicas: Option<usize>,
+    /// Its unrepaired damage, and its storage faults of the last day.
+    pub(super) storage_faults: Vec<String>,
     /// Empty if the node is safe to stop; null if that was not checked.
     reasons_to_keep: Option<Vec<String>>,
 }
@@ -182,6 +184,13 @@ pub(super) fn rows(caller: &Caller, snapshot: &Snapshot, topics: &[&TopicSummary
             .conditions
             .get(&row.id)
             .map(|it| NodeCondition::new(*it, leads, sees_cluster));
+        if let Some(faults) = snapshot.storage_faults.get(&row.id) {
+            if sees_all {
+                row.storage_faults.clone_from(faults);
+            } else if sees_cluster {
+                row.storage_faults = vec!["hidden without access to all topics".to_owned()];
+            }
+        }
         if !sees_cluster {
             (row.disk, row.offline_replicas) = (None, None);
         }
@@ -253,6 +262,7 @@ fn row(node: &NodeSummary, hosted: &[(&TopicSummary, &Share)], here: &NodeInfo) 
             is_filling_up: disk.is_filling_up,
             is_full: disk.is_full,
         }),
+        storage_faults: Vec::new(),
         offline_replicas: reading.map(|it| it.figures.offline_replicas),
         reasons_to_keep: node.reasons_to_keep.clone(),
     }

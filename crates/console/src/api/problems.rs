@@ -45,6 +45,11 @@ pub(super) enum Problem {
         node: i32,
         replicas: usize,
     },
+    /// The node has unrepaired damage, or had a storage fault within a day.
+    StorageFaults {
+        node: i32,
+        faults: Vec<String>,
+    },
     /// Tiered partitions cannot trust their manifest, so their offloaded records cannot be read.
     Halted(Affected),
     /// Tiered partitions have offloaded records whose segments are missing or damaged.
@@ -143,7 +148,9 @@ fn of_node(row: &NodeRow) -> Vec<Problem> {
             let disk = disk.map(|disk| Problem::Disk { node, disk });
             let offline = row.offline_replicas.filter(|replicas| *replicas > 0);
             let offline = offline.map(|replicas| Problem::OfflineReplicas { node, replicas });
-            disk.into_iter().chain(offline).collect()
+            let faults = row.storage_faults.clone();
+            let faults = (!faults.is_empty()).then_some(Problem::StorageFaults { node, faults });
+            disk.into_iter().chain(offline).chain(faults).collect()
         }
     }
 }

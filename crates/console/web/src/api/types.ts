@@ -78,6 +78,11 @@ export type Problem =
       node: number;
       replicas: number;
     }
+  | {
+      faults: string[];
+      kind: "storage_faults";
+      node: number;
+    }
   | (Affected & {
       kind: "halted";
     })
@@ -593,6 +598,7 @@ export interface NodeRow {
   release?: string | null;
   replicas: number;
   state: NodeState;
+  storage_faults: string[];
   votes: boolean;
 }
 export interface NodeSetting {

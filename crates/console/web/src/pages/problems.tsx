@@ -87,6 +87,12 @@ function finding(problem: Problem): Finding {
         text: "dlog cluster status has the reasons.",
         isBad: true,
       };
+    case "storage_faults":
+      return {
+        title: `Node ${problem.node} has detected a storage fault.`,
+        text: `Details: ${problem.faults.join("; ")}. See docs/RUNBOOKS.md#a-disk-is-faulty.`,
+        isBad: true,
+      };
     case "group_behind": {
       const bound = isPartial(problem.lag) ? "at least " : "";
       return {
