@@ -5,6 +5,7 @@
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::server::binary;
@@ -13,6 +14,9 @@ use tempfile::TempDir;
 
 const TOPIC: &str = "orders";
 const RECORDS: usize = 12;
+
+/// The highest byte of the leader epoch in a batch. No checksum covers it.
+const EPOCH_POSITION: u64 = 12;
 
 /// A cluster whose records are only in segments.
 struct Site {
@@ -134,9 +138,32 @@ fn find(dir: &Path, extension: &str, text: &str) -> Option<(PathBuf, u64)> {
 
 fn flip_bit(dir: &Path, text: &str) {
     let (path, position) = find(dir, "log", text).unwrap();
+    flip_bit_at(&path, position);
+}
+
+fn flip_bit_at(path: &Path, position: u64) {
+    let flipped = fs::read(path).unwrap()[position as usize] ^ 1;
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
-    file.write_all_at(&[text.as_bytes()[0] ^ 1], position)
-        .unwrap();
+    file.write_all_at(&[flipped], position).unwrap();
+}
+
+#[test]
+fn a_damaged_leader_loses_nothing_whichever_node_starts_late() {
+    let mut site = Site::start(&[("dlog.election.wait.ms", "600000")]);
+    // The next test leaves out the third node.
+    for late in 0..2 {
+        let mut nodes = site.fill("--replicas 3");
+        site.kill(&nodes);
+        let damaged = nodes[0];
+        flip_bit(&site.log_dir(damaged), &value(5));
+        let late = nodes.remove(late);
+        site.launch(&nodes);
+        site.assert_serves(RECORDS);
+        site.launch(&[late]);
+        site.until_repaired(damaged);
+        site.cluster.until_whole().unwrap();
+        site.run(&format!("topic delete {TOPIC}"));
+    }
 }
 
 #[test]
@@ -148,7 +175,98 @@ fn a_leader_that_lost_records_in_a_crash_gets_them_back_while_a_third_node_stays
     site.launch(&nodes[..2]);
     site.assert_serves(RECORDS);
     site.until_repaired(nodes[0]);
+    let report = "recovery removed offsets 5 to 11 from orders-0";
+    site.until_status(report);
+    wait_for("the problem in the console", || {
+        let overview = site.cluster.http(nodes[1], "/api/v1/overview").ok()?;
+        (overview.contains(r#""kind":"storage_faults""#) && overview.contains(report)).then_some(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_topic_without_flushes_waits_for_all_replicas_after_a_crash() {
+    let mut site = Site::start(&[("dlog.election.wait.ms", "600000")]);
+    let nodes = site.fill("--replicas 3 --config dlog.flush=os");
+    site.kill(&nodes);
+    for node in &nodes[..2] {
+        flip_bit(&site.log_dir(*node), &value(5));
+    }
+    site.launch(&nodes[..2]);
+    site.until_status("to compare logs after a crash");
+    site.launch(&nodes[2..]);
+    nodes.iter().for_each(|node| site.until_repaired(*node));
+    site.cluster.until_whole().unwrap();
+    site.assert_serves(RECORDS);
+}
+
+#[test]
+fn a_sole_replica_reports_the_offsets_that_it_has_lost() {
+    let mut site = Site::start(&[]);
+    let nodes = site.fill("--replicas 1");
+    site.kill(&nodes);
+    flip_bit(&site.log_dir(nodes[0]), &value(5));
+    site.launch(&nodes);
     site.until_status("recovery removed offsets 5 to 11 from orders-0");
+    site.assert_serves(5);
+}
+
+#[test]
+fn a_compacted_follower_is_copied_again_although_the_isr_is_at_its_minimum() {
+    let site = Site::start(&[
+        ("dlog.scrub.interval.ms", "1"),
+        ("log.cleaner.backoff.ms", "100"),
+    ]);
+    let settings = [
+        "min.insync.replicas=2",
+        "cleanup.policy=compact",
+        "segment.ms=1",
+        "min.cleanable.dirty.ratio=0",
+    ];
+    let follower = site.fill(&format!(
+        "--replicas 2 --config {}",
+        settings.join(" --config ")
+    ))[1];
+    for record in ["key:obsolete", "key:current", "last:record"] {
+        site.cluster
+            .operator()
+            .produce(&format!("{TOPIC} -k :"), record)
+            .unwrap();
+    }
+    let dir = site.log_dir(follower);
+    wait_for("compaction", || {
+        find(&dir, "log", "obsolete").is_none().then_some(())
+    })
+    .unwrap();
+    wait_for("the full copy", || {
+        let has_begun = site
+            .cluster
+            .log(follower)
+            .ok()?
+            .contains("a damaged replica is deleted");
+        // A running compaction can replace the damaged file.
+        if !has_begun && let Some((path, position)) = find(&dir, "log", &value(5)) {
+            flip_bit_at(&path, position);
+        }
+        has_begun.then_some(())
+    })
+    .unwrap();
+    site.until_repaired(follower);
+}
+
+#[test]
+fn verify_replaces_a_leader_that_differs_from_the_majority() {
+    let site = Site::start(&[("dlog.scrub.interval.ms", "0")]);
+    let leader = site.fill("--replicas 3")[0];
+    let (path, _) = find(&site.log_dir(leader), "log", &value(0)).unwrap();
+    flip_bit_at(&path, EPOCH_POSITION);
+    site.cluster
+        .operator()
+        .command("cluster verify")
+        .output()
+        .unwrap();
+    site.until_logged(leader, "a damaged replica is deleted");
+    site.run("cluster verify");
 }
 
 /// Restarts a cluster after damage to the first of two replicas, without the second one. Returns the node of the second one.
@@ -231,6 +349,19 @@ fn a_new_replica_that_receives_a_damaged_batch_has_its_leader_repaired() {
 }
 
 #[test]
+fn a_new_replica_does_not_copy_a_damaged_leader_epoch() {
+    let site = Site::start(&[("dlog.scrub.interval.ms", "0")]);
+    let leader = site.fill("--replicas 2")[0];
+    let segment = |node| find(&site.log_dir(node), "log", &value(0)).unwrap().0;
+    flip_bit_at(&segment(leader), EPOCH_POSITION);
+    site.run(&format!("topic alter {TOPIC} --replicas 3"));
+    (0..3).for_each(|node| site.until_repaired(node));
+    for node in 0..3 {
+        assert_eq!(fs::read(segment(node)).unwrap()[EPOCH_POSITION as usize], 0);
+    }
+}
+
+#[test]
 fn three_offline_replicas_repair_each_other() {
     let mut site = Site::start(&[]);
     let nodes = site.fill("--replicas 3 --config segment.ms=1");
@@ -257,5 +388,59 @@ fn replicas_without_a_sound_copy_are_kept_and_reported() {
         site.until_logged(node, "no other in-sync replica can be read completely");
         assert!(find(&site.log_dir(node), "log", &value(3)).is_some());
     }
-    site.until_status("NOT REPAIRED on node 1: orders-0 is damaged within offsets 2 to 2");
+    let report = "NOT REPAIRED on node 1: damage was found in orders-0 within offsets 2 to 2";
+    site.until_status(report);
+
+    site.run("config set dlog.scrub.interval.ms=0");
+    site.kill(&[0]);
+    site.launch(&[0]);
+    site.cluster.until_ready().unwrap();
+    site.until_status(report);
+}
+
+#[test]
+fn a_leader_that_lost_its_first_segment_and_the_record_of_it_is_copied_again() {
+    let mut site = Site::start(&[]);
+    for file in ["manifest", "checkpoint"] {
+        let nodes = site.fill("--replicas 3 --config segment.ms=1");
+        site.kill(&nodes);
+        let dir = site.log_dir(nodes[0]);
+        fs::remove_file(find(&dir, "log", &value(0)).unwrap().0).unwrap();
+        fs::remove_file(dir.join(file)).unwrap();
+        site.launch(&nodes);
+        site.until_repaired(nodes[0]);
+        site.cluster.until_whole().unwrap();
+        site.assert_serves(RECORDS);
+        site.until_status("damaged_log");
+        site.run(&format!("topic delete {TOPIC}"));
+    }
+}
+
+#[test]
+fn salvage_lets_a_replica_without_a_checkpoint_lead_when_its_peer_never_returns() {
+    let mut site = Site::start(&[("dlog.election.wait.ms", "500")]);
+    let nodes = site.fill("--replicas 2");
+    site.kill(&[0, 1, 2]);
+    let dir = site.log_dir(nodes[0]);
+    fs::remove_file(dir.join("checkpoint")).unwrap();
+    site.launch(&Vec::from_iter((0..3).filter(|it| *it != nodes[1])));
+    site.until_status("segments of this replica may be missing");
+    site.kill(&nodes[..1]);
+    let salvage = Command::new(binary().unwrap())
+        .args(["log", "salvage", "--skip"])
+        .arg(dir)
+        .output();
+    assert!(salvage.unwrap().status.success());
+    site.launch(&nodes[..1]);
+    site.assert_serves(RECORDS);
+}
+
+#[test]
+fn a_directory_that_is_deleted_under_a_running_node_is_copied_again() {
+    let site = Site::start(&[("dlog.scrub.interval.ms", "1")]);
+    let leader = site.fill("--replicas 3 --config segment.ms=1")[0];
+    let trash = tempfile::tempdir().unwrap();
+    fs::rename(site.log_dir(leader), trash.path().join("log")).unwrap();
+    site.until_repaired(leader);
+    site.assert_serves(RECORDS);
 }

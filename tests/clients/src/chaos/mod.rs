@@ -4,8 +4,9 @@
 //! settings write, read and run transactions (`run`). After the last failure the run is judged: no acknowledged record is lost,
 //! duplicated, reordered or invented, and transactions are atomic (`dlog-history`); the replicas are identical below the high
 //! watermark ([`replicas`](crate::replicas)). *The same seed gives the same failures at the same times, but the processes do not
-//! always react in the same way.*
+//! always react in the same way.* One node also has a faulty disk (`damage`).
 
+mod damage;
 mod plan;
 pub(crate) mod run;
 

@@ -15,6 +15,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use super::ChaosOptions;
+use super::damage::{self, FaultyDisk};
 use super::plan::{self, Change, Failure, Level};
 use crate::cluster::{Cluster, Setup};
 use crate::eos::clients::{CHECK_INTERVAL, Clients, Role, Setting, now};
@@ -98,7 +99,7 @@ pub fn run(
     let setup = Setup {
         secure: options.secure,
         medium: can_inject.then_some(Medium::Loop),
-        settings: &[],
+        settings: damage::SETTINGS,
     };
     let start = |folder: &Path| {
         let nodes = options.nodes.into();
@@ -262,6 +263,7 @@ impl Run<'_> {
         println!("  {} failures", planned.len());
         let begun = Instant::now();
         let mut sick = BTreeMap::new();
+        let mut disk = FaultyDisk::new(seed, self.cluster.size());
         for (time, change) in plan::changes(&planned) {
             self.wait(begun + time)?;
             let at = begun.elapsed().as_secs_f64();
@@ -272,11 +274,12 @@ impl Run<'_> {
             println!("  {at:>7.2} s  {word}{failure}");
             match change {
                 Change::Begins(failure) => self.begin(failure, &mut sick),
-                Change::Ends(failure) => self.end(failure, &mut sick),
+                Change::Ends(failure) => self.end(failure, &mut sick, &mut disk),
             }
             .with_context(|| failure.to_string())?;
         }
-        self.wait(begun + options.span())
+        self.wait(begun + options.span())?;
+        disk.until_repaired(&mut self.cluster)
     }
 
     fn wait(&mut self, end: Instant) -> Result<()> {
@@ -312,15 +315,22 @@ impl Run<'_> {
         }
     }
 
-    fn end(&mut self, failure: Failure, sick: &mut BTreeMap<usize, Injected>) -> Result<()> {
+    fn end(
+        &mut self,
+        failure: Failure,
+        sick: &mut BTreeMap<usize, Injected>,
+        disk: &mut FaultyDisk,
+    ) -> Result<()> {
         let losses = losses(failure);
         if !losses.is_empty() {
             self.cluster.network().heal(&losses)?;
         }
         match failure {
-            Failure::Killed(node) | Failure::PowerLoss(node) => self.cluster.launch(node),
+            Failure::Killed(node) | Failure::PowerLoss(node) => {
+                disk.restart(&mut self.cluster, node)
+            }
             Failure::AllKilled => {
-                (0..self.cluster.size()).try_for_each(|node| self.cluster.launch(node))
+                (0..self.cluster.size()).try_for_each(|node| disk.restart(&mut self.cluster, node))
             }
             Failure::Paused(node) => self.cluster.resume(node),
             Failure::Sick(node, _) => {
