@@ -461,6 +461,19 @@ impl Machine {
         }
     }
 
+    /// Restarts a server that has stopped because of a damaged file. A real process exits then, and its supervisor starts it again.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn supervise(&mut self) -> Result<()> {
+        let has_stopped = |it: &Running| matches!(&*it.server.lock(), Some(Ok(server)) if server.failure().is_some());
+        if self.is_damaged && !self.is_disk_bad && self.running.as_ref().is_some_and(has_stopped) {
+            self.kill();
+            self.start()?;
+        }
+        Ok(())
+    }
+
     /// The server, once it serves.
     pub fn server(&self) -> Option<Arc<BrokerState>> {
         match &*self.running.as_ref()?.server.lock() {

@@ -8,7 +8,7 @@ use std::process::Command;
 use dlog_sim::{Feature, Features};
 
 /// Seeds for one, three and four machines that CI runs with the default options.
-const DEFAULT_LENGTH_SEEDS: [u64; 3] = [32715, 53304, 45343];
+const DEFAULT_LENGTH_SEEDS: [u64; 3] = [32715, 53304, 139731];
 
 fn simulation() -> Command {
     Command::new(env!("CARGO_BIN_EXE_dlog-sim"))

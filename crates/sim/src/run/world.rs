@@ -180,6 +180,7 @@ impl World {
         if let Some(error) = all().find_map(Machine::failure) {
             return Err(anyhow!("a server does not start: {error}"));
         }
+        self.machines.iter_mut().try_for_each(Machine::supervise)?;
         let before = self.watch.newest().cloned();
         self.watch.observe(&self.machines)?;
         if let Some(image) = self.watch.newest().cloned()
