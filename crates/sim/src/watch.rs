@@ -296,6 +296,27 @@ pub fn records(server: &BrokerState, topic: &str, index: i32) -> Result<BTreeMap
     Ok(records.collect::<Result<_, _>>()?)
 }
 
+/// Checks that the leader epochs of the batches never fall, and do not exceed the `current` one.
+fn check_epochs(log: &Log, current: i32) -> Result<()> {
+    let (mut offset, mut previous) = (log.local_start_offset(), 0);
+    while offset < log.log_end_offset() {
+        let mut rest = log
+            .read_range(offset, 1 << 20, ReadLimit::End)?
+            .to_bytes()?;
+        let start = offset;
+        while let Some(batch) = Batch::split_first(&mut rest)? {
+            let epoch = batch.header().partition_leader_epoch;
+            ensure!(
+                (previous..=current).contains(&epoch),
+                "the batch at offset {offset} has a damaged leader epoch"
+            );
+            (offset, previous) = (batch.header().next_offset(), epoch);
+        }
+        ensure!(offset > start, "offset {start} cannot be read");
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::Ordering;
@@ -318,25 +339,4 @@ mod tests {
         watch.observe(&[machine]).unwrap();
         assert!(watch.newest().is_some());
     }
-}
-
-/// Checks that the leader epochs of the batches never fall, and do not exceed the `current` one.
-fn check_epochs(log: &Log, current: i32) -> Result<()> {
-    let (mut offset, mut previous) = (log.local_start_offset(), 0);
-    while offset < log.log_end_offset() {
-        let mut rest = log
-            .read_range(offset, 1 << 20, ReadLimit::End)?
-            .to_bytes()?;
-        let start = offset;
-        while let Some(batch) = Batch::split_first(&mut rest)? {
-            let epoch = batch.header().partition_leader_epoch;
-            ensure!(
-                (previous..=current).contains(&epoch),
-                "the batch at offset {offset} has a damaged leader epoch"
-            );
-            (offset, previous) = (batch.header().next_offset(), epoch);
-        }
-        ensure!(offset > start, "offset {start} cannot be read");
-    }
-    Ok(())
 }
