@@ -14,6 +14,7 @@
 //! * `supervisor`: the controller's own tasks: it fences silent brokers, admits those that return, and adds replicas.
 //!   `fencings`: when it lost them. `auto_rebalance`: when it spreads the replicas.
 //! * `voting`: collects the votes of replicas after a crash. `liveness`: whether a registered process still runs.
+//! * `disk_check`: has another node verify a replica.
 //! * `watchdog`: finds nodes that run but work badly.
 //! * `conditions`: the nodes that are sick, degraded or demoted; `notices`: the log lines about them.
 //! * `health`: the in-sync replicas that clients and operators see.
@@ -31,6 +32,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod command;
 mod conditions;
 mod connecting;
+pub(crate) mod disk_check;
 mod ends;
 mod fencings;
 mod forwarding;

@@ -1,4 +1,4 @@
-//! Has another node verify its replica on its disk, as its scrubber would. That node repairs the damage that it finds.
+//! Verifies the replica of another node before a full copy, and responds to such requests as the scrubber would.
 
 use std::sync::Arc;
 
@@ -7,38 +7,14 @@ use dlog_storage::integrity::{Scrub, Scrubbed};
 
 use super::scrub_step;
 use crate::cluster::message::{Read, RecordRange, Sum};
-use crate::cluster::{Cluster, PeerAnswer, PeerRequest, Purpose};
+use crate::cluster::{Cluster, disk_check};
 use crate::host::HostState;
 use crate::partitions::{Partition, PartitionKey};
-
-/// Has `peer` verify at least the segment that contains `from`. `None` if that is damaged, or the peer does not respond.
-pub(crate) async fn request(
-    cluster: &Cluster,
-    peer: i32,
-    (topic, partition): PartitionKey,
-    from: i64,
-) -> Option<Sum> {
-    // This includes uncommitted records: after a restart, the high watermark may be waiting for a damaged replica.
-    let to = Some(RecordRange::LOG_END);
-    let request = PeerRequest::Read(RecordRange {
-        topic,
-        partition,
-        from,
-        to,
-    });
-    match cluster
-        .ask_node(peer, Purpose::Checks, &request, RecordRange::TIMEOUT)
-        .await
-    {
-        Ok(PeerAnswer::Read(Read::Sum(sum))) => Some(sum),
-        _ => None,
-    }
-}
 
 /// Whether the whole replica of `peer` is sound.
 pub(super) async fn is_sound(cluster: &Cluster, peer: i32, partition: PartitionKey) -> bool {
     let mut from = 0;
-    while let Some(sum) = request(cluster, peer, partition, from).await {
+    while let Some(sum) = disk_check::request(cluster, peer, partition, from).await {
         if sum.bytes < RecordRange::MAX_BYTES {
             return true;
         }
@@ -47,7 +23,7 @@ pub(super) async fn is_sound(cluster: &Cluster, peer: i32, partition: PartitionK
     false
 }
 
-/// The response to [`request`]. Its sum contains no checksum.
+/// The response to [`disk_check::request`]. Its sum contains no checksum.
 ///
 /// # Errors
 /// If the log is offline, or an I/O error that does not indicate damage.

@@ -52,7 +52,6 @@ use crate::node::NodeState;
 use crate::partitions::{
     FetchNotice, NextStep, Partition, PartitionKey, Partitions, Uncommitted, Upstream,
 };
-use crate::repair::peer_check;
 use crate::throttle::Throttle;
 pub(crate) use compacted::Compacted;
 pub(crate) use offloaded::LOCAL_START_TAG;
@@ -200,7 +199,7 @@ impl Replication {
         let (cluster, key) = (self.cluster.clone(), partition.key());
         self.node.runtime.spawn(boxed(async move {
             // If the request is lost, the leader's scrubber finds the damage later.
-            peer_check::request(&cluster, leader, key, from).await;
+            cluster::disk_check::request(&cluster, leader, key, from).await;
         }));
     }
 
