@@ -1,8 +1,9 @@
 //! Checks that the replicas of a partition are identical below its high watermark. It compares the batches that `dlog log dump`
 //! shows in the folders of stopped nodes.
 //!
-//! Compaction would cause harmless differences, but the runs are too short for it.
+//! Each replica is compacted at its own time, so the batches in a compacted range are not compared.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -83,14 +84,23 @@ pub fn compare(program: &Path, cluster: &Cluster, expected: &[Expected]) -> Resu
         {
             continue;
         }
-        let mut replicas = Vec::new();
+        let (mut replicas, mut start) = (Vec::new(), 0);
         for node in &partition.nodes {
+            start = start.max(compacted_end(&folder(node)).unwrap_or(0));
             replicas.push((*node, dump(program, &folder(node))?));
         }
-        let differs = difference(&replicas, partition.high_watermark);
+        let differs = difference(&replicas, start, partition.high_watermark);
         wrong.extend(differs.map(|what| format!("{}: {what}", partition.log)));
     }
     Ok(wrong)
+}
+
+/// The offset before which compaction may have removed records from a log.
+fn compacted_end(dir: &Path) -> Option<i64> {
+    let checkpoint = fs::read_to_string(dir.join("checkpoint")).ok()?;
+    checkpoint
+        .lines()
+        .find_map(|line| line.strip_prefix("holes_before ")?.parse().ok())
 }
 
 fn dump(program: &Path, folder: &Path) -> Result<Vec<Batch>> {
@@ -107,16 +117,17 @@ fn dump(program: &Path, folder: &Path) -> Result<Vec<Batch>> {
     Ok(batches)
 }
 
-/// The first difference below the high watermark between the first replica and another one.
-fn difference(replicas: &[(usize, Vec<Batch>)], high_watermark: i64) -> Option<String> {
+/// The first difference from `start` to the high watermark between the first replica and another one.
+fn difference(replicas: &[(usize, Vec<Batch>)], start: i64, high_watermark: i64) -> Option<String> {
     let committed = |batches: &'_ [Batch]| {
         let end = batches.partition_point(|batch| batch.base_offset < high_watermark);
-        batches[..end].to_vec()
+        let first = batches[..end].partition_point(|batch| batch.base_offset < start);
+        batches[first..end].to_vec()
     };
     for (node, batches) in replicas {
         let end = committed(batches)
             .last()
-            .map_or(0, |batch| batch.last_offset + 1);
+            .map_or(start, |batch| batch.last_offset + 1);
         if end < high_watermark {
             return Some(format!(
                 "node {node} ends at {end}, though all before {high_watermark} was committed"
@@ -163,9 +174,16 @@ mod tests {
             (1, log(&[1, 2])),
             (2, log(&[1, 2, 9, 9])),
         ];
-        assert_eq!(difference(&replicas, 4), None);
-        let found = difference(&replicas, 6).unwrap();
+        assert_eq!(difference(&replicas, 0, 4), None);
+        let found = difference(&replicas, 0, 6).unwrap();
         assert!(found.contains("node 1 ends at 4"), "{found}");
+    }
+
+    #[test]
+    fn only_the_compacted_range_may_differ() {
+        let replicas = [(0, log(&[1, 2, 3])), (1, log(&[1, 7, 3]).split_off(1))];
+        assert_eq!(difference(&replicas, 4, 6), None);
+        assert!(difference(&replicas, 2, 6).is_some());
     }
 
     #[test]
@@ -180,7 +198,7 @@ mod tests {
                 [(0, good.clone()), (1, bad.clone())],
                 [(0, bad.clone()), (1, good.clone())],
             ] {
-                let found = difference(&replicas, 6).unwrap();
+                let found = difference(&replicas, 0, 6).unwrap();
                 assert!(found.starts_with("node 0 has"), "{found}");
             }
         }
