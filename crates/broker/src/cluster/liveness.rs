@@ -42,9 +42,10 @@ impl Cluster {
                 return BTreeSet::new();
             }
             Command::Register(registration) => (registration.node_id, true),
+            Command::GiveUp { node, .. } => (*node, true),
             Command::ChangeLife {
                 node,
-                life: BrokerLife::Fenced,
+                life: BrokerLife::Fenced | BrokerLife::Stopping,
                 ..
             } => (*node, !self.serves.load(Ordering::Acquire)),
             _ => return BTreeSet::new(),
