@@ -1,7 +1,9 @@
-//! The order of a new idempotent producer's batches after a retriable refusal.
+//! The order of an idempotent producer's batches after a retriable refusal.
 
 use dlog_storage::record::BatchBuilder;
-use kafka_protocol::ResponseError::{NotEnoughReplicas, UnknownTopicOrPartition};
+use kafka_protocol::ResponseError::{
+    NotEnoughReplicas, OutOfOrderSequenceNumber, UnknownTopicOrPartition,
+};
 
 use crate::common::{Client, now_ms, start};
 
@@ -43,4 +45,29 @@ async fn later_batches_wait_for_the_retry_of_the_first() {
         assert_eq!(send(client, 3, 1).await, Err(NotEnoughReplicas.code()));
     }
     assert_eq!(send(client, 3, 1).await, Ok(5));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gap_after_a_refused_batch_of_a_known_producer_is_retriable() {
+    let server = start().await;
+    let (client, other) = (&mut server.client().await, &mut server.client().await);
+    assert_eq!(
+        send(client, 1, 1).await,
+        Err(UnknownTopicOrPartition.code())
+    );
+    other.topic("t").await;
+    assert_eq!(send(other, 1, 0).await, Ok(0));
+    for sequence in 2..6 {
+        assert_eq!(
+            send(client, 1, sequence).await,
+            Err(NotEnoughReplicas.code())
+        );
+    }
+    for sequence in 1..6 {
+        assert_eq!(send(client, 1, sequence).await, Ok(sequence.into()));
+    }
+    assert_eq!(
+        send(client, 1, 7).await,
+        Err(OutOfOrderSequenceNumber.code())
+    );
 }

@@ -1,7 +1,10 @@
-//! Keeps the batches of a new idempotent producer in order after a retriable refusal.
+//! Keeps the batches of an idempotent producer in order after a retriable refusal.
 //!
 //! A log accepts any sequence number from a producer that it does not know. So if the first batch is refused, and the cause ends
 //! before the next one in flight arrives, that one would be appended. librdkafka then takes the first batch for written too.
+//!
+//! A log that knows the producer would return `OUT_OF_ORDER_SEQUENCE_NUMBER` instead. librdkafka then starts a new epoch for all
+//! its partitions, and writes their unacknowledged batches a second time (librdkafka issue 4953).
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -76,13 +79,13 @@ impl RefusedBatches {
         self.has_entries.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a batch would overtake a refused one. A log that knows the producer checks the order itself.
-    pub fn would_overtake(&self, batch: SentBatch, is_known: impl FnOnce() -> bool) -> bool {
+    /// Whether a batch would overtake a refused one. `is_in_order` tells whether the log has checked its sequence number and found no gap.
+    pub fn would_overtake(&self, batch: SentBatch, is_in_order: impl FnOnce() -> bool) -> bool {
         let mut entries = self.entries.lock();
         let Some((sequence, followers)) = entries.get_mut(&batch.stream) else {
             return false;
         };
-        if batch.is_after(*sequence) && *followers < MAX_FOLLOWERS && !is_known() {
+        if batch.is_after(*sequence) && *followers < MAX_FOLLOWERS && !is_in_order() {
             *followers += 1;
             return true;
         }

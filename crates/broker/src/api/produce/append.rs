@@ -119,7 +119,7 @@ impl Appender<'_> {
         };
         let mut slots = Vec::with_capacity(data.partition_data.len());
         for (at, batch) in data.partition_data.into_iter().enumerate() {
-            let (index, records) = (batch.index, batch.records);
+            let (index, mut records) = (batch.index, batch.records);
             // A copy, because the append consumes the bytes.
             let header: Option<[u8; BATCH_HEADER_BYTES]> =
                 records.as_ref().and_then(|it| it.first_chunk().copied());
@@ -128,8 +128,9 @@ impl Appender<'_> {
             let result = match (&refusal, &mut topic, partition) {
                 (Some(refusal), ..) => Err(refusal.clone()),
                 (None, Some(topic), Some(partition)) => {
-                    check_order(&ctx.connection.refused_batches, partition, sent)
-                        .and_then(|()| self.append_batch(topic, partition, (topic_at, at), records))
+                    let append =
+                        || self.append_batch(topic, partition, (topic_at, at), records.take());
+                    append_in_order(&ctx.connection.refused_batches, partition, sent, append)
                 }
                 (None, ..) => Err(ctx.state.why_absent(named, index).into()),
             };
@@ -272,25 +273,35 @@ impl Appender<'_> {
     }
 }
 
-/// Refuses a batch that would be appended before one that its connection must send again.
-fn check_order(
+/// Calls `append` at most once. Returns a retriable error for a batch that follows one that its connection must send again.
+fn append_in_order(
     refused: &RefusedBatches,
     partition: &Partition,
     sent: impl FnOnce() -> Option<SentBatch>,
-) -> Result<(), BatchRefusal> {
-    let is_known = |id| partition.log().is_ok_and(|log| log.has_producer(id));
-    if !refused.is_empty()
-        && partition.leads()
-        && let Some(sent) = sent()
-        && refused.would_overtake(sent, || is_known(sent.producer_id))
-    {
+    mut append: impl FnMut() -> Result<Appended, BatchRefusal>,
+) -> Result<Appended, BatchRefusal> {
+    let Some(sent) = (!refused.is_empty()).then(sent).flatten() else {
+        return append();
+    };
+    partition.standing_as_leader()?;
+    // Only a log that knows the producer checks its sequence numbers.
+    let checked = partition
+        .log()?
+        .has_producer(sent.producer_id)
+        .then(&mut append);
+    let is_in_order = || match &checked {
+        Some(Ok(_)) => true,
+        Some(Err(refusal)) => refusal.code != ResponseError::OutOfOrderSequenceNumber,
+        None => false,
+    };
+    if refused.would_overtake(sent, is_in_order) {
         let message = "an earlier batch of the producer was refused, and must be sent again first";
         return Err(BatchRefusal::new(ResponseError::NotEnoughReplicas, message));
     }
-    Ok(())
+    checked.unwrap_or_else(append)
 }
 
-/// Counts and logs a refusal, and remembers it for [`check_order`].
+/// Counts and logs a refusal, and remembers it for [`append_in_order`].
 fn note_refusal(
     ctx: &Context,
     topic: &str,
