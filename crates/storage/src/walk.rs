@@ -101,7 +101,8 @@ pub(crate) struct Walker {
     holes_before: i64,
     /// Whether `next_offset` is only a lower bound, because the walk starts behind frames that it has not read.
     has_skipped_frames: bool,
-    bypasses_cache: bool,
+    /// The usual size of a read, if reads bypass the page cache.
+    uncached_window: Option<usize>,
     window: Vec<u8>,
     window_start: u64,
 }
@@ -128,7 +129,7 @@ impl Walker {
             contiguous: false,
             holes_before: 0,
             has_skipped_frames: false,
-            bypasses_cache: false,
+            uncached_window: None,
             window,
             window_start: position,
         }
@@ -154,8 +155,8 @@ impl Walker {
     }
 
     /// Reads the disk instead of the page cache, where the system supports that. No other reader may share the file handle.
-    pub(crate) fn bypassing_cache(mut self) -> Self {
-        self.bypasses_cache = true;
+    pub(crate) fn bypassing_cache(mut self, read_bytes: usize) -> Self {
+        self.uncached_window = Some(read_bytes.min(CHECKSUM_WINDOW));
         self
     }
 
@@ -370,11 +371,11 @@ impl Walker {
             Depth::Checksum => CHECKSUM_WINDOW,
         };
         let left = self.end.saturating_sub(position) as usize;
-        let want = usual.max(len).min(left);
+        let want = self.uncached_window.unwrap_or(usual).max(len).min(left);
         zeros::resize(&mut self.window, want);
         self.window_start = position;
         let mut direct = None;
-        if self.bypasses_cache
+        if self.uncached_window.is_some()
             && let Some(descriptor) = self.file.descriptor()
         {
             direct = system::read_uncached(descriptor, &mut self.window, position);

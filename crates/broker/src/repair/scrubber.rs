@@ -28,6 +28,9 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// A small segment counts as this many bytes, which limits the rate of seeks.
 const MIN_STEP_BYTES: u64 = 64 << 10;
 
+/// Many small reads delay the syncs of producers less than a few large reads do.
+const STEPS_PER_SECOND: u64 = 256;
+
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Progress {
     /// The start of the last pass, Unix ms.
@@ -97,6 +100,8 @@ async fn run_pass(state: &HostState, mut progress: Progress) -> u64 {
         let mut scrub = Scrub::new(start..partition.log().map_or(0, |log| log.log_end_offset()));
         loop {
             wait_until(state, |_| true).await;
+            let rate = state.settings().integrity.dlog_scrub_bytes_per_second;
+            scrub.limit_step((rate / STEPS_PER_SECOND).max(MIN_STEP_BYTES));
             let bytes = match scrub_step(state, &partition, &mut scrub).await {
                 Ok(Scrubbed::Sound(bytes)) => bytes,
                 Ok(Scrubbed::Damaged(_)) => 0,
@@ -112,7 +117,6 @@ async fn run_pass(state: &HostState, mut progress: Progress) -> u64 {
                 (progress.next, saved_at) = (Some((key, scrub.resume_offset())), Instant::now());
                 state_file::save(state, FILE, &progress).await;
             }
-            let rate = state.settings().integrity.dlog_scrub_bytes_per_second;
             sleep(Duration::from_secs_f64(
                 bytes.max(MIN_STEP_BYTES) as f64 / rate as f64,
             ))

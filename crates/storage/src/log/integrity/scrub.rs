@@ -12,8 +12,8 @@ use crate::planted::{Fault, is_planted};
 use crate::segment::{Segment, log_file_name};
 use crate::walk::{Depth, Frame, Step};
 
-/// Bytes after which a step ends.
-const STEP_BYTES: u64 = 1 << 20;
+/// Bytes after which a step ends, unless its caller sets a lower limit.
+const MAX_STEP_BYTES: u64 = 1 << 20;
 
 /// A segment that cannot be read completely.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +45,7 @@ pub struct Scrub {
     current: (Weak<Segment>, u64),
     position: u64,
     next_offset: i64,
+    step_bytes: u64,
 }
 
 impl Scrub {
@@ -55,7 +56,13 @@ impl Scrub {
             current: (Weak::new(), 0),
             position: 0,
             next_offset: 0,
+            step_bytes: MAX_STEP_BYTES,
         }
+    }
+
+    /// Limits the bytes that a step reads. A step verifies at least one batch.
+    pub fn limit_step(&mut self, bytes: u64) {
+        self.step_bytes = bytes.min(MAX_STEP_BYTES);
     }
 
     /// The offset at which a new verification would resume this one.
@@ -131,7 +138,9 @@ impl Scrub {
         let is_contiguous = !log.may_have_holes(segment.base_offset());
         let walker =
             segment.walker_over(file, Depth::Checksum, self.position..size, self.next_offset);
-        let mut walker = walker.contiguous(is_contiguous).bypassing_cache();
+        let mut walker = walker
+            .contiguous(is_contiguous)
+            .bypassing_cache(self.step_bytes as usize);
         // Epochs matter only between replicas, and the history omits those of deleted records.
         let epochs = if log.is_replicated() && !is_planted(Fault::UncheckedEpochs) {
             log.writer.lock().epochs.clone()
@@ -142,8 +151,9 @@ impl Scrub {
             let both = epochs.epoch_at(frame.base_offset).zip(frame.batch.as_ref());
             both.is_some_and(|(known, batch)| ![known, -1].contains(&batch.partition_leader_epoch))
         };
-        let limit = self.position + STEP_BYTES;
-        while self.position < limit {
+        let (limit, mut batch_bytes) = (self.position + self.step_bytes, 0);
+        // A batch that crosses the limit needs another read. The size of the previous batch predicts that.
+        while self.position + batch_bytes <= limit {
             let is_complete = if is_contiguous {
                 self.next_offset == end
             } else {
@@ -157,6 +167,7 @@ impl Scrub {
                     "a batch has the wrong leader epoch".to_owned()
                 }
                 Step::Frame(frame) => {
+                    batch_bytes = frame.end() - self.position;
                     (self.position, self.next_offset) = (frame.end(), frame.last_offset + 1);
                     continue;
                 }
