@@ -261,7 +261,7 @@ impl Recovery<'_> {
             return Err(first.into_error(self.dir));
         }
         if replica.has_in_sync_peer
-            && matches!(self.history, History::Flushed)
+            && (matches!(self.history, History::Flushed) || has_synced_records)
             && !is_planted(Fault::IncompleteReplicaOpens)
         {
             completeness::check(self.dir, &files, stored, &listed)?;
