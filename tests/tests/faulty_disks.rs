@@ -429,8 +429,12 @@ fn salvage_lets_a_replica_without_a_checkpoint_lead_when_its_peer_never_returns(
     let salvage = Command::new(binary().unwrap())
         .args(["log", "salvage", "--skip"])
         .arg(dir)
-        .output();
-    assert!(salvage.unwrap().status.success());
+        .output()
+        .unwrap();
+    assert!(salvage.status.success());
+    assert!(
+        String::from_utf8_lossy(&salvage.stderr).contains("missing segments cannot be detected")
+    );
     site.launch(&nodes[..1]);
     site.assert_serves(RECORDS);
 }

@@ -4,6 +4,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use dlog_storage::disk::RealDisk;
+use dlog_storage::integrity::may_be_incomplete;
 use dlog_storage::offline::{self, Behind, DumpedFrame, Loss, Mended};
 use serde_json::{Value, json};
 
@@ -62,6 +64,10 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
     let mut journals = Journals::default();
     let bar = progress_bar(&logs)?;
     for log in &logs {
+        // The salvage itself reports an I/O error.
+        if may_be_incomplete(&RealDisk, log).unwrap_or(false) {
+            bar.suspend(|| warn_incomplete(log));
+        }
         let mended = if mends {
             offline::mend(log, behind, now_ms())?
         } else {
@@ -97,6 +103,14 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
         );
     }
     Ok(mends || !damaged)
+}
+
+fn warn_incomplete(log: &Path) {
+    connection::note(&format!(
+        "{}: the checkpoint or manifest is lost, so missing segments cannot be detected. After --skip or --cut, this replica may \
+         lead without them. Salvage it only if no other replica can return",
+        log.display()
+    ));
 }
 
 fn show(

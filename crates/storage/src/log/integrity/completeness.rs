@@ -54,8 +54,11 @@ fn has_unlisted_segment(files: &[DirEntry], stored: Checkpoint, listed: &Listed)
             .is_ok_and(|plan| plan.segments[..plan.scan_from].iter().any(is_unlisted))
 }
 
-/// Lets the next recovery accept a log that [`check`] refuses.
-pub(crate) fn accept(disk: &dyn Disk, dir: &Path) -> Result<()> {
+/// Whether a closed log lacks the files that would reveal a missing segment.
+///
+/// # Errors
+/// An I/O error.
+pub fn may_be_incomplete(disk: &dyn Disk, dir: &Path) -> Result<bool> {
     let files = disk.list(dir).context("list", dir)?;
     let stored = checkpoint::read(disk, dir)?.whole();
     let mut listed = Listed::load(disk, dir, stored)?;
@@ -63,6 +66,13 @@ pub(crate) fn accept(disk: &dyn Disk, dir: &Path) -> Result<()> {
         // This drops the entries that recovery would not use.
         listed.compare(stored, &files);
     }
-    check(dir, &files, stored, &listed)
-        .or_else(|_| replace_file_named(disk, &dir.join(ACCEPTED_FILE), &[]))
+    Ok(check(dir, &files, stored, &listed).is_err())
+}
+
+/// Lets the next recovery accept a log that [`check`] refuses.
+pub(crate) fn accept(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    if may_be_incomplete(disk, dir)? {
+        replace_file_named(disk, &dir.join(ACCEPTED_FILE), &[])?;
+    }
+    Ok(())
 }

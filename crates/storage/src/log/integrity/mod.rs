@@ -10,7 +10,7 @@ mod unreadable;
 
 use std::path::PathBuf;
 
-pub use completeness::ReplicaContext;
+pub use completeness::{ReplicaContext, may_be_incomplete};
 pub use repair::SegmentRepair;
 pub use scrub::{DamagedSegment, Scrub, Scrubbed};
 pub(super) use source::sound_prefix_len;
