@@ -12,6 +12,8 @@ use dlog_system_tests::server::binary;
 use dlog_system_tests::{retry, wait_for};
 use tempfile::TempDir;
 
+use crate::tiered;
+
 const TOPIC: &str = "orders";
 const RECORDS: usize = 12;
 
@@ -414,6 +416,31 @@ fn a_leader_that_lost_its_first_segment_and_the_record_of_it_is_copied_again() {
         site.until_status("damaged_log");
         site.run(&format!("topic delete {TOPIC}"));
     }
+}
+
+#[test]
+fn a_leader_that_lost_all_traces_of_offloading_does_not_delete_the_offloaded_records() {
+    let store = tempfile::tempdir().unwrap();
+    let url = [("dlog.remote.url", store.path().to_str().unwrap())];
+    let mut site = Site::start(&[&url[..], &tiered::QUICK].concat());
+    let nodes = site.fill("--replicas 3");
+    tiered::offload(&site.cluster.operator(), TOPIC);
+    let dir = site.log_dir(nodes[0]);
+    let until_marked = || {
+        wait_for("the marker", || {
+            dir.join("offloaded").exists().then_some(())
+        })
+        .unwrap()
+    };
+    until_marked();
+    site.kill(&nodes);
+    fs::remove_file(dir.join("offloaded")).unwrap();
+    flip_bit_at(&dir.join("checkpoint"), 30);
+    site.launch(&nodes);
+    site.until_status("damaged_log");
+    until_marked();
+    site.cluster.until_whole().unwrap();
+    site.assert_serves(RECORDS);
 }
 
 #[test]
