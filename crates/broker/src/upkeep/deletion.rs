@@ -118,12 +118,18 @@ pub(super) fn remove_due(state: &HostState) {
     };
     match leftover {
         Leftover::Folder(folder) => {
-            if let Err(error) = remove(&*state.env.disk, &folder) {
+            if let Err(error) = remove_renamed(&*state.env.disk, &state.config.data_dir, &folder) {
                 tracing::warn!(event = "folder_stays", folder = %folder.display(), %error, "a deleted partition stays on the disk until the next start");
             }
         }
         Leftover::Topic(topic, from) => remove_topic(state, topic, from),
     }
+}
+
+/// Makes the rename of a directory durable, and removes it. Otherwise a power loss could restore its old name without all its files.
+fn remove_renamed(disk: &dyn Disk, data_dir: &Path, renamed: &Path) -> io::Result<()> {
+    disk.sync_dir(data_dir)?;
+    remove(disk, renamed)
 }
 
 fn remove_topic(state: &HostState, topic: Arc<TopicImage>, from: usize) {
@@ -180,5 +186,30 @@ fn remove(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
     match disk.remove_dir_all(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_storage::disk::{SimDisk, replace_file};
+
+    use super::*;
+
+    #[test]
+    fn a_power_loss_does_not_restore_a_partly_removed_replica() -> io::Result<()> {
+        let disk = SimDisk::new();
+        let [data_dir, replica, renamed] =
+            ["/data", "/data/t-0", "/data/t-0.deleted"].map(Path::new);
+        disk.create_dir_all(replica)?;
+        for name in ["a", "b"] {
+            replace_file(&disk, &replica.join(name), b"x")?;
+        }
+        disk.rename(replica, renamed)?;
+        remove_renamed(&disk, data_dir, renamed)?;
+        for seed in 0..50 {
+            let files = disk.power_loss(seed).list(replica);
+            assert!(!files.is_ok_and(|it| it.len() < 2), "seed {seed}");
+        }
+        Ok(())
     }
 }
