@@ -72,6 +72,8 @@ pub fn read(log: &Log, from: i64) -> Result<Entries> {
         }
         let mut bytes = slice.to_bytes()?;
         while let Some(batch) = Batch::split_first(&mut bytes)? {
+            // A faulty disk may damage a batch before it is committed.
+            batch.verify_crc()?;
             entries.extend(entries_of(&batch)?);
             next = batch.header().next_offset();
         }
