@@ -50,6 +50,9 @@ impl DurableEnd {
 
     /// Prepares the removal of the entries after `last`.
     pub(crate) fn lower(&mut self, last: Option<LogId>) -> Result<()> {
+        if is_planted(Fault::UnloweredDurableEnd) {
+            return Ok(());
+        }
         self.record(self.recorded.min(last))
     }
 

@@ -393,15 +393,21 @@ impl Machine {
 
     /// Lets the server ask the controller to end its verdict. A client could not always do so: a recovered cluster may lack users.
     pub fn undemote(&self) {
-        if let (Some(running), Some(server)) = (&self.running, self.server()) {
-            let command = Command::Demote {
+        if let Some(server) = self.server() {
+            self.submit(Command::Demote {
                 node: server.node_id(),
                 is_demoted: false,
                 directory_id: None,
-            };
+            });
+        }
+    }
+
+    /// Lets the server send a command to the controller, without waiting for the result.
+    pub(crate) fn submit(&self, command: Command) {
+        if let (Some(running), Some(server)) = (&self.running, self.server()) {
             running.process.spawn(async move {
                 if let Err(error) = server.cluster.submit(command).await {
-                    tracing::debug!(?error, "a verdict stays");
+                    tracing::debug!(?error, "a command has failed");
                 }
             });
         }

@@ -140,11 +140,15 @@ pub enum Fault {
     UncheckedPeer,
     /// A replica opens without the files that would reveal a missing segment.
     IncompleteReplicaOpens,
+    /// An offline replica rejoins the ISR and accepts leadership.
+    OfflineReplicaRejoins,
+    /// A voter truncates its log without lowering the recorded durable end.
+    UnloweredDurableEnd,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 67] = [
+    pub const ALL: [Self; 69] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -212,6 +216,8 @@ impl Fault {
         Self::UncheckedEpochs,
         Self::UncheckedPeer,
         Self::IncompleteReplicaOpens,
+        Self::OfflineReplicaRejoins,
+        Self::UnloweredDurableEnd,
     ];
 }
 

@@ -327,7 +327,7 @@ impl Partition {
             return Ok(NextStep::default());
         }
         self.set_standing(ReplicaRole::Lead, now, min_insync);
-        if self.offline_reason().is_some() {
+        if self.offline_reason().is_some() && !is_planted(Fault::OfflineReplicaRejoins) {
             self.give_up();
         }
         Ok(self.step(brokers, i64::MIN, |leads| leads.learned(now.clone())))
@@ -561,7 +561,10 @@ impl Partition {
     /// Checks the partition after brokers came or went: a follower may be able to join the ISR now, or to lead in place
     /// of a broken disk.
     pub(crate) fn check_after_broker_change(self: &Arc<Self>, brokers: &dyn Brokers) -> NextStep {
-        if self.leads() && self.offline_reason().is_some() {
+        if self.leads()
+            && self.offline_reason().is_some()
+            && !is_planted(Fault::OfflineReplicaRejoins)
+        {
             self.give_up();
         }
         self.check_followers(brokers)
@@ -699,8 +702,10 @@ impl Partition {
     pub(crate) fn held(self: &Arc<Self>, own: NodeId, leader: NodeId) -> Option<Held> {
         // This comes first, so that a later flush queues the next report.
         self.roles.is_reporting.store(false, Ordering::SeqCst);
-        let log = self.log().ok().filter(|it| it.offline_reason().is_none())?;
-        if self.lasting_failure().is_some() && !self.standing().is_in_sync(own) {
+        let log = self.log().ok()?;
+        let is_unfit = log.offline_reason().is_some()
+            || (self.lasting_failure().is_some() && !self.standing().is_in_sync(own));
+        if is_unfit && !is_planted(Fault::OfflineReplicaRejoins) {
             // A report would bring the replica back into the ISR.
             return None;
         }

@@ -110,6 +110,7 @@ async fn hand_over_while_failing(state: &HostState, partition: &Arc<Partition>) 
         if was_failing
             && (partition.leads() || is_spare || may_be_elected)
             && !is_planted(Fault::FailingLeaderStays)
+            && !(is_offline && is_planted(Fault::OfflineReplicaRejoins))
         {
             partition.give_up();
             sleep(RETRY_INTERVAL).await;

@@ -133,6 +133,11 @@ impl World {
             12 if is_cluster => self.damage_files(faulty)?,
             13 if is_cluster => self.ignore_syncs(faulty)?,
             14 if is_cluster => self.damage_each_replica()?,
+            15 if is_cluster => self.lose_power_after_metadata_truncation()?,
+            16 if is_cluster => {
+                self.take_replicas_offline(faulty)?;
+                self.restart_after_failed_calls(faulty)?;
+            }
             _ => self.fail_calls(faulty, &load)?,
         }
         self.finish(&moves, "moving partitions")?;
@@ -326,7 +331,7 @@ impl World {
         self.start_in_any_order(&stopping, faulty)
     }
 
-    /// A cluster must keep serving while calls fail. The server then restarts with its page cache, and loses the cache later.
+    /// A cluster must keep serving while calls fail.
     fn fail_calls(&mut self, faulty: Node, load: &PulseLoad) -> Result<()> {
         let is_cluster = self.machines.len() > 1;
         let fault = draw_call_fault(&mut self.random, is_cluster);
@@ -335,6 +340,11 @@ impl World {
         if is_cluster {
             self.expect_service(load).context("while disk calls fail")?;
         }
+        self.restart_after_failed_calls(faulty)
+    }
+
+    /// Restarts the server with its page cache, which it loses later.
+    fn restart_after_failed_calls(&mut self, faulty: Node) -> Result<()> {
         self.impose(Fault::Kill(FOREVER_MS), faulty);
         self.faults.clear(faulty.at, &self.net);
         self.machines[faulty.at].start()?;
