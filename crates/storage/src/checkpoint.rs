@@ -43,12 +43,13 @@ use std::io::IoSlice;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{Disk, OpenMode, parent_of, read_file, replace_file_named};
+use crate::disk::{Disk, OpenMode, parent_of, read_file, replace_file_named, sync_dir};
 use crate::error::{IoContext, Result, StorageError};
 use crate::record::crc32c;
 
 pub(crate) const FILE_NAME: &str = "checkpoint";
 const MAGIC: &str = "dlog-checkpoint 1";
+const MAX_BYTES: u64 = 4096;
 
 /// The content of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -196,8 +197,7 @@ pub(crate) fn lower_into(disk: &dyn Disk, dir: &Path, replaced: &Range<i64>) -> 
     write(disk, dir, &lowered)
 }
 
-/// Writes the first checkpoint of a log without syncing it. It is durable after a sync of the file and the
-/// folder.
+/// Writes the first checkpoint of a log without syncing it. [`sync_first`] makes it durable.
 pub(crate) fn write_lazily(disk: &dyn Disk, dir: &Path, checkpoint: &Checkpoint) -> Result<()> {
     let path = path(dir);
     let file = disk
@@ -206,6 +206,30 @@ pub(crate) fn write_lazily(disk: &dyn Disk, dir: &Path, checkpoint: &Checkpoint)
     let text = encode(checkpoint, None);
     file.write_all_at(&mut [IoSlice::new(text.as_bytes())], 0)
         .context("write", &path)
+}
+
+/// Makes the checkpoint of [`write_lazily`] durable. It is written again, because a power loss or a failed sync may have lost it.
+pub(crate) fn sync_first(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    let (path, first) = (path(dir), Checkpoint::default());
+    let file = match disk.open(&path, OpenMode::ReadWrite) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            return write(disk, dir, &first);
+        }
+        opened => opened.context("open", &path)?,
+    };
+    // A later checkpoint replaces the file, so a write to this handle cannot overwrite one that appears meanwhile.
+    let mut stored = [0; MAX_BYTES as usize];
+    let len = file.read_at(&mut stored, 0).context("read", &path)?;
+    if decode(&stored[..len]).is_none_or(|it| it == (first, None)) {
+        let text = encode(&first, None);
+        file.write_all_at(&mut [IoSlice::new(text.as_bytes())], 0)
+            .context("write", &path)?;
+        if len > text.len() {
+            file.set_len(text.len() as u64).context("truncate", &path)?;
+        }
+    }
+    file.sync_data().context("sync", &path)?;
+    sync_dir(disk, dir)
 }
 
 /// Reads the checkpoint.
@@ -217,7 +241,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Found> {
 pub(crate) fn read_with_stream(disk: &dyn Disk, dir: &Path) -> Result<(Found, Option<u64>)> {
     use std::io::ErrorKind::{FileTooLarge, NotFound};
     let path = path(dir);
-    match read_file(disk, &path, 4096).map(|bytes| decode(&bytes)) {
+    match read_file(disk, &path, MAX_BYTES).map(|bytes| decode(&bytes)) {
         Ok(Some((checkpoint, stream))) => Ok((Found::Whole(checkpoint), stream)),
         Ok(None) => Ok((Found::Unreadable, None)),
         Err(error) if error.kind() == NotFound => Ok((Found::Missing, None)),

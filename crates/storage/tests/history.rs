@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use common::env;
-use dlog_storage::disk::{Disk, SimDisk, SimFault};
+use dlog_storage::disk::{Disk, OpenMode, SimDisk, SimFault};
 use dlog_storage::{FlushPolicy, History, Log, LogConfig, StorageError};
 
 const DIR: &str = "/data/t-0";
@@ -122,4 +122,35 @@ fn a_lost_log_is_not_made_anew() {
     disk.create_dir(Path::new(DIR)).unwrap();
     lost(&disk);
     assert!(disk.list(Path::new(DIR)).unwrap().is_empty());
+}
+
+#[test]
+fn the_first_flush_restores_a_checkpoint_that_was_never_synced() {
+    let path = Path::new(DIR).join("checkpoint");
+    for seed in 0..50 {
+        let disk = disk();
+        let log = open(&disk, &noted(&disk).0, FlushPolicy::Always).unwrap();
+        let expected = disk.content(&path).unwrap();
+        let disk = if seed == 0 {
+            disk.set_fault(SimFault {
+                sync_loses_at: Some(0),
+                ..SimFault::default()
+            });
+            disk.open(&path, OpenMode::ReadWrite)
+                .unwrap()
+                .sync_data()
+                .unwrap_err();
+            disk.process_kill()
+        } else {
+            disk.power_loss(seed)
+        };
+        drop(log);
+        let log = open(&disk, &noted(&disk).0, FlushPolicy::Always).unwrap();
+        log.append(None, Some(b"a")).unwrap();
+        assert_eq!(
+            disk.power_loss(seed).content(&path).unwrap(),
+            expected,
+            "seed {seed}"
+        );
+    }
 }

@@ -10,9 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use super::LogCore;
-use crate::checkpoint::{self, Checkpoint};
-use crate::disk::{self, OpenMode};
-use crate::error::{IoContext, Result};
+use crate::checkpoint;
+use crate::error::Result;
 
 /// Called once, before the first flush of a log counts. The owner notes durably, outside the log's folder,
 /// that the log has data from now on, and makes the name of the folder durable.
@@ -75,17 +74,7 @@ impl LogCore {
         }
         let mut pending = self.first_flush.note.lock();
         let Some(note) = &*pending else { return Ok(()) };
-        let path = checkpoint::path(&self.dir);
-        match self.env.disk.open(&path, OpenMode::ReadWrite) {
-            Ok(file) => {
-                file.sync_data().context("sync", &path)?;
-                disk::sync_dir(&*self.env.disk, &self.dir)?;
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                checkpoint::write(&*self.env.disk, &self.dir, &Checkpoint::default())?;
-            }
-            Err(error) => return Err(error).context("open", &path),
-        }
+        checkpoint::sync_first(&*self.env.disk, &self.dir)?;
         note()?;
         *pending = None;
         self.first_flush.is_pending.store(false, Ordering::Release);
