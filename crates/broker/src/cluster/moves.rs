@@ -652,6 +652,29 @@ mod tests {
         assert_eq!(image.topic("t").unwrap().partitions[1], restoring);
     }
 
+    #[test]
+    fn growth_waits_for_a_partition_that_can_still_elect_a_leader() {
+        for (replicas, expected) in [(vec![1, 2], Some(Vec::new())), (vec![8, 9], None)] {
+            let leaderless = PartitionState {
+                leader: None,
+                ..PartitionState::new(replicas)
+            };
+            let mut records = topic_records("t", vec![leaderless]);
+            if let MetadataRecord::TopicCreated {
+                has_given_replicas, ..
+            } = &mut records[0]
+            {
+                *has_given_replicas = false;
+            }
+            let mut image = MetadataImage::default();
+            apply(&mut image, records);
+            for node in 1..=3 {
+                apply(&mut image, [registered(node, None), serves(node)]);
+            }
+            assert_eq!(plan(&image, |planner| planner.grow_replicas()), expected);
+        }
+    }
+
     fn rebalance(image: &MetadataImage) -> Plan {
         plan(image, |planner| planner.rebalance())
     }

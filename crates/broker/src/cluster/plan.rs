@@ -256,8 +256,13 @@ impl Planner<'_> {
                     });
                     continue;
                 }
-                let is_small = now.replicas.len() < wanted && now.leader.is_some();
-                if !is_small || !now.adding.is_empty() {
+                if now.replicas.len() >= wanted || !now.adding.is_empty() {
+                    continue;
+                }
+                if now.leader.is_none() {
+                    // Only a change of brokers restarts the growth, and a running replica can be elected without one.
+                    is_done &= now.is_restoring
+                        || !now.replicas.iter().any(|it| self.image.is_active(*it));
                     continue;
                 }
                 if room == 0 {
