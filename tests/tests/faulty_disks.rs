@@ -430,7 +430,7 @@ fn a_leader_that_lost_all_traces_of_offloading_does_not_delete_the_offloaded_rec
         wait_for("the marker", || {
             dir.join("offloaded").exists().then_some(())
         })
-        .unwrap()
+        .unwrap();
     };
     until_marked();
     site.kill(&nodes);
