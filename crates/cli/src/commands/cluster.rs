@@ -41,26 +41,27 @@ pub struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Show the nodes, and the partitions that need attention. Exit code 1 if the cluster has no majority of its voters.
+    /// Show the nodes, and the partitions that are offline, under-replicated or being reassigned. Exits with 1 if the
+    /// controller quorum has no majority.
     Status,
-    /// Check whether a node can be stopped now: the cluster and every partition must keep the nodes that they need. Exit code 1
-    /// if not.
+    /// Check whether a node can be stopped now without making the controller quorum or a partition unavailable. Exits
+    /// with 1 if it cannot.
     SafeToStop {
         /// Id of the node.
         node: i32,
     },
-    /// Move the leaderships of a node to other nodes until `undemote`. It keeps its replicas, and still leads partitions that have
-    /// no better in-sync replica.
+    /// Move partition leadership off a node until you run `undemote`. The node keeps its replicas, and still leads
+    /// partitions that have no better in-sync replica.
     Demote {
         /// Id of the node.
         node: i32,
     },
-    /// Let a demoted or degraded node lead again. A node that still works badly is degraded again.
+    /// Let a demoted or degraded node lead again. A node that is still unhealthy is degraded again.
     Undemote {
         /// Id of the node.
         node: i32,
     },
-    /// Move everything on a node to other nodes, and remove it from the cluster.
+    /// Decommission a node: reassign its replicas to other nodes, then remove it from the cluster.
     Remove {
         /// Id of the node.
         node: i32,
@@ -71,45 +72,46 @@ enum ClusterCommand {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Make the preferred replicas of partitions their leaders again, for example after a rolling
-    /// restart.
+    /// Run a preferred leader election, for example after a rolling restart.
     Elect {
         /// Topic, or topic:partition,partition; all topics by default.
         #[arg(value_name = "TOPIC[:PARTITIONS]", value_parser = topic_partitions, required_if_eq("unclean", "true"))]
         topics: Vec<(String, Vec<i32>)>,
-        /// Where a partition has no leader, elect any replica that is available. Acknowledged records that it lacks are lost.
+        /// Run an unclean leader election: elect any available replica for partitions without a leader. Acknowledged
+        /// records that this replica lacks are lost.
         #[arg(long)]
         unclean: bool,
     },
-    /// Remove a node that will not come back. Refused if it has the only copy of any data.
+    /// Remove a node that is permanently lost. Fails if the node holds the only replica of any data.
     #[command(alias = "unregister")]
     Forget {
         /// Id of the node.
         node: i32,
     },
-    /// Move replicas until all nodes have about the same number. Exit code 1 if some nodes are not
-    /// serving, or lack room.
+    /// Reassign replicas until all nodes have about the same number. Exits with 1 if some nodes are not serving or lack
+    /// disk space.
     Rebalance,
     /// Compare the replicas of partitions, record by record. Damaged replicas are replaced automatically. Exit code 1 if a
     /// replica was damaged or could not be compared.
     Verify(verify::VerifyArgs),
-    /// Create the files for a cluster with TLS and logins: a certificate authority, certificates and settings for each node, and
-    /// the administrator's login for clients.
+    /// Create the files for a cluster with TLS and authentication: a certificate authority, certificates and settings
+    /// for each node, and the administrator's client credentials.
     Secure(secure::SecureArgs),
-    /// When most voters are lost for good: make the stopped node with this data folder the only voter of its cluster.
+    /// Recover from the permanent loss of most controller voters: make the stopped node with this data directory the
+    /// only voter of its cluster.
     ///
-    /// Start this node before all others. Lost nodes that come back, and nodes restored from backups, detect that they were
-    /// replaced, and join this node with their data. Started without this node, they would form a second cluster. Empty nodes
-    /// join with --join.
+    /// Start this node before all others. Lost nodes that come back, and nodes restored from backups, detect that they
+    /// were replaced, and join this node with their data. If they start while this node is down, they form a second
+    /// cluster. Empty nodes join with --join.
     #[command(visible_alias = "recover")]
     ForceQuorum {
-        /// Data folder of the remaining node. If several remain, choose the one that ran last.
-        #[arg(long, value_name = "FOLDER", value_parser = crate::paths::parser())]
+        /// Data directory of the remaining node. If several remain, choose the one that ran last.
+        #[arg(long, value_name = "DIR", value_parser = crate::paths::parser())]
         data_dir: PathBuf,
         /// Confirms that the other voters cannot form a majority again, and that their newer metadata may be lost.
         #[arg(long, required = true)]
         others_are_lost: bool,
-        /// Continue although another node is known to have newer metadata: its data folder is lost for good.
+        /// Continue although another node is known to have newer metadata: its data directory is lost permanently.
         #[arg(long)]
         newer_is_lost: bool,
     },
@@ -169,7 +171,7 @@ pub fn run(arguments: ClusterArgs) -> Result<ExitCode> {
                 let elected = client.elect_leaders(partitions.as_ref(), unclean).await?;
                 match remote.json {
                     true => connection::print_json(&serde_json::json!({ "elected": elected }))?,
-                    false => println!("{elected} partition(s) have another leader"),
+                    false => println!("{elected} partition(s) have a new leader"),
                 }
             }
             ClusterCommand::Forget { node } => {
@@ -198,7 +200,7 @@ fn force_quorum(data_dir: &Path, newer_is_lost: bool) -> Result<ExitCode> {
         recovered.node_id
     );
     println!(
-        "{} partition(s) were in sync here: they have all acknowledged records, if this disk is sound (dlog log verify {})",
+        "{} partition(s) were in sync here: they have all acknowledged records, if this disk is undamaged (dlog log verify {})",
         recovered.whole,
         data_dir.display()
     );
@@ -269,13 +271,13 @@ pub(super) async fn ask(client: &Client, question: &impl serde::Serialize) -> Re
 pub(super) async fn send(client: &Client, question: &impl serde::Serialize) -> Result<Bytes> {
     let answer = client.call_own(KEY, serde_json::to_vec(question)?.into());
     answer.await.context(
-        "the request failed; Kafka's brokers, and releases before 0.2, do not support this command",
+        "the request failed; Kafka brokers and releases before 0.2.0 do not support this command",
     )
 }
 
 /// Names the way out if a node closes a new connection. A node with blocked workers can give no reason.
 fn with_advice(error: ClientError) -> anyhow::Error {
-    const ADVICE: &str = "no answer (if this node is degraded, ask another one with --bootstrap)";
+    const ADVICE: &str = "no response (if this node is degraded, ask another one with --bootstrap)";
     match error {
         ClientError::Disconnected { .. } => anyhow::Error::new(error).context(ADVICE),
         error => error.into(),
@@ -317,7 +319,7 @@ struct Denied(String);
 pub(super) async fn status(client: &Client) -> Result<Status> {
     match ask(client, &Question::Status).await? {
         Reply::Status(status) => Ok(*status),
-        other => bail!("unexpected answer: {other:?}"),
+        other => bail!("unexpected response: {other:?}"),
     }
 }
 
@@ -325,7 +327,7 @@ pub(super) async fn status(client: &Client) -> Result<Status> {
 pub(super) async fn reasons_to_keep(client: &Client, node: i32) -> Result<Vec<String>> {
     match ask(client, &Question::SafeToStop { node }).await? {
         Reply::Reasons(reasons) => Ok(reasons),
-        other => bail!("unexpected answer: {other:?}"),
+        other => bail!("unexpected response: {other:?}"),
     }
 }
 
@@ -394,7 +396,8 @@ fn print(status: &Status) -> Result<()> {
     if !status.has_majority {
         writeln!(
             out,
-            "NO MAJORITY of the voters answers: until they are back, no leader can be elected and nothing can be changed (docs/RUNBOOKS.md#no-controller). Last state known to the node that answered:"
+            "NO MAJORITY of the voters is reachable: until they are back, no leader can be elected and nothing \
+             can be changed (docs/RUNBOOKS.md#no-controller). Last state known to the node that responded:"
         )?;
     }
     writeln!(
@@ -458,7 +461,8 @@ fn print(status: &Status) -> Result<()> {
     for full in &offline.full_disks {
         write_line!(
             out,
-            "the disk of node {} is FULL, and takes no records: {} MiB are free in {}, of which {} MiB are kept for the server itself",
+            "the disk of node {} is FULL, and accepts no records: {} MiB are free in {}, of which {} MiB are \
+             reserved for the server itself",
             full.node,
             full.free_bytes >> 20,
             full.dir,

@@ -21,9 +21,9 @@ use crate::text::{Escaped, visible_json, write_line};
 use crate::{times, units};
 
 /// Exit codes of the commands that talk to a broker, shown by their `--help`.
-pub const EXIT_CODES: &str = "Exit codes: 0 done; 1 failed; 2 wrong usage; 3 there is no such topic, \
-partition, node or id; 4 the topic exists already; 5 the broker cannot be reached or does not answer; \
-6 the log does not end at the expected offset; 130 interrupted before the end.";
+pub const EXIT_CODES: &str = "Exit codes: 0 success; 1 failure; 2 usage error; 3 there is no such topic, partition, node or \
+ id; 4 the topic exists already; 5 the broker cannot be reached or does not respond; 6 the log \
+ does not end at the expected offset; 130 interrupted before completion.";
 
 /// Default address of the broker.
 pub const DEFAULT_BROKER: &str = "127.0.0.1:9092";
@@ -49,7 +49,8 @@ pub struct Exists(pub String);
 /// How to reach the cluster.
 #[derive(Args, Clone, Debug)]
 pub struct RemoteArgs {
-    /// Brokers to connect to first, HOST:PORT, separated by commas; without it those of --command-config, or 127.0.0.1:9092.
+    /// Bootstrap brokers as HOST:PORT, separated by commas. The default is bootstrap.servers from --command-config, or
+    /// 127.0.0.1:9092.
     #[arg(
         short,
         long,
@@ -59,8 +60,11 @@ pub struct RemoteArgs {
         global = true
     )]
     pub bootstrap: Option<String>,
-    /// File with user, password and certificates, as clients of Kafka have it: security.protocol, sasl.jaas.config,
-    /// ssl.truststore.location, or the settings of librdkafka.
+    /// Client properties file with credentials and TLS settings, in the format of the Java client or of librdkafka.
+    ///
+    /// A Java file sets security.protocol, sasl.mechanism, sasl.jaas.config and ssl.truststore.location (a PEM file).
+    /// Instead of a user name and password, dlog.login.dir can point to a directory that contains the files `username`
+    /// and `password`.
     #[arg(
         long,
         aliases = ["consumer.config", "producer.config"],
@@ -70,10 +74,10 @@ pub struct RemoteArgs {
         global = true
     )]
     pub command_config: Option<PathBuf>,
-    /// How long to wait for an answer, in seconds, or 500ms.
+    /// How long to wait for a response: a number of seconds, or a duration such as 500ms.
     #[arg(long, default_value = "30", value_parser = times::seconds, value_name = "SECONDS", global = true)]
     pub timeout: Duration,
-    /// Print JSON, one object or line at a time.
+    /// Print JSON, one object per line.
     #[arg(long, global = true)]
     pub json: bool,
 }
@@ -155,7 +159,7 @@ pub fn confirm(question: &str, yes: bool) -> Result<()> {
         return Ok(());
     }
     if !io::stdin().is_terminal() {
-        bail!("nothing was changed: add --yes to answer {question:?}");
+        bail!("nothing was changed: add --yes to confirm {question:?}");
     }
     eprint!("{} [y/N] ", Escaped(question));
     let mut answer = String::new();
@@ -266,7 +270,7 @@ pub fn setting(text: &str) -> Result<(String, String), String> {
 pub fn topic_partitions(text: &str) -> Result<(String, Vec<i32>), String> {
     let (topic, partitions) = text.split_once(':').unwrap_or((text, ""));
     if topic.is_empty() {
-        return Err(format!("{text:?} names no topic"));
+        return Err(format!("{text:?} contains no topic name"));
     }
     let parse = |one: &str| match one.trim().parse::<i32>() {
         Ok(partition) if partition >= 0 => Ok(partition),

@@ -51,20 +51,27 @@ pub struct ConsumeArgs {
     /// Topics.
     #[arg(value_name = "TOPIC", required_unless_present = "named")]
     topics: Vec<String>,
-    /// As without the flag.
+    /// A topic to read; the same as the positional argument.
     #[arg(short = 't', long = "topic", hide = true, value_name = "TOPIC")]
     named: Vec<String>,
-    /// TOPIC is a regular expression: read all topics whose whole name matches, with --follow also those that are created later.
+    /// Treat TOPIC as a regular expression, and read all topics whose whole name matches. With --follow, this includes
+    /// topics that are created later.
     #[arg(short, long)]
     regex: bool,
-    /// Read as a member of this group. The members share the partitions and begin at the group's offsets; --from counts only for
-    /// partitions without one. Records are committed after they are printed. The command runs until it is interrupted, or has
-    /// printed --count records.
+    /// Read as a member of this consumer group. The members share the partitions and begin at the committed offsets;
+    /// --from applies only to partitions without one. Offsets are committed after the records are printed. The command
+    /// runs until it is interrupted, or has printed --count records.
     #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["partitions", "until"])]
     group: Option<String>,
-    /// Read as a member of this share group. The members share the records; --from counts only for partitions that are new to
-    /// the group. Records are acknowledged after they are printed. The command runs until it is interrupted, or has printed
-    /// --count records.
+    /// Read as a member of this share group, and acknowledge each record after printing it. The command runs until it
+    /// is interrupted or has printed --count records.
+    ///
+    /// It fetches at most --count records, so other records keep their delivery attempts. Brokers before Kafka 4.2
+    /// deliver whole batches, and the command releases the surplus.
+    ///
+    /// --from applies only to partitions that are new to the group, and requires a group without members. By default,
+    /// the group's share.auto.offset.reset decides. --key, --partitions, --until, --regex and --committed are not
+    /// supported.
     #[arg(long, value_name = "GROUP", conflicts_with = "group")]
     share_group: Option<String>,
     /// How a member of a share group acknowledges the records that it has printed. The default is accept.
@@ -76,20 +83,21 @@ pub struct ConsumeArgs {
         conflicts_with = "group"
     )]
     acknowledge: Option<worker::Outcome>,
-    /// Where to begin in each partition: beginning, end, an offset, -N for the last N records, or a time: 2026-12-17T06:00:00Z,
-    /// -1h for an hour ago, @ and Unix ms. The default is end, or beginning with --until.
+    /// Where to begin in each partition: beginning, end, an offset, -N for the last N records, or a time:
+    /// 2026-12-17T06:00:00Z, -1h for an hour ago, or @ followed by Unix ms. The default is end, or beginning with
+    /// --until.
     #[arg(short = 'o', long, visible_alias = "offset", allow_hyphen_values = true, value_parser = position, value_name = "WHERE")]
     from: Option<Position>,
-    /// As --from beginning.
+    /// The same as --from beginning.
     #[arg(long, hide = true, conflicts_with = "from")]
     from_beginning: bool,
-    /// Stop at the first record of this time or later, instead of at the end of the partition.
+    /// Stop at the first record with this timestamp or a later one, instead of at the end of the partition.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = times::time_ms, conflicts_with = "follow")]
     until: Option<i64>,
     /// Print only records with this key.
     #[arg(short, long, value_name = "TEXT")]
     key: Option<String>,
-    /// Partitions, separated by commas; all without it.
+    /// Partitions, separated by commas; all by default.
     #[arg(short, long, visible_alias = "partition", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
     /// Stop after this many records.
@@ -102,13 +110,19 @@ pub struct ConsumeArgs {
     )]
     count: Option<u64>,
     /// Wait for new records at the end (the default with --from end).
+    ///
+    /// While following, the command waits indefinitely for an unreachable broker; otherwise it waits for --timeout.
     #[arg(short, long)]
     follow: bool,
-    /// How a record is printed.
+    /// Output format.
+    ///
+    /// On a terminal, the text format escapes control characters other than LF and tab. Pipes, files and the raw format
+    /// receive the bytes unchanged. `dlog produce --input` can read the json and hex formats.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
-    /// Text for a record: %k key, %v value, %K and %S their bytes (-1: null), %t topic, %p partition,
-    /// %o offset, %T timestamp (Unix ms), %h headers, %d delivery count in a share group, %% percent; \n, \r, \t, \0 and \\.
+    /// Output template for each record: %k key, %v value, %K and %S their sizes in bytes (-1: null), %t topic, %p
+    /// partition, %o offset, %T timestamp (Unix ms), %h headers, %d delivery count in a share group, %% percent; \n,
+    /// \r, \t, \0 and \\.
     #[arg(long, default_value = "%v\\n", value_parser = |text: &str| text.parse::<Template>())]
     template: Template,
     /// Printed for a null key or value.
@@ -117,8 +131,8 @@ pub struct ConsumeArgs {
     /// Show only records of committed transactions.
     #[arg(long)]
     committed: bool,
-    /// Print keys and values that name a schema of the registry as JSON, and those of __consumer_offsets and
-    /// __transaction_state. --json adds them as key_decoded and value_decoded.
+    /// Decode keys and values to JSON with their registered schemas. Also decodes __consumer_offsets and
+    /// __transaction_state. --json adds the results as key_decoded and value_decoded.
     #[arg(long)]
     decode: bool,
 }

@@ -43,7 +43,7 @@ enum GroupCommand {
         /// Only those of this type: classic, consumer, share or streams; may be repeated.
         #[arg(long = "type", value_name = "TYPE")]
         kinds: Vec<String>,
-        /// Also show the lag: how many records each group has still to read.
+        /// Also show the consumer lag of each group.
         #[arg(short, long)]
         lag: bool,
     },
@@ -52,7 +52,7 @@ enum GroupCommand {
         /// The group.
         group: String,
     },
-    /// Find the causes of a group's lag. This watches the group for up to 80 s, and works with dlog's brokers only.
+    /// Find out why a group lags. Observes the group for up to 80 s. Requires dlog brokers.
     Why {
         /// The group.
         group: String,
@@ -66,10 +66,13 @@ enum GroupCommand {
         #[arg(required = true)]
         groups: Vec<String>,
     },
-    /// Move the offsets of a group that has no members. Without --execute, only show the new offsets.
+    /// Reset the offsets of a group that has no members. This is a dry run unless you add --execute.
+    ///
+    /// Resetting a share group discards its acknowledgements. For a share group, --shift-by and --to-current use the
+    /// stored start offset, which can precede acknowledged records.
     #[command(alias = "seek")]
     ResetOffsets(ResetArgs),
-    /// Delete a group's offsets of topics that it does not read.
+    /// Delete a group's committed offsets for topics that it no longer consumes.
     DeleteOffsets {
         /// The group.
         group: String,
@@ -90,28 +93,28 @@ struct ResetArgs {
     /// Topic, or topic:partition,partition; may be repeated.
     #[arg(long = "topic", value_name = "TOPIC[:PARTITIONS]", value_parser = topic_partitions)]
     topics: Vec<(String, Vec<i32>)>,
-    /// All topics that the group has offsets of.
+    /// All topics for which the group has committed offsets.
     #[arg(long)]
     all_topics: bool,
-    /// To the oldest record.
+    /// Reset to the oldest record.
     #[arg(long)]
     to_earliest: bool,
-    /// To the end, after the newest record.
+    /// Reset to the end, after the newest record.
     #[arg(long)]
     to_latest: bool,
-    /// To the committed offset; to the end in partitions without one.
+    /// Reset to the committed offset, or to the end of partitions that have none.
     #[arg(long)]
     to_current: bool,
-    /// To this offset.
+    /// Reset to this offset.
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
-    /// By this many records: forward, or back if it is negative.
+    /// Shift the offsets by this many records; a negative number rewinds.
     #[arg(long, value_name = "RECORDS", allow_negative_numbers = true)]
     shift_by: Option<i64>,
-    /// To the first record of this time or later: 2026-12-17T06:00:00Z, -1h, or Unix ms.
+    /// Reset to the first record at or after this time: 2026-12-17T06:00:00Z, -1h, or Unix ms.
     #[arg(long, visible_alias = "to-datetime", value_name = "TIME", allow_hyphen_values = true, value_parser = times::time_ms)]
     to_timestamp: Option<i64>,
-    /// To the first record that is at most this old: 1h, 7d; a number alone is ms.
+    /// Reset to the first record that is at most this old, such as 1h or 7d. A plain number is in ms.
     #[arg(long, value_name = "DURATION", value_parser = times::duration_ms)]
     by_duration: Option<i64>,
     /// Create the group as a share group if it does not exist.
@@ -304,7 +307,7 @@ async fn describe(remote: &RemoteArgs, client: &Client, group: &str) -> Result<(
     if info.state == "NotReady" {
         write_line!(
             out,
-            "  a topic of the topology is missing or has the wrong number of partitions: the application's log names it"
+            "  a topic of the topology is missing or has the wrong number of partitions: see the application's log"
         )?;
     }
     for member in &info.members {
@@ -341,7 +344,7 @@ fn write_member(
     }
     write_line!(out, "{line}  reads {}", shown(&member.assigned))?;
     if let Some(target) = member.target.as_ref().filter(|t| **t != member.assigned) {
-        write_line!(out, "    shall read {}", shown(target))?;
+        write_line!(out, "    target assignment {}", shown(target))?;
     }
     if let Some(tasks) = tasks {
         let [active, standby] = [&tasks.active, &tasks.standby].map(|it| {

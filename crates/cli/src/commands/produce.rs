@@ -63,50 +63,67 @@ const EXAMPLES: &str = "Examples:
 pub struct ProduceArgs {
     #[command(flatten)]
     pub(super) remote: RemoteArgs,
-    /// Topic; created when it is missing and the broker does that.
+    /// Topic; created if it is missing and the broker creates topics automatically.
     topic: String,
     /// Files to read; standard input without any. Each line is a record.
     files: Vec<PathBuf>,
-    /// Skip this many records at the beginning of the input: an earlier run has sent them.
+    /// Skip this many records at the start of the input, to resume an earlier run.
+    ///
+    /// A line that cannot be parsed stops the command. The error reports the line and the number of records already
+    /// written.
     #[arg(long, value_name = "N", default_value_t = 0)]
     skip: u64,
-    /// What separates key and value on a line, for example ":" or "\t" for a tab. Empty lines are left out.
+    /// Separator between key and value on a line, for example ":" or "\t" for a tab. Empty lines are skipped.
     #[arg(short, long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new().map(|text| unescape(&text)))]
     key_separator: Option<String>,
     /// A key or value that is exactly this text is null; a null value is a tombstone.
     #[arg(long, value_name = "TEXT")]
     null_marker: Option<String>,
     /// Format of the input.
+    ///
+    /// Text may use a byte-order mark, UTF-16 and CR LF line endings. In a text file without any LF, CR ends a line if
+    /// the file ends with CR or contains several, and contains no other control characters except tabs. Other input
+    /// without LF, including an HL7 message, is one record.
+    ///
+    /// A JSON record may span several lines, and all its fields are optional:
+    /// `{"key":"k1","value":"text","headers":{"source":"shop"},"timestamp":"2026-12-17T06:00:00Z","partition":0}`.
+    /// Headers may also be a list of objects with a key and a value. Without --schema, the value must be a string. To
+    /// send each line of any other JSON file as a value, use the text format.
     #[arg(long, value_enum, default_value_t = Input::Text)]
     input: Input,
-    /// Partition; without it the key decides.
+    /// Partition to write to. By default, the key determines the partition.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Hash that chooses the partition of a key. Without it: murmur2, but a tombstone for a compacted topic goes to the
-    /// partitions that have its key.
+    /// Hash function that maps keys to partitions. The default is murmur2.
+    ///
+    /// Unless --partitioner or --partition is given, a tombstone for a compacted topic is written to every partition
+    /// that contains its key. To find those partitions, the command reads the topic once. Without READ permission, it
+    /// prints a note and uses murmur2.
+    ///
+    /// The search fails if 3 million keys are outside their murmur2 partitions. If 3 million keys are inside them, each
+    /// tombstone is also written to its murmur2 partition.
     #[arg(long, value_enum, value_name = "HASH", conflicts_with = "partition")]
     partitioner: Option<KeyHash>,
     /// A header of every record, name=value; may be repeated.
     #[arg(short = 'H', long = "header", value_parser = key_value, value_name = "NAME=VALUE")]
     headers: Vec<(String, String)>,
-    /// Timestamp of every record, such as 2026-12-17T06:00:00Z, -1h or Unix ms; now without it.
+    /// Timestamp of every record, such as 2026-12-17T06:00:00Z, -1h or Unix ms; now by default.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = timestamp_ms)]
     timestamp: Option<i64>,
-    /// Replicas that must have a record before it is acknowledged: 0 none, 1 the leader, all those
-    /// in sync. Only with all does the broker recognise a record that is sent again after a
-    /// failure.
+    /// Required acknowledgements: 0 (none), 1 (the leader) or all (the in-sync replicas). Only all is idempotent; with
+    /// 0 or 1, records can be lost or duplicated.
     #[arg(long, default_value = "all", allow_hyphen_values = true, value_parser = parse_acks)]
     acks: i16,
     /// Codec: none, gzip, snappy, lz4 or zstd.
     #[arg(short = 'z', long, default_value = "none", value_parser = parse_compression)]
     compression: Compression,
-    /// Compression level; the codec's default without it.
+    /// Compression level; the codec's default by default.
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     compression_level: Option<i32>,
-    /// Records a second; as many as possible without it.
+    /// Records per second; as many as possible by default.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
-    /// How long to retry a record, for example while a broker restarts, in seconds, or 5m.
+    /// How long to retry a record, for example while a broker restarts: a number of seconds, or a duration such as 5m.
     #[arg(long, value_name = "SECONDS", default_value = "120", value_parser = times::seconds)]
     delivery_timeout: Duration,
     /// Send a batch when it has this many bytes, before compression.
@@ -123,13 +140,13 @@ pub struct ProduceArgs {
 /// The values of `--partitioner`. The aliases are the clients, and the values of librdkafka's setting.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum KeyHash {
-    /// As Java, franz-go, KafkaJS and kafka-python.
+    /// Compatible with Java, franz-go, KafkaJS and kafka-python.
     #[value(aliases = ["java", "murmur2_random"])]
     Murmur2,
-    /// As librdkafka: kcat, and Confluent's clients for Python, Go and .NET.
+    /// Compatible with librdkafka: kcat, and Confluent's clients for Python, Go and .NET.
     #[value(aliases = ["librdkafka", "consistent", "consistent_random"])]
     Crc32,
-    /// As Sarama.
+    /// Compatible with Sarama.
     #[value(aliases = ["sarama", "fnv1a_random"])]
     Fnv1a,
 }

@@ -38,13 +38,13 @@ pub struct TopicArgs {
 enum TopicCommand {
     /// Create topics.
     Create {
-        /// Names.
+        /// Topic names.
         #[arg(required = true)]
         names: Vec<String>,
-        /// Number of partitions; the broker's default without it.
+        /// Number of partitions; by default the broker's num.partitions.
         #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
         partitions: Option<i32>,
-        /// Number of replicas; the broker's default without it.
+        /// Replication factor; by default the broker chooses it.
         #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
         replicas: Option<i16>,
         /// A setting, name=value; may be repeated.
@@ -59,17 +59,17 @@ enum TopicCommand {
     List(ListArgs),
     /// Show the partitions and settings of topics.
     Describe {
-        /// Names.
+        /// Topic names.
         #[arg(required = true)]
         names: Vec<String>,
-        /// Also show settings that have their default.
+        /// Also show settings that have their default value.
         #[arg(long)]
         all: bool,
     },
-    /// Change a topic's settings, or its number of partitions.
+    /// Change a topic's settings, partition count or replication factor.
     #[command(group = ArgGroup::new("change").args(["configs", "resets", "partitions", "replicas"]).required(true).multiple(true))]
     Alter {
-        /// Name.
+        /// Topic name.
         name: String,
         /// Set a setting, name=value; may be repeated.
         #[arg(short, long = "config", value_parser = setting, value_name = "NAME=VALUE")]
@@ -80,44 +80,45 @@ enum TopicCommand {
         /// New number of partitions. It can only grow.
         #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
         partitions: Option<i32>,
-        /// New number of replicas of each partition. A topic that was created without a number gets at least as many as new
-        /// topics get, when nodes join or leave.
+        /// New replication factor. When nodes join or leave, a topic that was created without an explicit replication
+        /// factor gets at least the default for new topics.
         #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
         replicas: Option<i16>,
     },
-    /// Move partitions to other nodes. The command returns while the new replicas are being copied.
+    /// Reassign partitions to other nodes. The command returns while the new replicas are being copied.
     #[command(group = ArgGroup::new("target").args(["to", "cancel"]).required(true))]
     Move {
         /// Topic, or topic:partition,partition.
         #[arg(value_name = "TOPIC[:PARTITIONS]", value_parser = topic_partitions)]
         topic: (String, Vec<i32>),
-        /// The nodes of the replicas, such as 2,3,4. The first is the preferred leader. `alter --replicas` changes their number.
+        /// Ids of the nodes that will hold the replicas, such as 2,3,4. The first is the preferred leader. To change
+        /// the replication factor, use `alter --replicas`.
         #[arg(long, value_name = "NODES", value_delimiter = ',')]
         to: Option<Vec<i32>>,
-        /// Cancel a move in progress, and keep the old replicas.
+        /// Cancel a reassignment in progress, and keep the old replicas.
         #[arg(long)]
         cancel: bool,
     },
     /// Delete topics with all their records.
     #[command(alias = "rm")]
     Delete {
-        /// Names.
+        /// Topic names.
         #[arg(required = true)]
         names: Vec<String>,
         /// Succeed if a topic does not exist.
         #[arg(long)]
         if_exists: bool,
     },
-    /// Create a topic from its copies in object storage: a deleted topic, or an earlier state of one.
+    /// Restore a deleted topic, or an earlier state of a topic, from object storage.
     Restore(restore::RestoreArgs),
-    /// Delete a topic's oldest records. Without --execute it only shows which.
+    /// Delete a topic's oldest records. This is a dry run unless you add --execute.
     #[command(alias = "trim-prefix")]
     DeleteRecords {
         /// Topic, or topic:partition,partition.
         #[arg(value_name = "TOPIC[:PARTITIONS]", value_parser = topic_partitions)]
         topic: (String, Vec<i32>),
-        /// Delete the records before this position: an offset, -N for all but the last N, end, or a time (2026-12-17, -7d for
-        /// older than a week, @ and Unix ms).
+        /// Delete the records before this position: an offset, -N for all but the last N, end, or a time (2026-12-17,
+        /// -7d for older than a week, @ followed by Unix ms).
         #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = position)]
         before: Position,
         /// Delete the records.
@@ -129,10 +130,10 @@ enum TopicCommand {
 /// Options of `dlog topic list`.
 #[derive(Args, Debug)]
 pub struct ListArgs {
-    /// Also list the topics that the brokers use themselves.
+    /// Also list internal topics.
     #[arg(long)]
     internal: bool,
-    /// Also show the number of partitions, and the bytes on disk: of one copy, and of all replicas.
+    /// Also show the number of partitions and the size on disk, for one replica and for all replicas.
     #[arg(short, long)]
     sizes: bool,
 }

@@ -96,7 +96,7 @@ impl Authority {
         };
         let (certificate, key) = (read(CERTIFICATE)?, read(KEY)?);
         Self::new(Issued { certificate, key })
-            .with_context(|| format!("the authority in {} is damaged", dir.display()))
+            .with_context(|| format!("the CA in {} is damaged", dir.display()))
     }
 
     /// Issues the certificate of a node, for servers and clients, with these host names and addresses. It also gets the name

@@ -44,20 +44,21 @@ const FOR_LIBRDKAFKA: &str = "librdkafka.conf";
 /// Options of `dlog cluster secure`.
 #[derive(Args, Debug)]
 pub struct SecureArgs {
-    /// Folder for the files. If it has an authority already, that one issues the certificates.
-    #[arg(value_name = "FOLDER", value_parser = crate::paths::parser())]
+    /// Directory for the generated files. If it already contains a CA, that CA issues the certificates.
+    #[arg(value_name = "DIR", value_parser = crate::paths::parser())]
     dir: PathBuf,
-    /// A node with its host names and addresses, those for clients first; may be repeated. Without it, there is one node for
-    /// clients on this machine.
+    /// A node with its host names and addresses; list those that clients use first. May be repeated. The default is one
+    /// node for clients on this machine.
     #[arg(long = "node", value_name = "NAME=HOST,ADDRESS", value_parser = node)]
     nodes: Vec<Node>,
     /// Name of the administrator.
     #[arg(long, value_name = "NAME", default_value = "admin", value_parser = user_name)]
     admin: UserName,
-    /// Data folder of each node. Default: /var/lib/dlog with --node, else a folder beside the node's files.
-    #[arg(long, value_name = "FOLDER", value_parser = crate::paths::parser(), conflicts_with = "renew")]
+    /// Data directory of each node. Default: /var/lib/dlog with --node, else a directory beside the node's files.
+    #[arg(long, value_name = "DIR", value_parser = crate::paths::parser(), conflicts_with = "renew")]
     data_dir: Option<PathBuf>,
-    /// Replace the certificates and keys of the nodes, of all without --node. Servers take the new files while they run.
+    /// Replace the certificates and keys of the nodes given with --node, or of all nodes by default. Servers load the
+    /// new files without a restart.
     #[arg(long)]
     renew: bool,
 }
@@ -124,7 +125,7 @@ pub fn run(arguments: &SecureArgs) -> Result<ExitCode> {
         true => addresses(&nodes, PEER_PORT),
         // An added node joins the earlier ones. With its own address it would found another cluster.
         false => earlier_peers(&dir).unwrap_or_else(|| {
-            note("the folder names no earlier nodes: if there are some, set join in each new dlog.toml to their addresses");
+            note("the directory lists no earlier nodes: if there are some, set join in each new dlog.toml to their addresses");
             addresses(&nodes, PEER_PORT)
         }),
     };
@@ -306,7 +307,7 @@ fn for_java(servers: &str, admin: &UserName, password: &str, authority: &str) ->
     let authority = authority.trim_end().replace('\n', "\\n\\\n  ");
     let admin = admin.as_str().replace('\\', r"\\\\").replace('"', r#"\\""#);
     format!(
-        "# The administrator's login, for the commands of dlog and Kafka (--command-config) and for clients in Java.\n\
+        "# The administrator's credentials, for the commands of dlog and Kafka (--command-config) and for clients in Java.\n\
          bootstrap.servers={servers}\n\
          security.protocol=SASL_SSL\n\
          sasl.mechanism=SCRAM-SHA-512\n\
@@ -319,7 +320,7 @@ fn for_java(servers: &str, admin: &UserName, password: &str, authority: &str) ->
 /// The settings of librdkafka's clients.
 fn for_librdkafka(servers: &str, admin: &UserName, password: &str, authority: &Path) -> String {
     format!(
-        "# The administrator's login, for clients with librdkafka: kcat -F FILE\n\
+        "# The administrator's credentials, for clients with librdkafka: kcat -F FILE\n\
          bootstrap.servers={servers}\n\
          security.protocol=sasl_ssl\n\
          sasl.mechanisms=SCRAM-SHA-512\n\
@@ -336,7 +337,7 @@ fn print_next_steps(dir: &Path, nodes: &[Node], is_local: bool) -> Result<()> {
     if !is_local {
         writeln!(
             out,
-            "Copy the folder of each node to the same place on its machine:"
+            "Copy the directory of each node to the same place on its machine:"
         )?;
         for node in nodes {
             let (name, host) = (&node.name, &node.hosts[0]);

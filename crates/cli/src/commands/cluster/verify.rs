@@ -25,7 +25,7 @@ const MAX_ATTEMPTS: u32 = 60;
 pub(super) struct VerifyArgs {
     /// Only these topics.
     topics: Vec<String>,
-    /// Most bytes that each node reads per second.
+    /// Maximum bytes per second that each node reads.
     #[arg(long, default_value_t = 50_000_000, value_parser = bytes_in::<u64>(1..=u64::MAX))]
     bytes_per_second: u64,
 }
@@ -100,7 +100,8 @@ fn print_report(remote: &RemoteArgs, report: &Report) -> Result<()> {
     println!("{partitions} partitions, {bytes} bytes");
     if damaged > 0 {
         println!(
-            "{damaged} replica(s) were damaged, and are repaired if another replica is sound; see docs/RUNBOOKS.md#a-disk-is-faulty"
+            "{damaged} replica(s) were damaged, and are repaired if another replica is intact; see \
+             docs/RUNBOOKS.md#a-disk-is-faulty"
         );
     }
     if unread > 0 {
@@ -150,7 +151,7 @@ async fn verify(
             findings,
         } = match ask(client, &question).await {
             Ok(Reply::Verified(verified)) => verified,
-            Ok(other) => bail!("unexpected answer: {other:?}"),
+            Ok(other) => bail!("unexpected response: {other:?}"),
             Err(error) if tries == MAX_ATTEMPTS || error.is::<super::Denied>() => {
                 return Err(error);
             }

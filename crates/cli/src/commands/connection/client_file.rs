@@ -50,7 +50,7 @@ const UNSUPPORTED: [(&str, &str); 4] = [
     ),
     (
         "ssl.crl.location",
-        "replace the authority if a certificate was lost",
+        "replace the CA if a certificate was lost",
     ),
 ];
 
@@ -89,7 +89,7 @@ fn parse(text: &str) -> Result<ClientFile, String> {
         "SASL_SSL" => (true, true),
         _ => {
             return Err(format!(
-                "security.protocol={protocol}: there are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL"
+                "security.protocol={protocol}: the supported values are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL"
             ));
         }
     };
@@ -150,7 +150,8 @@ impl Settings {
     }
 
     fn mechanism(&self) -> Result<Mechanism, String> {
-        const THERE_ARE: &str = "there are SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER";
+        const THERE_ARE: &str =
+            "the supported values are SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER";
         let mechanism = self
             .get(&["sasl.mechanism", "sasl.mechanisms"])
             .ok_or_else(|| {
@@ -199,8 +200,8 @@ impl Settings {
     fn tls(&self) -> Result<TlsClient, String> {
         if self.get(&["enable.ssl.certificate.verification"]) == Some("false") {
             return Err(
-                "enable.ssl.certificate.verification=false is not supported: name the \
-                        authority of the server's certificate with ssl.ca.location"
+                "enable.ssl.certificate.verification=false is not supported: set ssl.ca.location to the CA \
+                 certificate of the server"
                     .to_owned(),
             );
         }

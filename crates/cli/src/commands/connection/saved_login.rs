@@ -71,7 +71,7 @@ impl Route {
         let Self::Tls { authorities } = self else {
             return Ok(Net::Limited(Arc::new(Limited {
                 allowlist: Allowlist::loopback(),
-                refusal: "a token leaves this machine only with TLS",
+                refusal: "TLS is required to send a token to another machine",
                 tls: None,
             })));
         };
@@ -232,7 +232,7 @@ impl SavedTokens {
         let saved = self.file.read()?;
         ensure!(
             saved.cluster_id == self.cluster_id,
-            "the login is now that for another cluster"
+            "the saved token now belongs to another cluster"
         );
         Ok(saved)
     }

@@ -115,7 +115,8 @@ pub(super) fn damaged_record(error: anyhow::Error) -> Result<ClientError> {
 /// Tells the user that the rest of a partition is not read.
 pub(super) fn report_damage(error: &ClientError) {
     connection::note(&format!(
-        "{error}; the rest of this partition is not read: `dlog cluster verify` repairs it from another replica, `dlog log salvage` without one"
+        "{error}; the rest of this partition is not read: `dlog cluster verify` repairs it from another replica; \
+         if there is none, use `dlog log salvage`"
     ));
 }
 
@@ -494,7 +495,7 @@ impl Reading<'_> {
             return Err(error.into());
         };
         connection::note(&format!(
-            "records of {topic}-{index} were deleted before they were read; going on at offset {first}"
+            "records of {topic}-{index} were deleted before they were read; continuing at offset {first}"
         ));
         self.fetcher.seek(partition, first);
         Ok(())

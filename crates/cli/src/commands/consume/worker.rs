@@ -27,11 +27,11 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The values of `--acknowledge`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum Outcome {
-    /// The record is processed.
+    /// Mark the record as processed.
     Accept,
     /// The group delivers the record again, up to its delivery limit.
     Release,
-    /// The group gives the record up, and writes a dead letter if it has a topic for them.
+    /// The group discards the record, and writes a dead letter if it has a dead-letter topic.
     Reject,
 }
 

@@ -21,7 +21,7 @@ pub(super) struct ConfigArgs {
     /// Reset a setting to its default; may be repeated.
     #[arg(long = "reset", value_name = "NAME")]
     resets: Vec<String>,
-    /// Also show settings that have their default.
+    /// Also show settings that have their default value.
     #[arg(long)]
     all: bool,
 }

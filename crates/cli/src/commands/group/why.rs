@@ -25,7 +25,7 @@ pub(super) async fn run(remote: &RemoteArgs, client: &Client, group: String) -> 
     let mut is_first = true;
     let found = loop {
         let Reply::Why(found) = ask(client, &question).await? else {
-            bail!("unexpected answer");
+            bail!("unexpected response");
         };
         if !found.is_measuring || Instant::now() >= deadline {
             break found;

@@ -17,13 +17,13 @@ pub(super) struct SchemaArgs {
     /// Values are JSON. Encode them with the latest version of this subject, or with VERSION. The default subject is TOPIC-value.
     #[arg(long, value_name = "SUBJECT[:VERSION]", num_args = 0..=1)]
     schema: Option<Option<String>>,
-    /// The message of a Protobuf schema of values; the first one without it.
+    /// The Protobuf message type of the values; by default the first one in the schema.
     #[arg(long, value_name = "NAME", requires = "schema")]
     message: Option<String>,
-    /// As --schema, for keys. The default subject is TOPIC-key.
+    /// Like --schema, for keys. The default subject is TOPIC-key.
     #[arg(long, value_name = "SUBJECT[:VERSION]", num_args = 0..=1)]
     key_schema: Option<Option<String>>,
-    /// As --message, for keys.
+    /// Like --message, for keys.
     #[arg(long, value_name = "NAME", requires = "key_schema")]
     key_message: Option<String>,
 }
@@ -123,7 +123,7 @@ impl Encoder {
                 ..error
             })?)
         });
-        encoded.with_context(|| format!("the {} does not fit {}", self.part, self.chosen))
+        encoded.with_context(|| format!("the {} does not match {}", self.part, self.chosen))
     }
 }
 

@@ -17,7 +17,7 @@ use super::encoding::{Encoder, Encoders};
 /// Format of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Input {
-    /// The value; key and value with --key-separator.
+    /// Each line is a value, or a key and a value with --key-separator.
     Text,
     /// An object as `dlog consume --json` prints it: value or value_hex, and optionally key or key_hex, headers, timestamp_ms and
     /// partition. Its topic and offset are ignored. A list of objects is read too. With --schema, value or value_decoded is

@@ -60,7 +60,7 @@ impl Splitter {
                     _ if self.is_escaped => self.is_escaped = false,
                     b'\\' => self.is_escaped = true,
                     b'"' => self.in_string = false,
-                    b'\n' => bail!("line {}: a text has no closing quote", self.line - 1),
+                    b'\n' => bail!("line {}: a string has no closing quote", self.line - 1),
                     _ => {}
                 }
                 continue;
@@ -119,9 +119,9 @@ impl Splitter {
     pub(super) fn end(&self) -> Result<()> {
         match (self.depth, self.in_list) {
             (0, false) => Ok(()),
-            (0, true) => bail!("the list has no end: the text may be cut off"),
+            (0, true) => bail!("the list is not closed: the input may be truncated"),
             _ => bail!(
-                "the object that begins on line {} has no end: the text may be cut off",
+                "the object that begins on line {} is not closed: the input may be truncated",
                 self.began
             ),
         }

@@ -28,8 +28,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Options of `dlog topic restore`.
 #[derive(Args, Debug)]
 pub(super) struct RestoreArgs {
-    /// The name that the topic had. Without --backup and --lost: the deleted topic of this name, or else the existing one.
-    /// With --until the existing one comes first.
+    /// The original name of the topic. Unless --backup or --lost is given, a deleted topic with this name takes
+    /// precedence over an existing one. With --until, the existing topic takes precedence.
     #[arg(required_unless_present = "list")]
     name: Option<String>,
     /// List the deleted topics of this name, or all, with their ids, sizes and times. Restores nothing.
@@ -41,7 +41,7 @@ pub(super) struct RestoreArgs {
     /// Restore the state in this backup.
     #[arg(long, value_name = "NAME", value_parser = backup::name)]
     backup: Option<String>,
-    /// Restore the records that were copied, and then lost by an unclean election or with a disk. Needs --as.
+    /// Restore records that were uploaded and then lost through an unclean election or a disk failure. Requires --as.
     #[arg(long, conflicts_with = "backup", requires = "new_name")]
     lost: bool,
     /// Restore the deleted topic of this name, and never the existing one.
@@ -50,8 +50,8 @@ pub(super) struct RestoreArgs {
     /// The name of the new topic; by default the old one, which must be free.
     #[arg(long = "as", value_name = "NAME")]
     new_name: Option<String>,
-    /// End each partition before its first batch with a later timestamp: 2026-12-17T06:00:00Z, -2h for two hours ago, or @ and
-    /// Unix ms.
+    /// End each partition before its first batch with a later timestamp: 2026-12-17T06:00:00Z, -2h for two hours ago,
+    /// or @ followed by Unix ms.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = times::time_ms)]
     until: Option<i64>,
     /// A setting of the new topic, such as retention.ms=-1 to keep records that are older than its retention. Repeatable.
@@ -98,7 +98,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
     let StoreResult::Restoring(begun) =
         access::work(&client, StoreTask::RestoreTopic(request)).await?
     else {
-        bail!("unexpected answer");
+        bail!("unexpected response");
     };
     if !begun.without_manifests.is_empty() {
         let partitions = &begun.without_manifests;
@@ -109,7 +109,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
     if !begun.with_gaps.is_empty() {
         let partitions = &begun.with_gaps;
         connection::note(&format!(
-            "the partitions {partitions:?} lack records: `dlog remote verify` or `dlog backup list` names the cause"
+            "the partitions {partitions:?} lack records: `dlog remote verify` or `dlog backup list` reports the cause"
         ));
     }
     if !no_wait {
@@ -129,7 +129,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
         Source::Lost => format!("the lost records of {name}"),
         _ if begun.is_of_deleted => format!("the deleted topic {name}"),
         Source::Newest | Source::Deleted | Source::Existing | Source::Id(_) => {
-            format!("the copies of {name}")
+            format!("the uploaded data of {name}")
         }
     };
     // The size is that of all records, and says nothing about those before a time.
@@ -149,13 +149,15 @@ async fn list_deleted(remote: &RemoteArgs, name: Option<String>) -> Result<()> {
     let FurtherStoreResult::DeletedTopics(topics) =
         access::work_further(&client, FurtherStoreTask::DeletedTopics(name)).await?
     else {
-        bail!("unexpected answer");
+        bail!("unexpected response");
     };
     if remote.json {
         return topics.iter().try_for_each(connection::print_json);
     }
     if topics.is_empty() {
-        connection::note(&format!("no deleted topic{of_name} was found in the store"));
+        connection::note(&format!(
+            "no deleted topic{of_name} was found in object storage"
+        ));
         return Ok(());
     }
     let mut rows = vec![["name", "id", "partitions", "size", "last copied"].map(str::to_owned)];
@@ -199,8 +201,9 @@ async fn wait(client: &Client, topic: &str, size_bytes: u64) -> Result<()> {
             // The next request goes to another node.
             Err(error) if has_answered && error.is::<ClientError>() => has_answered = false,
             Err(error) => {
-                return Err(error
-                    .context("the restore goes on, and `dlog remote status` shows its progress"));
+                return Err(error.context(
+                    "the restore continues, and `dlog remote status` shows its progress",
+                ));
             }
         }
         tokio::time::sleep(CHECK_INTERVAL).await;

@@ -46,7 +46,7 @@ pub(super) fn source(settings: &Settings) -> Result<Arc<dyn TokenSource>, String
             .is_some_and(|value| !supported.iter().any(|it| value.ends_with(it)))
         {
             return Err(format!(
-                "this {name} is not supported: use {URL} with a client id and a secret, and a file for the authority"
+                "this {name} is not supported: use {URL} with a client id and a secret, and a CA certificate file"
             ));
         }
     }
