@@ -56,7 +56,7 @@ fn records_settings_and_offsets_move_and_late_records_are_reported() {
     assert!(target.try_produce("later", "x").is_err());
 
     source.produce("orders", "late");
-    target.await_status("late: orders has got 1 offset");
+    target.await_status("late: orders has received 1 offset");
     let late = || {
         target
             .server
@@ -369,7 +369,7 @@ fn a_topic_that_monitors_the_source_is_copied_only_by_its_name() {
     source.produce("t", "a");
     target.await_records("t", &ABC[..1]);
     source.produce("t", "b");
-    target.await_checks("", &["t has just got records at the source"]);
+    target.await_checks("", &["t has recently received records at the source"]);
 
     target.run("mirror alter old --topics t,__amazon_msk_canary");
     retry("the topic", || {

@@ -185,7 +185,7 @@ fn the_log_levels_backups_and_mirrors_of_the_source_are_named() {
     target.run(&create_from(&source));
     let texts = [
         "has the level ERROR at the source",
-        "the backups and deleted topics in the store of the source are not copied",
+        "the backups and deleted topics in the source's object storage are not copied",
         "the mirror old of the source is not copied",
     ];
     target.await_checks("", &texts);

@@ -269,7 +269,7 @@ fn a_slow_copy_of_a_compacted_topic_is_refused_also_if_its_retention_was_raised_
     write();
     source.run("topic alter t -c delete.retention.ms=86400000");
     target.run("mirror resume old");
-    target.await_status("it may have deleted keys");
+    target.await_status("it may still contain deleted keys");
     target.refused("mirror cutover old", "dlog mirror restart t");
     target.run("mirror restart t --yes");
     retry("the checks", || {
@@ -333,7 +333,7 @@ fn damaged_batches_and_oversized_answers_are_refused() {
     let shift: Change = |frame| _ = find(frame, b"poison").map(|at| frame[at - 64] ^= 1);
     for (change, reason) in [
         (damage, "damaged batch"),
-        (oversize, "invalid answer"),
+        (oversize, "invalid response"),
         (shift, "begins after the high watermark"),
     ] {
         let (source, target) = (behind_proxy(change), Node::start());

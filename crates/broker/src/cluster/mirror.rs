@@ -415,7 +415,7 @@ impl Planning<'_> {
             Some(_) if is_meant => return Ok(()),
             Some(_) => format!("another topic of this name exists here{place}"),
             None => format!(
-                "the topic {} exists here{place}: leave it out with --exclude, or delete it if its records are not needed",
+                "the topic {} exists here{place}: skip it with --exclude, or delete it if its records are not needed",
                 topic.name
             ),
         };

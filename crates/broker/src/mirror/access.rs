@@ -16,7 +16,7 @@ const MODE_IS_OFF: &str = "the source has ACLs, and the access mode here is off:
 const MODE_IS_WATCH: &str = "the source has ACLs, and the access mode here is watch: no ACL stops a client until `dlog acl mode on`";
 pub(super) const HIDDEN_ACLS: &str = "the access mode of the source is off, which hides any ACLs that it has stored: to compare them, run `dlog acl mode watch` there";
 const MAY_STAY_OPEN: &str = "if this cluster allows everyone on resources without ACLs, a resource whose ACLs are all left out stays open: give it another ACL";
-const IDLE_RANGE: &str = "Kafka before 4.4 matches no client with a range, and this cluster would; the source does not show a newer metadata.version";
+const IDLE_RANGE: &str = "Kafka before 4.4 ignores ACLs for address ranges, but this cluster would apply them; the source does not report metadata.version 4.4 or later";
 
 /// The `metadata.version` from which Kafka has address ranges: 4.4-IV1. Older brokers store any text as a host.
 const RANGES_LEVEL: i16 = 32;

@@ -20,7 +20,7 @@ use super::{Handle, inventory, tombstones};
 use crate::cluster::message::mirror::{Committed, MirrorAnswer, MirrorRequest};
 use crate::reconcile::settings_of;
 
-const NO_GROUPS: &str = "the source shows no group with offsets in these topics: if it has some, check --groups, and the right DESCRIBE on them";
+const NO_GROUPS: &str = "the source lists no group with offsets in these topics: if such groups exist, check --groups and the DESCRIBE permission on them";
 
 /// A topic whose last record at the source is younger than this may have producers, in ms.
 const RECENT_WRITE_MS: i64 = 30_000;
@@ -56,7 +56,7 @@ impl Checking<'_> {
             let notes = &mut check.notes;
             notes.extend(missed_line(topic, mirrored, &reports));
             if let Some(lag @ 1..) = lag_of(reports.of(topic)) {
-                notes.push(format!("{} lacks {lag} offsets of the source", topic.name));
+                notes.push(format!("{} is {lag} offsets behind the source", topic.name));
             }
             let open: usize = reports
                 .of(topic)
@@ -64,7 +64,7 @@ impl Checking<'_> {
                 .map(|it| it.open_transactions)
                 .sum();
             if is_source_lost && open > 0 {
-                notes.push(format!("{} has {open} open transactions, which are aborted; other partitions may have their commits", topic.name));
+                notes.push(format!("{} has {open} open transactions, which will be aborted although they may be committed in other partitions", topic.name));
             }
         }
         check.notes.extend(self.expired().await);
@@ -78,7 +78,7 @@ impl Checking<'_> {
                 .offsets_ms
                 .map(|at_ms| (self.handle.state().now_ms() - at_ms) / 1000);
             check.notes.extend(age_s.map(|age_s| {
-                format!("the last complete copy of the offsets of groups is {age_s} s old")
+                format!("the last complete copy of the group offsets is {age_s} s old")
             }));
             return check;
         }
@@ -89,7 +89,7 @@ impl Checking<'_> {
             ));
         } else if let Err(error) = Box::pin(self.ask_source(&reports, &mut check)).await {
             check.refusals.push(format!(
-                "{error}; if the source is gone for good, add --source-is-lost"
+                "{error}; if the source is permanently lost, add --source-is-lost"
             ));
         }
         check
@@ -200,7 +200,7 @@ impl Checking<'_> {
                 } else if it.open_transactions > 0 && stable.get(&key) == Some(&it.end) {
                     check.refusals.push(format!("{name}-{} lacks the end of a transaction, which the source has removed: run `dlog mirror restart {name}`", key.1));
                 } else if it.grown_ms > Some(recent_ms) {
-                    found.add(omissions::TOPIC, name, "has just got records at the source: the cut-over fails unless its producers have stopped");
+                    found.add(omissions::TOPIC, name, "has recently received records at the source: the cut-over fails unless its producers have stopped");
                 }
             }
         }
@@ -225,7 +225,7 @@ impl Checking<'_> {
         let names = changed.chain(added.map(|(topic, _)| &*topic.name));
         for name in names.filter(|name| is_meant(name) && !survey.refused.contains_key(*name)) {
             check.refusals.push(format!(
-                "{name} is new at the source, or has changed there: try again in 30 s, when the mirror has followed"
+                "{name} is new at the source, or has changed there: try again in 30 s, when the mirror has applied the change"
             ));
         }
         for name in &check.topics {
@@ -267,7 +267,7 @@ impl Checking<'_> {
                 found.add(
                     omissions::GROUP,
                     &group.group,
-                    "runs at the source: stop it first, or it reads records again",
+                    "is active at the source: stop its consumers first, or they will read some records twice",
                 );
             }
         }
@@ -284,9 +284,9 @@ impl Checking<'_> {
             .values()
             .any(|it| matches!(it, Committed::Refused(_)))
         {
-            check
-                .refusals
-                .push("a group does not get its offsets: its note has the reason".to_owned());
+            check.refusals.push(
+                "the offsets of a group cannot be copied: see the note about that group".to_owned(),
+            );
         }
         self.add_notes(found, check);
         Ok(())

@@ -170,7 +170,7 @@ impl Copier {
             let Some(reason) = lane.stop.take() else {
                 return true;
             };
-            tracing::error!(event = "mirror_stopped", mirror = %self.handle.name, topic = %lane.partition.topic, partition = index, reason, "the mirror copies this partition no further");
+            tracing::error!(event = "mirror_stopped", mirror = %self.handle.name, topic = %lane.partition.topic, partition = index, reason, "the mirror has stopped copying this partition");
             topics.entry(*topic).or_default().insert(*index, reason);
             false
         });

@@ -89,7 +89,7 @@ struct Draining<'a> {
 
 /// Runs a cut-over until its topics are done, or copy again.
 pub(super) async fn drain(handle: &Handle, mirror: &Mirror, attempt: Uuid) {
-    let obstacle = "the source has not answered".into();
+    let obstacle = "the source has not responded".into();
     let mut draining = Draining {
         handle,
         mirror,
@@ -103,7 +103,7 @@ pub(super) async fn drain(handle: &Handle, mirror: &Mirror, attempt: Uuid) {
         return;
     }
     let reason = draining.failure().await;
-    tracing::warn!(event = "mirror_cutover_failed", mirror = %handle.name, reason, "the topics of the cut-over are copied again");
+    tracing::warn!(event = "mirror_cutover_failed", mirror = %handle.name, reason, "the cut-over has failed, and mirroring of its topics resumes");
     _ = handle.submit(MirrorStep::GiveUp(attempt, reason)).await;
 }
 
@@ -173,7 +173,7 @@ impl Draining<'_> {
                 .get(key)
                 .is_none_or(|it| it.problem.is_some())
         }) {
-            return Err("a leader here has not reported its end".into());
+            return Err("a leader in this cluster has not reported its log end offset".into());
         }
         self.handle.note_missed(&reports).await;
         group_settings::copy(self.handle, &source, self.mirror, &listed).await?;
@@ -265,7 +265,7 @@ async fn look(
         let found = found.filter(|it| it.partitions.len() == topic.partitions.len());
         theirs.push(found.ok_or_else(|| {
             format!(
-                "the source lacks {}, or has another number of its partitions",
+                "the source lacks {}, or its partition count differs",
                 topic.name
             )
         })?);
@@ -284,7 +284,7 @@ async fn look(
                 || before.is_some_and(|before| before.get(&key) != Some(&end))
             {
                 let reason = format!(
-                    "{}-{index} gets records at the source, or has an open transaction: stop its producers",
+                    "{}-{index} is still receiving records at the source, or has an open transaction: stop its producers",
                     topic.name
                 );
                 return Err(Obstacle {

@@ -59,7 +59,8 @@ pub(super) async fn settings(
                     ResponseError::TopicAuthorizationFailed
                     | ResponseError::GroupAuthorizationFailed,
                 ) => Err(
-                    "the mirror lacks the right DESCRIBE_CONFIGS on it at the source".to_owned(),
+                    "the mirror lacks the DESCRIBE_CONFIGS permission on it at the source"
+                        .to_owned(),
                 ),
                 Some(error) => Err(format!("the source does not describe it: {error}")),
             };

@@ -19,8 +19,8 @@ use crate::loggers::{BROKER_LOGGER, ROOT};
 /// Time limit of the question for the source's mirrors. The source asks all its nodes, and one that hangs must not block a dry run.
 const MIRRORS_TIMEOUT: Duration = Duration::from_secs(3);
 
-const TOKENS: &str = "the source issues delegation tokens, and this cluster accepts none: give their clients another login";
-const BACKUPS: &str = "the backups and deleted topics in the store of the source are not copied: keep that store while you need them";
+const TOKENS: &str = "the source issues delegation tokens, and this cluster accepts none: give their clients other credentials";
+const BACKUPS: &str = "the backups and deleted topics in the source's object storage are not copied: keep that storage for as long as you need them";
 
 /// Names the features of the source that have another level here.
 pub(super) async fn compare_features(client: &Client, found: &mut Omissions) {

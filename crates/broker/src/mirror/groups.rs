@@ -22,7 +22,7 @@ const PARALLEL_GROUPS: usize = 16;
 const GROUPS_AT_ONCE: usize = 100;
 
 const IN_TRANSACTION: &str = "an open transaction at the source has its offsets in these topics";
-const DENIED: &str = "the mirror lacks the right DESCRIBE on it at the source; `dlog mirror alter --groups` can leave it out";
+const DENIED: &str = "the mirror lacks the DESCRIBE permission on it at the source; `dlog mirror alter --groups` can leave it out";
 
 /// The result for each group that has offsets in mirrored topics.
 pub(super) type Results = BTreeMap<String, Committed>;
@@ -243,7 +243,7 @@ pub(super) async fn send(handle: &Handle, all: Vec<GroupOffsets>) -> Results {
         let place = state.groups.place(state, &wanted.group).await;
         results.insert(
             wanted.group.clone(),
-            Committed::Failed("its coordinator here does not answer".to_owned()),
+            Committed::Failed("its coordinator here does not respond".to_owned()),
         );
         if let Some(node) = place.ok().and_then(|it| it.leader) {
             by_node.entry(node).or_default().push(wanted);

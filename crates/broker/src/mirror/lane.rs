@@ -283,7 +283,7 @@ impl Lane {
                     Ok(())
                 }
                 Outcome::Refused(ResponseError::TopicAuthorizationFailed) => Err(Setback::Wait(
-                    "the mirror lacks the right READ at the source".to_owned(),
+                    "the mirror lacks the READ permission at the source".to_owned(),
                 )),
                 Outcome::Refused(error) => Err(Setback::Wait(format!(
                     "the source refuses the fetch: {}",
@@ -479,7 +479,7 @@ impl Lane {
         );
         let admitted = state.guard.admit(state, bytes.len());
         let pause =
-            admitted.map_err(|_| Setback::Wait("the disk is full: make room".to_owned()))?;
+            admitted.map_err(|_| Setback::Wait("the disk is full: free up space".to_owned()))?;
         self.paused_until = Instant::now() + pause;
         if let Some(first) = answered.new.first().map(Batch::header)
             && end < first.base_offset

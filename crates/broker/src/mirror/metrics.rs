@@ -14,7 +14,7 @@ type Figure = (&'static str, &'static str, fn(&MirrorStatus) -> Option<i64>);
 const FIGURES: [Figure; 5] = [
     (
         "lag_records",
-        "Offsets of the source that a mirror has not committed",
+        "Number of offsets by which a mirror lags behind its source",
         |it| {
             let lags = it.topics.iter().filter_map(|topic| topic.lag_records);
             lags.reduce(i64::saturating_add)
@@ -22,7 +22,7 @@ const FIGURES: [Figure; 5] = [
     ),
     (
         "lag_seconds",
-        "Longest time since a mirrored topic was known to be complete",
+        "Longest time since a mirrored topic was last caught up with its source",
         |it| {
             it.topics
                 .iter()
@@ -32,7 +32,7 @@ const FIGURES: [Figure; 5] = [
     ),
     (
         "stopped_partitions",
-        "Partitions that a mirror copies no further",
+        "Partitions that a mirror has stopped copying",
         |it| {
             Some(
                 it.topics
@@ -49,7 +49,7 @@ const FIGURES: [Figure; 5] = [
     ),
     (
         "late_records",
-        "Offsets that the source has got after their cut-over",
+        "Offsets written to topics at the source after their cut-over",
         |it| {
             it.topics
                 .iter()

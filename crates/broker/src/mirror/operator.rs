@@ -234,7 +234,7 @@ impl Mirrors {
         }
         if survey.topics.is_empty() {
             return Err(refusal(
-                "the source shows no topic that matches: check --topics, and the right DESCRIBE on the topics there",
+                "the source shows no topic that matches: check --topics and the DESCRIBE permission on the source's topics",
             ));
         }
         let lines = describe_new(&survey, &mirror.plan.topics)?;
@@ -249,7 +249,7 @@ impl Mirrors {
         for (node, answer) in self.ask_all(&MirrorRequest::Try(source.clone())).await {
             let Some(MirrorAnswer::Tried(tried)) = answer else {
                 return Err(refusal(format!(
-                    "node {node} does not answer: all nodes must run"
+                    "node {node} does not respond: all nodes must be running"
                 )));
             };
             ids.insert(tried.map_err(|reason| {
@@ -259,10 +259,10 @@ impl Mirrors {
         match (ids.pop_first(), ids.is_empty()) {
             (Some(id), true) if id != self.state.identity.cluster_id => Ok(id),
             (_, true) => Err(refusal(
-                "the source has the id of this cluster: name the other cluster",
+                "the source has the id of this cluster: specify a different cluster",
             )),
             (_, false) => Err(refusal(
-                "the nodes reach different clusters: give them the same file",
+                "the nodes reach different clusters: give every node the same properties file for the source",
             )),
         }
     }
@@ -341,7 +341,7 @@ fn describe_new(survey: &Survey, patterns: &[String]) -> Result<Vec<String>, Top
     let used = Patterns::new(patterns).map_err(invalid)?.used_by(names);
     let unused = patterns.iter().zip(used).filter(|(_, is_used)| !is_used);
     let unused = unused.map(|(pattern, _)| {
-        format!("{pattern} matches no topic yet: check it, and the right DESCRIBE at the source")
+        format!("{pattern} matches no topic yet: check the pattern and the DESCRIBE permission at the source")
     });
     let notes = survey.notes.iter();
     let notes = notes.map(|(topic, note)| format!("{topic} {note}"));

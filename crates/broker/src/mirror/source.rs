@@ -86,7 +86,7 @@ pub(super) fn explain(error: &ClientError) -> String {
     let text = match error {
         ClientError::Malformed { address, .. } | ClientError::Disconnected { address, .. } => {
             format!(
-                "{address} has ended the connection or sent an invalid answer: check its address, TLS and login, and use the port for Kafka clients"
+                "{address} closed the connection or sent an invalid response: check the address, TLS settings and credentials, and use the port for Kafka clients"
             )
         }
         ClientError::Unreachable { address, reason } => format!("cannot reach {address}: {reason}"),
@@ -113,7 +113,7 @@ pub(super) struct SourceClient {
 pub(super) enum SourceError {
     #[error("{0}")]
     Unavailable(String),
-    #[error("the source has another cluster id than at the creation of the mirror")]
+    #[error("the source's cluster id has changed since the mirror was created")]
     OtherCluster,
 }
 
@@ -152,7 +152,7 @@ impl SourceClient {
             Some(found) if found == &*self.cluster_id => Ok(()),
             Some(_) => Err(SourceError::OtherCluster),
             None => Err(SourceError::Unavailable(
-                "a broker of the source names no cluster id".to_owned(),
+                "a broker of the source reports no cluster id".to_owned(),
             )),
         }
     }
@@ -199,7 +199,7 @@ impl SourceClient {
             let found = list_offsets(&*self.client.broker(*leader).await?, wanted, mark).await?;
             match wanted.iter().find(|(key, _)| !found.contains_key(key)) {
                 Some(((name, index), _)) => Err(SourceError::Unavailable(format!(
-                    "the source gives no offset of {name}-{index}"
+                    "the source returned no offset for {name}-{index}"
                 ))),
                 None => Ok(found),
             }
@@ -282,7 +282,7 @@ pub(super) async fn try_all(mirrors: &Mirrors, source: &Source) -> Result<String
     })?;
     cluster
         .id
-        .ok_or_else(|| "the source names no cluster id".to_owned())
+        .ok_or_else(|| "the source reports no cluster id".to_owned())
 }
 
 async fn connect(mirrors: &Mirrors, source: &Source) -> Result<Client, String> {
@@ -333,7 +333,7 @@ async fn read_file(
         .as_deref()
         .filter(|it| !it.is_empty());
     let folder = folder.ok_or_else(|| {
-        format!("set dlog.mirror.dir to a folder with {name}.properties, and send the node SIGHUP")
+        format!("set dlog.mirror.dir to a directory that contains {name}.properties, and send the node SIGHUP")
     })?;
     let readers = (
         mirrors.read_file_with_tokens.get().copied(),

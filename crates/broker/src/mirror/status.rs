@@ -126,7 +126,7 @@ fn of_topic(
         .filter(|(_, index)| !mirrored.state.is_done() && !mirrored.stopped.contains_key(index));
     let waiting = waiting.filter_map(|(progress, index)| match progress {
         Some(progress) => Some((index, progress.problem.clone()?)),
-        None => Some((index, "it has no leader that answers".to_owned())),
+        None => Some((index, "it has no leader that responds".to_owned())),
     });
     TopicStatus {
         name: topic.name.to_string(),

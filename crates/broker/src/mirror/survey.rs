@@ -61,7 +61,9 @@ impl Patterns {
             let lines = text.lines().map(str::trim);
             let lines = lines.filter(|it| !it.trim_matches('^').is_empty());
             let reason = Vec::from_iter(lines).join(" ");
-            format!("a pattern is not a regular expression, and a comma ends each one: {reason}")
+            format!(
+                "a pattern is not a valid regular expression (commas separate patterns): {reason}"
+            )
         };
         RegexSet::new(patterns).map_err(invalid)?;
         let whole = patterns.iter().map(|pattern| anchored(pattern));
@@ -120,7 +122,7 @@ impl Survey {
             let names = Vec::from_iter(topics.iter().map(|it| it.name.clone()));
             let mut described = describe::settings(source, Kind::Topic, &names).await?;
             for name in unreadable(source, topics).await? {
-                let reason = "the mirror lacks the right READ on it at the source";
+                let reason = "the mirror lacks the READ permission on it at the source";
                 described.insert(name, Err(reason.to_owned()));
             }
             for topic in topics {

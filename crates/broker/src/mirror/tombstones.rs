@@ -59,7 +59,7 @@ pub(super) fn note(
 /// Returns the reason why a topic may have keys that the source has deleted, if it is too late for their tombstones.
 pub(super) fn lost(name: &str, mirrored: &Mirrored) -> Option<String> {
     (mirrored.may_lack_tombstones && !mirrored.state.is_done()).then(|| format!(
-        "{name} was behind for longer than its delete.retention.ms, so it may have deleted keys: raise that setting at the source above the time of a copy, and run `dlog mirror restart {name}`"
+        "{name} was behind for longer than its delete.retention.ms, so it may still contain deleted keys: raise that setting at the source above the duration of a full copy, and run `dlog mirror restart {name}`"
     ))
 }
 

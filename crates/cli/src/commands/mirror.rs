@@ -54,7 +54,7 @@ pub struct MirrorArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Begin to copy topics and the offsets of groups. Consumers can read the topics, and producers are refused.
+    /// Start copying topics and group offsets. The topics are read-only until their cut-over.
     Create(CreateArgs),
     /// Change the rate or the patterns of a mirror. A new list replaces the old one.
     Alter {
@@ -66,30 +66,38 @@ enum Action {
     /// Show the lag of each topic, each partition that does not advance, and what is not copied.
     #[command(visible_alias = "list")]
     Status {
-        /// The mirror; all without it.
+        /// The mirror. Default: all mirrors.
         name: Option<String>,
     },
-    /// Send no more requests to the source. That also ends a cut-over that waits for the source.
+    /// Stop sending requests to the source. This also cancels a cut-over that is waiting for the source.
     Pause {
         /// The mirror.
         name: String,
     },
-    /// Continue after a pause, and let stopped partitions try again.
+    /// Resume a paused mirror, and retry its stopped partitions.
     Resume {
         /// The mirror.
         name: String,
     },
-    /// Delete a mirrored topic here, and copy it again.
+    /// Delete a mirrored topic in this cluster, and copy it again. Its group offsets are reset to those of the source.
     Restart {
         /// The topic.
         topic: String,
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
     },
-    /// Give topics to the producers here, after those of the source have stopped.
+    /// Stop mirroring topics and make them writable. Stop the producers at the source first.
+    ///
+    /// The command refuses to start if a partition does not advance, a replica is missing in this cluster, a partition has no leader at
+    /// the source, a group's offsets cannot be copied, or the mirror has not yet applied a new topic or setting. Lag, recent writes, open
+    /// transactions, active groups and anything that is not copied only produce notes.
+    ///
+    /// The controller waits until the source has had no writes and no open transaction for 10 s, and all records are committed and flushed.
+    /// Meanwhile producers receive a retriable error. After 60 s without success, or up to 15 minutes on a slow link, mirroring resumes.
+    /// The cut-over continues if this command, a leader or the controller is killed; `dlog mirror pause` cancels it.
     Cutover(CutoverArgs),
-    /// Delete a mirror whose topics were cut over. The topics stay.
+    /// Delete a mirror whose topics were cut over. The topics are kept.
     Delete {
         /// The mirror.
         name: String,
@@ -100,13 +108,13 @@ enum Action {
 struct CreateArgs {
     /// A name for the mirror.
     name: String,
-    /// The source, whose addresses, TLS and login are in SOURCE.properties in the folder dlog.mirror.dir of each node.
+    /// The source cluster. Each node reads the addresses, TLS settings and credentials from SOURCE.properties in its dlog.mirror.dir.
     #[arg(long, required_unless_present = "from", conflicts_with = "from")]
     source: Option<String>,
-    /// Brokers of a source without TLS and login, separated by commas.
+    /// Brokers of a source that uses neither TLS nor authentication, separated by commas.
     #[arg(long, value_name = "HOST:PORT")]
     from: Option<String>,
-    /// The topics, as regular expressions of whole names, separated by commas. Later topics that match are added.
+    /// The topics, as regular expressions of whole names, separated by commas. Matching topics that are created later are added within 30 s.
     #[arg(
         long,
         value_name = "PATTERNS",
@@ -114,7 +122,7 @@ struct CreateArgs {
         default_value = ".*"
     )]
     topics: Vec<String>,
-    /// The topics to leave out.
+    /// The topics to exclude.
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     exclude: Vec<String>,
     /// The groups whose offsets and settings are copied.
@@ -125,7 +133,7 @@ struct CreateArgs {
         default_value = ".*"
     )]
     groups: Vec<String>,
-    /// The most bytes a second, such as 50MB. Each node gets an equal part.
+    /// Maximum bytes per second, such as 50MB. Each node gets an equal share.
     #[arg(long, value_name = "BYTES", value_parser = bytes_in::<u64>(1..=1 << 40))]
     rate: Option<u64>,
 }
@@ -136,16 +144,16 @@ struct AlterArgs {
     /// The topics, as regular expressions of whole names, separated by commas. They must include those that are being copied.
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     topics: Option<Vec<String>>,
-    /// The topics to leave out; '' for none.
+    /// The topics to exclude; '' for none.
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     exclude: Option<Vec<String>>,
     /// The groups whose offsets and settings are copied.
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     groups: Option<Vec<String>>,
-    /// The most bytes a second, such as 50MB.
+    /// Maximum bytes per second, such as 50MB.
     #[arg(long, value_name = "BYTES", value_parser = bytes_in::<u64>(1..=1 << 40))]
     rate: Option<u64>,
-    /// Remove the limit of the rate.
+    /// Remove the rate limit.
     #[arg(long, conflicts_with = "rate")]
     no_rate: bool,
 }
@@ -162,13 +170,16 @@ struct CutoverArgs {
         default_value = ".*"
     )]
     topics: Vec<String>,
-    /// Only print the checks.
+    /// Only run the checks, and print a script that adds the missing users, ACLs and quotas.
     #[arg(long)]
     dry_run: bool,
-    /// Do without the source: abort open transactions, and continue 1,000,000,000 offsets later. It cannot be undone.
+    /// Cut over without the source: abort open transactions, and skip 1,000,000,000 offsets. This cannot be undone.
+    ///
+    /// The cut-over waits, without a time limit, until the start offsets of share groups are stored. `dlog mirror status` lists the
+    /// groups that delay it or could not receive their offsets.
     #[arg(long)]
     source_is_lost: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
 }
@@ -241,7 +252,7 @@ impl Session {
     async fn ask(&self, question: MirrorQuestion) -> Result<MirrorReply> {
         match ask(&self.client, &Question::Mirror(question)).await? {
             Reply::Mirror(reply) => Ok(reply),
-            _ => bail!("the broker has answered another request"),
+            _ => bail!("the broker sent an unexpected response"),
         }
     }
 
@@ -256,7 +267,7 @@ impl Session {
     async fn status(&self, name: Option<String>) -> Result<Vec<MirrorStatus>> {
         match self.ask(MirrorQuestion::Status(name)).await? {
             MirrorReply::Status(all) => Ok(all),
-            _ => bail!("the broker has answered another request"),
+            _ => bail!("the broker sent an unexpected response"),
         }
     }
 
@@ -307,7 +318,7 @@ impl Session {
             .map(Source::File)
             .or(new.from.map(Source::Address));
         let plan = MirrorPlan {
-            source: source.context("name the source with --source or --from")?,
+            source: source.context("specify the source with --source or --from")?,
             topics: trimmed(&new.topics),
             exclude: trimmed(&new.exclude),
             groups: trimmed(&new.groups),
@@ -346,7 +357,7 @@ impl Session {
         };
         match self.ask(MirrorQuestion::Cutover(request)).await? {
             MirrorReply::Checked(check) => Ok(check),
-            _ => bail!("the broker has answered another request"),
+            _ => bail!("the broker sent an unexpected response"),
         }
     }
 
@@ -394,14 +405,14 @@ impl Session {
         if arguments.source_is_lost {
             confirm(
                 &format!(
-                    "Cut {topics} over without the source? The records that only it has are never copied."
+                    "Cut {topics} over without the source? Records that exist only at the source will never be copied."
                 ),
                 arguments.yes,
             )?;
             check = self.check(arguments, false).await?;
         } else {
             note(
-                "waiting until the source has been without writes for 10 s; the cut-over goes on if this command ends",
+                "waiting until the source has had no writes for 10 s; the cut-over continues if this command is interrupted",
             );
         }
         self.await_cutover(&arguments.name, &check.topics).await?;
@@ -446,11 +457,11 @@ impl Session {
                     &mirror.failure,
                     states().any(|it| it == MirrorState::Copying),
                 ) {
-                    bail!("the cut-over has failed, and the mirror copies again: {reason}");
+                    bail!("the cut-over has failed, and mirroring has resumed: {reason}");
                 }
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
-        bail!("the cut-over goes on: `dlog mirror status {name}` shows its end")
+        bail!("the cut-over is still in progress: follow it with `dlog mirror status {name}`")
     }
 }

@@ -32,7 +32,7 @@ pub struct MirrorOptions {
     /// Fail when a toolchain is missing.
     #[arg(long)]
     pub all: bool,
-    /// The server's program instead of the one that cargo builds.
+    /// The server binary to use instead of the one that cargo builds.
     #[arg(long, env = "DLOG_BIN")]
     pub dlog: Option<PathBuf>,
 }
@@ -48,7 +48,7 @@ pub enum Trial {
     Registry,
     /// The source is killed with open transactions.
     Lost,
-    /// Three brokers move under load, with classic groups. Streams keeps its folder.
+    /// Three brokers move under load, with classic groups. Streams keeps its state directory.
     Classic,
     /// The same with the newer group protocol. Streams restores its state from the copies.
     Consumer,

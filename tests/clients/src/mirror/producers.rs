@@ -38,7 +38,7 @@ pub(super) fn run(programs: &Programs, folder: &Path) -> Result<()> {
     );
 
     produce(programs, source, usize::MAX)?;
-    until_status(target, &format!("late: {TOPIC} has got 1 offset"))?;
+    until_status(target, &format!("late: {TOPIC} has received 1 offset"))?;
     retry("the event", || {
         let log = pair.node.log()?;
         ensure!(log.contains("mirror_late_records"), "{log}");

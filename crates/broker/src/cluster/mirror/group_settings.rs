@@ -74,7 +74,7 @@ impl Planning<'_> {
         let is_missing = topic.is_none_or(|it| !takes_dead_letters(&it.configs));
         is_missing.then(|| {
             format!(
-                "has the dead letter topic {name}, which takes no letters here: mirror or create it"
+                "has the dead letter topic {name}, which cannot receive dead letters here: mirror or create it"
             )
         })
     }

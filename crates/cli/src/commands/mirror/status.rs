@@ -21,7 +21,7 @@ pub(super) fn print(all: &[(MirrorStatus, Vec<String>)], as_json: bool) -> Resul
         });
     }
     if all.is_empty() {
-        note("there is no mirror; `dlog mirror create` begins one");
+        note("there is no mirror; create one with `dlog mirror create`");
     }
     for (mirror, notes) in all {
         print_mirror(mirror)?;
@@ -69,7 +69,7 @@ fn print_mirror(mirror: &MirrorStatus) -> io::Result<()> {
         if topic.late_records > 0 {
             write_line!(
                 out,
-                "late: {} has got {} at the source since its cut-over",
+                "late: {} has received {} at the source since its cut-over",
                 topic.name,
                 count(topic.late_records as u64, "offset")
             )?;
