@@ -524,7 +524,7 @@ impl Broker {
             tracing::warn!(
                 event = "stop_cut_short",
                 connections = self.tasks.len(),
-                "connections were closed before they had ended: they took longer than shutdown.timeout.ms"
+                "connections were closed forcibly: they did not finish within shutdown.timeout.ms"
             );
         }
         let upkeep = self.upkeep.lock().take();
@@ -541,7 +541,7 @@ impl Broker {
         });
         let closed = closing.await.map_err(|error| BrokerError::Io {
             operation: "close",
-            path: "the data folder".into(),
+            path: "the data directory".into(),
             source: io::Error::other(error),
         })?;
         self.state.cluster.controller.close().await?;

@@ -82,7 +82,7 @@ impl Current {
     fn warn_of_expiry(&mut self, port: &str, now_ms: i64) {
         let has_expired = self.certificates.expires_ms < now_ms;
         if has_expired && !self.has_expired {
-            tracing::error!(event = "certificate_expired", port, dir = %self.certificates.dir.display(), "the certificate has expired, and others refuse it: replace its files, and this server takes them without a restart");
+            tracing::error!(event = "certificate_expired", port, dir = %self.certificates.dir.display(), "the certificate has expired: replace its files, which the server reloads without a restart");
         }
         self.has_expired = has_expired;
     }
@@ -123,7 +123,8 @@ impl NodeTls {
         let missing = |name, port: &str| BrokerError::Config {
             name,
             reason: format!(
-                "{port} needs a certificate: name the folder with tls.crt, tls.key and ca.crt, which `dlog cluster secure` can create"
+                "{port} needs a certificate: specify the directory that contains tls.crt, tls.key and ca.crt, which `dlog cluster \
+                 secure` can create"
             ),
         };
         let mut ports = Vec::new();
@@ -343,7 +344,7 @@ impl PortTls {
             self.install(interim)?;
             tracing::warn!(
                 event = "peer_authorities_replaced",
-                "the peer port trusts the new ca.crt from now on, and keeps its old tls.crt and tls.key"
+                "the peer port trusts the new ca.crt, but keeps its old tls.crt and tls.key: another node may reject the new ones"
             );
         }
         Err(Refusal::OtherNode(objection))
@@ -381,7 +382,7 @@ impl PortTls {
                 event = "certificates_refused",
                 port = self.name,
                 reason,
-                "changed certificates are not used: the old tls.crt and tls.key stay in use"
+                "the changed certificates cannot be used: the old tls.crt and tls.key stay in use"
             );
         }
         let expires_s = current.certificates.expires_ms / 1000;
@@ -399,7 +400,8 @@ impl PortTls {
                 event = "certificate_lacks_intermediate",
                 dir = %certificates.dir.display(),
                 issuer,
-                "tls.crt lacks the certificate of its issuer: if that is an intermediate authority, append it to tls.crt, or clients that trust only the root refuse this server"
+                "tls.crt lacks the certificate of its issuer: if that is an intermediate CA, append it to tls.crt, or clients that trust \
+                 only the root will reject this server"
             );
         }
     }
@@ -455,7 +457,8 @@ fn warn_of_names(hosts: &[(String, String)], certificates: &Certificates) {
                 listener,
                 host,
                 names = certificates.names().join(","),
-                "clients will refuse the certificate, because it lacks the host that they connect to: create a certificate with that name, or set advertised.listeners to one that it has"
+                "the certificate does not include the advertised host, so clients will reject it: create a certificate for that host, or \
+                 set advertised.listeners to a host in the certificate"
             );
         }
     }

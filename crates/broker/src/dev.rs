@@ -79,7 +79,7 @@ impl DevBroker {
     pub fn start_with(topics: &[&str], settings: &[(&str, &str)]) -> Result<Self> {
         let preset = preset_of(topics)?;
         let folder = tempfile::Builder::new().prefix("dlog-test-").tempdir();
-        let folder = folder.map_err(failure("create a folder in", &std::env::temp_dir()))?;
+        let folder = folder.map_err(failure("create a directory in", &std::env::temp_dir()))?;
         let mut config = BrokerConfig {
             data_dir: folder.path().to_owned(),
             ..BrokerConfig::default()

@@ -49,7 +49,8 @@ pub enum BrokerError {
     },
     /// There are partitions, but no metadata that name their topics.
     #[error(
-        "the metadata of this data folder is gone: {metadata} is new or empty, but {partition} has a topic's records. Restore {metadata} from a backup; or, to start without data, move the folders of the partitions away. No partition was changed"
+        "the metadata of this data directory is missing: {metadata} is new or empty, but {partition} contains a topic's records. Restore \
+         {metadata} from a backup; or, to start without data, move the partition directories elsewhere. No partition was changed"
     )]
     MetadataLost {
         /// Folder of the metadata.
@@ -59,7 +60,8 @@ pub enum BrokerError {
     },
     /// An offline tool has found the journal damaged.
     #[error(
-        "the journal is damaged: {damage}. Start the server once, so that its cluster learns of the loss, and stop it in order. If it cannot start, run `dlog log replay --accept-data-loss`"
+        "the journal is damaged: {damage}. Start the server once, so that its cluster learns of the loss, and stop it cleanly. If it \
+         cannot start, run `dlog log replay --accept-data-loss`"
     )]
     JournalDamaged {
         /// The first damage.

@@ -121,7 +121,7 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
     let Some(before) = dlog_controller::voter_of(&logs, &raft)? else {
         return Err(BrokerError::Identity {
             path: raft,
-            reason: "this data folder has no metadata of a cluster: choose the data folder of a node that ran in the cluster".to_owned(),
+            reason: "this data directory contains no cluster metadata: choose the data directory of a node that ran in the cluster".to_owned(),
         });
     };
     let mut before_stop = None;
@@ -145,7 +145,9 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
     if let Some(newer) = newer.filter(|newer| newer.end > stored.end() && !newer_is_lost) {
         return Err(BrokerError::Split {
             reason: format!(
-                "node {node} has newer metadata than {dir}. Nothing was changed. Run this command with the data folder of node {node}. Only if that folder is lost for good, add --newer-is-lost: changes and records that only that node has are lost then",
+                "node {node} has newer metadata than {dir}. Nothing was changed. Run this command with the data directory of node \
+                 {node}. Only if that directory is permanently lost, add --newer-is-lost: changes and records that exist only on that \
+                 node are then lost",
                 node = newer.node,
                 dir = data_dir.display(),
             ),

@@ -87,7 +87,7 @@ pub fn load_or_create(
     };
     let exists = disk
         .list(data_dir)
-        .map_err(|e| io("list the folder of", e))?;
+        .map_err(|e| io("list the directory of", e))?;
     let is_missing = !exists.iter().any(|entry| entry.name == FILE);
     let identity = if is_missing {
         remembered(image, node_id, wanted_cluster_id, voter, random)
@@ -214,13 +214,13 @@ fn check(
         && identity.node_id != node_id
     {
         return Err(format!(
-            "the folder belongs to node {}, but this is node {node_id}: set node.id to {}, or choose another data folder",
+            "the directory belongs to node {}, but this is node {node_id}: set node.id to {}, or choose another data directory",
             identity.node_id, identity.node_id
         ));
     }
     match wanted_cluster_id {
         Some(wanted) if wanted != identity.cluster_id => Err(format!(
-            "the folder belongs to cluster {}, not {wanted}: choose another data folder",
+            "the directory belongs to cluster {}, not {wanted}: choose another data directory",
             identity.cluster_id
         )),
         _ => Ok(()),

@@ -96,7 +96,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let done = run_blocking(&env.threads, work).await;
-    done.map_err(|error| io("open", Path::new("the data folder"))(std::io::Error::other(error)))?
+    done.map_err(|error| io("open", Path::new("the data directory"))(std::io::Error::other(error)))?
 }
 
 /// The peer port with the tasks that it starts.
@@ -344,7 +344,7 @@ async fn register_or_leave(
 async fn leave(cluster: &Cluster, outdated: Outdated) -> Result<Option<i64>> {
     tracing::info!(
         reason = outdated.reason(),
-        "this node starts again with its data folder, because the quorum has changed"
+        "this node starts again with its data directory, because the quorum has changed"
     );
     cluster.controller.close().await?;
     Ok(None)
@@ -428,7 +428,8 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
     open_partitions(&state);
     upkeep::go_on_deleting(&state, tidied.deleted);
     state.guard.check(&state);
-    let upkeep = Upkeep::start(&state, folders, work).map_err(io("start the upkeep of", dir))?;
+    let upkeep =
+        Upkeep::start(&state, folders, work).map_err(io("start log maintenance in", dir))?;
     let cleaners =
         Cleaners::start(&state.compaction).map_err(io("start the compaction of", dir))?;
     replication::start(
@@ -558,7 +559,7 @@ fn open_partitions(state: &Arc<BrokerState>) {
         segments = state.partitions.segment_count(),
         took_ms = started.elapsed().as_millis() as u64,
         cluster = state.identity.cluster_id,
-        "data folder opened"
+        "data directory opened"
     );
 }
 
@@ -571,7 +572,8 @@ fn warn_of_too_many(image: &MetadataImage, node_id: i32, most: u32) {
             event = "too_many_partitions",
             partitions,
             most,
-            "this node has more partitions than dlog.max.partitions.per.node, and may run out of memory: raise its memory limit or the setting"
+            "this node hosts more partitions than dlog.max.partitions.per.node, and may run out of memory: raise its memory limit or the \
+             setting"
         );
     }
 }

@@ -67,7 +67,7 @@ async fn apply_changes(state: Arc<HostState>) {
             tracing::info!(
                 event = "metadata_level_raised",
                 level,
-                "the cluster writes a newer version of its metadata: nodes can no longer be downgraded to a release that does not read it"
+                "the metadata version was raised: nodes can no longer be downgraded to a release that does not read it"
             );
         }
         if touched.settings || touched.everything {

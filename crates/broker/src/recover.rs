@@ -81,7 +81,7 @@ pub(crate) fn check_none_begun(disk: &dyn Disk, dir: &Path) -> Result<()> {
         Some(begun) => Err(BrokerError::Identity {
             path: dir.join(FILE),
             reason: format!(
-                "a recovery into this folder was interrupted: run `dlog recover {}` again",
+                "a recovery into this directory was interrupted: run `dlog recover {}` again",
                 begun.url
             ),
         }),
@@ -154,7 +154,8 @@ impl RecoveryFolder {
             return Err(BrokerError::Identity {
                 path: dir.clone(),
                 reason: format!(
-                    "a recovery needs an empty data folder, and this one has {}: choose another one with --data-dir. To restore one topic into a running cluster, use `dlog topic restore`",
+                    "a recovery needs an empty data directory, and this one contains {}: choose another one with --data-dir. To restore \
+                     one topic into a running cluster, use `dlog topic restore`",
                     entry.name
                 ),
             });

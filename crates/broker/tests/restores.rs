@@ -154,7 +154,7 @@ async fn an_old_node_refuses_clients_until_the_mark_is_deleted() {
         refused
             .unwrap_err()
             .to_string()
-            .contains("needs an empty data folder")
+            .contains("needs an empty data directory")
     );
     let old = bucket.start_in(bucket.env(), dir).await;
     assert!(old.client().await.is_closed_by_server().await);

@@ -192,7 +192,10 @@ async fn in_each_mode_only_a_super_user_changes_super_users_and_the_mode() {
             assert_eq!(results, [(user.to_owned(), expected)], "{mode}");
         }
         let reply = ask(&mut anyone, &Question::SetAclMode(AccessMode::Off)).await;
-        assert!(is_refused(&reply, "log in as one"), "{mode}: {reply:?}");
+        assert!(
+            is_refused(&reply, "authenticate as a super user"),
+            "{mode}: {reply:?}"
+        );
     }
     let results = alter_users(&mut admin, Vec::new(), vec![upsertion("admin")]).await;
     assert_eq!(results, [("admin".to_owned(), 0)]);

@@ -25,7 +25,7 @@ impl Context {
             return Err(rights.refusal(Operation::Alter, Resource::CLUSTER));
         }
         if !is_newest {
-            let reason = "no controller answers: a majority of the voters must be running";
+            let reason = "no controller responds: a majority of the voters must be running";
             return Err(TopicError::new(ResponseError::RequestTimedOut, reason));
         }
         Ok(rights.image().clone())

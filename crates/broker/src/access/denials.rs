@@ -101,7 +101,7 @@ impl Denials {
             resource_type = %on.resource_type,
             resource = %resource.escape_debug(),
             is_enforced,
-            "no ACL allows this; dlog acl denied prints the command that does"
+            "no ACL allows this request; `dlog acl denied` prints the command that would allow it"
         );
     }
 

@@ -92,7 +92,7 @@ impl<'a> Mutations<'a> {
             return Ok(valid);
         }
         if !self.context.state.cluster.catch_up().await {
-            let reason = "no controller answers: a majority of the voters must be running";
+            let reason = "no controller responds: a majority of the voters must be running";
             return Err(TopicError::new(ResponseError::RequestTimedOut, reason));
         }
         check().await

@@ -49,8 +49,8 @@ impl Passwords {
         let checked = run_blocking(&self.threads, hashing).await;
         let checked = checked.unwrap_or_else(|_| {
             Step::Failed(Failure {
-                answer: "Authentication failed: the server stops".to_owned(),
-                cause: "the server stops".to_owned(),
+                answer: "Authentication failed: the server is stopping".to_owned(),
+                cause: "the server is stopping".to_owned(),
             })
         });
         if matches!(checked, Step::Done { .. }) {

@@ -259,7 +259,7 @@ impl PortLogins {
     /// Writes a failed login to the audit log, unless there are too many.
     pub fn log_failure(&self, host: IpAddr, reason: &str) {
         if self.state.connections.failed_logins.is_due() {
-            tracing::warn!(target: "audit", event = "login_failed", peer = %host, reason = %reason.escape_debug(), "a client of the gRPC or HTTP port could not log in");
+            tracing::warn!(target: "audit", event = "login_failed", peer = %host, reason = %reason.escape_debug(), "a client of the gRPC or HTTP port failed to authenticate");
         }
     }
 

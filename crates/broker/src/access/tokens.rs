@@ -78,7 +78,7 @@ pub(crate) fn check(disk: &dyn Disk, values: &SecurityValues) -> Result<()> {
     }
     let missing = |name| BrokerError::Config {
         name,
-        reason: "logins with OAUTHBEARER need this setting".to_owned(),
+        reason: "OAUTHBEARER authentication needs this setting".to_owned(),
     };
     if values.sasl_oauthbearer_expected_issuer.is_none() {
         return Err(missing("sasl.oauthbearer.expected.issuer"));
@@ -202,7 +202,7 @@ impl Current {
                 event = "token_keys_read",
                 url,
                 keys = keys.count(),
-                "tokens are checked with the keys from this source"
+                "the keys for verifying tokens were loaded"
             );
             let lack = match keys.count() {
                 0 => Some("the key set has no key for signatures: all tokens are refused"),
@@ -231,7 +231,7 @@ impl Current {
                 event = "token_keys_refused",
                 reason = %reason.escape_debug(),
                 keys = self.keys.count(),
-                "the keys for tokens cannot be renewed: the last keys of this source stay in use"
+                "the keys for verifying tokens cannot be refreshed: the previous keys stay in use"
             );
         }
         self.problem = problem;
@@ -333,7 +333,8 @@ fn shared_names(values: &SecurityValues, users: &Users) -> Option<String> {
         None => return None,
     };
     Some(format!(
-        "a token can name the user {shared}, and gets its rights: set dlog.oauthbearer.user.prefix to a text that begins no other user's name"
+        "a token can name the user {shared}, and gets that user's permissions: set dlog.oauthbearer.user.prefix to a prefix that no \
+         other user name starts with"
     ))
 }
 

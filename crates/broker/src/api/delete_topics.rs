@@ -113,7 +113,7 @@ fn why_unknown(asked: &DeleteTopicState, is_current: bool) -> TopicError {
     let (code, message) = match asked.name {
         _ if !is_current => (
             ResponseError::RequestTimedOut,
-            "This server does not know the topic, and no controller answers.",
+            "This server does not know the topic, and no controller responds.",
         ),
         Some(_) => (
             ResponseError::UnknownTopicOrPartition,

@@ -93,7 +93,7 @@ pub async fn dispatch(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protoc
     let outcome = handle(ctx, raw).await;
     debug_assert!(
         outcome.is_err() || ctx.has_asked(),
-        "{:?} was answered without asking for a permission",
+        "{:?} was handled without a permission check",
         raw.api
     );
     outcome

@@ -111,7 +111,7 @@ async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<
         FurtherQuestion::Demote { node, is_demoted } => {
             ctx.rights().check(Operation::Alter, Resource::CLUSTER)?;
             if !state.cluster.are_verdicts_in_force() {
-                let message = "the controller runs an earlier release, which knows no demotions: upgrade it first";
+                let message = "the controller runs an earlier release, which does not support demotion: upgrade it first";
                 return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
             }
             let command = Command::Demote {

@@ -14,7 +14,7 @@ const CODE: ResponseError = ResponseError::IllegalSaslState;
 /// Answers SaslHandshake. The response names no mechanism, because none can be used now.
 pub async fn handshake(ctx: &Context, request: SaslHandshakeRequest) -> SaslHandshakeResponse {
     ctx.open();
-    tracing::debug!(connection = ctx.connection.id, mechanism = %request.mechanism, "a login is not due");
+    tracing::debug!(connection = ctx.connection.id, mechanism = %request.mechanism, "no authentication is expected now");
     SaslHandshakeResponse::default().with_error_code(CODE.code())
 }
 
@@ -25,7 +25,9 @@ pub async fn authenticate(
 ) -> SaslAuthenticateResponse {
     ctx.open();
     let message = match ctx.connection.protocol.has_login() {
-        true => "This connection has logged in, without a time limit.".to_owned(),
+        true => {
+            "This connection is already authenticated, and its session does not expire.".to_owned()
+        }
         false => format!(
             "This listener does not use SASL. Connect with security.protocol={}.",
             ctx.connection.protocol.name()

@@ -57,7 +57,7 @@ pub async fn describe(
             true => failed(
                 &user.name,
                 ResponseError::DuplicateResource,
-                "the request names this user more than once",
+                "the request contains this user more than once",
             ),
         });
         answers.collect()
@@ -237,7 +237,8 @@ fn check_may_change(rights: &Rights<'_>, user: &UserName) -> Result<(), TopicErr
     Err(TopicError::new(
         ResponseError::ClusterAuthorizationFailed,
         format!(
-            "`{user}` is in super.users, and only a super user changes the password of another one; the server creates the first one from dlog.admin.file"
+            "`{user}` is in super.users, and only a super user can change a super user's password; the server creates the first super \
+             user from dlog.admin.file"
         ),
     ))
 }

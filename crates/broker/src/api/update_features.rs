@@ -53,7 +53,7 @@ pub async fn handle(ctx: &Context, request: UpdateFeaturesRequest) -> UpdateFeat
         .iter()
         .map(|update| match why_missing(update).filter(|_| is_release) {
             Some(why) => {
-                tracing::info!(event = "feature_missing", feature = %update.feature, level = update.max_version_level, why, "a feature of the release stays off");
+                tracing::info!(event = "feature_missing", feature = %update.feature, level = update.max_version_level, why, "a requested Kafka feature is not supported and stays disabled");
                 (update, Ok(()))
             }
             None => (update, check_update(node, update)),

@@ -100,7 +100,7 @@ pub(super) async fn make(
             backup = name,
             is_atomic = backup.is_atomic,
             bytes = backup.size_bytes,
-            "a backup was made"
+            "a backup was created"
         );
         return Ok(backup);
     }
@@ -116,7 +116,7 @@ async fn find_and_repair_damage(
     let sizes = Sizes::list(archive, partitions).await?;
     let damaged = sizes.incomplete(archive, partitions);
     if let Some((_, error)) = damaged.first() {
-        tracing::warn!(event = "remote_copy_damaged", %error, "a backup lacks records: their partitions are copied again");
+        tracing::warn!(event = "remote_copy_damaged", %error, "a backup is missing records: their partitions are uploaded again");
     }
     let damaged: Vec<_> = damaged.into_iter().map(|(id, _)| id).collect();
     let unlisted = partitions
@@ -280,7 +280,7 @@ async fn copy(
             }
         }
         if session.now_ms(state) - noted.at_ms >= periods.day_ms() {
-            return Err(Error::Refused("the records could not be copied within a day: try again when `dlog remote status` shows no lag".to_owned()));
+            return Err(Error::Refused("the records could not be uploaded within a day: try again when `dlog remote status` shows no lag".to_owned()));
         }
         sleep_ms(if waiting.is_empty() {
             0

@@ -57,9 +57,9 @@ impl Backups {
 fn session(state: &CoordinatorState) -> Result<Arc<Session>, Error> {
     state.remote.session().ok_or_else(|| {
         Error::Refused(match state.settings().remote.dlog_read_only {
-            true => "this cluster is read-only, and writes nothing to a store".to_owned(),
+            true => "this cluster is read-only, and does not write to object storage".to_owned(),
             false => format!(
-                "node {} has no store: set dlog.remote.url on all nodes, and send them SIGHUP",
+                "node {} has no object storage: set dlog.remote.url on all nodes, and send them SIGHUP",
                 state.node_id()
             ),
         })

@@ -128,7 +128,7 @@ fn copies(state: &CoordinatorState, url: &str, ends: &[NotedEnd]) -> Vec<CopySta
             .map_err(|error| error.to_string())
             .and_then(|session| match session.archive.store.url() {
                 own if own != url => Err(format!(
-                    "node {node} copies to {own}: give all nodes the same dlog.remote.url"
+                    "node {node} uploads to {own}: give all nodes the same dlog.remote.url"
                 )),
                 _ => Ok(session),
             });

@@ -259,7 +259,7 @@ fn begin<T: PartialEq + Send + 'static, R: Send + Sync + 'static>(
     }
     if tasks.len() >= MAX_TASKS {
         let message = format!(
-            "this node works on {MAX_TASKS} tasks in the store already: wait until some have ended"
+            "this node is already running {MAX_TASKS} object storage tasks: wait until some have finished"
         );
         return Err(TopicError::new(ResponseError::PolicyViolation, message));
     }
@@ -335,7 +335,7 @@ async fn run(
                 .find(|(_, restore)| restore.backup == name)
             {
                 return Err(Error::Refused(format!(
-                    "the restore of {} needs {name}: wait for its end",
+                    "the restore of {} needs {name}: wait until the restore has finished",
                     topic.name
                 ))
                 .into());

@@ -104,7 +104,7 @@ async fn ask_leader(
     match ask(state, leader, Purpose::Repairs, request, MEND_TIMEOUT).await {
         Some(RemoteAnswer::Mended(result)) => result,
         _ => Err(format!(
-            "its leader, node {leader}, did not answer: try again"
+            "its leader, node {leader}, did not respond: try again"
         )),
     }
 }
@@ -116,7 +116,7 @@ pub(super) async fn note_found_topics(
 ) -> Result<(), Error> {
     let unknown = found.unknown.first().map(|(id, name)| {
         let (id, count) = (id.simple(), found.unknown.len());
-        format!("the store has {count} tiered topics that the metadata do not know, for example {name}. They stay: restore them with `dlog topic restore {name}`, and give them up with `dlog remote forget {id}`")
+        format!("object storage contains {count} tiered topics that are not in the metadata, for example {name}. They are kept: restore them with `dlog topic restore {name}`, or discard them with `dlog remote forget {id}`")
     });
     state.remote.report(UNKNOWN_TOPICS, unknown);
     if !found.marked.is_empty() {
@@ -149,7 +149,7 @@ pub(super) async fn unknown_topic(
     let manifests = session.background.unmarked_tiered(id).await?;
     let manifests = manifests.ok_or_else(|| {
         Error::NotFound(
-            "the store has no unknown tiered topic with this id: `dlog remote status` shows those"
+            "object storage contains no unknown tiered topic with this id: `dlog remote status` lists the unknown topics"
                 .to_owned(),
         )
     })?;

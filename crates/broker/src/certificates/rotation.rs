@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The order in which an authority is replaced.
-const ORDER: &str = "replace an authority in this order: add the new one to ca.crt on all nodes, then replace tls.crt and tls.key on all nodes, then remove the old one from ca.crt";
+const ORDER: &str = "replace a CA in this order: add the new one to ca.crt on all nodes, then replace tls.crt and tls.key on all nodes, then remove the old one from ca.crt";
 
 /// The reason why new files would break the connections with another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,7 +22,7 @@ pub(super) enum Objection {
     #[error("node {0} rejects the new tls.crt; {ORDER}")]
     RejectedBy(i32),
     #[error(
-        "the new ca.crt lacks the authority in use, and node {0}, which may need it, does not answer; {ORDER}"
+        "the new ca.crt lacks the current CA, and node {0}, which may need it, does not respond; {ORDER}"
     )]
     Silent(i32),
 }

@@ -85,7 +85,7 @@ pub(crate) fn log(caller: &Caller, subject: Subject, change: &str, effect: Effec
             tracing::info!(target: "audit", event = "data_changed", %principal, person, %host, %change, result, "records, groups, offsets or transactions were changed");
         }
         Subject::Store => {
-            tracing::info!(target: "audit", event = "store_changed", %principal, person, %host, %change, result, "a task in the object store was carried out");
+            tracing::info!(target: "audit", event = "store_changed", %principal, person, %host, %change, result, "an object storage task was carried out");
         }
     }
 }

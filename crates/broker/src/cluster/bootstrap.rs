@@ -108,7 +108,7 @@ impl RollCall {
             return missing.is_empty();
         }
         let since = *self.repeated_since.get_or_insert_with(|| {
-            tracing::info!("one node answers at two addresses of --join: waiting 90 s in case DNS has an old address");
+            tracing::info!("one node responds at two addresses of --join: waiting 90 s in case DNS has an old address");
             now
         });
         now >= since + OLD_ADDRESS_TIME
@@ -326,7 +326,8 @@ impl Newcomer<'_> {
             asked = address,
             missing,
             without_folder,
-            "waiting to join the cluster: it has no controller, because a majority of its voters must be running with their data folders. {WAY_OUT}"
+            "waiting to join the cluster: it has no controller, because a majority of its voters must be running with their data \
+             directories. {WAY_OUT}"
         );
     }
 

@@ -606,7 +606,8 @@ fn register(planner: &Planner<'_>, new: &Registration) -> Plan {
     match image.cluster_id() {
         Some(known) if known != new.cluster_id => {
             return refuse(format!(
-                "the data folder belongs to cluster {}, but this is cluster {known}: choose another data folder, or join that cluster",
+                "the data directory belongs to cluster {}, but this is cluster {known}: choose another data directory, or join that \
+                 cluster",
                 new.cluster_id
             ));
         }

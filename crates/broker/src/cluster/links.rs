@@ -322,7 +322,7 @@ impl Links {
 
 fn too_late(address: &str, time_limit: Duration) -> io::Error {
     let ms = time_limit.as_millis();
-    let text = format!("{address} did not answer within {ms} ms");
+    let text = format!("{address} did not respond within {ms} ms");
     io::Error::new(io::ErrorKind::TimedOut, text)
 }
 

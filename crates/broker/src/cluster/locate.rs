@@ -95,7 +95,7 @@ impl Relocations {
                 node = member.node,
                 recorded,
                 address,
-                "a node answers at another address than the recorded one"
+                "a node responds at an address other than the recorded one"
             );
         }
     }

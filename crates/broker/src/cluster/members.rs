@@ -38,7 +38,8 @@ pub(crate) async fn join(cluster: &Cluster, joining: &Joining) -> PeerAnswer {
     }
     if joining.reads < image.level() {
         return refuse(format!(
-            "this program is too old for the cluster: it reads version {} of the metadata, and the cluster writes {}. Install the release that the other nodes run",
+            "this binary is too old for the cluster: it reads version {} of the metadata, and the cluster writes {}. Install the release \
+             that the other nodes run",
             joining.reads,
             image.level()
         ));
@@ -85,7 +86,7 @@ pub(crate) async fn join(cluster: &Cluster, joining: &Joining) -> PeerAnswer {
         if let Err(error) = controller.remove_member(*member).await {
             return PeerAnswer::Unavailable(error);
         }
-        tracing::warn!(event = "node_disk_lost", node, directory = %member.directory, "a node returned with an empty disk, or with one that was restored from a backup: its old data folder is no longer a member");
+        tracing::warn!(event = "node_disk_lost", node, directory = %member.directory, "a node returned with an empty disk, or with one that was restored from a backup: its old data directory is no longer a member");
     }
     let voter = VoterId {
         node,
@@ -97,7 +98,7 @@ pub(crate) async fn join(cluster: &Cluster, joining: &Joining) -> PeerAnswer {
                 event = "node_joined",
                 node,
                 address = joining.address,
-                "a node joins the cluster"
+                "a node is joining the cluster"
             );
             joined(&image, cluster_id, voter)
         }
@@ -137,7 +138,8 @@ pub(crate) async fn is_member(cluster: &Cluster, node: VoterId) -> PeerAnswer {
     PeerAnswer::Refused {
         code: ResponseError::BrokerIdNotRegistered.code(),
         message: format!(
-            "node {} was removed from the cluster: to let it join again, start it with --join and an empty data folder. Keep the old folder until its records are certainly not needed",
+            "node {} was removed from the cluster: to let it join again, start it with --join and an empty data directory. Keep the old \
+             directory until its records are certainly not needed",
             node.node
         ),
     }

@@ -260,7 +260,7 @@ impl Cluster {
             // In a box, or the futures of all that asks grow by this one.
             answer = Box::pin(self.submit_with_retries(command)) => answer,
             () = given_up => {
-                let reason = "this node is stopping, and no controller has answered: ask another node";
+                let reason = "this node is stopping, and no controller has responded: ask another node";
                 Err(TopicError::new(ResponseError::RequestTimedOut, reason))
             }
         };

@@ -162,7 +162,7 @@ impl Planner<'_> {
         let next = now.reassign(target, self.min_insync(topic, now), can_lead);
         next.ok_or_else(|| {
             let message =
-                "None of these replicas has all records of the partition's current replicas.";
+                "None of these replicas contains all records of the partition's current replicas.";
             TopicError::new(ResponseError::InvalidReplicaAssignment, message)
         })
     }

@@ -18,7 +18,7 @@ pub(crate) async fn until_metadata_lost(cluster: &Cluster) {
     tracing::error!(
         event = "metadata_not_followed",
         reason,
-        "this node no longer receives the metadata, and serves no clients: restart its process"
+        "this node no longer receives metadata or serves clients: restart its process"
     );
 }
 
@@ -37,7 +37,7 @@ pub(crate) async fn until_removed(cluster: &Cluster) {
             tracing::warn!(
                 event = "node_removed",
                 reason = message,
-                "this node no longer serves clients: its process can be stopped"
+                "this node was removed and no longer serves clients: its process can be stopped"
             );
             return;
         }

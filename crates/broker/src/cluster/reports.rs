@@ -71,7 +71,9 @@ fn address_of(cluster: &Cluster, leader: i32) -> io::Result<String> {
 fn expect_ack(answer: &PeerAnswer) -> io::Result<()> {
     match answer {
         PeerAnswer::Ack => Ok(()),
-        answer => Err(io::Error::other(format!("the leader answers {answer:?}"))),
+        answer => Err(io::Error::other(format!(
+            "the leader responded with {answer:?}"
+        ))),
     }
 }
 
@@ -92,7 +94,7 @@ impl ReportWriter<'_> {
     pub(crate) async fn send(&mut self, report: &Report) -> io::Result<()> {
         if self.cluster.registration_of(self.leader) != self.registered {
             // A machine that has lost power leaves the connection open, and the leader may have another address now.
-            return Err(io::Error::other("the leader has started again"));
+            return Err(io::Error::other("the leader has restarted"));
         }
         report.encode(&self.cluster.identity.cluster_id, &mut self.frame);
         self.unconfirmed_bytes += self.frame.len();
@@ -130,7 +132,7 @@ impl Confirmations<'_> {
     pub(crate) async fn failure(&mut self) -> io::Error {
         match self.reading.fill_buf().await {
             Ok([]) => io::ErrorKind::ConnectionAborted.into(),
-            Ok(_) => io::Error::other("an answer came without a request"),
+            Ok(_) => io::Error::other("a response arrived without a request"),
             Err(error) => error,
         }
     }

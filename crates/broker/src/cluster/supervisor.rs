@@ -153,7 +153,7 @@ async fn check_brokers(cluster: &Cluster, leads_for: Duration) {
             event = "broker_changed",
             node,
             ?life,
-            "the state of a broker changes"
+            "the controller is changing the state of a broker"
         );
         let change = Command::ChangeLife { node, epoch, life };
         let ended_for = address_in(&image, node).and_then(|at| cluster.links.ended_for(&at));
@@ -287,7 +287,7 @@ async fn empty_leaving(cluster: &Cluster, image: &MetadataImage) {
         let members = cluster.controller.members();
         for (member, _) in members.iter().filter(|(member, _)| member.node == node) {
             if let Err(error) = cluster.controller.remove_member(*member).await {
-                tracing::debug!(node, error, "a node that leaves is still a member");
+                tracing::debug!(node, error, "a node being removed is still a member");
                 return;
             }
         }
@@ -299,7 +299,7 @@ async fn empty_leaving(cluster: &Cluster, image: &MetadataImage) {
             PeerAnswer::Done { .. } => {
                 tracing::info!(event = "node_left", node, "a node has left the cluster");
             }
-            other => tracing::debug!(node, ?other, "a node that leaves is still registered"),
+            other => tracing::debug!(node, ?other, "a node being removed is still registered"),
         }
     }
 }
@@ -321,12 +321,12 @@ async fn rebalance(cluster: &Cluster, auto: &mut AutoRebalance, leads_for: Durat
             ..
         } => tracing::info!(
             event = "rebalanced",
-            "all nodes have about the same number of replicas"
+            "the automatic rebalance has finished: all nodes have about the same number of replicas"
         ),
         PeerAnswer::Refused { code, message } if code == room::NO_ROOM.code() => tracing::warn!(
             event = "rebalance_stopped",
             reason = message,
-            "no more replicas fit: run dlog cluster rebalance when there is room"
+            "the automatic rebalance stopped for lack of disk space: free up space, then run `dlog cluster rebalance`"
         ),
         _ => return,
     }
@@ -381,7 +381,7 @@ async fn change_quorum(cluster: &Cluster, last_answers: &LastAnswers) {
     let names: Vec<_> = next.iter().map(|voter| voter.node).collect();
     match controller.change_voters(next).await {
         Ok(()) => {
-            tracing::info!(event = "voters_changed", nodes = ?names, "these nodes are the voters from now on");
+            tracing::info!(event = "voters_changed", nodes = ?names, "the voters of the metadata quorum have changed");
         }
         Err(error) => tracing::debug!(error, "the voters cannot be changed yet"),
     }
@@ -504,7 +504,7 @@ pub(crate) async fn watch_majority(cluster: Arc<Cluster>, stop: CancellationToke
             tracing::info!(
                 event = "controller_found",
                 nodes = cluster.voter_nodes(),
-                "this node can reach a majority of these nodes again"
+                "this node can reach a majority of the voters again"
             );
         }
     }

@@ -62,7 +62,7 @@ impl Cluster {
     ) -> io::Result<T> {
         let answer = wait_while(|| !self.is_stuck(node), answer).await;
         answer.unwrap_or_else(|| {
-            let text = format!("node {node} does not answer: it or the link to it is degraded");
+            let text = format!("node {node} does not respond: it or the link to it is degraded");
             Err(io::Error::new(io::ErrorKind::TimedOut, text))
         })
     }

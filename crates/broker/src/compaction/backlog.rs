@@ -19,7 +19,7 @@ pub(crate) fn encode(
     encode::gauge(
         encoder,
         "compaction_uncleanable_partitions",
-        "Partitions that could not be compacted: see the server's log",
+        "Partitions whose compaction failed",
         uncleanable,
     )?;
     let found = candidates(&compaction.node, &logs);
@@ -27,7 +27,7 @@ pub(crate) fn encode(
     encode::gauge(
         encoder,
         "compaction_due_partitions",
-        "Partitions that are due for compaction, those that are being compacted included",
+        "Partitions that are due for compaction or being compacted",
         due.count(),
     )
 }
@@ -49,7 +49,7 @@ pub(crate) fn encode_dirty_ratios(
     encode::gauges(
         encoder,
         "partition_dirty_ratio",
-        "Share of a compacted log's bytes that wait for compaction, of those that can be compacted",
+        "Fraction of the compactable bytes not yet compacted",
         ratios,
     )
 }

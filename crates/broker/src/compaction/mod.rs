@@ -287,7 +287,7 @@ fn update_dirty(compaction: &Compaction) {
             Ok(found) => (found, found.and_then(|found| found.next_ms)),
             Err(error) => {
                 let (topic, partition) = (&partition.topic, partition.index);
-                tracing::warn!(event = "compaction_failed", %topic, partition, %error, "it cannot be determined what to compact in a log");
+                tracing::warn!(event = "compaction_failed", %topic, partition, %error, "cannot determine what to compact in a log");
                 (None, Some(now_ms))
             }
         };

@@ -50,11 +50,12 @@ enum LoadError {
     #[error("the partition is offline")]
     Offline,
     /// The shard is not needed any more.
-    #[error("the coordinator has ended, or the server stops")]
+    #[error("the coordinator or the server is stopping")]
     Over,
     /// A batch is damaged.
     #[error(
-        "{dir} is damaged in the batch at offset {offset}: {source}. Stop the server and restore that folder from a backup, or go on without what is lost: `dlog log salvage --skip`"
+        "{dir} is damaged in the batch at offset {offset}: {source}. Stop the server and restore that directory from a backup, or \
+         continue without the lost records: `dlog log salvage --skip`"
     )]
     Damaged {
         dir: String,
@@ -66,7 +67,7 @@ enum LoadError {
     Storage(#[from] StorageError),
     /// The base offset of a batch is damaged.
     #[error(
-        "{dir} is damaged: a batch ends before the expected offset {offset}. Stop the server and restore that folder from a backup"
+        "{dir} is damaged: a batch ends before the expected offset {offset}. Stop the server and restore that directory from a backup"
     )]
     GoesBack { dir: String, offset: i64 },
 }

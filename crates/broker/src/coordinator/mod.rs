@@ -411,7 +411,7 @@ impl<K: Kind> Shard<K> {
             topic = K::TOPIC,
             partition = self.partition.index,
             leader_epoch = self.leader_epoch,
-            "this node no longer coordinates the names of this partition"
+            "this node is no longer the coordinator for this partition"
         );
     }
 }

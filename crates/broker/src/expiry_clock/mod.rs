@@ -110,7 +110,8 @@ fn report(change: Change) {
             accepted_in_ms,
         } => {
             let meaning = if by_ms > 0 {
-                "the clock jumped ahead, or the server was stopped for long: nothing is deleted by the new time before the server has run with it for dlog.clock.jump.delay.ms (0 accepts it now)"
+                "the clock jumped ahead, or the server was stopped for a long time: time-based retention ignores the jump until the \
+                 server has run for dlog.clock.jump.delay.ms (0 accepts it now)"
             } else {
                 "the clock was set back: records and offsets are deleted later until it has caught up. If it is wrong, correct it within dlog.clock.jump.delay.ms"
             };
@@ -128,7 +129,7 @@ fn report(change: Change) {
         Change::Accepted { by_ms } => tracing::warn!(
             event = "clock_accepted",
             jumped_by_s = by_ms / 1000,
-            "deletion by age follows the time that the clock has shown for dlog.clock.jump.delay.ms"
+            "time-based retention has accepted a clock jump: the new time has lasted for dlog.clock.jump.delay.ms"
         ),
     }
 }

@@ -113,7 +113,7 @@ impl Kind for GroupKind {
                     partition,
                     offset,
                     kind,
-                    "a record of another kind of group is left alone"
+                    "a record of another kind of group is ignored"
                 );
             }
             Err(error) => {

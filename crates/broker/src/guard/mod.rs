@@ -223,10 +223,12 @@ fn log_level_change(before: Level, level: Level, space: Space, limits: &Limits) 
     let reserve_bytes = limits.reserve(space.total_bytes);
     if level > before {
         let meaning = match level {
-            Level::Normal | Level::Alert => "the disk fills up: free space or lower retention",
-            Level::Throttle => "the disk is nearly full: producers are slowed down",
+            Level::Normal | Level::Alert => {
+                "the disk is filling up: free up space or lower retention"
+            }
+            Level::Throttle => "the disk is nearly full: producers are throttled",
             Level::Refuse => {
-                "only the reserve is left on the disk: producers are refused until there is room"
+                "only the reserve is left on the disk: producers are refused until space is freed"
             }
         };
         tracing::warn!(

@@ -46,7 +46,7 @@ impl CompactionMetrics {
         );
         registry.register(
             "compaction_bytes_read",
-            "Bytes read by compaction, which reads dirty segments twice",
+            "Bytes read by compaction; dirty segments count twice",
             self.bytes_read.clone(),
         );
         registry.register(
@@ -56,7 +56,7 @@ impl CompactionMetrics {
         );
         registry.register(
             "compaction_bytes_removed",
-            "Bytes by which compaction made logs smaller",
+            "Bytes removed by compaction",
             self.bytes_removed.clone(),
         );
         registry.register(
@@ -66,7 +66,7 @@ impl CompactionMetrics {
         );
         registry.register(
             "compaction_seconds",
-            "Time spent on compaction, including waits for its rate limit",
+            "Time spent on compaction, including throttling",
             self.seconds.clone(),
         );
         registry.register(
@@ -76,7 +76,7 @@ impl CompactionMetrics {
         );
         registry.register(
             "compaction_last_run_milliseconds",
-            "dlog_compaction_last_run_seconds in ms, for dashboards made for earlier releases",
+            "Older form of `dlog_compaction_last_run_seconds`",
             self.last_run_ms.clone(),
         );
         registry.register(

@@ -142,7 +142,11 @@ impl Metrics {
             certificates_refused: Family::default(),
             watched: Watched::default(),
         };
-        registry.register("checksum_errors", "Damaged batches by source", checksums);
+        registry.register(
+            "checksum_errors",
+            "Corrupt batches, from the `disk` or a `producer`",
+            checksums,
+        );
         metrics.register(&mut registry);
         metrics.register_start(&mut registry, now_ms);
         metrics.compaction.register(&mut registry);
@@ -167,45 +171,41 @@ impl Metrics {
                 "Failed attempts to accept a connection",
                 &self.accept_failures,
             ),
-            (
-                "flush_failures",
-                "Flushes that failed",
-                &self.flush_failures,
-            ),
+            ("flush_failures", "Failed flushes", &self.flush_failures),
             (
                 "transaction_marker_retries",
-                "Transaction markers that have to be written again",
+                "Retried writes of transaction markers",
                 &self.marker_retries,
             ),
             (
                 "isr_shrinks",
-                "Replicas that left the ISR of partitions that this node leads",
+                "Followers that left an ISR and lost eligibility to lead",
                 &self.isr_shrinks,
             ),
             (
                 "isr_expands",
-                "Replicas that joined the ISR of partitions that this node leads",
+                "Followers that joined an ISR and regained eligibility to lead",
                 &self.isr_expands,
             ),
             (
                 "leader_elections",
-                "Times that this node became the leader of a partition that it already hosted",
+                "Times that an existing local replica became leader",
                 &self.elections,
             ),
             (
                 "probe_failures",
-                "Probe records that could not be written and read back",
+                "Failed end-to-end probes",
                 &self.probe_failures,
             ),
-            ("logins", "Clients that logged in", &self.logins),
+            ("logins", "Successful authentications", &self.logins),
             (
                 "logins_expired",
-                "Connections that ended because their login had expired",
+                "Connections closed because their authentication expired",
                 &self.logins_expired,
             ),
             (
                 "login_failures",
-                "Clients that could not log in",
+                "Failed authentications",
                 &self.login_failures,
             ),
         ];
@@ -215,22 +215,22 @@ impl Metrics {
         registry.register("connections", "Open connections", self.connections.clone());
         registry.register(
             "certificate_expiry_seconds",
-            "When the certificate in use expires, Unix time",
+            "Unix time at which the current certificate expires",
             self.certificate_expiry.clone(),
         );
         registry.register(
             "certificates_refused",
-            "1 while changed certificates are not used, because they do not fit or have expired",
+            "1 while changed certificates are rejected",
             self.certificates_refused.clone(),
         );
         registry.register(
             "probe_seconds",
-            "Time to write a record through this node and read it back",
+            "Time to write a probe record and read it back",
             self.probe_seconds.clone(),
         );
         registry.register(
             "flush_seconds",
-            "Time of one flush to the disk",
+            "Flush latency of logs and the journal",
             self.flush_seconds.clone(),
         );
     }
@@ -239,29 +239,29 @@ impl Metrics {
     fn register_start(&self, registry: &mut Registry, now_ms: i64) {
         registry.register(
             "stray_folders",
-            "Folders that were moved aside because the metadata does not know their topic, as of the start",
+            "Directories of unknown topics that startup has moved aside",
             self.stray_folders.clone(),
         );
         registry.register(
             "ready",
-            "1 while clients are served, 0 while the server starts or stops",
+            "1 while the node serves clients",
             self.ready.clone(),
         );
         registry.register(
             "partitions_to_open",
-            "Partitions that are not open yet: a start still has to recover them",
+            "Partitions that startup has yet to recover",
             self.to_open.clone(),
         );
         registry.register(
             "partitions_opened",
-            "Partitions that were opened",
+            "Partitions opened",
             self.opened.clone(),
         );
         let started: Gauge = Gauge::default();
         started.set(now_ms / 1000);
         registry.register(
             "start_time_seconds",
-            "When the server started, Unix time",
+            "Unix time at which the server started",
             started,
         );
         let build = Family::<VersionLabel, Gauge>::default();
@@ -269,11 +269,7 @@ impl Metrics {
         build
             .get_or_create(&VersionLabel { version, commit })
             .set(1);
-        registry.register(
-            "build_info",
-            "The version and the commit of the server, as labels",
-            build,
-        );
+        registry.register("build_info", "Version and commit of the server", build);
     }
 
     /// The metrics of `/metrics`.

@@ -172,16 +172,20 @@ impl Requests {
         registry.register_collector(Box::new(RequestCounts(apis.clone())));
         registry.register(
             "request_seconds",
-            "Time from the complete request to its sent reply, without waits for other clients",
+            "Request latency, excluding waits for other clients",
             seconds,
         );
         registry.register(
             "request_wait_seconds",
-            "Waits of requests by cause: other clients (until they produced or joined), the disk, other replicas once the records \
-             were on this disk, or a quota (after the reply). Disk and replicas are part of dlog_request_seconds",
+            "Time that requests waited for other `clients`, the `disk`, `replicas` (after the local flush) or a `quota` (including disk \
+             throttling)",
             waits,
         );
-        registry.register("request_errors", "Error codes in replies", errors.clone());
+        registry.register(
+            "request_errors",
+            "Errors returned to clients",
+            errors.clone(),
+        );
         Self {
             apis,
             errors,
@@ -231,7 +235,7 @@ impl Collector for RequestCounts {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let served = self.0.iter().filter(|api| api.is_served);
         let counts = served.map(|api| (ApiLabel { api: api.name }, api.seconds.count()));
-        let help = "Requests answered, by API";
+        let help = "Requests handled";
         encode::counters(&mut encoder, "requests", help, counts)
     }
 }

@@ -43,19 +43,19 @@ impl TopicMetrics {
 const TOPIC_METRICS: [(&str, &str, &str, &str); 3] = [
     (
         "topic_bytes_in",
-        "Record bytes received, of the 100 busiest topics; the others are in /metrics/partitions",
+        "Record bytes received",
         "bytes_in",
         "Record bytes received",
     ),
     (
         "topic_bytes_out",
-        "Record bytes sent, of the 100 busiest topics; the others are in /metrics/partitions",
+        "Record bytes sent",
         "bytes_out",
         "Record bytes sent",
     ),
     (
         "topic_messages_in",
-        "Records received, of the 100 busiest topics; the others are in /metrics/partitions",
+        "Records received",
         "messages_in",
         "Records received",
     ),

@@ -52,19 +52,19 @@ pub enum Ended {
     #[error("idle for too long")]
     Idle,
     /// The server stops.
-    #[error("the server stops")]
+    #[error("the server is stopping")]
     Shutdown,
     /// A produce with acks=0 failed. It has no reply, so the connection is closed to tell the client.
     #[error("a produce request with acks=0 failed")]
     SilentFailure,
     /// The client did not log in, or could not.
-    #[error("no login: {0}")]
+    #[error("authentication failed: {0}")]
     Login(String),
     /// The TLS handshake failed.
     #[error("no TLS: {0}")]
     Handshake(#[source] std::io::Error),
     /// The client did not log in again in time.
-    #[error("the login has expired")]
+    #[error("the authentication has expired")]
     Expired,
     /// The user of the connection was removed or has other groups, nodes must use TLS now, or this node is degraded and sends its
     /// clients away.
@@ -316,7 +316,7 @@ impl Reading<'_> {
         if outdated::may_answer(&self.state.image(), self.state.node_id(), raw)? {
             return Ok(());
         }
-        tracing::debug!(connection = self.info.id, api = ?raw.api, "request refused: the metadata of this node are outdated");
+        tracing::debug!(connection = self.info.id, api = ?raw.api, "request refused: the metadata of this node is outdated");
         Err(self.end_at_once())
     }
 
@@ -522,7 +522,7 @@ pub(super) fn own_reply(correlation_id: i32, answer: &[u8]) -> Result<Reply, End
     let prefix = frame_prefix(len).ok_or_else(|| ProtocolError::Encoding {
         api: ApiKey::Envelope,
         version: 0,
-        reason: format!("{len} bytes are no frame"),
+        reason: format!("{len} bytes are not a valid frame"),
     })?;
     let frame = [&prefix, &correlation_id.to_be_bytes(), answer].concat();
     Ok(Reply::bytes(frame.into()))

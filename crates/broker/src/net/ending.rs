@@ -27,7 +27,7 @@ pub(super) fn log_end(state: &BrokerState, info: &ConnectionInfo, ended: &Ended)
             // The reason may contain text of the client.
             let reason = ended.to_string();
             if state.connections.failed_logins.is_due() {
-                tracing::warn!(target: "audit", event = "login_failed", connection, %peer, listener, reason = %reason.escape_debug(), "a client could not log in");
+                tracing::warn!(target: "audit", event = "login_failed", connection, %peer, listener, reason = %reason.escape_debug(), "a client failed to authenticate");
             }
         }
         Ended::Frame(FrameError::Size(size))
@@ -72,11 +72,12 @@ fn why_no_handshake(state: &BrokerState, protocol: Protocol, error: &io::Error) 
     }
     match error.kind() {
         io::ErrorKind::TimedOut => format!(
-            "it took longer than {} s. Clients in Java first look up the name of this server's address: the name server may not answer them",
+            "it took longer than {} s. Java clients first do a reverse DNS lookup of this server's address: their name server may not be \
+             responding",
             LOGIN_TIMEOUT.as_secs()
         ),
-        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => "the client ended it. It may not trust this server's certificate: give it the file ca.crt".to_owned(),
-        _ if tls::lacks_certificate(error) => "ssl.client.auth=required asks for the client's certificate: name it in the client, with ssl.keystore.location (Java) or ssl.certificate.location (librdkafka)".to_owned(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => "the client aborted it. It may not trust this server's certificate: give it the file ca.crt".to_owned(),
+        _ if tls::lacks_certificate(error) => "ssl.client.auth=required asks for the client's certificate: configure it in the client, with ssl.keystore.location (Java) or ssl.certificate.location (librdkafka)".to_owned(),
         _ if tls::is_no_tls(error) => {
             format!("the client does not speak TLS: {}", suggestion(state, protocol, false))
         }

@@ -390,7 +390,7 @@ fn refused(reaction: Reaction) -> Ended {
     match reaction {
         Reaction::Close { expired: true, .. } => Ended::Expired,
         Reaction::Close { cause, .. } => Ended::Login(cause),
-        _ => Ended::Login("the frame does not belong to a login".to_owned()),
+        _ => Ended::Login("the frame is not part of an authentication exchange".to_owned()),
     }
 }
 

@@ -53,31 +53,31 @@ impl ClusterView {
             let count = lives.iter().filter(|known| **known == life).count();
             (LifeLabel { state: name }, count)
         });
-        let help = "Brokers of the cluster by state, as known to this node";
+        let help = "Brokers in the cluster";
         encode::gauges(encoder, "brokers", help, counts)?;
         let controller = cluster.controller.leader();
         encode::gauge(
             encoder,
             "controller_id",
-            "Node id of the active controller, as known to this node; -1 if there is none",
+            "Node id of the active controller, or -1",
             controller.map_or(-1, |leader| i64::from(leader.node)),
         )?;
         encode::gauge(
             encoder,
             "controller_active",
-            "1 if this node is the active controller and a majority follows it",
+            "1 if this node is the active controller",
             i64::from(cluster.controller.leads()),
         )?;
         encode::gauge(
             encoder,
             "metadata_entries",
-            "Entries of the metadata log that this node has applied",
+            "Metadata log entries applied",
             cluster.applied_index(),
         )?;
         encode::gauge(
             encoder,
             "leaderless_partitions",
-            "Partitions of the whole cluster without a running leader, as known to this node",
+            "Partitions in the whole cluster without a running leader",
             self.leaderless(cluster.applied_index(), &image, nodes_there(state)),
         )
     }

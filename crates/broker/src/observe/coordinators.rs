@@ -121,7 +121,7 @@ impl Coordinators {
         encode::gauge(
             encoder,
             "groups_without_lag",
-            "Groups whose lag is not measured, because this node has more than 50,000 committed offsets",
+            "Groups whose lag is not measured because the node exceeds 50,000 committed offsets",
             known.left_out,
         )?;
         let mut groups = sorted(&known);
@@ -165,9 +165,9 @@ fn encode_states(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fm
         let state = state.as_str();
         (StateLabel { state }, count)
     });
-    let help = "Groups that this node coordinates, by their state";
+    let help = "Groups that this node coordinates";
     encode::gauges(encoder, "groups", help, groups)?;
-    let help = "Members of all groups that this node coordinates";
+    let help = "Members of all coordinated groups";
     encode::gauge(encoder, "group_members", help, members)
 }
 
@@ -189,13 +189,13 @@ fn encode_groups(
     encode::gauges(
         encoder,
         "group_lag_records",
-        "Unread records of a group, for the 100 groups that are furthest behind; the others are in /metrics/partitions",
+        "Consumer lag in records",
         groups.iter().map(|one| (label(one), one.records())),
     )?;
     encode::gauges(
         encoder,
         "group_lag_seconds",
-        "Age of the oldest unread record of a group by its timestamp, for the same groups",
+        "Age of the oldest unread record, by its timestamp",
         groups
             .iter()
             .map(|one| (label(one), age_s(one.since_ms(), now_ms))),
@@ -207,13 +207,13 @@ fn encode_groups(
     encode::gauges(
         encoder,
         "group_size",
-        "Members of a group, for the same groups",
+        "Members of the group",
         membership().map(|(label, (members, _))| (label, members)),
     )?;
     encode::gauges(
         encoder,
         "group_epoch",
-        "Generation or epoch of a group, which rises with each rebalance, for the same groups",
+        "Group generation or epoch; increases with each rebalance",
         membership().map(|(label, (_, epoch))| (label, epoch)),
     )
 }
@@ -245,19 +245,19 @@ pub(super) fn encode_details(
     encode::gauges(
         encoder,
         "group_partition_committed_offset",
-        "Committed offset of a group: that of the next record to read",
+        "Committed offset",
         partitions().map(|(label, one)| (label, one.offset)),
     )?;
     encode::gauges(
         encoder,
         "group_partition_lag_records",
-        "Unread records of a group",
+        "Consumer lag in records",
         partitions().map(|(label, one)| (label, one.records)),
     )?;
     encode::gauges(
         encoder,
         "group_partition_lag_seconds",
-        "Age of the oldest unread record of a group by its timestamp",
+        "Age of the oldest unread record",
         partitions().map(|(label, one)| (label, age_s(one.since_ms, now_ms))),
     )
 }

@@ -18,13 +18,13 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
     gauge(
         encoder,
         "remote_restoring_partitions",
-        "Partitions of the cluster that wait for their records from object storage",
+        "Partitions in the cluster that are being restored",
         restoring.count() as i64,
     )?;
     gauge(
         encoder,
         "remote_enabled",
-        "1 if this node has a store for copies",
+        "1 if object storage is configured",
         i64::from(status.url.is_some()),
     )?;
     if let Some(tiered) = &status.tiered {
@@ -37,31 +37,31 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
     gauge(
         encoder,
         "remote_lag_seconds",
-        "Age of the oldest committed record of this leader that is not in the store",
+        "Age of the oldest committed record not yet uploaded; a restart resets it",
         seconds(status.lag_ms),
     )?;
     gauge(
         encoder,
         "remote_size_bytes",
-        "Size of the remote segments of the partitions that this node leads",
+        "Size of the uploaded segments",
         status.size_bytes as i64,
     )?;
     gauge(
         encoder,
         "remote_garbage_bytes",
-        "Size of their segments that wait for deletion",
+        "Size of the uploaded segments awaiting deletion",
         status.garbage_bytes as i64,
     )?;
     gauge(
         encoder,
         "remote_problems",
-        "Number of problems that dlog remote status shows for this node",
+        "Problems that `dlog remote status` reports",
         status.problems.len() as i64,
     )?;
     gauge(
         encoder,
         "remote_superseded",
-        "1 if another cluster was recovered from the copies of this one",
+        "1 if another cluster was recovered from this one",
         i64::from(state.remote.is_superseded()),
     )?;
     let of_kinds = Operation::ALL.map(|operation| {
@@ -73,19 +73,19 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
     counters(
         encoder,
         "remote_requests",
-        "Requests to the store",
+        "Object storage requests",
         of_kinds.map(|(label, counts)| (label, counts.requests)),
     )?;
     counters(
         encoder,
         "remote_failed_requests",
-        "Requests to the store that failed",
+        "Failed object storage requests",
         of_kinds.map(|(label, counts)| (label, counts.failed)),
     )?;
     counter(
         encoder,
         "remote_uploaded_bytes",
-        "Bytes written to the store",
+        "Bytes uploaded",
         status.counts.uploaded_bytes,
     )?;
     if state.settings().remote.dlog_backup_interval_ms > 0 {
@@ -93,7 +93,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
         gauge(
             encoder,
             "backup_interval_seconds",
-            "Time between two automatic backups",
+            "Interval of automatic backups, if enabled",
             interval,
         )?;
     }
@@ -101,7 +101,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
         Some(age_ms) => gauge(
             encoder,
             "backup_age_seconds",
-            "Age of the newest backup; only the controller has it",
+            "On the controller: time since the newest complete backup, or since the election if none exists",
             seconds(age_ms),
         ),
         None => Ok(()),

@@ -36,8 +36,7 @@ impl Collector for DetailCollector {
         let help = "Reason why a partition is offline";
         encode::gauges(encoder, "partition_offline_info", help, offline)?;
         let relaxed = topics.iter().filter_map(|topic| relaxed_label(topic));
-        let help =
-            "Topics whose records are acknowledged before they are on the disk, with their policy";
+        let help = "Topics that acknowledge records before flushing";
         encode::gauges(encoder, "topic_relaxed_flush_info", help, relaxed)?;
         state.metrics.topics.encode_others(encoder)?;
         coordinators::encode_details(encoder, &state)

@@ -116,7 +116,7 @@ fn warn(image: &MetadataImage, behind: &BTreeSet<PartitionKey>, reason: &str) {
         event = "catching_up",
         reason,
         examples = examples.join(","),
-        "replicas of this node have not been in sync since its start, so a rolling restart waits: `dlog cluster status` shows the progress"
+        "replicas of this node have not caught up since startup, so a rolling restart must wait: `dlog cluster status` shows the progress"
     );
 }
 

@@ -11,32 +11,32 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, figures: &JournalFigur
     let gauges = [
         (
             "journal_bytes",
-            "Bytes of the journal's files",
+            "Size of the journal files",
             figures.file_bytes,
         ),
         (
             "journal_live_bytes",
-            "Bytes of the journal that a start after a crash would replay",
+            "Journal bytes that crash recovery would replay",
             figures.live_bytes,
         ),
         (
             "write_buffer_bytes",
-            "Memory of the write buffers, with the copies that fetches hold",
+            "Memory used by write buffers",
             figures.buffer_bytes,
         ),
         (
             "journal_held_files",
-            "Files of the journal that cannot be freed, because they have records of offline partitions",
+            "Journal files retained for offline partitions",
             figures.held_files as u64,
         ),
         (
             "journal_failed",
-            "1 if a write to the journal has failed: each partition syncs its own segment until the next start",
+            "1 if a journal write has failed since startup",
             u64::from(figures.has_failed),
         ),
         (
             "journal_damaged",
-            "1 if the last start found the journal damaged or missing: acknowledged records may be missing",
+            "1 if startup found the journal damaged or missing",
             u64::from(figures.was_damaged),
         ),
     ];
@@ -44,10 +44,10 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, figures: &JournalFigur
         encode::gauge(encoder, name, help, value)?;
     }
     let counters = [
-        ("journal_frames", "Syncs of the journal", figures.frames),
+        ("journal_frames", "Journal syncs", figures.frames),
         (
             "journal_entries",
-            "Flushes of partitions that a sync of the journal has served",
+            "Partition flushes served by journal syncs",
             figures.entries,
         ),
         (
@@ -57,7 +57,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, figures: &JournalFigur
         ),
         (
             "journal_bypassed_flushes",
-            "Small flushes that synced their own segment, because the journal was full",
+            "Flushes that bypassed a full journal",
             figures.bypassed_flushes,
         ),
     ];

@@ -113,51 +113,51 @@ impl Sums {
             ),
             (
                 "offline_partitions",
-                "Partitions on this node that cannot be served",
+                "Partitions that this node cannot serve",
                 self.offline,
             ),
             (
                 "damaged_partitions",
-                "Partitions on this node with damage that is not repaired yet",
+                "Partitions with unrepaired damage",
                 self.damaged,
             ),
             (
                 "under_replicated_partitions",
-                "Partitions that this node leads and in which a replica is not in sync",
+                "Led partitions with an out-of-sync replica",
                 self.under_replicated,
             ),
             (
                 "under_min_isr_partitions",
-                "Partitions that this node leads and that cannot take records with acks=all: too few replicas are in sync",
+                "Led partitions with too few in-sync replicas for `acks=all`",
                 self.under_min_isr,
             ),
             (
                 "replication_lag_records",
-                "Records that the slowest follower has not copied yet, of all partitions that this node leads",
+                "Largest follower lag among the led partitions",
                 self.replication_lag,
             ),
             (
                 "oldest_open_transaction_age_seconds",
-                "Age of the oldest open transaction in a partition",
+                "Age of the oldest open transaction",
                 self.oldest_transaction_s,
             ),
             (
                 "recovery_cut_partitions",
-                "Partitions that may lack acknowledged records, because the last start cut their log at damage",
+                "Partitions that startup truncated at damage, possibly losing acknowledged records",
                 self.recovery_cut,
             ),
             (
                 "relaxed_flush_topics",
-                "Topics on this node whose records are acknowledged before they are on the disk",
+                "Topics that acknowledge records before flushing",
                 self.relaxed,
             ),
         ];
         for (name, help, value) in gauges {
             encode::gauge(encoder, name, help, value)?;
         }
-        encode::gauge(encoder, "log_bytes", "Bytes of all logs", self.bytes)?;
+        encode::gauge(encoder, "log_bytes", "Size of all logs", self.bytes)?;
         encode::gauge(encoder, "segments", "Segments of all logs", self.segments)?;
-        let help = "Producer ids with state, summed over all partitions";
+        let help = "Producer ids, summed over all partitions";
         encode::gauge(encoder, "producers", help, self.producers)
     }
 }
@@ -212,8 +212,7 @@ impl Collector for NodeCollector {
             .disk_faults
             .counts()
             .map(|(cause, count)| ([("cause", cause)], count));
-        let help =
-            "Storage faults on this node, until a day has passed without one of the same cause";
+        let help = "Storage faults; resets after a day without that cause";
         encode::gauges(encoder, "recent_disk_faults", help, faults)?;
         super::journal::encode(encoder, &state.journal.figures())?;
         super::copies::encode(encoder, &state)?;
@@ -247,13 +246,13 @@ fn encode_partitions(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
     encode::gauges(
         encoder,
         "offline_partition_info",
-        "Reasons why partitions are offline: at most 20, /metrics/partitions has all",
+        "The first 20 offline partitions",
         offline,
     )?;
     encode::gauges(
         encoder,
         "relaxed_flush_info",
-        "Topics whose records are acknowledged before they are on the disk, with their policy: the first 20, /metrics/partitions has all",
+        "The first 20 topics that acknowledge records before flushing",
         relaxed,
     )
 }
@@ -263,20 +262,20 @@ fn encode_clients(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> f
     encode::counter(
         encoder,
         "request_bytes",
-        "Bytes of requests",
+        "Request bytes received",
         transferred.received,
     )?;
     encode::counter(
         encoder,
         "response_bytes",
-        "Bytes of replies",
+        "Response bytes sent",
         transferred.sent,
     )?;
     let frames = state.cluster.links.plaintext_connections();
     encode::gauge(
         encoder,
         "peer_plaintext_connections",
-        "Connections of other nodes without TLS, while peer.security is migrate",
+        "Peer connections without TLS during `peer.security=migrate`",
         frames.map_or(0, |frames| frames + state.clients.count_plaintext_peers()),
     )?;
     let sessions = state.fetch_sessions.count();
@@ -293,16 +292,16 @@ fn encode_disk(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fmt:
     encode::gauge(
         encoder,
         "clock_jump_seconds",
-        "Size of the clock jump that deletion by age has not accepted yet",
+        "Clock jump that time-based retention still ignores",
         (bounds.latest_ms - bounds.earliest_ms) / 1000,
     )?;
     encode_guard(encoder, state.guard.figures())?;
     if let Ok(disk) = state.env.disk.space(&state.config.data_dir) {
-        let help = "Size of the disk";
+        let help = "Disk capacity";
         encode::gauge(encoder, "disk_bytes", help, disk.total_bytes)?;
-        let help = "Free bytes of the disk";
+        let help = "Free disk space";
         encode::gauge(encoder, "disk_free_bytes", help, disk.free_bytes)?;
-        let help = "Used part of the disk space that this process can use: 1 is full";
+        let help = "Disk usage as `df` calculates it; 1 is full";
         encode::gauge(encoder, "disk_used_ratio", help, used_ratio(disk))?;
     }
     let Some(kept) = state.env.disk.kept() else {
@@ -311,22 +310,22 @@ fn encode_disk(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fmt:
     let gauges = [
         (
             "open_segments",
-            "Segments whose files are kept open",
+            "Segments with open files",
             kept.files.count(),
         ),
         (
             "open_segments_limit",
-            "Maximum number of segments whose files are kept open: half of the limit of open files",
+            "Maximum open segments; half of the open-file limit",
             kept.files.most(),
         ),
         (
             "mapped_segments",
-            "Segments whose indexes are mapped into memory",
+            "Segments with memory-mapped indexes",
             kept.indexes.count(),
         ),
         (
             "mapped_segments_limit",
-            "Maximum number of segments whose indexes are mapped: they use half of vm.max_map_count",
+            "Maximum mapped segments; they use half of `vm.max_map_count`",
             kept.indexes.most(),
         ),
     ];
@@ -340,31 +339,31 @@ fn encode_guard(encoder: &mut DescriptorEncoder<'_>, figures: Figures) -> fmt::R
     encode::gauge(
         encoder,
         "disk_alert",
-        "1 if disk usage has reached dlog.disk.alert.percent",
+        "1 if disk usage has reached `dlog.disk.alert.percent`",
         i64::from(figures.level >= Level::Alert),
     )?;
     encode::gauge(
         encoder,
         "disk_level",
-        "0 enough room, 1 alert, 2 producers are slowed down, 3 producers are refused",
+        "0 normal, 1 alert, 2 producers throttled, 3 producers rejected",
         i64::from(figures.level as u8),
     )?;
     encode::counter(
         encoder,
         "disk_refused_batches",
-        "Batches refused because the disk was full",
+        "Batches rejected because the disk was full",
         figures.refused_batches,
     )?;
     encode::counter(
         encoder,
         "disk_throttled_seconds",
-        "Time for which producers were throttled because the disk was nearly full",
+        "Producer throttling caused by a nearly full disk",
         figures.throttled_ms as f64 / 1000.0,
     )?;
     encode::counter(
         encoder,
         "disk_throttled_ms",
-        "dlog_disk_throttled_seconds_total in ms, for dashboards made for earlier releases",
+        "Older form of `dlog_disk_throttled_seconds_total`",
         figures.throttled_ms,
     )
 }

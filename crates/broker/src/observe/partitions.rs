@@ -34,7 +34,7 @@ const LOG_METRICS: [LogMetric; 5] = [
     ),
     (
         "partition_log_start_offset",
-        "First offset that can be read",
+        "First readable offset",
         |log| log.log_start_offset(),
     ),
     (
@@ -44,7 +44,7 @@ const LOG_METRICS: [LogMetric; 5] = [
     ),
     (
         "partition_last_stable_offset",
-        "First offset that consumers of committed records cannot read yet",
+        "First offset that `read_committed` consumers cannot read yet",
         |log| log.last_stable_offset(),
     ),
 ];
@@ -59,12 +59,12 @@ type PartitionMetric = (
 const PARTITION_METRICS: [PartitionMetric; 5] = [
     (
         "partition_leader",
-        "1 where this node leads the partition",
+        "1 if this node is the leader",
         |partition, _| Some(i64::from(partition.leads())),
     ),
     (
         "partition_replicas",
-        "Number of replicas, as known to the leader",
+        "Replicas, reported by the leader",
         |partition, _| {
             let standing = partition.standing();
             partition
@@ -74,17 +74,17 @@ const PARTITION_METRICS: [PartitionMetric; 5] = [
     ),
     (
         "partition_replication_lag_records",
-        "Records that the slowest follower has not copied yet, as known to the leader",
+        "Lag of the slowest follower",
         |partition, _| partition.leads().then(|| partition.replication_lag()),
     ),
     (
         "partition_open_transaction_age_seconds",
-        "Age of the oldest open transaction, where there is one",
+        "Age of the oldest open transaction",
         |partition, now_ms| transaction_age_s(partition.log().ok()?, now_ms),
     ),
     (
         "partition_recovery_cut_batches",
-        "Valid batches behind the damage at which the last start cut the log: acknowledged records may be missing",
+        "Valid batches lost when startup truncated the log at damage",
         |partition, _| {
             let batches = cut_batches(partition.log().ok()?)?;
             Some(i64::try_from(batches).unwrap_or(i64::MAX))
@@ -150,7 +150,7 @@ fn encode_each(
         let isr = led_isr(state, &image, one)?;
         Some((label(one), isr.in_sync.len() as i64))
     });
-    let help = "Number of in-sync replicas, as known to the leader";
+    let help = "In-sync replicas, excluding eligible leaders";
     encode::gauges(encoder, "partition_in_sync_replicas", help, in_sync)?;
     crate::compaction::encode_dirty_ratios(state, partitions, encoder)
 }

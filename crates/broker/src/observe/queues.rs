@@ -18,27 +18,27 @@ type Gauge = (&'static str, &'static str, fn(&GroupSums) -> i64);
 const GAUGES: [Gauge; 5] = [
     (
         "queue_unfinished_records",
-        "Unfinished records in the windows of a share group, for at most 100 groups",
+        "Unfinished records in the share group's windows",
         |it| it.unfinished,
     ),
     (
         "queue_locked_records",
-        "Records that the members of a share group hold",
+        "Records acquired by members",
         |it| it.locked,
     ),
     (
         "queue_not_due_records",
-        "Records of a share group whose backoff or delay has not ended",
+        "Records waiting for a backoff or delay",
         |it| it.not_due,
     ),
     (
         "queue_full_windows",
-        "Partitions in which the window of a share group has no room for later records",
+        "Partitions whose window is full",
         |it| it.full_windows,
     ),
     (
         "queue_failing_letters",
-        "Dead letters of a share group that cannot be written",
+        "Dead letters that cannot be written",
         |it| it.failing_letters,
     ),
 ];
@@ -61,9 +61,9 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
     let ages = shared
         .take(MAX_GROUPS)
         .map(|it| (GroupLabel::of(&it.group_id), age_s(it.since_ms(), now_ms)));
-    let help = "Age of the oldest unfinished record of a share group by its timestamp, for at most 100 groups";
+    let help = "Age of the oldest unfinished record, by its timestamp";
     encode::gauges(encoder, "queue_oldest_unfinished_seconds", help, ages)?;
-    let help = "Decoded records of share groups in memory";
+    let help = "Memory used by decoded records";
     encode::gauge(
         encoder,
         "queue_cache_bytes",
@@ -74,15 +74,15 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
     let mut counter = |name, help, value: &AtomicU64| {
         encode::counter(encoder, name, help, value.load(Ordering::Relaxed))
     };
-    counter("queue_letters", "Written dead letters", &counters.letters)?;
-    let help = "Dead letters without the copy that their group asks for: it is too large, refused, deleted, or not allowed";
+    counter("queue_letters", "Dead letters written", &counters.letters)?;
+    let help = "Dead letters written without the requested copy of the record";
     counter(
         "queue_letters_without_copy",
         help,
         &counters.letters_without_copy,
     )?;
-    let help = "Records that got no dead letter, because their group lost its topic for them";
+    let help = "Dead letters discarded because the group lost its dead-letter topic";
     counter("queue_letters_given_up", help, &counters.letters_given_up)?;
-    let help = "Unfinished records in the windows of share groups that retention or compaction has deleted";
+    let help = "Unfinished records in windows that retention or compaction deleted";
     counter("queue_deleted_records", help, &counters.deleted_records)
 }

@@ -293,7 +293,7 @@ pub(crate) fn reasons_to_keep(
     }
     if below.count > 0 {
         reasons.push(format!(
-            "{} partition(s) would have too few in-sync replicas to take records: {}{}{more_replicas}",
+            "{} partition(s) would have too few in-sync replicas to accept records: {}{}{more_replicas}",
             below.count,
             below.examples.join(", "),
             if below.count > below.examples.len() {

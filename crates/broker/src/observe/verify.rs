@@ -110,7 +110,7 @@ pub(crate) async fn read_here(state: &Arc<BrokerState>, piece: RecordRange) -> R
         }
         Ok(Err(error)) => Read::Nothing(error.to_string()),
         // Only a runtime that shuts down drops blocking work.
-        Err(_) => Read::Nothing("the server stops".to_owned()),
+        Err(_) => Read::Nothing("the server is stopping".to_owned()),
     }
 }
 
@@ -147,7 +147,7 @@ impl Cluster {
         from: i64,
     ) -> Result<Verified, TopicError> {
         if !self.catch_up().await {
-            let message = "no controller answers, so the in-sync replicas are not known";
+            let message = "no controller responds, so the in-sync replicas are not known";
             return Err(TopicError::new(ResponseError::RequestTimedOut, message));
         }
         let image = self.image();
@@ -295,7 +295,7 @@ impl Cluster {
         let request = PeerRequest::Read(piece.clone());
         match self.ask_of_checks(node, &request).await {
             Ok(PeerAnswer::Read(read)) => read,
-            Ok(answer) => Read::Nothing(format!("node {node} answers {answer:?}")),
+            Ok(answer) => Read::Nothing(format!("node {node} responded with {answer:?}")),
             Err(error) => Read::Nothing(error.to_string()),
         }
     }

@@ -72,21 +72,21 @@ impl Vitals {
     pub(super) fn encode_all(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         self.encode_verdicts(encoder)?;
         self.encode_findings(encoder)?;
-        let help = "Age of the oldest write or sync of this node that has not ended";
+        let help = "Age of the oldest unfinished write or sync";
         gauge(
             encoder,
             "disk_stalled_seconds",
             help,
             self.stalled_for.as_secs_f64(),
         )?;
-        let help = "Usual time of the recent syncs of this node; 0 without any";
+        let help = "Typical duration of recent syncs, or 0";
         gauge(
             encoder,
             "disk_sync_seconds",
             help,
             self.sync_time.as_secs_f64(),
         )?;
-        let help = "Time for which the workers of this node have not run";
+        let help = "Time for which the worker threads have been blocked";
         gauge(
             encoder,
             "workers_blocked_seconds",
@@ -103,19 +103,19 @@ impl Vitals {
                 .filter(move |(_, it)| it.stage == stage);
             found.map(|(node, it)| (label(*node, it.sign), 1_i64))
         };
-        let help = "1 for each node that the controller has degraded";
+        let help = "1 for each degraded node";
         gauges(encoder, "node_degraded", help, in_stage(Stage::Degraded))?;
-        let help = "1 for each node that was degraded, and does not lead yet";
+        let help = "1 for each formerly degraded node that does not lead yet";
         gauges(
             encoder,
             "node_recovering",
             help,
             in_stage(Stage::Recovering),
         )?;
-        let help = "1 for each node that an operator has demoted";
+        let help = "1 for each demoted node";
         let demoted = self.demoted.iter().map(|&node| (NodeLabel { node }, 1_i64));
         gauges(encoder, "node_demoted", help, demoted)?;
-        let help = "Times that this node has seen a node become degraded";
+        let help = "Times that a node became degraded";
         counter(encoder, "node_verdicts", help, self.verdicts_seen)
     }
 
@@ -125,15 +125,14 @@ impl Vitals {
                 .iter()
                 .map(|(node, sign)| (label(*node, *sign), *sign))
         };
-        let help = "1 for each node on which this node sees a sign now, with or without a verdict";
+        let help = "1 for each node that shows a symptom, degraded or not";
         gauges(
             encoder,
             "node_sick",
             help,
             findings().map(|(label, _)| (label, 1_i64)),
         )?;
-        let help =
-            "The figure of a sign: the time of a slow sync, or the age of a stall or blockage";
+        let help = "Duration of the slow sync, stall or blockage";
         let delays =
             findings().filter_map(|(label, sign)| Some((label, delay(sign)?.as_secs_f64())));
         gauges(encoder, "node_delay_seconds", help, delays)

@@ -40,7 +40,7 @@ pub(crate) async fn create_first_user(state: &Arc<BrokerState>) -> Result<()> {
     let (user, password) = read(&*state.env.disk, Path::new(path)).map_err(wrong)?;
     if !supers.contains(&Principal::User(user.clone())) {
         return Err(wrong(format!(
-            "{path} names {user}, who is not in super.users: add User:{user} there"
+            "{path} specifies {user}, who is not in super.users: add User:{user} there"
         )));
     }
     let change = password_change(state, user.clone(), password).await;
@@ -103,7 +103,7 @@ fn parse(bytes: &[u8]) -> std::result::Result<(UserName, Secret), String> {
         .split_once(':')
         .ok_or("has no colon; it needs one line, NAME:PASSWORD")?;
     let name = UserName::new(name.strip_prefix("User:").unwrap_or(name))
-        .map_err(|error| format!("has a wrong name: {error}"))?;
+        .map_err(|error| format!("has an invalid name: {error}"))?;
     match password.is_empty() {
         true => Err("has no password after the colon".to_owned()),
         false => Ok((name, Secret::from(password))),
@@ -124,7 +124,7 @@ mod tests {
             ("", "has no colon"),
             ("admin", "has no colon"),
             ("admin:", "has no password"),
-            (":x", "wrong name"),
+            (":x", "invalid name"),
             ("admin:x\nother:y\n", "several lines"),
             ("admin:x\rother:y\r", "several lines"),
         ] {

@@ -38,10 +38,11 @@ pub(super) fn report_founded(config: &BrokerConfig, may_be_unmounted: bool) {
         tracing::warn!(
             event = "data_folder_empty",
             %dir,
-            "the data folder was empty: this node creates a new cluster without data in it. If the node had data before, stop this server, mount the disk with the data, and start the server again"
+            "the data directory was empty: this node creates a new cluster without data in it. If the node had data before, stop this \
+             server, mount the disk with the data, and start the server again"
         );
     } else {
-        tracing::info!(event = "data_folder_empty", %dir, "this node creates a new cluster in this folder");
+        tracing::info!(event = "data_folder_empty", %dir, "this node creates a new cluster in this directory");
     }
 }
 
@@ -55,13 +56,14 @@ pub(super) fn report_joined(config: &BrokerConfig, entrance: &Entrance, identity
             event = "data_folder_empty",
             %dir,
             node,
-            "the data folder was empty, but this node had data before: it copies all of it from the other nodes. Check that its disk is mounted; see docs/RUNBOOKS.md#the-data-disk-was-not-mounted"
+            "the data directory was empty, but this node had data before: it copies all of it from the other nodes. Check that its disk \
+             is mounted; see docs/RUNBOOKS.md#the-data-disk-was-not-mounted"
         ),
         Entrance::Joined { .. } => tracing::info!(
             event = "data_folder_empty",
             %dir,
             node,
-            "a new node joins the cluster with this folder"
+            "a new node joins the cluster with this directory"
         ),
     }
 }

@@ -87,7 +87,8 @@ pub(super) async fn find_own_hosts(
     found.map_err(|other| BrokerError::Config {
         name: "join",
         reason: format!(
-            "these nodes belong to cluster {other}, but {} belongs to cluster {}: choose another data folder, or the nodes of its cluster",
+            "these nodes belong to cluster {other}, but {} belongs to cluster {}: choose another data directory, or the nodes of its \
+             cluster",
             folder.config.data_dir.display(),
             identity.cluster_id
         ),

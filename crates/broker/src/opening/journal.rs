@@ -57,7 +57,7 @@ pub(super) fn start(
         Some(mark) if mark.boot == LOST => {
             tracing::warn!(
                 event = "records_may_be_missing",
-                "an offline tool has given up records of the journal: this node reports that to its cluster"
+                "an offline tool has discarded records of the journal: this node reports that to its cluster"
             );
         }
         Some(_) => {}
@@ -101,7 +101,7 @@ pub(crate) fn stop(journal: &Journal, disk: &dyn Disk, dir: &Path) -> Result<()>
         tracing::warn!(
             event = "journal_kept",
             partitions = journal.unreplayed_logs().len(),
-            "the journal has records of offline partitions: the next start replays it"
+            "the journal is kept for its records of offline partitions: the next start replays it"
         );
         mark_running(journal, disk, dir, STOPPED)?;
     } else if let Err(error) = Mark::remove(disk, dir) {

@@ -340,7 +340,7 @@ impl PeerPort {
                         %peer,
                         change,
                         is_done,
-                        "carried out a request of a client of another node"
+                        "the controller handled a request that another node forwarded"
                     );
                 }
                 answer

@@ -42,8 +42,9 @@ pub(super) async fn register(cluster: &Cluster, mut registration: Registration) 
             Answer::RegisteredSince { epoch } => registration.after = epoch,
             _ => {
                 return Err(BrokerError::Refused {
-                    reason: "the controller sent an unexpected answer: it may run another release"
-                        .to_owned(),
+                    reason:
+                        "the controller sent an unexpected response: it may run another release"
+                            .to_owned(),
                 });
             }
         }
@@ -81,7 +82,8 @@ fn warn_of_loss(image: &MetadataImage, lossy: &[String]) {
             event = "leader_to_be_chosen",
             partitions = waiting.len(),
             examples = examples(&waiting),
-            "these partitions have no leader: only this node had all their records, and it has lost some. To accept the loss, run dlog cluster elect --unclean TOPIC; see docs/RUNBOOKS.md#restoring-a-node-from-its-backup"
+            "these partitions have no leader, because their only complete replica, on this node, has lost records. To accept the loss, \
+             run dlog cluster elect --unclean TOPIC; see docs/RUNBOOKS.md#restoring-a-node-from-its-backup"
         );
     }
 }
@@ -99,7 +101,7 @@ async fn submit_until_decided(cluster: &Cluster, command: &Command) -> Result<An
     loop {
         match cluster.submit(command.clone()).await {
             Err(error) if error.code == ResponseError::RequestTimedOut => {
-                tracing::debug!(reason = %error, "this node cannot enter the cluster yet, and tries again");
+                tracing::debug!(reason = %error, "this node cannot register with the cluster yet, and will retry");
             }
             Err(error) => {
                 return Err(BrokerError::Refused {

@@ -173,7 +173,7 @@ pub(super) fn newer_note(folder: &Folder) -> SaveNewer {
         };
         Box::pin(async move {
             if let Err(error) = blocking(&process, write).await {
-                tracing::debug!(%error, "the node with newer metadata is not noted in the data folder");
+                tracing::debug!(%error, "the node with newer metadata is not recorded in the data directory");
             }
         })
     })
@@ -200,13 +200,15 @@ pub(super) fn explain(data_dir: &Path, own: i32, split: Split) -> BrokerError {
     let runbook = "docs/RUNBOOKS.md#restoring-a-cluster-from-backups";
     let reason = match split {
         Split::Newest => format!(
-            "most voters were restored from older backups, and this node, {own}, has the newest metadata. To continue with them, run `dlog cluster force-quorum --others-are-lost --data-dir {dir}`; see {runbook}"
+            "most voters were restored from older backups, and this node, {own}, has the newest metadata. To continue with this \
+             metadata, run `dlog cluster force-quorum --others-are-lost --data-dir {dir}`; see {runbook}"
         ),
         Split::Contradiction {
             controller,
             is_newer,
         } => format!(
-            "the metadata in {dir} contradict those of node {controller}, the controller: one of the two was restored from a backup. No record was removed. Node {newest} has the newest metadata; see {runbook}",
+            "the metadata in {dir} contradicts that of node {controller}, the controller: one of the two was restored from a backup. No \
+             record was removed. Node {newest} has the newest metadata; see {runbook}",
             newest = if is_newer { own } else { controller },
         ),
         Split::OldQuorum { controller } => format!(
@@ -257,7 +259,8 @@ impl Returning<'_> {
                     event = "folder_outdated",
                     folder = %dir.display(),
                     reason = outdated.reason(),
-                    "the data folder is outdated: this node joins its cluster again, keeps its logs, and copies missing records from other nodes"
+                    "the data directory is outdated: this node joins its cluster again, keeps its logs, and copies missing records from \
+                     other nodes"
                 );
                 self.begin(identity, None).await?
             }

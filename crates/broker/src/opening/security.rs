@@ -58,7 +58,7 @@ pub(crate) fn gaps(config: &BrokerConfig, mode: AccessMode) -> Vec<&'static str>
     let gaps = [
         (
             mode == AccessMode::Off && config.has_listener(|one| config.authenticates(one)),
-            "clients log in, but each user may do everything: `dlog acl mode` turns ACLs on",
+            "clients authenticate, but every user has all permissions: `dlog acl mode` turns ACLs on",
         ),
         (
             mode != AccessMode::Off && values.peer_security == MIGRATE,
@@ -71,7 +71,8 @@ pub(crate) fn gaps(config: &BrokerConfig, mode: AccessMode) -> Vec<&'static str>
         (
             values.ssl_client_auth == "required"
                 && (has_other_ports || config.has_listener(Protocol::has_login)),
-            "ssl.client.auth=required binds only listeners with the protocol SSL: SASL listeners and the HTTP and gRPC ports accept a password or a token without a certificate",
+            "ssl.client.auth=required applies only to listeners with the protocol SSL: SASL listeners and the HTTP and gRPC ports accept \
+             a password or a token without a certificate",
         ),
     ];
     gaps.into_iter()
@@ -191,7 +192,11 @@ mod tests {
             config.set("ssl.client.auth", client_auth);
             config.set("http", http);
             let found = gaps(&config, AccessMode::On).concat();
-            assert_eq!(found.contains("binds only"), is_named, "{listener} {http}");
+            assert_eq!(
+                found.contains("applies only to"),
+                is_named,
+                "{listener} {http}"
+            );
         }
     }
 
@@ -200,7 +205,7 @@ mod tests {
         for (listener, peer_security, mode, gap) in [
             ("PLAINTEXT", "open", AccessMode::Off, ""),
             ("SASL_SSL", "tls", AccessMode::On, ""),
-            ("SASL_SSL", "tls", AccessMode::Off, "may do everything"),
+            ("SASL_SSL", "tls", AccessMode::Off, "has all permissions"),
             ("SASL_SSL", "migrate", AccessMode::On, "the peer port"),
             ("SASL_PLAINTEXT", "tls", AccessMode::On, "unencrypted"),
         ] {

@@ -73,14 +73,14 @@ fn report(cluster: &Cluster, advice: &Advice, absent: &Absent) {
             nodes,
             missing,
             without_folder,
-            "waiting for these nodes to elect a controller: a majority of them answers"
+            "waiting for these nodes to elect a controller: a majority of them responds"
         ),
         Advice::StartVoters => tracing::warn!(
             event = "controller_missing",
             nodes,
             missing,
             without_folder,
-            "waiting for a controller: a majority of these nodes must be running with their data folders. {WAY_OUT}"
+            "waiting for a controller: a majority of these nodes must be running with their data directories. {WAY_OUT}"
         ),
     }
 }

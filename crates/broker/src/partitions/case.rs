@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::folders::folder_name;
 
-const WAY_OUT: &str = "the disk of this node ignores case. Choose another name, or a data folder on a case-sensitive volume";
+const WAY_OUT: &str = "the disk of this node ignores case. Choose another name, or a data directory on a case-sensitive volume";
 
 /// Whether two names are different, but only in case.
 pub(crate) fn are_twins(one: &str, other: &str) -> bool {
@@ -30,7 +30,7 @@ pub(crate) fn check_new_name(image: &MetadataImage, name: &str) -> Result<(), St
     let reason = match twins(image, name).next() {
         Some(twin) => format!("collides with existing topic: {}", twin.name),
         None if are_twins(&folder_name(name, 0), before_raft::FOLDER) => {
-            format!("collides with the folder {}", before_raft::FOLDER)
+            format!("collides with the directory {}", before_raft::FOLDER)
         }
         None => return Ok(()),
     };
@@ -52,5 +52,5 @@ pub(crate) fn gets_new_folder(
 /// The reason why the partition of a twin is offline.
 pub(crate) fn offline_reason(twin: &TopicImage) -> String {
     let twin = &twin.name;
-    format!("its folder belongs to the topic {twin}, because {WAY_OUT}")
+    format!("its directory belongs to the topic {twin}, because {WAY_OUT}")
 }

@@ -91,7 +91,7 @@ impl FlushedPartitions {
             Ok(bytes) => {
                 let read = parse(&bytes);
                 if read.damaged > 0 {
-                    tracing::warn!(event = "file_damaged", path = %path.display(), lines = read.damaged, "the file has damaged lines: if one of these partitions loses its folder, the loss will not be noticed");
+                    tracing::warn!(event = "file_damaged", path = %path.display(), lines = read.damaged, "the file has damaged lines: if one of these partitions loses its directory, the loss will not be noticed");
                 }
                 let mut kept = BTreeSet::new();
                 for (id, index) in read.entries {

@@ -194,7 +194,8 @@ pub(crate) fn retire(
     if ending == STRAY {
         tracing::error!(
             event = "folder_moved_aside", folder = %dir.display(), moved_to = %target.display(), topic_id = kafka_uuid(id),
-            "the folder of a partition belongs to a topic that is not in the metadata: it was moved aside, and no record was deleted. `dlog log dump` reads its records; remove the folder when they are no longer needed"
+            "the directory of a partition belongs to a topic that is not in the metadata: it was moved aside, and no record was deleted. \
+             `dlog log dump` reads its records; remove the directory when they are no longer needed"
         );
         return Ok(Some(Retired::MovedAside));
     }
@@ -306,7 +307,7 @@ pub(crate) fn tidy(
                 found.deleted.push(data_dir.join(name));
             }
         } else if name.ends_with("-stray") {
-            tracing::warn!(event = "folder_moved_aside", folder = %data_dir.join(name).display(), "a folder that was moved aside is still there");
+            tracing::warn!(event = "folder_moved_aside", folder = %data_dir.join(name).display(), "a directory that was moved aside is still there");
             found.strays += 1;
         } else {
             let retired = retire(disk, data_dir, image, node_id, name)?;

@@ -160,7 +160,7 @@ impl Opener<'_> {
                     Ok(History::Flushed)
                 }
                 Some(Owner::Damaged) => Err(Unopened::damaged(format!(
-                    "{} is damaged: it has no topic id. Remove the file if you are sure that the folder belongs to this topic",
+                    "{} is damaged: it has no topic id. Remove the file if you are sure that the directory belongs to this topic",
                     path.display()
                 ))),
             };

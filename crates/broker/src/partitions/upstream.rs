@@ -37,7 +37,7 @@ pub struct Held {
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
     /// The leader refuses.
-    #[error("the leader answered {0}")]
+    #[error("the leader returned {0}")]
     Leader(ResponseError),
     /// The received records are damaged.
     #[error("the leader sent an invalid record batch: {0}")]

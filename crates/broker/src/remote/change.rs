@@ -255,7 +255,7 @@ impl<'a> Change<'a> {
             let object = archive
                 .store
                 .url_of(&archive.names.segment(self.led.id(), missing.name));
-            tracing::warn!(event = "remote_copy_damaged", topic = %partition.topic, partition = partition.index, object, "a remote segment is missing or has another size: its partition is copied again");
+            tracing::warn!(event = "remote_copy_damaged", topic = %partition.topic, partition = partition.index, object, "a remote segment is missing or has the wrong size: its partition is uploaded again");
             self.led.state.lock().needs_whole_copy = true;
         }
         Ok(segments)

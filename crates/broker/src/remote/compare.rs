@@ -167,7 +167,7 @@ impl Change<'_> {
         change::describe(led, draft, draft.remote_end());
         open.commit(archive).await?;
         let topic = &led.partition.topic;
-        tracing::warn!(event = "remote_records_lost", %topic, partition = led.partition.index, from = lost.log_start(), "the store has records that this leader lacks, and follows its log from now on. For some days, this restores them: dlog topic restore {topic} --lost --as NAME");
+        tracing::warn!(event = "remote_records_lost", %topic, partition = led.partition.index, from = lost.log_start(), "object storage contains records that this leader lacks. Uploads now follow the leader's log. For a limited time, you can restore the records with: dlog topic restore {topic} --lost --as NAME");
         Ok(())
     }
 }

@@ -30,7 +30,7 @@ impl Remote {
             led.ok_or("its leader does not serve it yet: try again, and see `dlog remote status`")?;
         if !session.is_writable(self) {
             return Err(
-                "its leader cannot write to the store: see `dlog remote status`".to_owned(),
+                "its leader cannot write to object storage: see `dlog remote status`".to_owned(),
             );
         }
         let _changing = led.changing.lock().await;
@@ -191,7 +191,7 @@ impl Change<'_> {
         }
         draft.give_up_held(|it| chosen.contains(&it.name), now_ms);
         self.commit(open, &progress, log.end).await?;
-        tracing::warn!(event = "remote_records_forgotten", topic = %led.partition.topic, partition = led.partition.index, ?lost, ?held, "an operator has given up records");
+        tracing::warn!(event = "remote_records_forgotten", topic = %led.partition.topic, partition = led.partition.index, ?lost, ?held, "an operator has discarded records with `dlog remote forget`");
         led.partition.wake();
         Ok(())
     }

@@ -19,32 +19,32 @@ pub(crate) fn encode_tiered(
     for (name, help, value) in [
         (
             "tiered_offloaded_bytes",
-            "Size of the records that only the store has, in the partitions that this node leads",
+            "Size of the records that exist only in object storage",
             tiered.offloaded_bytes as i64,
         ),
         (
             "tiered_borrowed_bytes",
-            "Size of their segments that are still objects of the cluster that this one was recovered from",
+            "Size of the segments that still belong to the original cluster after a recovery",
             tiered.borrowed_bytes as i64,
         ),
         (
             "tiered_overdue_bytes",
-            "Size of their local segments that are past the local retention",
+            "Size of the local segments past their local retention",
             tiered.overdue_bytes as i64,
         ),
         (
             "tiered_halted_partitions",
-            "Led partitions that cannot trust their manifest",
+            "Partitions halted by an untrusted manifest",
             tiered.halted_partitions as i64,
         ),
         (
             "tiered_lost_segments",
-            "Segments with offloaded records that are missing or damaged",
+            "Offloaded segments that are missing or damaged",
             tiered.lost_segments as i64,
         ),
         (
             "tiered_held_segments",
-            "Released segments that a log has contradicted, and that wait for an operator",
+            "Offloaded segments that conflict with a log and await an operator",
             tiered.held_segments as i64,
         ),
     ] {
@@ -55,7 +55,7 @@ pub(crate) fn encode_tiered(
     };
     let (reader, help) = (
         &session.reader,
-        "Memory of the offloaded records that this node has downloaded for its clients",
+        "Used part of `dlog.remote.read.buffer.bytes`",
     );
     gauge(
         encoder,
@@ -67,10 +67,10 @@ pub(crate) fn encode_tiered(
     counter(
         encoder,
         "tiered_read_errors",
-        "Downloads of offloaded records that failed",
+        "Failed downloads of offloaded records",
         errors,
     )?;
-    let help = "Time of one download of offloaded records or of their index";
+    let help = "Download latency of offloaded records and indexes";
     let latency =
         encoder.encode_descriptor("tiered_read_seconds", help, None, MetricType::Histogram)?;
     reader.latency.encode(latency)

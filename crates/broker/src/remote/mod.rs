@@ -265,7 +265,7 @@ impl Remote {
             (Some(_), None) => tracing::info!(
                 event = "remote_working",
                 work,
-                "the problem with object storage is over"
+                "object storage is working again"
             ),
             _ => {}
         }

@@ -176,7 +176,7 @@ fn whole_batch(bytes: &[u8]) -> Result<Option<BatchHeader>, RecordError> {
 fn damaged(led: &Led, offset: i64, error: &RecordError) -> Failed {
     let way_out = match led.partition.report_damage(Some(offset)) {
         true => "this replica is repaired from another one",
-        false => "`dlog log salvage` gives the damaged records up",
+        false => "`dlog log salvage` discards the damaged records",
     };
     Failed::Other(format!(
         "the batch at offset {offset} is damaged on the disk: {error}; {way_out}"

@@ -122,7 +122,7 @@ async fn has_damage_before(
 }
 
 fn log_damage(partition: &Partition, error: &dlog_backup::Error) {
-    tracing::warn!(event = "remote_copy_damaged", topic = %partition.topic, partition = partition.index, %error, "a new leader goes on without the records from this object on");
+    tracing::warn!(event = "remote_copy_damaged", topic = %partition.topic, partition = partition.index, %error, "a new leader continues without the records of this object and later ones");
 }
 
 /// Aborts the open transactions, because their markers may be lost. The next commit of their producer would otherwise include them.
@@ -228,7 +228,7 @@ impl Refill {
     }
 
     fn begin(&self, log: &Log, start: &Start, first: i64) -> Result<(), StorageError> {
-        tracing::info!(topic = %self.partition.topic, partition = self.partition.index, end = log.log_end_offset(), from = self.next, to = self.copy.offsets.end, "a new leader takes the records that it lacks from the store");
+        tracing::info!(topic = %self.partition.topic, partition = self.partition.index, end = log.log_end_offset(), from = self.next, to = self.copy.offsets.end, "a new leader downloads its missing records from object storage");
         match start {
             Start::Truncate => log.truncate_to(self.next).map(drop),
             Start::After(prefix) => log.reset_after(prefix),

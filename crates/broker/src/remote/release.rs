@@ -91,7 +91,7 @@ impl Change<'_> {
                 is_planted(Fault::UndecidedRelease)
                     || due.iter().all(|(it, decided_at)| *decided_at == it.end
                         || (it.end..=draft.remote_end()).contains(decided_at)),
-                "the store has the markers of released segments: {due:?}"
+                "object storage has the markers of released segments: {due:?}"
             );
             let (from, led) = (due[0].0.start, self.led.clone());
             let releases = self.session.read(self.remote, move || {

@@ -27,9 +27,9 @@ impl Led {
         let (topic, partition) = (&self.partition.topic, self.partition.index);
         let (from, to) = (segment.name.base_offset, segment.end_offset);
         if from < self.log.local_start_offset() && self.log.has_offloaded() {
-            tracing::error!(event = "remote_segment_lost", %topic, partition, from, to, %error, "offloaded records cannot be read. Put the object back, or let readers pass with: dlog remote forget {topic}");
+            tracing::error!(event = "remote_segment_lost", %topic, partition, from, to, %error, "offloaded records cannot be read. Put the object back, or let consumers skip the records with: dlog remote forget {topic}");
         } else {
-            tracing::warn!(event = "remote_copy_damaged", %topic, partition, from, to, %error, "a remote segment cannot be read: it is copied again");
+            tracing::warn!(event = "remote_copy_damaged", %topic, partition, from, to, %error, "a remote segment cannot be read: it is uploaded again");
         }
     }
 }

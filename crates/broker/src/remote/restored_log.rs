@@ -83,7 +83,7 @@ impl RestoredLog {
                 .dlog_remote_restore_skip_damaged;
         if skips {
             let (topic, partition) = (&self.partition.topic, self.partition.index);
-            tracing::error!(event = "records_may_be_missing", %topic, partition, from = piece.offsets.start, to = piece.offsets.end, %error, "the restore goes on without these records");
+            tracing::error!(event = "records_may_be_missing", %topic, partition, from = piece.offsets.start, to = piece.offsets.end, %error, "the restore continues without these records");
         }
         skips
     }
@@ -146,7 +146,7 @@ pub(super) fn admit(remote: &Remote, bytes: usize) -> Result<(), Failed> {
     let admitted = remote.node.guard.admit(&remote.node, bytes);
     admitted
         .map(drop)
-        .map_err(|_| Failed::Other("the disk is full: make room".to_owned()))
+        .map_err(|_| Failed::Other("the disk is full: free up space".to_owned()))
 }
 
 /// Lets a log accept the offsets of the next batches of a copy.

@@ -475,7 +475,7 @@ impl Shared {
 fn with_way_out(error: &Failed) -> String {
     match error {
         Failed::Store(error) if error.is_damage() => format!(
-            "{error}. Put the object back, or go on without its records: dlog config set dlog.remote.restore.skip.damaged=true"
+            "{error}. Put the object back, or continue without its records: dlog config set dlog.remote.restore.skip.damaged=true"
         ),
         error => error.to_string(),
     }

@@ -157,7 +157,7 @@ fn report_failures(remote: &Remote, all_led: &[Arc<Led>]) {
     };
     remote.report(
         "segments",
-        problem(all_led, "cannot be copied", failure(false)),
+        problem(all_led, "cannot be uploaded", failure(false)),
     );
     remote.report(
         "halted",
@@ -173,7 +173,8 @@ fn report_losses(remote: &Remote, all_led: &[Arc<Led>]) {
     let lost = |led: &Led, known: &LedState| {
         let (offsets, topic) = (led.lost(known).into_iter().next()?, &led.partition.topic);
         Some(format!(
-            "the object with the offsets {} to {} is missing or damaged. Put it back and run `dlog remote repair {topic}`, or let readers pass with `dlog remote forget {topic}`",
+            "the object with the offsets {} to {} is missing or damaged. Put it back and run `dlog remote repair {topic}`, or let \
+             consumers skip the records with `dlog remote forget {topic}`",
             offsets.start,
             offsets.end - 1
         ))
@@ -181,7 +182,8 @@ fn report_losses(remote: &Remote, all_led: &[Arc<Led>]) {
     let held = |led: &Led, known: &LedState| {
         let (manifest, topic) = (&known.listed.as_ref()?.manifest, &led.partition.topic);
         (!manifest.held().is_empty()).then(|| format!(
-            "the store has the only copy. Read them with `dlog topic restore {topic} --lost --as NAME`, and give them up with `dlog remote forget {topic} --held`"
+            "object storage holds the only copy. Read the records with `dlog topic restore {topic} --lost --as NAME`, or discard them \
+             with `dlog remote forget {topic} --held`"
         ))
     };
     remote.report("lost", problem(all_led, "lost offloaded records", lost));

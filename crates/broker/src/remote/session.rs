@@ -127,13 +127,14 @@ impl Session {
             event = "remote_started",
             url,
             endpoint = endpoint.ok(),
-            "topics are copied to object storage"
+            "topics are being uploaded to object storage"
         );
         if self.location.ignores_encryption() {
             tracing::warn!(
                 event = "remote_option_ignored",
                 url,
-                "`encryption` and `kms_key` apply only to s3:// stores: remove them from dlog.remote.options, and turn encryption on in the store"
+                "`encryption` and `kms_key` apply only to s3:// URLs: remove them from dlog.remote.options, and turn encryption on in \
+                 object storage"
             );
         }
     }
@@ -300,7 +301,8 @@ impl Session {
                     Some(new) => tracing::error!(
                         event = "cluster_superseded",
                         new_cluster = new,
-                        "another cluster was recovered from the copies of this one, so this node refuses clients and copies nothing. Stop it. To use this cluster again instead, stop the new one and delete {url}"
+                        "another cluster was recovered from this one, so this node refuses clients and uploads nothing. Stop this node. \
+                         To use this cluster again instead, stop the new one and delete {url}"
                     ),
                     None => tracing::info!(
                         event = "remote_working",

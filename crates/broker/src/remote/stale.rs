@@ -85,7 +85,8 @@ async fn compare_all(
                 Err(Failed::Changed) => {}
                 Err(error) => {
                     problem = Some(format!(
-                        "{name}-{index} may lack records of the store, and serves only after it has read its manifest and these records: {error}"
+                        "{name}-{index} may lack records that are in object storage, and serves only after it has read its manifest and \
+                         these records: {error}"
                     ));
                 }
             }
@@ -208,7 +209,7 @@ fn adopt(partition: &Partition, epoch: i32, manifest: &Manifest) -> Result<(), F
     let end = log.log_end_offset();
     let prefix = prefix_of(manifest, log.log_start_offset());
     partition.while_following(epoch, |log| log.reset_after(&prefix))?;
-    tracing::warn!(event = "stale_log_replaced", topic = %partition.topic, partition = partition.index, end, start = prefix.local_start, "this replica lacked released records, so its log begins again after them");
+    tracing::warn!(event = "stale_log_replaced", topic = %partition.topic, partition = partition.index, end, start = prefix.local_start, "this leader lacked offloaded records, so its log restarts after them");
     Ok(())
 }
 

@@ -32,7 +32,7 @@ fn refusal(message: String) -> TopicError {
 async fn in_time<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
     match tokio::time::timeout(STORE_TIMEOUT, work).await {
         Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err("the store does not answer: `dlog remote check` shows why".to_owned()),
+        Err(_) => Err("object storage does not respond: `dlog remote check` shows why".to_owned()),
     }
 }
 
@@ -112,14 +112,16 @@ impl Remote {
                 None if known.is_some() => continue,
                 None => {
                     return Err(refusal(format!(
-                        "Before the first topic is tiered, all nodes must show that they have the same store. Node {node} does not answer: start it, or remove it with `dlog cluster remove`."
+                        "Before the first topic is tiered, all nodes must show that they use the same object storage. Node {node} does \
+                         not respond: start it, or remove it with `dlog cluster remove`."
                     )));
                 }
-                Some(Ok(_)) => "its store has another id".to_owned(),
+                Some(Ok(_)) => "its object storage has another id".to_owned(),
                 Some(Err(reason)) => reason,
             };
             return Err(refusal(format!(
-                "Node {node} could not read offloaded records: {reason}. Give all nodes the same dlog.remote.url; a folder must be shared."
+                "Node {node} could not read offloaded records: {reason}. Give all nodes the same dlog.remote.url; a directory must be \
+                 shared."
             )));
         }
         if known.is_none() {
@@ -189,7 +191,8 @@ impl Session {
         };
         let url = self.prompt.store.url_of(&self.prompt.names.store_id());
         Err(Failed::Halted(format!(
-            "{url} {state}, so this may not be the store with the offloaded records. Correct dlog.remote.url. If only this object was deleted, run `dlog remote repair TOPIC`. If the segments are gone too, set remote.storage.enable=false"
+            "{url} {state}, so this may not be the object storage that holds the offloaded records. Correct dlog.remote.url. If only \
+             this object was deleted, run `dlog remote repair TOPIC`. If the segments are missing too, set remote.storage.enable=false"
         )))
     }
 }

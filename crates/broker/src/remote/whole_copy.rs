@@ -28,7 +28,7 @@ impl Change<'_> {
         // A deposed leader has deleted records that this log keeps. They precede released segments, so they are released, too.
         if stored.has_released() && decided.stable.max(start) < stored.log_start() {
             return Err(Failed::Other(format!(
-                "the copy continues when the open transaction at offset {} has ended",
+                "the upload continues when the open transaction at offset {} has ended",
                 decided.stable
             )));
         }

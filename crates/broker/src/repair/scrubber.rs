@@ -108,7 +108,7 @@ async fn run_pass(state: &HostState, mut progress: Progress) -> u64 {
                 Ok(Scrubbed::Finished)
                 | Err(StorageError::Closed { .. } | StorageError::Offline { .. }) => break,
                 Err(error) => {
-                    tracing::warn!(event = "scrub_skipped", topic = %partition.topic, partition = partition.index, %error, "the partition cannot be verified in this pass");
+                    tracing::warn!(event = "scrub_skipped", topic = %partition.topic, partition = partition.index, %error, "the scrubber cannot verify a partition in this pass");
                     break;
                 }
             };

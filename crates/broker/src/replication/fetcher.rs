@@ -300,7 +300,7 @@ impl Fetcher {
         let next = (copied.pause * 2).min(MAX_RETRY_PAUSE);
         // Warn once: the error may last for long, and many partitions may be on the same disk.
         if next == MAX_RETRY_PAUSE && copied.pause < next && self.failures.begins(Instant::now()) {
-            tracing::warn!(event = "replica_not_copied", %topic, partition, leader, %error, "a partition cannot be copied from its leader, and others may fail too: this node keeps trying");
+            tracing::warn!(event = "replica_not_copied", %topic, partition, leader, %error, "a partition cannot be replicated from its leader: this node keeps retrying, and other partitions may be affected too");
         } else {
             tracing::debug!(%topic, partition, leader, %error, "a partition cannot be copied from its leader for now");
         }
@@ -426,7 +426,7 @@ impl Fetcher {
     fn leader_restarted(&self) -> ClientError {
         ClientError::Disconnected {
             address: format!("node {}", self.leader()),
-            reason: "it has started again".to_owned(),
+            reason: "it has restarted".to_owned(),
         }
     }
 
@@ -718,6 +718,6 @@ mod tests {
         };
         let (fetched, _silent) = tokio::join!(fetcher.fetch(&mut orders), restarting);
         let error = fetched.unwrap_err().to_string();
-        assert!(error.contains("it has started again"), "{error}");
+        assert!(error.contains("it has restarted"), "{error}");
     }
 }

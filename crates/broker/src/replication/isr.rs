@@ -73,7 +73,7 @@ async fn decide(cluster: &Cluster, command: Command) -> Answer {
         match cluster.submit(command.clone()).await {
             Ok(answer) => return answer,
             Err(error) => {
-                tracing::warn!(event = "isr_not_decided", %error, "the controller has not decided on a change of in-sync replicas: this node asks again");
+                tracing::warn!(event = "isr_not_decided", %error, "the controller has not decided on an ISR change: this node will retry");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
@@ -101,9 +101,9 @@ pub(super) async fn give_up(
             let reason = reason.as_deref().unwrap_or("flushes take too long");
             let (topic, partition) = (&partition.topic, partition.index);
             if failures.begins(Instant::now()) {
-                tracing::warn!(event = "replica_given_up", %topic, partition, reason, "this node cannot read or write its replica of a partition, and others may fail too: other replicas take over");
+                tracing::warn!(event = "replica_given_up", %topic, partition, reason, "this node cannot read or write a replica: other replicas take over, and other partitions may be affected too");
             } else {
-                tracing::debug!(%topic, partition, reason, "this node gives up a further replica");
+                tracing::debug!(%topic, partition, reason, "this node cannot read or write another replica");
             }
         }
         let (offline, readable): (Vec<_>, Vec<_>) = partitions

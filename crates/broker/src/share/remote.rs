@@ -36,7 +36,7 @@ async fn answer_of<T>(
     let is_leader = |image: &MetadataImage| coordinates(image, node, STATE_TOPIC, &name);
     let answer = cluster.while_linked_leader(node, is_leader, asked).await;
     answer.map_err(|error| {
-        tracing::debug!(%error, "a share coordinator does not answer");
+        tracing::debug!(%error, "a share coordinator does not respond");
         StateError::CoordinatorNotAvailable
     })
 }

@@ -82,7 +82,7 @@ impl Kind for ShareStateKind {
                     partition,
                     offset,
                     kind,
-                    "a record of share-group state is left alone"
+                    "a record of share-group state is ignored"
                 );
             }
             Err(error) => {

@@ -90,11 +90,11 @@ const SWITCHING_OFF: &str = "Switching tiered storage off deletes the offloaded 
 
 const COMPACTION: &str = "A compacted topic cannot be tiered: set cleanup.policy=delete, or leave remote.storage.enable off.";
 
-const NOT_COPIED: &str = "A tiered topic needs its copies in the store: remove dlog.remote.copy=false, or leave remote.storage.enable off.";
+const NOT_COPIED: &str = "A tiered topic must be uploaded to object storage: remove dlog.remote.copy=false, or leave remote.storage.enable off.";
 
 /// The refusal of a cluster without a store.
 pub(crate) const NO_STORE: &str =
-    "Tiered storage needs a store: set dlog.remote.url on all nodes, and send them SIGHUP.";
+    "Tiered storage needs object storage: set dlog.remote.url on all nodes, and send them SIGHUP.";
 
 /// The reason why a local retention does not fit the total one.
 fn local_refusal(values: &TopicValues) -> Option<String> {
@@ -116,7 +116,7 @@ fn local_refusal(values: &TopicValues) -> Option<String> {
             ))
         } else {
             values.remote_log_copy_disable.then(|| format!(
-                "With remote.log.copy.disable=true no records leave the disks, so {local_name}={local} cannot hold: set it to -2."
+                "With remote.log.copy.disable=true no records leave the disks, so {local_name}={local} cannot be enforced: set it to -2."
             ))
         }
     })

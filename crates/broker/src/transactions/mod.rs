@@ -99,7 +99,7 @@ impl Kind for TransactionKind {
         match machine.apply_record(key, value) {
             Ok(Applied::Yes) => {}
             Ok(Applied::OtherKind) => {
-                tracing::debug!(partition, offset, "a record of another kind is left alone");
+                tracing::debug!(partition, offset, "a record of another kind is ignored");
             }
             Err(error) => {
                 tracing::warn!(event = "coordinator_record_skipped", partition, offset, %error, "a record of the transaction log is skipped");

@@ -37,7 +37,7 @@ pub fn retire_topic(state: &HostState, topic: &Arc<TopicImage>) {
         }
         match disk.rename(&dir, &data_dir.join(deleted_name(topic, index))) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(event = "folder_stays", dir = %dir.display(), %error, "the folder of a deleted partition cannot be renamed yet");
+                tracing::warn!(event = "folder_stays", dir = %dir.display(), %error, "the directory of a deleted partition cannot be renamed yet");
             }
             _ => {}
         }
@@ -66,7 +66,7 @@ pub(crate) fn retire_partition(state: &HostState, topic: &Arc<TopicImage>, index
         }
         Ok(None) => true,
         Err(error) => {
-            tracing::warn!(event = "folder_stays", topic = %topic.name, partition = index, error, "the folder of a partition that is no longer needed cannot be removed yet");
+            tracing::warn!(event = "folder_stays", topic = %topic.name, partition = index, error, "the directory of a partition that is no longer needed cannot be removed yet");
             false
         }
     }
@@ -149,7 +149,7 @@ fn remove_topic(state: &HostState, topic: Arc<TopicImage>, from: usize) {
         Err(error) => Err(error),
     };
     if let Err(error) = forgotten {
-        tracing::warn!(event = "folder_stays", topic = %topic.name, %error, "folders of a deleted topic stay on the disk until the next start");
+        tracing::warn!(event = "folder_stays", topic = %topic.name, %error, "directories of a deleted topic stay on the disk until the next start");
         return;
     }
     let command = Command::ForgetTopic {
@@ -159,9 +159,9 @@ fn remove_topic(state: &HostState, topic: Arc<TopicImage>, from: usize) {
     let cluster = state.cluster.clone();
     state.runtime.spawn(boxed(async move {
         match cluster.submit(command).await {
-            Ok(_) => tracing::debug!(topic = %topic.name, "folders of a deleted topic removed"),
+            Ok(_) => tracing::debug!(topic = %topic.name, "directories of a deleted topic removed"),
             Err(error) => {
-                tracing::warn!(event = "folder_stays", topic = %topic.name, %error, "the folders of a deleted topic are gone, but the metadata still list them: the next start checks again");
+                tracing::warn!(event = "folder_stays", topic = %topic.name, %error, "the directories of a deleted topic were removed, but the metadata still lists them: the next start checks again");
             }
         }
     }));

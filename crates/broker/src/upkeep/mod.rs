@@ -65,7 +65,10 @@ impl Upkeep {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!(event = "thread_panicked", "the upkeep thread panicked");
+            tracing::error!(
+                event = "thread_panicked",
+                "the log maintenance thread panicked"
+            );
         }
     }
 }

@@ -102,7 +102,7 @@ pub(super) fn add_windows(
         if let Some(error) = &mut window.letter_error
             && !sees_target
         {
-            "the reason needs DESCRIBE on the topic for dead letters".clone_into(error);
+            "viewing the reason requires DESCRIBE on the dead-letter topic".clone_into(error);
         }
         partition.window = Some(window);
     }

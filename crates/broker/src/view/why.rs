@@ -124,7 +124,7 @@ async fn ask_for_group(
         ),
         false => TopicError::new(
             ResponseError::CoordinatorNotAvailable,
-            "the coordinator of the group is down, does not answer, or has an older release",
+            "the coordinator of the group is down, does not respond, or runs an older release",
         ),
     };
     Ok((group.ok_or_else(missing)?, offsets, windows))

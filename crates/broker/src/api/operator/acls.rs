@@ -17,9 +17,10 @@ pub(super) fn check_may_set_mode(ctx: &Context) -> Result<(), TopicError> {
     }
     let solution = match ctx.state.settings().access.super_users.is_empty() {
         true => {
-            "there is none: set super.users to User:NAME on all nodes, have the server create this user with dlog.admin.file, and log in as this user"
+            "there is none: set super.users to User:NAME on all nodes, have the server create this user with dlog.admin.file, and \
+             authenticate as this user"
         }
-        false => "log in as one",
+        false => "authenticate as a super user",
     };
     let message = format!(
         "only a super user, or a user with an ACL for ALTER on the cluster, changes the access mode; {solution}"

@@ -341,7 +341,8 @@ fn disk_full(refused: Refused) -> BatchRefusal {
     BatchRefusal::new(
         ResponseError::KafkaStorageError,
         format!(
-            "the disk is full: {free_bytes} bytes are free and {reserve_bytes} are reserved; records are accepted again when there is room"
+            "the disk is full: {free_bytes} bytes are free and {reserve_bytes} are reserved; records are accepted again when space is \
+             freed"
         ),
     )
 }

@@ -185,7 +185,7 @@ fn expected_offset(batch: &Batch, settings: &TopicSettings) -> Result<Option<i64
     }
     // A later commit would add records below an offset up to which another writer has read.
     if batch.header().is_transactional() {
-        return invalid("a topic with dlog.append.condition takes no transactions");
+        return invalid("a topic with dlog.append.condition does not support transactions");
     }
     let expected = condition::expected_offset(batch, settings.max_decompressed_bytes)?;
     if expected.is_none() && settings.condition == AppendCondition::Required {

@@ -50,7 +50,7 @@ impl Report {
         let mut report = Self {
             node: fields.i32("node")?,
             registered: fields.i64("registered")?,
-            answer_now: fields.bool("answer now")?,
+            answer_now: fields.bool("respond now")?,
             held: Vec::with_capacity(fields.rest().len() / PARTITION_BYTES),
         };
         while !fields.rest().is_empty() {

@@ -102,7 +102,7 @@ fn log(image: &MetadataImage, node: i32, notice: Notice) {
             tracing::info!(
                 event = "node_recovered",
                 node,
-                "Node {node} is no longer sick or degraded."
+                "Node {node} is no longer unhealthy or degraded."
             );
         }
         Notice::Demoted(it) => tracing::info!(event = "node_demoted", node, "{}", message(it)),
@@ -114,7 +114,7 @@ fn log(image: &MetadataImage, node: i32, notice: Notice) {
             );
         }
         Notice::Down => log_down(node, &Replicas::of(image, node)),
-        Notice::Back => tracing::info!(event = "node_back", node, "Node {node} serves again."),
+        Notice::Back => tracing::info!(event = "node_back", node, "Node {node} is serving again."),
         Notice::LeftIsrs(count) => tracing::warn!(
             event = "isr_shrunk",
             node,
@@ -133,7 +133,8 @@ fn log_down(node: i32, replicas: &Replicas) {
         node,
         partitions = replicas.all,
         without_leader,
-        "Node {node} is down: its process has ended, or does not answer. It has replicas of {}, with {without_leader} lacking a leader. See docs/ALERTS.md#dlognodedown",
+        "Node {node} is down: its process has exited or does not respond. It hosts replicas of {}, with {without_leader} lacking a \
+         leader. See docs/ALERTS.md#dlognodedown",
         partitions(replicas.all)
     );
 }

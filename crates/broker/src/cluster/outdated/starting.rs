@@ -219,7 +219,7 @@ impl Starting<'_> {
                 let nodes: Vec<_> = voters.iter().map(|voter| voter.node.to_string()).collect();
                 tracing::info!(
                     nodes = nodes.join(","),
-                    "waiting for an answer from one of these nodes: without them there is no majority"
+                    "waiting for a response from one of these nodes: without them there is no majority"
                 );
             }
             tokio::time::sleep(ROUND_PAUSE).await;
@@ -342,7 +342,8 @@ impl Starting<'_> {
                 tracing::warn!(
                     event = "waiting_to_join",
                     damage,
-                    "the metadata of this node is damaged, so it does not vote. Start all other voters: they must elect a controller without it. See docs/RUNBOOKS.md#the-metadata-is-damaged"
+                    "the metadata of this node is damaged, so it does not vote. Start all other voters: they must elect a controller \
+                     without this node. See docs/RUNBOOKS.md#the-metadata-is-damaged"
                 );
             }
             tokio::time::sleep(ROUND_PAUSE).await;
@@ -374,7 +375,8 @@ pub(crate) fn warn_of_old_controller(controller: &str) {
     tracing::warn!(
         event = "waiting_to_join",
         controller,
-        "this node has an outdated data folder, and the controller runs an earlier release, which cannot admit it: upgrade that node, or restart it so that another node becomes the controller"
+        "this node has an outdated data directory, and the controller runs an earlier release, which cannot admit it: upgrade that node, \
+         or restart it so that another node becomes the controller"
     );
 }
 
@@ -387,12 +389,14 @@ fn log_wait(newest: i32, silent: &BTreeSet<i32>, old_release: Option<&str>) {
         None if !silent.is_empty() => tracing::warn!(
             event = "waiting_to_join",
             missing = silent,
-            "this node has an outdated data folder, and waits for a controller. Start the missing nodes ({silent}): one may have newer metadata than node {newest}, the newest of the others. See docs/RUNBOOKS.md#no-controller"
+            "this node has an outdated data directory, and waits for a controller. Start the missing nodes ({silent}): one may have \
+             newer metadata than node {newest}, the newest of the others. See docs/RUNBOOKS.md#no-controller"
         ),
         None => tracing::warn!(
             event = "waiting_to_join",
             newest,
-            "this node has an outdated data folder, and waits for a controller: node {newest} has the newest metadata. See docs/RUNBOOKS.md#restoring-a-cluster-from-backups"
+            "this node has an outdated data directory, and waits for a controller: node {newest} has the newest metadata. See \
+             docs/RUNBOOKS.md#restoring-a-cluster-from-backups"
         ),
     }
 }

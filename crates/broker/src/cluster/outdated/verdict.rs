@@ -27,13 +27,15 @@ impl Outdated {
     /// The reason, for people.
     pub(crate) fn reason(self) -> &'static str {
         match self {
-            Self::Registered => "the node has run since the folder was copied",
-            Self::Confirmed => "the node had confirmed metadata that the folder lacks",
+            Self::Registered => "the node has run since the directory was copied",
+            Self::Confirmed => "the node had confirmed metadata that the directory lacks",
             Self::Lacking => "most voters, including this node, lack committed metadata",
             Self::Replaced => {
                 "the cluster was recovered without this node (dlog cluster force-quorum)"
             }
-            Self::OtherFolder => "the node has joined the cluster with another data folder since",
+            Self::OtherFolder => {
+                "the node has since joined the cluster with another data directory"
+            }
         }
     }
 }

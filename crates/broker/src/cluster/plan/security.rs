@@ -191,7 +191,8 @@ impl SecurityChange {
             return Err(TopicError::new(
                 ResponseError::SecurityDisabled,
                 format!(
-                    "users and ACLs can be changed only when strangers cannot reach the peer port, and peer.security is {peer_security}: set tls on all nodes, or trusted-network if the network lets only nodes reach that port"
+                    "users and ACLs can be changed only when unauthenticated clients cannot reach the peer port, and peer.security is \
+                     {peer_security}: set tls on all nodes, or trusted-network if the network lets only nodes reach that port"
                 ),
             ));
         }

@@ -125,7 +125,7 @@ impl Budget {
     fn figures(&self, node: i32, more_bytes: u64) -> String {
         match self.accounts.get(&node) {
             Some(account) if !self.barred.contains(&node) => format!(
-                "node {node} would get {}, and has room for {} ({} are free, and {} must stay free)",
+                "node {node} would get {}, and has space for {} ({} are free, and {} must stay free)",
                 shown(account.arriving_bytes.saturating_add(more_bytes)),
                 shown(account.spare_bytes),
                 shown(account.free_bytes),

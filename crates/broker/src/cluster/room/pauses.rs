@@ -36,7 +36,8 @@ impl Pauses {
     /// Notes that this node has no room for the next bytes of a move.
     pub(crate) fn note_copy(&self, node: i32, room: &Room, bytes: u64) {
         let reason = format!(
-            "the moves to node {node} wait for room: {} are free, {} must stay free, and the next records have {}; free space, enlarge the disk or cancel the moves",
+            "the reassignments to node {node} are waiting for disk space: {} are free, {} must stay free, and the next records need {}; \
+             free up space, enlarge the disk or cancel the reassignments",
             shown(room.free_bytes),
             shown(room.kept_bytes(FillLimit::Copy)),
             shown(bytes)
@@ -65,7 +66,7 @@ impl Pauses {
             tracing::warn!(
                 event = "move_paused",
                 reason,
-                "moves of replicas wait for room on a disk"
+                "reassignments are waiting for disk space"
             );
         }
     }

@@ -38,7 +38,7 @@ impl Stepwise {
 }
 
 fn refusal(fact: &str, figures: &str) -> TopicError {
-    let message = format!("{fact}: {figures}; free space, enlarge the disks or add a node");
+    let message = format!("{fact}: {figures}; free up space, enlarge the disks or add a node");
     TopicError::new(NO_ROOM, message)
 }
 
@@ -51,7 +51,7 @@ impl Budget {
         to: &[i32],
     ) -> Result<(), TopicError> {
         if let Some(figures) = self.shortage_for(key, from, to) {
-            return Err(refusal("The new replicas lack room", &figures));
+            return Err(refusal("The new replicas lack disk space", &figures));
         }
         self.charge(key, from, to);
         Ok(())
@@ -131,7 +131,7 @@ impl Planner<'_> {
         let Some(figures) = load.budget.shortage() else {
             return Ok(());
         };
-        let fact = format!("the other nodes lack room for the replicas of node {node}");
+        let fact = format!("the other nodes lack disk space for the replicas of node {node}");
         Err(refusal(&fact, &figures))
     }
 
@@ -157,8 +157,11 @@ impl Planner<'_> {
     /// The refusal of a step. `wanted` has the moves that would begin on disks without limits.
     pub(super) fn step_refusal(&self, work: Stepwise, wanted: &[MetadataRecord]) -> TopicError {
         let (limit, fact) = match work {
-            Stepwise::Removal => (FillLimit::Plan, "the removal waits for room"),
-            Stepwise::Growth => (FillLimit::Plan, "missing replicas wait for room"),
+            Stepwise::Removal => (FillLimit::Plan, "the removal is waiting for disk space"),
+            Stepwise::Growth => (
+                FillLimit::Plan,
+                "missing replicas are waiting for disk space",
+            ),
             Stepwise::Rebalance => (FillLimit::Rebalance, "the replicas stay uneven"),
         };
         let mut budget = Budget::new(self, limit);

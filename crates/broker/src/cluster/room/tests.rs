@@ -164,7 +164,7 @@ impl World {
 fn a_removal_is_refused_with_the_figures_unless_all_replicas_fit() {
     let mut world = World::new(&[25; 4], &[4], 15);
     let refusal = world.leave(4, true).unwrap_err();
-    let figures = "node 3 would get 25.0 GiB, and has room for 18.0 GiB (25.0 GiB are free, and 7.0 GiB must stay free)";
+    let figures = "node 3 would get 25.0 GiB, and has space for 18.0 GiB (25.0 GiB are free, and 7.0 GiB must stay free)";
     assert!(refusal.contains(figures), "{refusal}");
     for free_gib in [60, UNKNOWN] {
         let mut world = World::new(&[25, 25, free_gib, 25], &[4], 15);
@@ -235,7 +235,7 @@ fn a_rebalance_stays_below_the_alert_and_spares_a_degraded_node() {
     let mut world = World::new(&[20, 26], &[1], 16);
     let refusal = world.decide(&Command::Rebalance).unwrap_err();
     assert!(
-        refusal.contains("node 2 would get 40.0 GiB, and has room for 4.0 GiB"),
+        refusal.contains("node 2 would get 40.0 GiB, and has space for 4.0 GiB"),
         "{refusal}"
     );
     world.free_gib[1] = 35;

@@ -56,12 +56,12 @@ impl Destination {
         }
         let (image, setting) = (state.image(), TAKES_DEAD_LETTERS.name);
         let missing = || {
-            format!("the dead letter topic {name} does not exist: create it with {setting}=true")
+            format!("the dead-letter topic {name} does not exist: create it with {setting}=true")
         };
         let topic = image.topic(name).ok_or_else(missing)?;
         if !takes_dead_letters(&topic.configs) {
             return Err(format!(
-                "the topic {name} takes no dead letters: set its {setting} to true"
+                "the topic {name} does not accept dead letters: set its {setting} to true"
             ));
         }
         let partition = source
@@ -96,7 +96,7 @@ async fn create(state: &Arc<CoordinatorState>, name: &str) -> Result<(), String>
     };
     match state.create_topic(&new, false).await {
         Err(error) if error.code != ResponseError::TopicAlreadyExists => Err(format!(
-            "the dead letter topic {name} cannot be created: {error}"
+            "the dead-letter topic {name} cannot be created: {error}"
         )),
         _ => Ok(()),
     }
@@ -166,7 +166,7 @@ impl<'a> Sender<'a> {
             .flat_map(|it| &it.partition_responses)
             .next();
         let result =
-            result.ok_or_else(|| Refusal::Other(reason(&"the answer lacks the partition")))?;
+            result.ok_or_else(|| Refusal::Other(reason(&"the response lacks the partition")))?;
         let Some(error) = ResponseError::try_from_code(result.error_code) else {
             return Ok(());
         };

@@ -205,7 +205,7 @@ async fn give_up(state: &Arc<CoordinatorState>, part: &Arc<SharePart>) -> Result
             .letters_given_up
             .fetch_add(records, Ordering::Relaxed);
         let (group, partition) = (&part.key().group, part.partition());
-        tracing::warn!(event = "dead_letters_given_up", %group, topic = %partition.topic, partition = partition.index, records, "records get no dead letter, because their group no longer has a topic for them");
+        tracing::warn!(event = "dead_letters_given_up", %group, topic = %partition.topic, partition = partition.index, records, "dead letters were discarded, because their group no longer has a dead-letter topic");
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ fn warn_of_inactive_targets(image: &MetadataImage) {
                 event = "dead_letters_inactive",
                 group,
                 topic,
-                "an older release has stored this dead letter topic: it has no effect until errors.deadletterqueue.topic.name is set again"
+                "a dead-letter topic configured by an older release is inactive: set errors.deadletterqueue.topic.name again"
             );
         }
     }
