@@ -42,11 +42,13 @@ pub struct Access {
 pub(crate) enum Denied {
     #[error("the console is turned off on this node")]
     Off,
-    #[error("the console accepts only requests from the machine of its node")]
+    #[error("the console accepts only requests from the node's own machine")]
     Remote,
-    #[error("the console accepts no requests through a proxy, and this one has the header {0}")]
+    #[error(
+        "the console does not accept requests through a proxy, and this request contains the header {0}"
+    )]
     Proxied(String),
-    #[error("the header Host names {0:?}, which is not a name of this console")]
+    #[error("the Host header is {0:?}, which is not a host name of this console")]
     Host(String),
     #[error("the request comes from the page {0:?}, which is not this console")]
     Origin(String),
@@ -60,9 +62,11 @@ impl Denied {
             Self::Remote => {
                 "Use a tunnel such as ssh -L 9644:127.0.0.1:9644 HOST, or set console.access=open."
             }
-            Self::Proxied(_) => "Set console.access=open, and name the proxy in console.hosts.",
+            Self::Proxied(_) => {
+                "Set console.access=open, and add the proxy's host name to console.hosts."
+            }
             Self::Host(_) | Self::Origin(_) => {
-                "If this is your name for the console, add it to console.hosts."
+                "If you use this host name for the console, add it to console.hosts."
             }
         }
     }

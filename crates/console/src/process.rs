@@ -54,7 +54,7 @@ impl Collector for Process {
             ),
             (
                 "process_max_fds",
-                "Most files and sockets that may be open",
+                "Maximum number of open files and sockets",
                 None,
                 most_open_files(),
             ),

@@ -115,7 +115,7 @@ async fn with_login(
         Some(Err(refusal)) => refuse(refusal),
         None => no_store(
             StatusCode::SERVICE_UNAVAILABLE,
-            "logins cannot be checked yet: starting\n",
+            "credentials cannot be checked yet: starting\n",
         ),
     }
 }

@@ -305,7 +305,7 @@ impl Connection {
                 // It still sends the end of the last answer.
                 let _ = timeout(closing, closer).await;
             }
-            Err(error) => tracing::debug!(%error, "no TLS on an HTTP connection"),
+            Err(error) => tracing::debug!(%error, "HTTPS handshake failed"),
         }
     }
 

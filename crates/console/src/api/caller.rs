@@ -179,7 +179,7 @@ impl Caller {
         }
         let (user, kind) = (self.principal().unwrap_or("the user"), on.resource_type);
         let message = format!(
-            "{user} lacks the right {operation} on the {kind} {}",
+            "{user} lacks the permission {operation} on the {kind} {}",
             on.name
         );
         Err(ApiError::forbidden(message))
@@ -256,7 +256,7 @@ impl Caller {
     {
         let client = self.client().await?;
         let late =
-            |_| ApiError::unavailable(format!("a node did not answer within {READ_TIMEOUT:?}"));
+            |_| ApiError::unavailable(format!("a node did not respond within {READ_TIMEOUT:?}"));
         let result = timeout(READ_TIMEOUT, read(client.clone()))
             .await
             .map_err(late)?;
@@ -279,7 +279,7 @@ impl<S: Sync> FromRequestParts<S> for Changer {
                 StatusCode::FORBIDDEN,
                 "Use a dlog command, or turn console.read.only off.",
             );
-            let error = ApiError::new(status, "read_only", "this console makes no changes", help);
+            let error = ApiError::new(status, "read_only", "this console is read-only", help);
             return Err(caller.refuse(error));
         }
         Ok(Self(caller))
@@ -314,7 +314,7 @@ impl Changer {
         let client = self.client().await?;
         let late = |_| {
             ApiError::uncertain(format!(
-                "the cluster did not answer within {CHANGE_TIMEOUT:?}"
+                "the cluster did not respond within {CHANGE_TIMEOUT:?}"
             ))
         };
         let result = timeout(CHANGE_TIMEOUT, change(client.clone()))

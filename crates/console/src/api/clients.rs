@@ -33,7 +33,7 @@ pub(super) struct ClientList {
     /// The busiest first.
     clients: Vec<ClientRow>,
     page: Page,
-    /// Whether connections may be missing: a node is silent, or has more than 1,000.
+    /// Whether connections may be missing: a node is unreachable, or has more than 1,000.
     is_incomplete: bool,
 }
 
@@ -60,7 +60,7 @@ struct ClientRow {
     bytes_out: f64,
 }
 
-/// Lists the connections to all nodes. This takes a second.
+/// Lists the connections to all nodes. This takes a second. Requires DESCRIBE on the cluster.
 #[cfg_attr(test, utoipa::path(get, path = "/clients", params(ClientQuery), responses((status = 200, body = ClientList))))]
 pub(super) async fn list(
     caller: Caller,

@@ -23,7 +23,7 @@ pub(super) struct AclQuestion {
     other: Option<OtherCaller>,
 }
 
-/// Another caller than the one that asks.
+/// The principal to check instead of the caller.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -63,7 +63,7 @@ impl OtherCaller {
     }
 }
 
-/// Shows the rule that decides a request. A question about another caller needs DESCRIBE on the cluster.
+/// Shows the ACL that decides a request. Checking another principal requires DESCRIBE on the cluster.
 #[cfg_attr(test, utoipa::path(post, path = "/acls/check", request_body = AclQuestion, responses((status = 200, body = AclDecision))))]
 pub(super) async fn check(
     caller: Caller,

@@ -14,8 +14,8 @@ use super::{
 #[openapi(
     info(
         title = "DistributedLog",
-        description = "The REST API of the console. Numbers of 64 bits are strings. Each answer has the headers Dlog-Release, \
-            Dlog-Page (a checksum of the page) and Dlog-Time (the clock of the node, Unix ms)."
+        description = "The REST API of the console. 64-bit integers are strings. Every response includes the headers Dlog-Release, \
+            Dlog-Page (a checksum of the web application) and Dlog-Time (the node's clock, Unix ms)."
     ),
     servers((url = "/api/v1")),
     paths(

@@ -15,7 +15,7 @@ use super::wire::Long;
 pub(super) type Result<T, E = ApiError> = std::result::Result<T, E>;
 
 const CORRECT_IT: &str = "Correct the request and send it again.";
-const ASK_FOR_RIGHT: &str = "An administrator can grant the right with dlog acl add.";
+const ASK_FOR_RIGHT: &str = "An administrator can grant the permission with dlog acl add.";
 
 /// A request has failed.
 #[derive(Debug, Serialize)]
@@ -27,9 +27,9 @@ pub(crate) struct ApiError {
     error: &'static str,
     /// What went wrong.
     message: String,
-    /// The way out.
+    /// How to resolve the error.
     help: &'static str,
-    /// With `starting`: how far the node is.
+    /// The startup progress, if the error is `starting`.
     #[serde(skip_serializing_if = "Option::is_none")]
     progress: Option<Progress>,
 }
@@ -99,7 +99,7 @@ impl ApiError {
         Self::new(
             StatusCode::CONFLICT,
             "has_members",
-            format!("the group has members, {count} in all"),
+            format!("the group has members ({count} active)"),
             help,
         )
     }
@@ -200,7 +200,7 @@ impl From<Refusal> for ApiError {
         match refusal {
             Refusal::NoLogin => login("no_login", "Log in."),
             Refusal::WrongPassword | Refusal::WrongToken | Refusal::WrongCertificate => {
-                login("wrong_login", "Check the login and try again.")
+                login("wrong_login", "Check the credentials and try again.")
             }
             Refusal::NoTls => {
                 let help = "Or use a tunnel such as ssh -L 9644:127.0.0.1:9644 HOST.";

@@ -38,7 +38,7 @@ struct EventRow {
     kind: Kind,
     /// The index of its first entry in the metadata log.
     entry: Long,
-    /// The node that the kind speaks of.
+    /// The node that the event concerns.
     node: Option<i32>,
     /// The controller that has observed it, if that is known.
     controller: Option<i32>,
@@ -57,14 +57,14 @@ struct EventRow {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct FailoverQuery {
-    /// Any node without it.
+    /// Defaults to any node.
     node: Option<i32>,
 }
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct LastFailover {
-    /// Null if the events have none.
+    /// Null if the events contain no failover.
     failover: Option<FailoverSteps>,
     /// The partitions on each node now.
     nodes: Vec<NodePartitions>,
@@ -85,7 +85,7 @@ struct FailoverSteps {
     controller: Option<i32>,
     /// When the last of its partitions got a new leader.
     new_leaders_ms: Option<Long>,
-    /// Number of these partitions.
+    /// Number of partitions that received a new leader.
     moved: usize,
     /// Null also for a node that was paused or cut off.
     started_ms: Option<Long>,
@@ -124,7 +124,8 @@ pub(super) async fn seen(caller: &Caller) -> Vec<Event> {
     events
 }
 
-/// Lists the last 2,000 changes of the cluster, 500 at a time.
+/// Lists the last 2,000 changes of the cluster, 500 at a time. Similar changes within 5 s are merged. Nodes keep events in memory
+/// and fill gaps from each other. Events about settings and access require DESCRIBE on the cluster.
 #[cfg_attr(test, utoipa::path(get, path = "/events", params(PageQuery), responses((status = 200, body = EventList))))]
 pub(super) async fn list(caller: Caller, Params(query): Params<PageQuery>) -> Json<EventList> {
     let mut events = seen(&caller).await;

@@ -77,7 +77,7 @@ pub(super) struct GroupDetails {
     /// The partition with the most unread records is first.
     partitions: Vec<OffsetRow>,
     page: Page,
-    /// Changes with each committed offset. A deletion names it.
+    /// Changes with each committed offset. Required to delete the group.
     version: String,
     /// The operations that the user may not do on the group.
     missing_rights: Vec<&'static str>,
@@ -115,9 +115,9 @@ struct OffsetRow {
     partition: i32,
     /// The offset of the next record; null before the first commit.
     committed: Option<Long>,
-    /// The first offset that can be read; null if the leader has not answered.
+    /// The first offset that can be read; null if the leader has not responded.
     start: Option<Long>,
-    /// The high watermark; null if the leader has not answered.
+    /// The high watermark; null if the leader has not responded.
     end: Option<Long>,
     /// Null without `committed` or `end`.
     lag: Option<GroupLag>,
@@ -183,7 +183,7 @@ async fn uncommitted_in_list(caller: &Caller, id: &str) -> usize {
     seen.map(|it| it.lag.uncommitted_partitions).sum()
 }
 
-/// Shows a group.
+/// Shows a group. Requires DESCRIBE on the group.
 #[cfg_attr(test, utoipa::path(get, path = "/group", params(DetailsQuery), responses((status = 200, body = GroupDetails))))]
 pub(super) async fn read(
     caller: Caller,
@@ -238,7 +238,8 @@ pub(super) async fn read(
     }))
 }
 
-/// Deletes a group with its offsets. It is refused with 409 if the group has members, or if its offsets have changed.
+/// Deletes a group with its offsets. Returns 409 if the group has members, or if its offsets have changed. Requires DELETE on the
+/// group.
 #[cfg_attr(test, utoipa::path(delete, path = "/group", params(GroupDeletion), responses((status = 204))))]
 pub(super) async fn delete(
     caller: Changer,

@@ -36,7 +36,7 @@ pub(super) struct GroupQuery {
     limit: Option<usize>,
 }
 
-/// Names and states ascend. For all others the highest value is first. `lag` is the lag in time.
+/// Names and states sort in ascending order, and all other columns in descending order. `lag` is the lag in time.
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -60,7 +60,7 @@ pub(super) struct GroupList {
     missing_nodes: Vec<i32>,
 }
 
-/// A group in numbers.
+/// A summary of a group.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct GroupRow {
@@ -75,7 +75,7 @@ pub(super) struct GroupRow {
     topics: Vec<Arc<str>>,
     /// Number of all such topics.
     topic_count: usize,
-    /// The time of this row, if the coordinator has not answered since.
+    /// The time of this row, if the coordinator has not responded since.
     old_since_ms: Option<Long>,
 }
 
@@ -89,7 +89,7 @@ pub(super) struct GroupLag {
     age_ms: Option<Long>,
     /// Whether that age is a minute or more.
     is_behind: bool,
-    /// Partitions that these numbers leave out, because their leader has not answered.
+    /// Partitions that these numbers leave out, because their leader has not responded.
     unknown_partitions: usize,
     /// Partitions with records that these numbers leave out, because the group has no offset there.
     uncommitted_partitions: usize,
@@ -144,7 +144,8 @@ impl SeenGroup<'_> {
     }
 }
 
-/// Lists the groups.
+/// Lists the groups. Each node measures the lag of up to 50,000 committed offsets for this list. Use `/group` for a group whose
+/// lag is unknown.
 #[cfg_attr(test, utoipa::path(get, path = "/groups", params(GroupQuery), responses((status = 200, body = GroupList))))]
 pub(super) async fn list(caller: Caller, Params(query): Params<GroupQuery>) -> Json<GroupList> {
     let snapshot = caller.node().snapshot().await;

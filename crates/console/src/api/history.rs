@@ -30,7 +30,7 @@ pub(super) enum HistorySpan {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct TrafficQuery {
-    /// All topics of users without it.
+    /// Defaults to all topics except internal topics.
     topic: Option<String>,
     span: Option<HistorySpan>,
 }
@@ -57,13 +57,13 @@ pub(super) struct History {
     step_ms: Long,
     /// The oldest first. They begin with the first recorded step.
     points: Vec<HistoryPoint>,
-    /// The newest 20 times in which the part of a node is missing.
+    /// The latest 20 periods for which a node's data is missing.
     gaps: Vec<HistoryGap>,
-    /// Whether a node has more topics or groups than its history has room for, so that some may be missing.
+    /// Whether a node has more topics or groups than its history can hold, so that some may be missing.
     is_full: bool,
 }
 
-/// One step. Values have three exact digits. Five minutes have the mean of traffic, and the highest latency and lag.
+/// One step, with three significant digits. A five-minute step contains the mean traffic, and the highest latency and lag.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct HistoryPoint {
@@ -83,8 +83,8 @@ struct HistoryGap {
     until_ms: Long,
 }
 
-/// `started`: the node started at the end of the gap. `not_recorded`: no page was open and no metrics were scraped, or the node was
-/// paused. `silent`: it does not answer, or its release has no history.
+/// `started`: the node started at the end of the gap. `not_recorded`: the console was not open and no metrics were scraped, or
+/// the node was paused. `silent`: it does not respond, or its release has no history.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -94,7 +94,7 @@ enum HistoryGapReason {
     Silent,
 }
 
-/// Shows the records and bytes that were received per second.
+/// Shows the records and bytes that were received per second. Each node records its 500 busiest topics.
 #[cfg_attr(test, utoipa::path(get, path = "/history/traffic", params(TrafficQuery), responses((status = 200, body = History))))]
 pub(super) async fn traffic(
     caller: Caller,
@@ -107,7 +107,8 @@ pub(super) async fn traffic(
     Ok(read(&caller, &Subject::Traffic(topics), query.span).await)
 }
 
-/// Shows the 99th percentile of produce requests on the slowest node.
+/// Shows the p99 produce latency of the slowest node, as the upper bound of a histogram bucket. Bucket bounds double. Requires
+/// DESCRIBE on the cluster.
 #[cfg_attr(test, utoipa::path(get, path = "/history/latency", params(LatencyQuery), responses((status = 200, body = History))))]
 pub(super) async fn latency(
     caller: Caller,
@@ -117,7 +118,8 @@ pub(super) async fn latency(
     Ok(read(&caller, &Subject::Latency, query.span).await)
 }
 
-/// Shows the lag of a group.
+/// Shows the lag history of a group. Requires DESCRIBE on the group. Each node records the 1,500 group and topic pairs with the
+/// highest lag, except for groups whose name exceeds 255 bytes.
 #[cfg_attr(test, utoipa::path(get, path = "/group/history", params(LagQuery), responses((status = 200, body = History))))]
 pub(super) async fn lag(caller: Caller, Params(query): Params<LagQuery>) -> Result<Json<History>> {
     check_name("the group", &query.id)?;

@@ -54,7 +54,7 @@ struct MirroredTopic {
     lag_records: Option<Long>,
     /// The time since the copy was last known to be complete.
     lag_ms: Option<Long>,
-    /// Offsets that the source has got since the cut-over.
+    /// Offsets appended at the source since the cut-over.
     late_records: Long,
     /// The first ten.
     obstacles: Vec<MirrorObstacle>,
@@ -64,7 +64,7 @@ struct MirroredTopic {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct MirrorObstacle {
-    /// Otherwise they try again by themselves.
+    /// If false, the partitions are retried automatically.
     is_stopped: bool,
     reason: String,
     /// The first ten.
@@ -99,7 +99,7 @@ pub(super) struct CutoverPlan {
     missing_access: usize,
 }
 
-/// Lists the mirrors, with the topics that the user may describe.
+/// Lists the mirrors, with the topics that the user may describe. Requires DESCRIBE on the cluster.
 #[cfg_attr(test, utoipa::path(get, path = "/mirrors", responses((status = 200, body = MirrorList))))]
 pub(super) async fn list(caller: Caller) -> Result<Json<MirrorList>> {
     caller.require(Operation::Describe, Resource::CLUSTER)?;
@@ -149,7 +149,7 @@ fn topic(topic: &TopicStatus) -> MirroredTopic {
     }
 }
 
-/// Pauses or resumes a mirror.
+/// Pauses or resumes a mirror. Requires ALTER on the cluster.
 #[cfg_attr(test, utoipa::path(post, path = "/mirror/pause", request_body = MirrorPause, responses((status = 204))))]
 pub(super) async fn pause(caller: Changer, Body(wanted): Body<MirrorPause>) -> Result<StatusCode> {
     caller.require(Operation::Alter, Resource::CLUSTER)?;
@@ -164,7 +164,8 @@ pub(super) async fn pause(caller: Changer, Body(wanted): Body<MirrorPause>) -> R
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Runs the checks before the cut-over of all topics. This changes nothing, and sends requests to the source.
+/// Runs the checks before the cut-over of all topics. This changes nothing, and sends requests to the source. Requires ALTER on
+/// the cluster.
 #[cfg_attr(test, utoipa::path(post, path = "/mirror/cutover/plan", request_body = MirrorName, responses((status = 200, body = CutoverPlan))))]
 pub(super) async fn plan_cutover(
     caller: Changer,

@@ -128,7 +128,7 @@ pub(crate) fn router(state: &Arc<ConsoleState>) -> Router<Arc<ConsoleState>> {
             ApiError::new(
                 status,
                 "wrong_method",
-                "this path has no such method",
+                "this path does not support the method",
                 "See /api/v1/openapi.json.",
             )
         })

@@ -183,7 +183,8 @@ pub(super) async fn list(caller: Caller, Params(query): Params<PageQuery>) -> Js
     })
 }
 
-/// Moves a partition, or cancels its move. It is refused with 409 if the replicas are no longer the expected ones.
+/// Reassigns a partition, or cancels its reassignment. Returns 409 if the replicas differ from `expected`. Requires ALTER on the
+/// cluster.
 #[cfg_attr(test, utoipa::path(post, path = "/moves", request_body = PartitionMove, responses((status = 204))))]
 pub(super) async fn move_partition(
     caller: Changer,
@@ -225,8 +226,8 @@ pub(super) async fn move_partition(
     Ok(applied(&caller, |image| is_same || has_moved(image)).await)
 }
 
-/// Begins the next moves towards an even distribution, at most 50. It is refused with 409 if a node has another number of replicas
-/// than expected.
+/// Starts up to 50 reassignments towards an even distribution. Returns 409 if a node's replica count differs from `expected`.
+/// Requires ALTER on the cluster.
 #[cfg_attr(test, utoipa::path(post, path = "/moves/rebalance", request_body = Rebalance, responses((status = 200, body = RebalanceStep))))]
 pub(super) async fn rebalance(
     caller: Changer,
@@ -241,7 +242,7 @@ pub(super) async fn rebalance(
             .map(|it| (it.node_id.to_string(), replicas_on(&topics, it.node_id)));
         if expected != counts.collect() {
             return Err(ApiError::changed(
-                "the nodes have other numbers of replicas now",
+                "the replica counts of the nodes have changed",
             ));
         }
     }
@@ -251,7 +252,7 @@ pub(super) async fn rebalance(
     Ok(Json(RebalanceStep { is_done }))
 }
 
-/// Plans the removal of a node. This changes nothing.
+/// Plans the removal of a node. This changes nothing. Requires DESCRIBE on the cluster.
 #[cfg_attr(test, utoipa::path(get, path = "/nodes/{node}/removal", params(("node" = i32, Path)), responses((status = 200, body = RemovalPlan))))]
 pub(super) async fn plan_removal(
     caller: Caller,
@@ -278,7 +279,7 @@ fn removal(caller: &Caller, node: i32) -> Result<RemovalPlan> {
             .any(|topic| topic.partitions.iter().any(is_only));
     let refusal = match is_stuck {
         true => Some(format!(
-            "node {node} does not serve, and has the only copy of some records: start it first"
+            "node {node} is not serving, and holds the only copy of some records: start it first"
         )),
         false if image.brokers().count() == 1 => Some("it is the only node".to_owned()),
         false => caller.node().removal_refusal(node),
@@ -297,7 +298,7 @@ fn removal(caller: &Caller, node: i32) -> Result<RemovalPlan> {
     })
 }
 
-/// Begins the removal of a node. It is refused with 409 if the plan has changed.
+/// Starts to decommission a node. Returns 409 if the plan has changed. Requires ALTER on the cluster.
 #[cfg_attr(test, utoipa::path(post, path = "/nodes/{node}/removal", params(("node" = i32, Path)), request_body = Removal, responses((status = 204))))]
 pub(super) async fn remove(
     caller: Changer,
@@ -330,7 +331,7 @@ pub(super) async fn remove(
     .await)
 }
 
-/// Cancels the removal of a node. Replicas that have moved stay where they are.
+/// Cancels the removal of a node. Replicas that have moved stay where they are. Requires ALTER on the cluster.
 #[cfg_attr(test, utoipa::path(delete, path = "/nodes/{node}/removal", params(("node" = i32, Path)), responses((status = 204))))]
 pub(super) async fn keep(caller: Changer, InPath(node): InPath<i32>) -> Result<StatusCode> {
     caller.require(Operation::Alter, Resource::CLUSTER)?;

@@ -26,7 +26,7 @@ const HIDDEN_REASON: &str = "the cluster or some partitions need this node";
 pub(super) struct PageQuery {
     /// Number of rows to skip.
     pub(super) after: Option<usize>,
-    /// Number of rows; the limit of the list without it.
+    /// Number of rows. Defaults to the maximum for this list.
     pub(super) limit: Option<usize>,
 }
 
@@ -47,9 +47,9 @@ pub(super) struct NodeRow {
     rack: Option<String>,
     pub(super) state: NodeState,
     pub(super) condition: Option<NodeCondition>,
-    /// The result of the last question for its figures.
+    /// The result of the last request for its metrics.
     pub(super) contact: NodeContact,
-    /// The time of its figures, if it has not answered since.
+    /// The time of its metrics, if it has not responded since.
     old_since_ms: Option<Long>,
     release: Option<String>,
     is_controller: bool,
@@ -72,7 +72,7 @@ pub(super) struct NodeRow {
     pub(super) offline_replicas: Option<usize>,
     /// Its unrepaired damage, and its storage faults of the last day.
     pub(super) storage_faults: Vec<String>,
-    /// Empty if the node is safe to stop; null if that was not checked.
+    /// Empty if the node is safe to stop; null if that was not checked, as in clusters of more than 100 nodes.
     reasons_to_keep: Option<Vec<String>>,
 }
 
@@ -86,19 +86,19 @@ pub(super) enum NodeState {
     Down,
 }
 
-/// The condition of a node that works badly, recovers or is demoted.
+/// The condition of a node that is unhealthy, recovering or demoted.
 #[derive(Clone, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct NodeCondition {
     /// `sick`, `degraded`, `recovering` or `demoted`.
     state: String,
-    /// Such as `stall` or `slow`; null if the node works well.
+    /// The symptom, such as `stall` or `slow`; null if the node is healthy.
     sign: Option<String>,
-    /// The node and its sign in words. The figures need DESCRIBE on the cluster.
+    /// A description of the symptom. Measurements are included only with DESCRIBE on the cluster.
     cause: String,
-    /// The reaction of the cluster in words.
+    /// A description of the cluster's reaction.
     action: String,
-    /// The section of the manual for the sign.
+    /// The section of the manual for the symptom.
     runbook: Option<String>,
 }
 
@@ -134,7 +134,7 @@ pub(super) enum NodeContact {
     OlderRelease,
 }
 
-/// The disk of a node's data folder.
+/// The disk of a node's data directory.
 #[derive(Clone, Copy, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct Disk {

@@ -19,11 +19,11 @@ const MAX_NODES: usize = 20;
 /// Number of the busiest topics.
 const BUSIEST_TOPICS: usize = 8;
 
-/// The state of the cluster. Counts and rates leave out the topics that the servers use themselves.
+/// The state of the cluster. Counts and rates exclude internal topics.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct Overview {
-    /// Null while no majority of the voters answers. Topics and users cannot be changed then.
+    /// Null while no majority of the voters responds. Topics and users cannot be changed then.
     controller: Option<i32>,
     node_count: usize,
     topic_count: usize,
@@ -35,7 +35,7 @@ pub(super) struct Overview {
     groups_behind: usize,
     /// Whether all running nodes have reported all their groups.
     has_all_groups: bool,
-    /// This includes the topics of the servers.
+    /// Includes internal topics.
     health: PartitionHealth,
     /// The first 20, the most serious first.
     problems: Vec<Problem>,

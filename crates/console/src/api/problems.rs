@@ -15,7 +15,7 @@ use super::nodes::{Disk, NodeCondition, NodeContact, NodeRow, NodeState};
 #[serde(tag = "kind", rename_all = "snake_case")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) enum Problem {
-    /// No majority of the voters answers.
+    /// No majority of the voters responds.
     NoController,
     /// Partitions accept and return no records.
     WithoutLeader(Affected),
@@ -24,16 +24,16 @@ pub(super) enum Problem {
     NodeDown {
         node: i32,
     },
-    /// The node is sick, degraded, recovering or demoted.
+    /// The node is `sick`, `degraded`, `recovering` or `demoted`.
     NodeCondition {
         node: i32,
         condition: NodeCondition,
     },
-    /// The node runs, but does not report its figures.
+    /// The node runs, but does not report its metrics.
     NodeSilent {
         node: i32,
     },
-    /// The release of the node has no figures.
+    /// The node runs an older release that reports no metrics to the console.
     OlderRelease {
         node: i32,
     },
@@ -54,7 +54,7 @@ pub(super) enum Problem {
     Halted(Affected),
     /// Tiered partitions have offloaded records whose segments are missing or damaged.
     LostSegments(Affected),
-    /// A mirror copies these partitions no further.
+    /// A mirror has stopped copying these partitions.
     MirrorStopped(Affected),
     UnderReplicated(Affected),
     /// Partitions have a lower replication factor than others of their topic.

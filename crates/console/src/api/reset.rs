@@ -33,7 +33,7 @@ pub(super) struct GroupId {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct ResetRequest {
     to: Target,
-    /// All partitions of this topic. Without it, all partitions that the group has offsets in.
+    /// Resets all partitions of this topic. Defaults to all partitions in which the group has offsets.
     topic: Option<String>,
     /// Only these partitions.
     partitions: Option<Vec<i32>>,
@@ -86,7 +86,7 @@ pub(super) struct ResetPlan {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Move {
     topic: String,
-    /// The id of the topic. Without it, any topic of that name fits.
+    /// The topic id. By default, any topic with that name matches.
     topic_id: Option<String>,
     partition: i32,
     /// The committed offset; null without one.
@@ -127,8 +127,12 @@ pub(super) async fn plan(
         adjusted: 0,
     };
     for ((key, offset), ends) in wanted.into_iter().zip(ends) {
-        let silent =
-            || ApiError::unavailable(format!("the leader of {}-{} does not answer", key.0, key.1));
+        let silent = || {
+            ApiError::unavailable(format!(
+                "the leader of {}-{} does not respond",
+                key.0, key.1
+            ))
+        };
         let (from, ends) = (committed.get(&key).copied(), ends.ok_or_else(silent)?);
         let topic_id = caller.topic(&key.0)?.id.to_string();
         let planned = Move {
@@ -252,8 +256,8 @@ fn by_topic(keys: impl IntoIterator<Item = PartitionKey>) -> Partitions {
     topics
 }
 
-/// Executes a plan. It is refused with 409 if the group has members, if a topic has another id, or if an offset is no longer the
-/// `from` of its move.
+/// Executes an offset reset plan. Returns 409 if the group has members, a topic id has changed, or an offset no longer equals
+/// `from`. Requires READ on the group and its topics, and DELETE on the group to delete an offset.
 #[cfg_attr(test, utoipa::path(post, path = "/group/offsets", params(GroupId), request_body = ResetExecution,
     responses((status = 204))))]
 pub(super) async fn execute(
@@ -294,7 +298,9 @@ pub(super) async fn execute(
             deleting.map_err(|error| match set.is_empty() {
                 true => error,
                 false => ClientError::Uncertain {
-                    what: "the offsets are set, but others were not removed".to_owned(),
+                    what:
+                        "the new offsets were committed, but the offsets to delete were not deleted"
+                            .to_owned(),
                     source: Box::new(error),
                 },
             })?;

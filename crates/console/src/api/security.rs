@@ -75,7 +75,7 @@ pub(super) struct NamedUser {
     user: String,
 }
 
-/// Lists the users with a password.
+/// Lists the users with a password. Requires DESCRIBE on the cluster.
 #[cfg_attr(test, utoipa::path(get, path = "/users", params(ListQuery), responses((status = 200, body = UserList))))]
 pub(super) async fn users(
     caller: Caller,
@@ -88,7 +88,8 @@ pub(super) async fn users(
     Ok(Json(UserList { users, page }))
 }
 
-/// Creates a user, or changes its password. The password needs TLS, or a browser on the machine of the node.
+/// Creates a user, or changes its password. Requires ALTER on the cluster, and either TLS or a connection from the node's
+/// machine.
 #[cfg_attr(test, utoipa::path(put, path = "/users", request_body = NewPassword, responses((status = 204))))]
 pub(super) async fn set_password(
     caller: Changer,
@@ -103,7 +104,7 @@ pub(super) async fn set_password(
     caller.change(set).await.map(|()| StatusCode::NO_CONTENT)
 }
 
-/// Removes a user, and ends its connections. Its ACLs stay.
+/// Removes a user and closes its connections. Its ACLs are kept. Requires ALTER on the cluster.
 #[cfg_attr(test, utoipa::path(delete, path = "/users", params(NamedUser), responses((status = 204))))]
 pub(super) async fn remove_user(
     caller: Changer,
@@ -186,7 +187,7 @@ impl Acl {
     }
 }
 
-/// Lists the ACLs.
+/// Lists the ACLs. Requires DESCRIBE on the cluster.
 #[cfg_attr(test, utoipa::path(get, path = "/acls", params(ListQuery), responses((status = 200, body = AclList))))]
 pub(super) async fn acls(
     caller: Caller,
@@ -208,7 +209,7 @@ pub(super) async fn acls(
     Ok(Json(AclList { mode, acls, page }))
 }
 
-/// Adds an ACL.
+/// Adds an ACL. Requires ALTER on the cluster.
 #[cfg_attr(test, utoipa::path(post, path = "/acls", request_body = Acl, responses((status = 204))))]
 pub(super) async fn add_acl(caller: Changer, Body(acl): Body<Acl>) -> Result<StatusCode> {
     let fields = acl.fields()?;
@@ -216,7 +217,7 @@ pub(super) async fn add_acl(caller: Changer, Body(acl): Body<Acl>) -> Result<Sta
     caller.change(add).await.map(|()| StatusCode::NO_CONTENT)
 }
 
-/// Removes an ACL.
+/// Removes an ACL. Requires ALTER on the cluster.
 #[cfg_attr(test, utoipa::path(delete, path = "/acls", params(Acl), responses((status = 204))))]
 pub(super) async fn remove_acl(caller: Changer, Params(acl): Params<Acl>) -> Result<StatusCode> {
     let fields = acl.fields()?;
@@ -239,8 +240,7 @@ pub(super) struct QuotaList {
     page: Page,
 }
 
-/// The limits of a user, a client id, the clients of a user with an id, or an address. The empty name stands for each one without
-/// limits of its own.
+/// The limits of a user, a client id, a user and client id, or an address. An empty name denotes the default quota.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -284,7 +284,7 @@ fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<f64>>, D
     Option::deserialize(field).map(Some)
 }
 
-/// Lists the quotas.
+/// Lists the quotas. Requires `DESCRIBE_CONFIGS` on the cluster.
 #[cfg_attr(test, utoipa::path(get, path = "/quotas", params(ListQuery), responses((status = 200, body = QuotaList))))]
 pub(super) async fn quotas(
     caller: Caller,
@@ -313,7 +313,8 @@ pub(super) async fn quotas(
     Ok(Json(QuotaList { quotas, page }))
 }
 
-/// Sets the limits of a quota. A missing rate of bytes is removed, and another missing limit stays.
+/// Sets the limits of a quota. An omitted byte rate is removed; any other omitted limit is unchanged. Requires `ALTER_CONFIGS` on
+/// the cluster.
 #[cfg_attr(test, utoipa::path(put, path = "/quotas", request_body = Quota, responses((status = 204))))]
 pub(super) async fn set_quota(caller: Changer, Body(quota): Body<Quota>) -> Result<StatusCode> {
     let mut target = QuotaTarget::new();
@@ -348,7 +349,7 @@ pub(super) struct DenialList {
     /// The newest first.
     denials: Vec<Denial>,
     page: Page,
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     silent_nodes: Vec<i32>,
 }
 
@@ -365,7 +366,8 @@ struct Denial {
     last_ms: Long,
 }
 
-/// Lists the requests that the ACLs denied. This needs DESCRIBE on the cluster, and on each topic or group that it names.
+/// Lists the requests that the ACLs denied. Requires DESCRIBE on the cluster. A denial is listed only if the user may describe
+/// its topic or group.
 #[cfg_attr(test, utoipa::path(get, path = "/denials", params(ListQuery), responses((status = 200, body = DenialList))))]
 pub(super) async fn denials(
     caller: Caller,

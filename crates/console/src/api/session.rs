@@ -18,7 +18,7 @@ use crate::node::Node;
 /// Limit of logins in progress that begin a session. The broker limits the hashing of all passwords.
 pub(super) const MAX_LOGINS: usize = 10;
 
-/// The node behind the page, and its user.
+/// The node that serves the console, and the current user.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct Session {
@@ -32,7 +32,7 @@ pub(super) struct Session {
     is_read_only: bool,
     /// Whether users can log in.
     has_logins: bool,
-    /// The user; null without a login.
+    /// The user; null if the request is not authenticated.
     user: Option<String>,
     /// The name of the person in the token, if it has one.
     person: Option<String>,
@@ -42,9 +42,9 @@ pub(super) struct Session {
     missing_rights: Vec<&'static str>,
     /// Whether the user may create topics with some name.
     may_create_topics: bool,
-    /// The partitions of a new topic that names no number.
+    /// The default partition count of a new topic.
     default_partitions: Option<i32>,
-    /// The replicas of a new topic that names no number.
+    /// The default replication factor of a new topic.
     default_replicas: Option<usize>,
 }
 
@@ -84,7 +84,7 @@ pub(super) async fn read(caller: Caller) -> Json<Session> {
     })
 }
 
-/// Logs in. The answer sets a cookie.
+/// Logs in. The response sets a cookie. A node handles up to 10 attempts at a time.
 #[cfg_attr(test, utoipa::path(post, path = "/session", request_body = Login, responses((status = 204))))]
 pub(super) async fn begin(
     stranger: Stranger,
@@ -93,7 +93,9 @@ pub(super) async fn begin(
 ) -> Result<(StatusCode, SetCookies)> {
     let Stranger { api, login, .. } = stranger;
     if !api.node.has_logins() {
-        return Err(ApiError::invalid("this cluster has no logins"));
+        return Err(ApiError::invalid(
+            "authentication is not enabled on this cluster",
+        ));
     }
     let form = match (given.user, given.password, given.token) {
         (Some(user), Some(password), None) => {
@@ -103,11 +105,15 @@ pub(super) async fn begin(
         (None, None, Some(token)) => LoginForm::Token(Secret::new(token.into_bytes())),
         _ => {
             return Err(ApiError::invalid(
-                "a login has user and password, or a token",
+                "provide either user and password, or a token",
             ));
         }
     };
-    let busy = |_| ApiError::busy(format!("{MAX_LOGINS} other logins are in progress"));
+    let busy = |_| {
+        ApiError::busy(format!(
+            "{MAX_LOGINS} other sign-in attempts are in progress"
+        ))
+    };
     let _place = api.logins.try_acquire().map_err(busy)?;
     match api.node.begin_session(&login, form.clone()).await {
         Ok(session) => Ok(replace(

@@ -17,7 +17,7 @@ use super::wire::{Body, Params};
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct SettingsQuery {
-    /// The node behind the console without it.
+    /// Defaults to the node that receives the request.
     node: Option<i32>,
 }
 
@@ -63,7 +63,7 @@ enum Origin {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct NodeSettingChange {
-    /// All nodes without it.
+    /// Defaults to all nodes.
     node: Option<i32>,
     name: String,
     /// The current `node_value`, or `cluster_value` for all nodes.
@@ -72,7 +72,7 @@ pub(super) struct NodeSettingChange {
     value: Option<String>,
 }
 
-/// Lists the settings of a node.
+/// Lists the settings of a node. Requires `DESCRIBE_CONFIGS` on the cluster.
 #[cfg_attr(test, utoipa::path(get, path = "/settings", params(SettingsQuery), responses((status = 200, body = NodeSettings))))]
 pub(super) async fn list(
     caller: Caller,
@@ -84,7 +84,7 @@ pub(super) async fn list(
         .node_id;
     if !caller.node().image().is_active(node) {
         return Err(ApiError::unavailable(format!(
-            "node {node} does not serve, and only it knows its settings"
+            "node {node} is not serving, so its settings cannot be read"
         )));
     }
     let settings = caller
@@ -134,7 +134,8 @@ fn row(setting: Setting, image: &MetadataImage, node: i32) -> NodeSetting {
     }
 }
 
-/// Changes a setting of one node or of all. It is refused with 409 if the value is no longer the expected one.
+/// Changes a setting of one node or of all. Returns 409 if the value is no longer the expected one. Requires `ALTER_CONFIGS` on the
+/// cluster.
 #[cfg_attr(test, utoipa::path(patch, path = "/settings", request_body = NodeSettingChange, responses((status = 204))))]
 pub(super) async fn change(
     caller: Changer,

@@ -62,13 +62,15 @@ impl<'a> Step<'a> {
         let node = &*api.node;
         let missing = || {
             ApiError::not_found(
-                "this node has no sign-on",
+                "single sign-on is not configured on this node",
                 "Set console.oidc.issuer on all nodes.",
             )
         };
         let sessions = node.sign_on().ok_or_else(missing)?;
         if !node.has_logins() {
-            return Err(ApiError::invalid("this cluster has no logins"));
+            return Err(ApiError::invalid(
+                "authentication is not enabled on this cluster",
+            ));
         }
         if !login.is_private() {
             return Err(Refusal::NoTls.into());
@@ -187,14 +189,14 @@ pub(super) fn expired() -> ApiError {
     )
 }
 
-/// Shows whether the console has sign-on. It needs no login.
+/// Shows whether single sign-on is configured. Requires no authentication.
 #[cfg_attr(test, utoipa::path(get, path = "/sign-on", responses((status = 200, body = SignOnOffer))))]
 pub(super) async fn read(stranger: Stranger) -> Json<SignOnOffer> {
     let console_url = stranger.api.node.sign_on().map(SignOnNode::console_url);
     Json(SignOnOffer { console_url })
 }
 
-/// Begins a sign-on. The answer sets a cookie.
+/// Begins a sign-on. The response sets a cookie.
 #[cfg_attr(test, utoipa::path(post, path = "/sign-on", request_body = NewSignOn, responses((status = 200, body = SignOnStart))))]
 pub(super) async fn begin(
     stranger: Stranger,
@@ -205,10 +207,10 @@ pub(super) async fn begin(
     step.visit(&headers, &new.page, None).await
 }
 
-/// Takes a browser back from the provider, and sends it to its page. The answer sets cookies.
+/// The redirect target for the identity provider. Sets cookies and redirects the browser to the console.
 #[cfg_attr(test, utoipa::path(get, path = "/signed-on", responses(
     (status = 303),
-    (status = 400, description = "A page with the cause.", content_type = "text/html"),
+    (status = 400, description = "An HTML page that explains the failure.", content_type = "text/html"),
 )))]
 pub(super) async fn finish(
     stranger: Stranger,
@@ -232,7 +234,7 @@ pub(super) async fn finish(
         .unwrap_or_else(|error: ApiError| page::sign_on_failure(&error.into_message()))
 }
 
-/// Renews the session of a sign-on after the error `expired`. An answer with a URL means that the browser must go there.
+/// Renews a single sign-on session after the error `expired`. If the response contains a URL, the browser must open it.
 #[cfg_attr(test, utoipa::path(put, path = "/sign-on", request_body = NewSignOn, responses((status = 200, body = SignOnStart), (status = 204))))]
 pub(super) async fn renew(
     stranger: Stranger,

@@ -30,14 +30,14 @@ const MIN_DEFAULT_SPAN_MS: i64 = 60_000;
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct DensityQuery {
-    /// Unix ms. Without it, the range begins with the oldest record.
+    /// Unix ms. Defaults to the time of the oldest record.
     from_ms: Option<Long>,
-    /// Unix ms; now without it.
+    /// Unix ms. Defaults to now.
     until_ms: Option<Long>,
-    /// From 1 to 240; 120 without it.
+    /// From 1 to 240. Defaults to 120.
     buckets: Option<usize>,
-    /// Such as `0,4,8`. Each costs one lookup more than there are buckets, and the limit is 4,096. Without it: all partitions, or an
-    /// even sample of them.
+    /// Such as `0,4,8`. Each partition costs `buckets` + 1 lookups, and the limit is 4,096. Defaults to all partitions, or an
+    /// even sample if they exceed the limit.
     partitions: Option<String>,
 }
 
@@ -61,15 +61,17 @@ pub(super) struct Density {
 struct PartitionDensity {
     partition: i32,
     leader: Option<i32>,
-    /// The offsets in each bucket; null if the leader has not answered in time.
+    /// The offsets in each bucket; null if the leader has not responded in time.
     counts: Option<Vec<f64>>,
     /// The offsets before the range.
     before: Option<Long>,
-    /// The offsets after it.
+    /// The offsets after the range.
     after: Option<Long>,
 }
 
-/// Counts the records of a topic by time.
+/// Estimates the number of offsets in each time bucket. For up to 0.6 s, a node decompresses batches that cross a bucket
+/// boundary, if they contain at most 4 MiB per bucket. The records of other batches are spread evenly over the batch's time
+/// range. A node handles two requests at a time. Requires DESCRIBE on the topic.
 #[cfg_attr(test, utoipa::path(get, path = "/topics/{topic}/density", tag = "density", params(("topic" = String, Path), DensityQuery), responses((status = 200, body = Density))))]
 pub(super) async fn read(
     caller: Caller,
@@ -87,8 +89,8 @@ pub(super) async fn read(
         MAX_LOOKUPS / (buckets + 1),
     )?;
     let place = timeout(MAX_WAIT, caller.api.densities.acquire()).await;
-    let _place =
-        place.map_err(|_| ApiError::busy("this node is counting records for other requests"))?;
+    let _place = place
+        .map_err(|_| ApiError::busy("this node is busy counting records for other requests"))?;
     let positions: Vec<_> = partitions
         .iter()
         .map(|at| Position {
@@ -143,7 +145,7 @@ fn chosen(topic: &TopicImage, named: Option<&str>, limit: usize) -> Result<Vec<i
             .filter(|at| topic.partition(*at).is_some());
         index.ok_or_else(|| {
             ApiError::invalid(format!(
-                "the topic {} has {count} partitions, and none is {text:?}",
+                "the topic {} has {count} partitions, so partition {text:?} does not exist",
                 topic.name
             ))
         })

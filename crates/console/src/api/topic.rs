@@ -35,7 +35,7 @@ pub(super) struct TopicDetails {
     missing_rights: Vec<&'static str>,
 }
 
-/// A partition. Offsets and size are null if its leader has not answered.
+/// A partition. Offsets and size are null if its leader has not responded.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct PartitionRow {
@@ -74,7 +74,7 @@ struct SettingRow {
     help: Option<String>,
 }
 
-/// Shows a topic with at most 500 partitions.
+/// Shows a topic with at most 500 partitions. Requires DESCRIBE on the topic.
 #[cfg_attr(test, utoipa::path(get, path = "/topics/{topic}", params(("topic" = String, Path), PageQuery),
     responses((status = 200, body = TopicDetails))))]
 pub(super) async fn read(
@@ -128,7 +128,7 @@ fn partition_row(
     }
 }
 
-/// Lists the settings of a topic.
+/// Lists the settings of a topic. Requires DESCRIBE and `DESCRIBE_CONFIGS` on the topic.
 #[cfg_attr(test, utoipa::path(get, path = "/topics/{topic}/settings", params(("topic" = String, Path)),
     responses((status = 200, body = TopicSettings))))]
 pub(super) async fn settings(

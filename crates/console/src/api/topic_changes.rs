@@ -26,9 +26,9 @@ const APPLY_PAUSE: Duration = Duration::from_millis(10);
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct NewTopic {
     name: String,
-    /// The default of the cluster without it.
+    /// Defaults to the cluster's setting.
     partitions: Option<i32>,
-    /// The default of the cluster without it.
+    /// Defaults to the cluster's setting.
     replicas: Option<i16>,
     /// Values may have units, such as `7d` or `10GB`.
     #[serde(default)]
@@ -68,7 +68,7 @@ pub(super) struct Deletion {
     id: String,
 }
 
-/// Creates a topic.
+/// Creates a topic. Requires CREATE on the topic or the cluster.
 #[cfg_attr(test, utoipa::path(post, path = "/topics", request_body = NewTopic, responses((status = 204))))]
 pub(super) async fn create(caller: Changer, Body(new): Body<NewTopic>) -> Result<StatusCode> {
     check_name("the name", &new.name)?;
@@ -87,7 +87,7 @@ pub(super) async fn create(caller: Changer, Body(new): Body<NewTopic>) -> Result
     Ok(applied(&caller, |image| image.topic(name).is_some()).await)
 }
 
-/// Adds partitions to a topic, or changes its settings.
+/// Adds partitions to a topic, which requires ALTER, or changes its settings, which requires `ALTER_CONFIGS`.
 #[cfg_attr(test, utoipa::path(patch, path = "/topics/{topic}", params(("topic" = String, Path)), request_body = TopicChange,
     responses((status = 204))))]
 pub(super) async fn alter(
@@ -155,7 +155,7 @@ async fn configure(caller: &Changer, name: &str, changes: &[SettingChange]) -> R
     Ok(applied(caller, |image| is_same || has_changed(image)).await)
 }
 
-/// Deletes a topic with all its records.
+/// Deletes a topic with all its records. Requires DELETE on the topic.
 #[cfg_attr(test, utoipa::path(delete, path = "/topics/{topic}", params(("topic" = String, Path), Deletion),
     responses((status = 204))))]
 pub(super) async fn delete(
@@ -165,7 +165,7 @@ pub(super) async fn delete(
 ) -> Result<StatusCode> {
     let (name, id) = (name.as_str(), caller.topic(&name)?.id);
     if id.to_string() != deletion.id {
-        let message = format!("{name} has another id: it was deleted and created again");
+        let message = format!("{name} has a different id: it was deleted and created again");
         return Err(ApiError::changed(message));
     }
     caller

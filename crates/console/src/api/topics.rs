@@ -23,7 +23,7 @@ pub(super) const MAX_LISTED_GROUPS: usize = 3;
 pub(super) struct TopicQuery {
     /// Only names that contain this text.
     filter: Option<String>,
-    /// Also the topics that the servers use themselves.
+    /// Includes internal topics.
     internal: Option<bool>,
     sort: Option<TopicOrder>,
     /// Reverses the order.
@@ -34,7 +34,7 @@ pub(super) struct TopicQuery {
     limit: Option<usize>,
 }
 
-/// Names ascend. For all others the highest value is first.
+/// Names sort in ascending order, and all other columns in descending order.
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -54,7 +54,7 @@ pub(super) struct TopicList {
     page: Page,
 }
 
-/// A topic in numbers. A value is null while it is unknown.
+/// A summary of a topic. A value is null while it is unknown.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct TopicRow {
@@ -68,10 +68,10 @@ pub(super) struct TopicRow {
     health: PartitionHealth,
     /// Size of one copy of the partitions that have a leader.
     bytes: Option<Long>,
-    /// Offsets that can be read. Compaction and transactions make them more than the records.
+    /// The number of readable offsets. With compaction or transactions, it exceeds the number of records.
     offsets: Option<Long>,
     traffic: Option<Traffic>,
-    /// The time of the size, if a leader has not answered since.
+    /// The time of the size, if a leader has not responded since.
     old_since_ms: Option<Long>,
     /// The groups with offsets in it. The one with the oldest unread record is first.
     groups: Vec<Reader>,

@@ -40,7 +40,7 @@ pub(super) struct TransactionList {
     page: Page,
     /// Number of hanging transactions in the whole list.
     hanging: usize,
-    /// Whether transactions may be missing: a node is silent or has too many, or a coordinator is loading.
+    /// Whether transactions may be missing: a node is unreachable or has too many, or a coordinator is loading.
     is_incomplete: bool,
 }
 
@@ -51,7 +51,7 @@ struct TransactionRow {
     /// The transactional id; null if no coordinator has reported the transaction.
     id: Option<Arc<str>>,
     producer_id: Long,
-    /// In Kafka's words; null without `id`.
+    /// Kafka's name for the state; null without `id`.
     state: Option<String>,
     /// Its start by the coordinator's clock; null without `id`.
     start_ms: Option<Long>,
@@ -66,7 +66,7 @@ struct TransactionRow {
     /// The first ten groups whose next record is its first one in a partition.
     waiting_groups: Vec<Arc<str>>,
     waiting_count: usize,
-    /// The right that the user lacks for an abort, such as `ALTER on the cluster`.
+    /// The permission that the user lacks for an abort, such as `ALTER on the cluster`.
     missing_right: Option<&'static str>,
 }
 
@@ -79,14 +79,14 @@ struct TransactionPart {
     first_offset: Long,
 }
 
-/// The transaction to abort, with the values that tell it from later ones.
+/// The transaction to abort, with the values that distinguish it from later transactions.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) enum Abort {
     /// The coordinator aborts it in all its partitions, and fences its producer.
     Coordinated { id: String, start_ms: Long },
-    /// It gets a marker in its partition.
+    /// An abort marker is written to the partition of the hanging transaction.
     Hanging {
         topic: String,
         partition: i32,
@@ -94,7 +94,8 @@ pub(super) enum Abort {
     },
 }
 
-/// Lists the open transactions whose id the user may describe. Those without an id need READ on their topic.
+/// Lists the open transactions whose id the user may describe. Those without an id need READ on their topic. Each node reports up
+/// to 20,000 partitions.
 #[cfg_attr(test, utoipa::path(get, path = "/transactions", params(TransactionQuery), responses((status = 200, body = TransactionList))))]
 pub(super) async fn list(
     caller: Caller,
@@ -171,7 +172,8 @@ fn row(caller: &Caller, open: &Transaction) -> TransactionRow {
     }
 }
 
-/// Aborts a transaction. It is refused with 409 if the transaction has ended or begun to end.
+/// Aborts a transaction. Returns 409 if the transaction has ended or begun to end. Requires WRITE on the transactional id. A
+/// hanging transaction instead requires READ on its topic and ALTER on the cluster.
 #[cfg_attr(test, utoipa::path(post, path = "/transaction/abort", request_body = Abort, responses((status = 204))))]
 pub(super) async fn abort(caller: Changer, Body(abort): Body<Abort>) -> Result<StatusCode> {
     let _turn = caller.turn().await?;

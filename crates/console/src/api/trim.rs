@@ -23,7 +23,7 @@ const MAX_PARTITIONS: usize = 10_000;
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct TrimRequest {
     before: Before,
-    /// All partitions without it.
+    /// Defaults to all partitions.
     partitions: Option<BTreeSet<i32>>,
 }
 
@@ -77,7 +77,7 @@ pub(super) async fn plan(
     let topic = caller.topic(&name)?;
     if caller.node().has_policy(&topic, "compact") && !caller.node().has_policy(&topic, "delete") {
         return Err(ApiError::invalid(
-            "the cleanup.policy of this topic is compact alone, which deletes by key only",
+            "the cleanup.policy of this topic is compact, so records can be deleted only by key",
         ));
     }
     let partitions: Vec<_> = request.partitions.map_or_else(
@@ -173,14 +173,18 @@ async fn ends(caller: &Caller, topic: &TopicImage, partitions: &[i32]) -> Result
     }
     let positions: Vec<_> = partitions.iter().map(|at| ends_of(topic, *at)).collect();
     let answers = partitions.iter().zip(caller.ahead(&positions).await);
-    let silent =
-        |at| ApiError::unavailable(format!("the leader of {}-{at} does not answer", topic.name));
+    let silent = |at| {
+        ApiError::unavailable(format!(
+            "the leader of {}-{at} does not respond",
+            topic.name
+        ))
+    };
     answers
         .map(|(at, ends)| ends.ok_or_else(|| silent(at)))
         .collect()
 }
 
-/// Executes a plan. It is refused with 409 if a log no longer starts at the `from` of its cut.
+/// Deletes the records of a plan. Returns 409 if a log start offset no longer equals `from`. Requires DELETE on the topic.
 #[cfg_attr(test, utoipa::path(post, path = "/topics/{topic}/trim", params(("topic" = String, Path)), request_body = TrimPlan, responses((status = 204))))]
 pub(super) async fn execute(
     caller: Changer,
@@ -232,7 +236,7 @@ fn may_be_partial(error: ClientError) -> ClientError {
     match error.response_error() {
         Some(InvalidTopicException | PolicyViolation | TopicAuthorizationFailed) => error,
         _ => ClientError::Uncertain {
-            what: "some records may be deleted".to_owned(),
+            what: "some records may have been deleted".to_owned(),
             source: Box::new(error),
         },
     }

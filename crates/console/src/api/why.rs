@@ -43,13 +43,13 @@ struct QueueSummary {
     /// Partitions that these numbers may leave out.
     unknown_partitions: usize,
     blocker: Option<BlockingRecord>,
-    /// The topic for dead letters, if the caller sees it.
+    /// The dead-letter topic, if the caller sees it.
     letter_topic: Option<String>,
     /// Its records, including those of other groups.
     letter_topic_records: Option<Long>,
-    /// A topic for dead letters that an older release has stored. It has no effect until it is set again.
+    /// A dead-letter topic that an older release has stored. It has no effect until it is set again.
     inactive_letter_topic: Option<String>,
-    /// Empty without DESCRIBE_CONFIGS on the group.
+    /// Empty without `DESCRIBE_CONFIGS` on the group.
     settings: Vec<QueueSetting>,
 }
 
@@ -78,12 +78,14 @@ struct QueueSetting {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct LagCause {
-    /// Such as `no_members`.
+    /// Such as `no_members`. The manual's console page lists the common causes. Share groups also report `unreadable` (a read
+    /// failed), `letters_not_written` (writing dead letters failed), `locked` (a member holds the blocking record), `backoff` and
+    /// `delay` (the blocking record is not due), `not_due` (nearly all other records are not due) and `full_window`.
     kind: String,
     title: String,
     detail: String,
     remedy: String,
-    /// Numbers of one unit.
+    /// Labelled values for a bar chart, all in the same unit.
     bars: Vec<Bar>,
     /// The records that it is about.
     place: Option<CausePlace>,
@@ -106,7 +108,8 @@ struct CausePlace {
     key: Option<String>,
 }
 
-/// Finds the causes of a group's lag. Most need 15 s of repeated requests.
+/// Finds the causes of a group's lag in up to 10,000 partitions. Most causes require 15 s of repeated requests. A node watches up
+/// to 100 groups at a time. Requires DESCRIBE on the group, and READ on the topic to report keys.
 #[cfg_attr(test, utoipa::path(get, path = "/group/why", params(GroupId), responses((status = 200, body = Causes))))]
 pub(super) async fn read(caller: Caller, Params(group): Params<GroupId>) -> Result<Json<Causes>> {
     check_name("the group", &group.id)?;

@@ -23,7 +23,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size limit of a text that becomes a string of Kafka's protocol.
 const MAX_NAME_BYTES: usize = i16::MAX as usize;
 
-/// A 64-bit number as a string, because JavaScript rounds such numbers. Requests may also have a number.
+/// A 64-bit integer as a string, because JavaScript rounds such numbers. Requests may also use a JSON number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(value_type = String, pattern = "^-?[0-9]{1,19}$"))]
 pub(super) struct Long(pub(super) i64);
@@ -52,7 +52,7 @@ impl de::Visitor<'_> for LongVisitor {
     type Value = Long;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a whole number of 64 bits")
+        f.write_str("a 64-bit integer")
     }
 
     fn visit_i64<E: de::Error>(self, number: i64) -> Result<Long, E> {
@@ -70,7 +70,7 @@ impl de::Visitor<'_> for LongVisitor {
     }
 }
 
-/// The place of an answer's rows in the whole list.
+/// The position of a response's rows in the whole list.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct Page {
@@ -148,7 +148,7 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
         let Ok(Some(bytes)) = transfer::timeout(BODY_TIMEOUT, reading).await else {
             let (mib, seconds) = (MAX_BODY_BYTES >> 20, BODY_TIMEOUT.as_secs());
             return Err(ApiError::invalid(format!(
-                "the body must have at most {mib} MiB, and pause for at most {seconds} s"
+                "the request body must be at most {mib} MiB, and must not stall for more than {seconds} s"
             )));
         };
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);

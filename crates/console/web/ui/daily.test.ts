@@ -75,7 +75,7 @@ test("records are browsed, searched and saved", async () => {
   await shows(page, /100 records\. \d+ of 1,200 offsets are read, back to/);
   await button(page, "Continue").click();
   await shows(rows(page, "Records").nth(199), order(ORDERS - 200).value);
-  await addFilter(page, "Value has", "declined");
+  await addFilter(page, "Value contains", "declined");
   await shows(page, "24 records. All 1,200 offsets are read.");
   await addFilter(page, "Key is", "c-81707");
   await shows(page, "6 records. All 1,200 offsets are read.");
@@ -230,7 +230,7 @@ test("a topic is created, changed and deleted, also when answers are lost", asyn
   await page.getByLabel("Value", { exact: true }).fill("first\nsecond");
   await loseAnswer(page, "POST", /records$/, true);
   await button(page, "Produce").click();
-  await shows(page, "the topic has such a record now");
+  await shows(page, "the topic now contains a matching record");
   expect(await cluster.run(["consume", "returns", "--from", "beginning"])).toBe("first\nsecond\n");
 
   await page.getByRole("link", { name: "Partitions" }).click();
@@ -326,7 +326,7 @@ test("groups with any name have a page, and a command that runs", async () => {
     expect(JSON.parse(stdout).group).toBe(id);
   }
   await go(page, groupHref("line\nbreak"));
-  await shows(page.locator(".command"), "a name has control characters");
+  await shows(page.locator(".command"), "a name contains control characters");
   await go(page, "#/groups");
   await shows(page, "קבוצה");
   await check(page, "names");

@@ -52,11 +52,11 @@ test("a pasted Protobuf schema decodes values, and one that does not fit says wh
   const page = await open(url("#/topics/trees/records?record=0/0"));
   await shows(rows(page, "Records"), "0x0a01");
   await paste(page, "message Tree {");
-  await shows(page.getByRole("alert"), "This is no schema");
+  await shows(page.getByRole("alert"), "The schema is invalid");
   await page
     .getByLabel("Avro schema or .proto files")
     .fill('syntax = "proto3"; message Tree { string name = 1; repeated Tree children = 2; int64 id = 3; }');
-  await shows(page.locator("dialog"), "It fits 1 of 1 value in the newest records.");
+  await shows(page.locator("dialog"), "It decodes 1 of 1 value in the newest records.");
   await check(page, "schema");
   await button(page, "Save").click();
   await page.reload();

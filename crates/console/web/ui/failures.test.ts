@@ -95,7 +95,7 @@ test("without a majority the lists work, and changes are disabled with the reaso
   await shows(page.locator("h1"), "No controller has a majority.");
   await check(page, "no-controller");
   await go(page, "#/nodes/failover");
-  await shows(page, /no failure gets an event.*In sync in 0 of/s);
+  await shows(page, /failures are not recorded.*In sync in 0 of/s);
   await go(page, "#/topics");
   await shows(rows(page, "Topics"), "orders");
   expect(await button(page, "Create topic…").isDisabled()).toBe(true);
@@ -106,10 +106,10 @@ test("the page keeps its content while its node is away, and goes on afterwards"
   const page = await open(`${cluster.node(2).url}#/topics`);
   await shows(rows(page, "Topics"), "orders");
   await cluster.node(2).kill();
-  await shows(page, /Node 2 does not answer.*node 1 \(127\.0\.0\.1\), node 3.*orders/s);
+  await shows(page, /Node 2 does not respond.*node 1 \(127\.0\.0\.1\), node 3.*orders/s);
   await check(page, "node-lost");
   await cluster.run(["topic", "create", "meanwhile"]);
   await cluster.node(2).start();
   await shows(rows(page, "Topics"), "meanwhile");
-  await expect.poll(() => page.locator("main").innerText()).not.toContain("does not answer");
+  await expect.poll(() => page.locator("main").innerText()).not.toContain("does not respond");
 });

@@ -42,7 +42,7 @@ test("a killed node has a failover with its times, also on its own page afterwar
   await shows(
     page,
     new RegExp(
-      `Node ${victim} has been away.*Node ${victim} is gone.*Node ${victim} is marked as down.*takes node ${victim} out of service.*New leaders.*not yet.*of them new`,
+      `Node ${victim} has been down.*Node ${victim} has exited.*Node ${victim} is marked as down.*takes node ${victim} out of service.*New leaders.*not yet.*of them new`,
       "s",
     ),
   );
@@ -52,7 +52,7 @@ test("a killed node has a failover with its times, also on its own page afterwar
   expect(Number(away.new_leaders_ms) - killedMs).toBeLessThan(SESSION_MS);
   await cluster.node(victim).start();
   await expect.poll(async () => (await failover(witness, victim)).leads_ms).toBeTruthy();
-  await shows(page, new RegExp(`is in sync again.*Node ${victim} has started again.*Node ${victim} serves again`, "s"));
+  await shows(page, new RegExp(`is in sync again.*Node ${victim} has restarted.*Node ${victim} serves again`, "s"));
   await check(page, "failover");
   const own = await failover(victim, victim);
   expect([own.cause, own.moved]).toEqual(["node_ended", away.moved]);
@@ -110,7 +110,7 @@ test("a controller that starts again before it is fenced has a failover", async 
     .poll(async () => Number((await failover(1 + (victim % 3), victim))?.began_ms))
     .toBeGreaterThan(killedMs - SLACK_MS);
   const page = await open(`${cluster.node(1 + (victim % 3)).url}#/nodes/failover?node=${victim}`);
-  await shows(page, /is in sync again.*has started again.*Node \d serves again/s);
+  await shows(page, /is in sync again.*has restarted.*Node \d serves again/s);
 });
 
 test("a new page has the lag from before it opened", async () => {
@@ -150,7 +150,7 @@ test.runIf(IS_FULL)(
     const page = await open(cluster.node(1 + (first % 3)).url);
     await shows(
       page.locator(".plot").first(),
-      new RegExp(`Node ${first} (started at .*, so its earlier part is missing|recorded nothing)`),
+      new RegExp(`Node ${first} (started at .*, so its earlier data is missing|recorded nothing)`),
     );
     await check(page, "overview-gap");
   },

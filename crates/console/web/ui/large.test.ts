@@ -65,7 +65,7 @@ test.runIf(IS_FULL)("the lists are quick with 10,000 partitions and 1,000 groups
   await shows(page, /has no members and no lag.*1 to 100 of 10,000/s);
   await large.produce("wide", [{ key: "needle", value: "found" }]);
   await go(page, "#/topics/wide");
-  await shows(page, "Only the first 1,000 partitions are read");
+  await shows(page, "Only 1,000 partitions are read");
   await go(page, "#/topics/wide/records?key=needle");
   await shows(rows(page, "Records"), "found");
   await Promise.all(large.nodes.map((it) => it.kill()));
@@ -78,7 +78,7 @@ test.runIf(process.env.UI_OLD_DLOG)("the page names what a node of an older rele
   await mixed.addGroup("old-group", "old");
   const node = await mixed.add();
   const page = await open(node.url);
-  await shows(page, "Node 1 has a release without the console. Its groups, lag, sizes and traffic are missing");
+  await shows(page, "Node 1 runs a release without the console. Its groups, lag, sizes and traffic are missing");
   await check(page, "older-release");
   expect((await api<GroupList>(node, "groups")).missing_nodes).toEqual([1]);
   await go(page, "#/topics/old");
@@ -94,10 +94,10 @@ test.runIf(process.env.UI_OLD_DLOG)("the pages that ask all nodes name the older
   );
   const page = await open(node.url);
   for (const [fragment, text] of [
-    ["#/transactions", /Node 1 has a release without the console.*lacks the transactions there/],
+    ["#/transactions", /Node 1 runs a release without the console.*lacks the transactions there/],
     ["#/topics/both/timeline", /have no counts.*about 2 offsets.*It lacks 2 partitions/s],
-    ["#/group?id=old-group", /Node 1 has a release without the console.*has an older release/s],
-    ["#/", "Shaded: Node 1 has a release without the console"],
+    ["#/group?id=old-group", /Node 1 runs a release without the console.*has an older release/s],
+    ["#/", "Shaded: Node 1 runs a release without the console"],
   ] as const) {
     await go(page, fragment);
     await shows(page, text);

@@ -79,7 +79,7 @@ test("a user sees only its topics and groups, and the missing rights of its acti
   await acl("remove", "ann", "read", "--topic", "orders");
   await shows(page, "The records are not shown. Needs READ on the topic.");
   await acl("remove", "ann", "describe", "--topic", "orders");
-  await shows(page.getByRole("alert"), "User:ann lacks the right DESCRIBE");
+  await shows(page.getByRole("alert"), "User:ann lacks the permission DESCRIBE");
   await button(page, "Log out").click();
   await shows(page.locator("h1"), "Log in");
 });
@@ -99,7 +99,7 @@ test("a subject has the rights of its topic", async () => {
   expect(await page.locator("main").innerText()).not.toContain("payments");
   await button(page, "Delete…").click();
   await button(page, "Delete").click();
-  await shows(page.getByRole("alert"), "lacks the right DELETE");
+  await shows(page.getByRole("alert"), "lacks the permission DELETE");
   await acl("remove", "ann", "describe", "--topic", "orders");
 });
 

@@ -44,7 +44,7 @@ test("the first page also appears on a disk that is filling up, with the warning
 
 test("foreign hosts, origins and proxies get a 403 with the reason, but metrics do not", async () => {
   for (const path of ["", "api/v1/topics"]) {
-    expect(await ask(path, { host: "example.com" })).toMatch(/^403 .*Host names.*console\.hosts/s);
+    expect(await ask(path, { host: "example.com" })).toMatch(/^403 .*Host header is.*console\.hosts/s);
     expect(await ask(path, { origin: "http://127.0.0.1:1" })).toMatch(/^403 .*comes from the page/s);
     expect(await ask(path, { "x-forwarded-for": "192.0.2.1" })).toMatch(/^403 .*console\.access=open/s);
   }

@@ -48,7 +48,7 @@ test("a setting is changed for all nodes and for one, and the second of two user
   await page.getByLabel("Node", { exact: true }).selectOption("3");
   await shows(rows(page, "Settings"), /691200000 \(8 d\)\s+set for all nodes/);
   await go(page, "#/settings");
-  await shows(rows(page, "Settings"), /broker\.session\.timeout\.ms\s+30000 \(30 s\)\s+given at the start\s+2000/);
+  await shows(rows(page, "Settings"), /broker\.session\.timeout\.ms\s+30000 \(30 s\)\s+set at startup\s+2000/);
   await check(page, "settings");
 });
 

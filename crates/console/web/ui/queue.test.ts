@@ -34,15 +34,15 @@ test("the page and the command name the same records, and the key that blocks th
   const page = await open(url("#/group?id=jobs"));
   await shows(page.locator("[data-kind=backoff]"), "Records of jobs-0 wait for a retry");
   const facts = page.locator("dl.facts");
-  await shows(facts, /Waiting\s+4 · 1 not due · 3 behind their key\s+Locked\s+0\s+Dead\s+0 .* 1 letter in dlq\.jobs/);
+  await shows(facts, /Waiting\s+4 · 1 not due · 3 behind their key\s+Locked\s+0\s+Dead\s+0 .* 1 dead letter in dlq\.jobs/);
   await shows(facts, `Offset 1 of jobs-0, with the key ${key}, has failed in attempt 1`);
   await shows(page, /dlog\.share\.retry\.backoff\.ms\s+600000/);
   await check(page, "queue");
   const printed = await run("group why jobs");
   expect(printed).toContain("Offset 1 of jobs-0, with the key <b>c-7\\u{1b}, has failed in attempt 1");
-  expect(printed).toContain("4 waiting (1 not due, 3 behind their key), 0 locked, 0 without their dead letter");
+  expect(printed).toContain("4 waiting (1 not due, 3 behind their key), 0 locked, 0 waiting to be dead-lettered");
   expect(printed).toContain("Dead letters go to dlq.jobs, which has 1 record.");
-  await page.getByRole("link", { name: "1 letter in dlq.jobs" }).click();
+  await page.getByRole("link", { name: "1 dead letter in dlq.jobs" }).click();
   await expect.poll(() => rows(page, "Records").count()).toBe(1);
 });
 
@@ -53,7 +53,7 @@ test("delays that fill the window are no lack of members", async () => {
   const page = await open(url("#/group?id=later"));
   await shows(page.locator(".cause h3"), /^Records of later-0 wait for their delay\.\s+The window of later-0 is full\.$/);
   await shows(page.locator("dl.facts"), /Waiting\s+150 · 100 not due.*Offset 0 of later-0 is delayed for another \d+ min/s);
-  await shows(page, "takes 100 unfinished records. The group does not look at the 50 after them");
+  await shows(page, "holds at most 100 unfinished records. The 50 after them cannot be delivered yet");
   await check(page, "queue-delay");
 });
 
@@ -65,9 +65,9 @@ test("a letter that cannot be written shows its error", async () => {
   const page = await open(url("#/group?id=stuck"));
   await shows(
     page.locator(".cause"),
-    /^\s*Dead letters of stuck-0 cannot be written.*Writing 1 letter has failed: .*dlq\.stuck/s,
+    /^\s*Dead letters of stuck-0 cannot be written.*Writing 1 dead letter has failed: .*dlq\.stuck/s,
   );
-  await shows(page.locator("dl.facts"), /Waiting\s+0\s+Locked\s+0\s+Dead\s+1 without their letter/);
+  await shows(page.locator("dl.facts"), /Waiting\s+0\s+Locked\s+0\s+Dead\s+1 waiting to be dead-lettered/);
 });
 
 test("letters go back without their headers, and those without a copy take the original", async () => {
@@ -88,7 +88,7 @@ test("letters go back without their headers, and those without a copy take the o
   await button(page, "Send 5 to…").click();
   const dialog = page.getByRole("dialog");
   await shows(dialog, /3 records to mails.*1 record without a copy.*1 record with a wrong delay.*All other groups/s);
-  await shows(dialog, /original in mails is not available.*name no partition and offset/s);
+  await shows(dialog, /original in mails is not available.*specify no partition and offset/s);
   await check(page, "queue-send-back");
   await button(page, "Send").click();
   await shows(page, "3 records sent to mails.");

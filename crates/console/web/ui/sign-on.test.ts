@@ -61,7 +61,7 @@ test("a person with 200 groups returns to the page, sees the rules, and follows 
   provider.behaviour.claims = { groups: ["shop", ...Array.from({ length: 199 }, () => randomUUID())] };
   const page = await signIn();
   const second = await page.context().newPage();
-  await second.goto(`${teams.url}#/access/rights`);
+  await second.goto(`${teams.url}#/access/permissions`);
   await shows(second, "You are in 200 groups");
   await second.getByLabel("Name of the resource").fill("orders");
   await button(second, "Check").click();

@@ -28,7 +28,7 @@ impl Condition {
     pub fn action(&self, leads: usize) -> String {
         let action = match self.state {
             _ if self.is_fenced => {
-                "It is also fenced: it serves no clients until it answers the controller."
+                "It is also fenced: it serves no clients until it responds to the controller."
                     .to_owned()
             }
             State::Sick(_, reason) => {
@@ -63,7 +63,7 @@ fn explain(reason: NoVerdict) -> &'static str {
         NoVerdict::Alone => "there is no other node",
         NoVerdict::SwitchedOff => "dlog.degraded.auto is false",
         NoVerdict::Shared => "no other node is healthy",
-        NoVerdict::Undecided => "the controller has given no verdict",
+        NoVerdict::Undecided => "the controller has not decided yet",
     }
 }
 
@@ -76,7 +76,7 @@ pub fn headline(node: i32, sign: Sign) -> String {
         Sign::Unreachable => format!("Node {node} cannot be reached"),
         Sign::Link { peer } => format!("Node {node} has no link to node {peer}"),
         Sign::Full { .. } => format!("Node {node} has a full disk"),
-        _ => format!("Node {node} has the sign {}", sign.name()),
+        _ => format!("Node {node} shows the symptom {}", sign.name()),
     }
 }
 
@@ -84,7 +84,9 @@ pub fn headline(node: i32, sign: Sign) -> String {
 pub fn cause(node: i32, sign: Sign) -> String {
     let millis = |ms: u64| time(ms.saturating_mul(1000));
     let figures = match sign {
-        Sign::Stall { for_ms } => format!("a write or sync has not ended for {}", millis(for_ms)),
+        Sign::Stall { for_ms } => {
+            format!("a write or sync has been pending for {}", millis(for_ms))
+        }
         Sign::Blocked { for_ms } => format!("they have not run for {}", millis(for_ms)),
         Sign::Slow {
             sync_us,
@@ -97,7 +99,7 @@ pub fn cause(node: i32, sign: Sign) -> String {
             )
         }
         Sign::Slow { sync_us, .. } => format!("syncs take {}", time(sync_us)),
-        Sign::Unreachable => "most other nodes get no answer from its peer port".to_owned(),
+        Sign::Unreachable => "most other nodes get no response from its peer port".to_owned(),
         Sign::Full { free_bytes } => format!("{} MiB are free", free_bytes >> 20),
         _ => return headline(node, sign),
     };

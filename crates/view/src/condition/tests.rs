@@ -79,7 +79,7 @@ fn a_message_names_node_sign_figures_and_action() {
         0,
     );
     let expected =
-        "Node 1 has a stalled disk: a write or sync has not ended for 3.4 s. It is also fenced";
+        "Node 1 has a stalled disk: a write or sync has been pending for 3.4 s. It is also fenced";
     assert!(fenced.starts_with(expected), "{fenced}");
     assert_eq!(
         message(&[verdicts::set_demoted(1, true)], &[], 1),

@@ -38,7 +38,7 @@ pub(super) fn not_ready(facts: &Facts) -> Option<Cause> {
     let title = "The group is not ready, so its members have no tasks";
     let detail = "A topic of its topology is missing, or has the wrong number of partitions.";
     let remedy =
-        "The log of the application names the topic. Correct it, and start the application again.";
+        "The application's log shows which topic. Correct the topic and restart the application.";
     let cause = || Cause::new("not_ready", title.to_owned(), detail.to_owned(), remedy);
     facts.is_not_ready.then(cause)
 }
@@ -70,7 +70,7 @@ pub(super) fn no_members(facts: &Facts) -> Option<Cause> {
     if !facts.is_share {
         detail += &format!(" Its offsets have not moved for {}.", duration(still_ms));
     }
-    let remedy = "Start a consumer of this group. Programs that assign partitions themselves, such as Flink, are no members: check that they run and commit.";
+    let remedy = "Start a consumer of this group. Applications that assign partitions manually, such as Flink, do not count as members: check that they are running and committing offsets.";
     let cause = Cause::new(
         "no_members",
         "The group has no members".to_owned(),
@@ -134,7 +134,7 @@ pub(super) fn open_transaction(facts: &Facts) -> Option<Cause> {
         |id| format!("The transaction of {id}"),
     );
     let detail = format!(
-        "{name} has been open for {}. Readers of committed records wait at its first record.",
+        "{name} has been open for {}. Consumers with read_committed wait at its first record.",
         duration(blocker.age_ms)
     );
     let remedy = match blocker.is_hanging {
@@ -165,7 +165,7 @@ pub(super) fn lost_records(facts: &Facts) -> Option<Cause> {
     let first = found.first()?;
     let sum = found.iter().map(|it| lost(it)).fold(0, i64::saturating_add);
     let detail = format!(
-        "The group has missed {} in {}. Consumers continue as their auto.offset.reset says.",
+        "The group has missed {} in {}. Consumers continue according to auto.offset.reset.",
         count(sum, "offset"),
         partition_names(&found),
     );
@@ -212,11 +212,11 @@ pub(super) fn rebalances(facts: &Facts) -> Option<Cause> {
     );
     if !facts.changed_members.is_empty() {
         detail += &format!(
-            " These have joined or left: {}.",
+            " These members joined or left: {}.",
             names(&facts.changed_members)
         );
     }
-    let remedy = "If this was no deployment, see the logs of the consumers. They crash, or take longer than max.poll.interval.ms between two polls.";
+    let remedy = "Unless a deployment caused this, check the consumers' logs. They may be crashing, or taking longer than max.poll.interval.ms between two polls.";
     Some(Cause::new(
         "rebalances",
         "The group has rebalanced often".to_owned(),

@@ -212,12 +212,13 @@ fn slow_member(slow: &Reader<'_>, peers: &[&Reader<'_>]) -> Option<Cause> {
         slow.members.first()?.name()
     );
     let detail = format!(
-        "Only its lag does not fall. It gets {} records a second and reads {}. The others read {} each.",
+        "It is the only member whose lag is not falling. Its partitions receive {} records a second, and it reads {}. The others read {} each.",
         rate(slow.produced),
         rate(slow.consumed),
         rate(consumed),
     );
-    let remedy = "Check the processor, the memory and the network of that machine, and the services that it calls.";
+    let remedy =
+        "Check the CPU, memory and network of that machine, and the services that it calls.";
     let cause = Cause::new("slow_member", title, detail, remedy).at(slow.lagging.first()?);
     Some(Cause {
         bars: rate_bars(slow.produced, slow.consumed),
@@ -247,7 +248,7 @@ fn catching_up(facts: &Facts, falling: &[&Reader<'_>]) -> Option<Cause> {
             ),
         };
     let detail = format!(
-        "{} At this rate the lag ends in about {}.",
+        "{} At this rate the lag reaches zero in about {}.",
         rates_sentence(produced, consumed),
         duration((left_s * 1000.0) as i64),
     );

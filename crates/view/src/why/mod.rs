@@ -198,7 +198,7 @@ fn sentences(facts: &Facts) -> Vec<String> {
         && !all.iter().any(|it| facts.lags(it))
     {
         sentences.push(format!(
-            "The oldest of them is {} old. A group is behind from {} on.",
+            "The oldest of them is {} old. A group counts as behind once that age reaches {}.",
             duration(age_ms),
             duration(BEHIND_AFTER_MS),
         ));
@@ -230,7 +230,7 @@ fn sentences(facts: &Facts) -> Vec<String> {
     let beyond = all.iter().filter(|it| it.is_beyond_end()).count();
     if beyond > 0 {
         sentences.push(format!(
-            "Its offset is beyond the end of the log in {}. Consumers continue there as their auto.offset.reset says.",
+            "Its offset is beyond the end of the log in {}. Consumers continue there according to auto.offset.reset.",
             count(beyond, "partition")
         ));
     }

@@ -112,7 +112,7 @@ fn cause(facts: &Facts, obstacle: Obstacle, all: &[Found<'_>]) -> Option<Cause> 
     let blocker = window.blocker.as_ref();
     let mut sentences = Vec::from_iter(blocker.map(|it| describe(facts, partition, it)));
     if let (Obstacle::Letters, Some(error)) = (obstacle, &window.letter_error) {
-        let letters = count(window.letters, "letter");
+        let letters = count(window.letters, "dead letter");
         let error = error.trim_end_matches('.');
         sentences.push(format!("Writing {letters} has failed: {error}."));
     }
@@ -134,7 +134,7 @@ fn texts(obstacle: Obstacle, names: &str) -> (&'static str, String, &'static str
         Obstacle::Letters => (
             "letters_not_written",
             format!("Dead letters of {names} cannot be written"),
-            "Remove the error; the broker keeps trying. Resetting the group's errors.deadletterqueue.topic.name drops these records.",
+            "Fix the error; the broker keeps retrying. Resetting the group's errors.deadletterqueue.topic.name drops these records.",
         ),
         Obstacle::HotKey => (
             "hot_key",
@@ -144,7 +144,7 @@ fn texts(obstacle: Obstacle, names: &str) -> (&'static str, String, &'static str
         Obstacle::Locked => (
             "locked",
             format!("A locked record holds up {names}"),
-            "Look at the record, and at the member. Its lock ends after share.record.lock.duration.ms, unless the member renews it.",
+            "Inspect the record and the member. The lock expires after share.record.lock.duration.ms, unless the member renews it.",
         ),
         Obstacle::Backoff => (
             "backoff",
@@ -173,7 +173,7 @@ fn full_window(all: &[Found<'_>]) -> Option<Cause> {
         agree(all.len(), "is", "are"),
     );
     let detail = format!(
-        "The window of {} takes {}. The group does not look at the {} after them, whatever their key or delay is.",
+        "The window of {} holds at most {}. The {} after them cannot be delivered yet, regardless of their key or delay.",
         partition.name(),
         count(window.size, "unfinished record"),
         whole(partition.unread().saturating_sub(window.unfinished)),
@@ -202,7 +202,7 @@ fn bars(window: &ReportedWindow) -> Vec<(String, i64)> {
         ("locked", window.locked),
         ("not due", window.not_due),
         ("behind their key", window.behind_key),
-        ("without their letter", window.letters),
+        ("waiting to be dead-lettered", window.letters),
     ];
     let present = all.into_iter().filter(|it| it.1 > 0);
     present.map(|(label, n)| (label.to_owned(), n)).collect()
@@ -231,7 +231,7 @@ pub(super) fn describe(facts: &Facts, partition: &Partition, record: &HeldRecord
         }
         Hold::Backoff => format!("has failed in attempt {attempt}, and its backoff ends in {left}"),
         Hold::Delay => format!("is delayed for another {left}"),
-        Hold::Letter => "waits for its dead letter".to_owned(),
+        Hold::Letter => "waits to be dead-lettered".to_owned(),
         Hold::Storing => "waits until its new state is stored".to_owned(),
         Hold::Unknown => "is not finished".to_owned(),
     };

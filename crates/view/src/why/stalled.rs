@@ -136,7 +136,7 @@ fn hanging_member(readers: &[&Reader<'_>]) -> Option<Cause> {
         duration(IDLE_AFTER_MS),
         still(readers),
     );
-    let remedy = "A consumer that has ended stays a member for its session.timeout.ms. If it runs, it waits or takes this long for one poll: look at the next records, and at a thread dump.";
+    let remedy = "A consumer that has exited remains a member for session.timeout.ms. If it is still running, it is blocked or still processing one poll: inspect the next records and a thread dump.";
     of_members(
         "hanging_member",
         readers,
@@ -186,7 +186,7 @@ pub(super) fn not_begun(readers: &[&Reader<'_>]) -> Option<Cause> {
         count(waiting.len(), "partition")
     );
     let detail = format!(
-        "The lag leaves out up to {} in {}. So it can fall while the group gets further behind.",
+        "The lag leaves out up to {} in {}, so it can fall while the group gets further behind.",
         count(records.fold(0, i64::saturating_add), "record"),
         partition_names(&waiting),
     );

@@ -94,7 +94,7 @@ impl Queue {
             (due, key) => format!(" ({} not due, {} behind their key)", whole(due), whole(key)),
         };
         let mut sentences = vec![format!(
-            "Records: {} waiting{reasons}, {} locked, {} without their dead letter.",
+            "Records: {} waiting{reasons}, {} locked, {} waiting to be dead-lettered.",
             whole(self.waiting),
             whole(self.locked),
             whole(self.letters),

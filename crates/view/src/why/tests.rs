@@ -210,7 +210,7 @@ fn a_lack_of_members_and_of_partitions_are_told_apart() {
     let falling = why(&lagging(healthy(2, 6), None, 200)).causes;
     assert_eq!(
         falling[0].detail,
-        "600 records a second are produced, and 1,200 are consumed. At this rate the lag ends in about 8 min."
+        "600 records a second are produced, and 1,200 are consumed. At this rate the lag reaches zero in about 8 min."
     );
 }
 
@@ -476,7 +476,8 @@ fn a_gap_is_neither_unread_nor_a_rate() {
 fn a_group_with_young_unread_records_learns_why_it_is_not_behind() {
     let found = why(&healthy(1, 1));
     assert_eq!(found.verdict, Verdict::Healthy);
-    let expected = "The oldest of them is 3 s old. A group is behind from 60 s on.";
+    let expected =
+        "The oldest of them is 3 s old. A group counts as behind once that age reaches 60 s.";
     assert_eq!(found.facts[1], expected);
 }
 

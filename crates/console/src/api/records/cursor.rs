@@ -79,7 +79,8 @@ impl Cursor {
     pub(super) fn decode(text: &str) -> Result<Self> {
         let json = URL_SAFE_NO_PAD.decode(text).ok();
         let cursor = json.and_then(|json| serde_json::from_slice::<Self>(&json).ok());
-        let wrong = || ApiError::invalid("the cursor is not one that an answer had");
+        let wrong =
+            || ApiError::invalid("the cursor is invalid: use the cursor of the previous response");
         cursor.filter(Self::is_sound).ok_or_else(wrong)
     }
 

@@ -12,7 +12,7 @@ use super::{Place, unpacking};
 use crate::api::caller::Caller;
 use crate::api::error::{ApiError, Result};
 
-/// Schemas for records that the registry does not know. They win over the registry.
+/// Schemas for records that the registry does not know. They take precedence over the registry.
 #[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -25,9 +25,11 @@ pub(super) struct PastedSchemas {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct PastedSchema {
-    /// Avro schemas, `.proto` files, or a registry's answer with one of them. At most 1 MiB.
+    /// Avro schemas, `.proto` files, or a registry's response with one of them. At most 1 MiB. Put referenced schemas and
+    /// imported files after the first one; `google/protobuf` is built in. An Avro schema must be the writer's schema. Records may
+    /// start with a Confluent or Avro single-object prefix, whose id is not checked.
     text: String,
-    /// The Protobuf message. Without it: the one that a record names, or the first one.
+    /// The Protobuf message. Defaults to the message given in the record, or else the first message.
     message: Option<String>,
 }
 
@@ -120,7 +122,7 @@ impl Decoder {
             }),
             Err(cause) => match self.by_name(part, bytes, record, budget) {
                 Decoding::Plain | Decoding::Failed(_) => {
-                    Decoding::Failed(format!("it does not fit the pasted schema: {cause}"))
+                    Decoding::Failed(format!("it does not match the pasted schema: {cause}"))
                 }
                 decoded => decoded,
             },

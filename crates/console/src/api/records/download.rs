@@ -27,7 +27,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(in crate::api) struct DownloadQuery {
-    /// The value without it.
+    /// Defaults to the value.
     part: Option<Part>,
 }
 
@@ -61,7 +61,7 @@ impl AsRef<[u8]> for File {
     }
 }
 
-/// Downloads a record of at most 32 MiB. A node serves two downloads at a time.
+/// Downloads a record of at most 32 MiB. A node serves two downloads at a time. Requires READ on the topic.
 #[cfg_attr(test, utoipa::path(get, path = "/topics/{topic}/records/{partition}/{offset}",
     params(("topic" = String, Path), ("partition" = i32, Path), ("offset" = i64, Path), DownloadQuery),
     responses((status = 200, content_type = "application/octet-stream"))))]
@@ -73,7 +73,7 @@ pub(in crate::api) async fn download(
     send(&caller, at, query.part.unwrap_or_default(), None).await
 }
 
-/// Downloads a key or a value as JSON, or a record as a line of `dlog consume --json --decode`.
+/// Downloads a key or a value as JSON, or a record as a line of `dlog consume --json --decode`. Requires READ on the topic.
 #[cfg_attr(test, utoipa::path(post, path = "/topics/{topic}/records/{partition}/{offset}/decoded",
     params(("topic" = String, Path), ("partition" = i32, Path), ("offset" = i64, Path), DownloadQuery),
     request_body = DecodedDownload, responses((status = 200, content_type = "application/octet-stream"))))]
@@ -160,7 +160,7 @@ fn content(
             return Ok(decoded.json.into());
         }
         Decoding::Failed(reason) => reason,
-        Decoding::Plain => "it names no schema".to_owned(),
+        Decoding::Plain => "it contains no schema id".to_owned(),
     };
     decoder.check_available()?;
     Err(ApiError::invalid(format!(

@@ -19,9 +19,9 @@ const MAX_VERSIONS: usize = 10;
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) struct ChosenSchema {
     subject: String,
-    /// The latest one without it.
+    /// Defaults to the latest version.
     version: Option<i32>,
-    /// The Protobuf message; the first one without it.
+    /// The Protobuf message. Defaults to the first message.
     message: Option<String>,
 }
 
@@ -64,7 +64,7 @@ impl Encoder {
         let encoded = found.encode(json, message.filter(|name| !name.is_empty()));
         encoded.map_err(|cause| {
             ApiError::invalid(format!(
-                "the {} does not fit {}: {cause}",
+                "the {} does not match {}: {cause}",
                 part.name(),
                 chosen.subject
             ))

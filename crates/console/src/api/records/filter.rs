@@ -26,16 +26,19 @@ const MAX_PATH_NAMES: usize = 16;
 pub(super) struct Filter {
     pub(super) field: Field,
     /// The name of a header, or the path of a JSON field, such as `customer.id`, `items[0].price` or `items[*].sku`.
+    /// `$.customer.id`, `/customer/id`, `labels["a.b"]`, `items[-1]` and `items.length` are also supported.
     pub(super) name: Option<String>,
     pub(super) test: Test,
-    /// `is` compares numbers in JSON as they are written: `1.10` is not `1.1`. `equal` and the tests after it compare their values.
-    /// These tests are for headers and JSON fields, and a record without the field passes none.
+    /// `is` compares numbers in JSON as they are written: `1.10` is not `1.1`. `equal` and the tests after it compare their
+    /// values. These tests are for headers and JSON fields, and a record without the field passes none. Ordering tests against a
+    /// number also read numbers in strings; against other text they compare bytes. A header may also contain a big-endian integer
+    /// of 4 or 8 bytes.
     #[serde(default)]
     pub(super) text: String,
-    /// Whether `text` has the bytes as hex.
+    /// Whether `text` is hex-encoded.
     #[serde(default)]
     pub(super) is_hex: bool,
-    /// Whether upper and lower case are the same.
+    /// Whether the comparison ignores case.
     #[serde(default)]
     pub(super) ignores_case: bool,
 }
@@ -108,7 +111,7 @@ impl Matcher {
             let name = filter.name.as_deref();
             if name.is_some() != matches!(filter.field, Field::Header | Field::Json) {
                 return Err(ApiError::invalid(
-                    "filters of headers and JSON fields have a name, and others have none",
+                    "name is required in header and JSON field filters, and not allowed in other filters",
                 ));
             }
         }
@@ -167,7 +170,7 @@ impl Condition {
             (false, false) => filter.text.clone().into_bytes(),
             (false, true) => text::lowercase(filter.text.as_bytes()),
             (true, false) => text::from_hex(&filter.text).ok_or_else(|| {
-                ApiError::invalid("hex has pairs of the digits 0 to 9 and a to f")
+                ApiError::invalid("hex must consist of pairs of the digits 0 to 9 and a to f")
             })?,
             (true, true) => return Err(ApiError::invalid("a filter with hex cannot ignore case")),
         };

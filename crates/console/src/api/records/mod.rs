@@ -82,7 +82,7 @@ impl ReadLimits {
         match timeout_at(deadline, places.clone().acquire_owned()).await {
             Ok(Ok(place)) if self.wait_for_rate(deadline).await => Ok(Arc::new(place)),
             _ => Err(ApiError::busy(
-                "this node is reading records for other requests",
+                "this node is busy reading records for other requests",
             )),
         }
     }

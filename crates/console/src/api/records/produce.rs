@@ -32,13 +32,13 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(in crate::api) struct NewRecords {
-    /// At most 100, with 1 MiB together.
+    /// At most 100 records and 1 MiB in total.
     records: Vec<NewRecord>,
     partitioner: Option<KeyHash>,
 }
 
-/// The hash that chooses the partition of a key: that of Java, librdkafka or Sarama. Without it: `murmur2`, but a tombstone for a
-/// compacted topic goes to the partitions that have its key.
+/// The partitioner hash of Java, librdkafka or Sarama. By default `murmur2` is used, but a tombstone for a compacted topic goes
+/// to the partitions that contain its key. The search for them takes at most 10 s and requires READ.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -61,7 +61,7 @@ struct NewRecord {
     value_schema: Option<ChosenSchema>,
     #[serde(default)]
     headers: Vec<NewHeader>,
-    /// Without it the key decides.
+    /// By default, the key determines the partition.
     partition: Option<i32>,
 }
 
@@ -101,7 +101,8 @@ struct Ready {
     partition: Option<i32>,
 }
 
-/// Writes records with `acks=all`. A missing topic is created if the cluster does that for producers.
+/// Produces records with `acks=all`. A missing topic is created if automatic topic creation is enabled. Requires WRITE on the
+/// topic.
 #[cfg_attr(test, utoipa::path(post, path = "/topics/{topic}/records", params(("topic" = String, Path)),
     request_body = NewRecords, responses((status = 200, body = Produced))))]
 pub(in crate::api) async fn produce(
@@ -314,13 +315,13 @@ fn bytes_of(name: &str, text: Option<String>, hex: Option<String>) -> Result<Opt
         (None, Some(hex)) => hex,
         (Some(_), Some(_)) => {
             return Err(ApiError::invalid(format!(
-                "a record has {name} or {name}_hex, not both"
+                "a record may contain {name} or {name}_hex, not both"
             )));
         }
     };
     let bytes = from_hex(&hex).ok_or_else(|| {
         ApiError::invalid(format!(
-            "{name}_hex must have pairs of the digits 0 to 9 and a to f"
+            "{name}_hex must consist of pairs of the digits 0 to 9 and a to f"
         ))
     })?;
     Ok(Some(bytes.into()))

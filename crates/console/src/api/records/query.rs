@@ -26,16 +26,16 @@ use crate::api::wire::{Body, InPath, Long, check_count};
 /// Limit of records in an answer.
 const MAX_RECORDS: usize = 500;
 
-/// A query. To continue it, send it again with the `cursor` of its last answer.
+/// A query. To continue it, send it again with the `cursor` of its last response.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(in crate::api) struct RecordQuery {
     #[serde(default)]
     pub(super) order: Order,
-    /// At most 1,000. Without it: the first 1,000, and those that are likely for the key in `filters`.
+    /// At most 1,000. Defaults to the first 1,000, and those that are likely to contain the key in `filters`.
     partitions: Option<Vec<i32>>,
-    /// Searches a key in all partitions at once. Without it, the partitions that clients choose for the key are read first.
+    /// Searches for a key in all partitions at once. By default, the partitions that clients choose for the key are read first.
     #[serde(default)]
     any_partition: bool,
     /// The first offset in each partition. A live tail begins at the end without this and `from_ms`.
@@ -46,7 +46,7 @@ pub(in crate::api) struct RecordQuery {
     pub(super) from_ms: Option<Long>,
     /// Each partition ends before its first record of this time or later, Unix ms.
     pub(super) until_ms: Option<Long>,
-    /// A record must match all of them.
+    /// A record must match all filters. The limit is 16 filters, with 16 names in all JSON paths together.
     #[serde(default)]
     filters: Vec<Filter>,
     schemas: Option<PastedSchemas>,
@@ -63,7 +63,7 @@ pub(in crate::api) struct RecordQuery {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(in crate::api) struct RecordAnswer {
     records: Vec<Record>,
-    /// The offsets that this answer covers.
+    /// The offsets that this response covers.
     read: Vec<ReadRange>,
     gaps: Vec<Gap>,
     /// Null when the query is finished.
@@ -89,7 +89,8 @@ struct ReadRange {
     to: Long,
 }
 
-/// Reads records. A request ends after 500 records, 1 MiB of answer, 32 MiB of reading or 500 ms.
+/// Reads records. A request returns after 500 records, 1 MiB of results, 32 MiB of reading or 500 ms. A node runs four queries at
+/// a time; others wait for 1 s and then receive 429. Requires READ on the topic.
 #[cfg_attr(test, utoipa::path(post, path = "/topics/{topic}/records/query", params(("topic" = String, Path)),
     request_body = RecordQuery, responses((status = 200, body = RecordAnswer))))]
 pub(in crate::api) async fn query(
@@ -180,7 +181,7 @@ impl RecordQuery {
             check_count("partitions", named.len(), MAX_PARTITIONS)?;
             return match named.iter().find(|at| topic.partition(**at).is_none()) {
                 Some(at) => Err(ApiError::invalid(format!(
-                    "{} has {count} partitions, and none is {at}",
+                    "{} has {count} partitions, so partition {at} does not exist",
                     topic.name
                 ))),
                 None => Ok(named.iter().copied().collect()),
@@ -214,7 +215,7 @@ impl RecordQuery {
                 StatusCode::CONFLICT,
                 "changed",
                 message,
-                "Begin the query again.",
+                "Restart the query.",
             ));
         }
         if self.order == Order::Live {
@@ -252,7 +253,7 @@ fn answer(order: Order, mut cursor: Cursor, scan: Scan, later: Vec<Range>) -> Re
     let read = read.collect();
     let mut gaps = scan.gaps;
     cursor.has_failed |= gaps.iter().any(|gap| gap.reason == GapReason::Unavailable);
-    let silent = |at: &i32| Gap::unavailable(*at, "its leader does not answer".to_owned());
+    let silent = |at: &i32| Gap::unavailable(*at, "its leader does not respond".to_owned());
     gaps.extend(cursor.unknown.iter().map(silent));
     cursor.ranges = rest;
     cursor.ranges.extend(later);

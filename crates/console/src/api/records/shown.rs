@@ -36,12 +36,12 @@ pub(super) struct Record {
     /// The first 32.
     headers: Vec<RecordHeader>,
     header_count: usize,
-    /// Set if readers of committed records do not get the record.
+    /// Set if `read_committed` consumers do not receive the record.
     #[serde(skip_serializing_if = "Option::is_none")]
     uncommitted: Option<Uncommitted>,
 }
 
-/// The reason why readers of committed records do not get a record.
+/// The reason why `read_committed` consumers do not receive a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -63,13 +63,13 @@ struct RecordHeader {
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Preview {
-    /// The size of the whole.
+    /// The full size.
     bytes: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     text: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     hex: Option<String>,
-    /// Whether the whole is longer.
+    /// Whether the preview is truncated.
     is_cut: bool,
     /// Set for a key or a value that was decoded with a schema.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -84,10 +84,10 @@ struct Preview {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct DecodedPreview {
     format: DecodedFormat,
-    /// The id that the record names.
+    /// The schema id in the record.
     #[serde(skip_serializing_if = "Option::is_none")]
     schema_id: Option<i32>,
-    /// Whether the schema is one of the request.
+    /// Whether the schema was supplied in the request.
     is_pasted: bool,
     text: String,
     /// The size of the whole JSON.
@@ -253,7 +253,7 @@ fn push_pair(line: &mut Vec<u8>, key: Option<&[u8]>, value: Option<&[u8]>) -> Re
         if written.is_err() || line.len() > MAX_LINE_BYTES {
             let mib = MAX_LINE_BYTES >> 20;
             return Err(ApiError::invalid(format!(
-                "the record has more than {mib} MiB as JSON: download its key and its value"
+                "the record exceeds {mib} MiB as JSON: download its key and value separately"
             )));
         }
     }

@@ -110,7 +110,7 @@ async function exchange(method: string, path: string, options: Options): Promise
   }
   if (!answer || !body || !isFromNode(answer)) {
     isLost.value = true;
-    throw new Failure({ error: "lost", message: "the node did not answer", help: "" });
+    throw new Failure({ error: "lost", message: "the node did not respond", help: "" });
   }
   isLost.value = false;
   noteClockAndRelease(answer);

@@ -43,7 +43,8 @@ function Connected(): JSX.Element {
 
 function startText(failure: Failure): string {
   const { opened = "0", remaining = "0" } = failure.details.progress ?? {};
-  if (opened === "0" && remaining === "0") return "It reads its metadata, or waits for the other nodes. Its log has the details.";
+  if (opened === "0" && remaining === "0")
+    return "It is reading its metadata or waiting for the other nodes. Its log has the details.";
   return `It has opened ${counted(opened, "partition")}, and ${whole(remaining)} remain.`;
 }
 
@@ -95,13 +96,14 @@ function Banners({ failure }: { failure?: Failure }): JSX.Element {
         <Warning>
           {failure.code === "starting"
             ? `Node ${here} is starting. ${startText(failure)}`
-            : `Node ${here} ${failure.code === "stopping" ? "is stopping, or has left its cluster" : "does not answer"}.`}{" "}
-          The values below are old, and the page keeps trying. {names.length > 0 && `Also with a console: ${names.join(", ")}.`}
+            : `Node ${here} ${failure.code === "stopping" ? "is stopping, or has left its cluster" : "does not respond"}.`}{" "}
+          The values below are stale. The console keeps retrying.{" "}
+          {names.length > 0 && `The console is also available on ${names.join(", ")}.`}
         </Warning>
       )}
       {isOutdated.value && (
         <p class="note">
-          The node has another release than this page.{" "}
+          The node now runs a different release.{" "}
           <button type="button" class="link" onClick={() => location.reload()}>
             Reload the page
           </button>
@@ -144,7 +146,7 @@ function CommandBar(): JSX.Element {
   return (
     <footer class="command">
       <span class="dim">As a command</span>
-      <code class="grow cut">{line ?? "none: a name has control characters"}</code>
+      <code class="grow cut">{line ?? "none: a name contains control characters"}</code>
       {line && <Copy text={line} />}
     </footer>
   );

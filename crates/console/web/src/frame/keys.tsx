@@ -71,8 +71,8 @@ export function Keys(): JSX.Element | null {
 
 function More({ onClose }: { onClose: () => void }): JSX.Element {
   return (
-    <Dialog title="Choices and keys" onClose={onClose}>
-      <nav class="row wrap" aria-label="Further pages">
+    <Dialog title="Preferences and shortcuts" onClose={onClose}>
+      <nav class="row wrap" aria-label="Other pages">
         {minorPages().map(([page, title]) => (
           <a key={page} class="button" href={`#/${page}`} onClick={onClose}>
             {title}
@@ -88,9 +88,14 @@ function More({ onClose }: { onClose: () => void }): JSX.Element {
         <dd>
           <Pick label="Colours" options={THEMES} value={theme.value} onPick={(value) => (theme.value = value)} />
         </dd>
-        <dt>Single keys</dt>
+        <dt>Single-key shortcuts</dt>
         <dd>
-          <Pick label="Single keys" options={SWITCH} value={letterKeys.value} onPick={(value) => (letterKeys.value = value)} />
+          <Pick
+            label="Single-key shortcuts"
+            options={SWITCH}
+            value={letterKeys.value}
+            onPick={(value) => (letterKeys.value = value)}
+          />
         </dd>
       </dl>
       <dl class="facts minor">

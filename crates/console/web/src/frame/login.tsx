@@ -60,10 +60,10 @@ export function Login(): JSX.Element {
   };
   return (
     <main class="alone">
-      <Head title="Log in" facts="The console has the users and the rights of the cluster." />
+      <Head title="Log in" facts="The console uses the cluster's users and permissions." />
       {address && <SignOn address={address} />}
       <form class="panel" onSubmit={submit}>
-        <Pick label="Kind of login" options={KINDS} value={kind} onPick={setKind} />
+        <Pick label="Authentication method" options={KINDS} value={kind} onPick={setKind} />
         {kind === "password" && (
           <>
             <Field label="User">
@@ -75,7 +75,7 @@ export function Login(): JSX.Element {
           </>
         )}
         {kind === "token" && (
-          <Field label="Token" hint="A token of the cluster's identity provider. The session ends with it.">
+          <Field label="Token" hint="A token from the cluster's identity provider. The session ends when the token expires.">
             <input name="token" type="password" required autocomplete="off" />
           </Field>
         )}

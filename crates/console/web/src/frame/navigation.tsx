@@ -44,7 +44,7 @@ export function User(): JSX.Element {
     <span class="row dim">
       {is_read_only && <span class="chip">read only</span>}
       {user && (
-        <a href="#/access/rights">
+        <a href="#/access/permissions">
           <Name of={session.value?.person ?? user} />
         </a>
       )}
@@ -86,7 +86,7 @@ export function TopBar(): JSX.Element {
         <span class="grow minor">Search topics, groups and nodes</span>
       </button>
       <span class="row minor">
-        <span class={isLost.value ? "dim" : "live dim"}>{isLost.value ? "no answer" : "live"}</span>
+        <span class={isLost.value ? "dim" : "live dim"}>{isLost.value ? "no response" : "live"}</span>
         <ZonePick />
         <button type="button" class="plain" aria-label="Switch between light and dark" onClick={switchTheme}>
           <Icon name="theme" />

@@ -50,7 +50,7 @@ export function Search({ onClose }: { onClose: () => void }): JSX.Element {
             <small>{kind}</small>
           </a>
         ))}
-        {results.length === 0 && <p class="dim">No topic, group or node has this in its name.</p>}
+        {results.length === 0 && <p class="dim">No topic, group or node matches.</p>}
         {text.trim() && (
           <a class="open row" href={href(["follow"], { key: text.trim() })} onClick={onClose}>
             <span class="grow cut">

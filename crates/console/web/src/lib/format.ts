@@ -98,7 +98,8 @@ export function parsePairs(text: string, what: string): [string, string][] {
   const lines = text.split("\n").filter((line) => line.trim());
   return lines.map((line) => {
     const [, name, value] = /^\s*([^=]*?)\s*=\s*(.*?)\s*$/.exec(line) ?? [];
-    if (!name || value === undefined) throw new Error(`Write each ${what} as name=value. “${line.trim()}” is none.`);
+    if (!name || value === undefined)
+      throw new Error(`Write each ${what} as name=value. “${line.trim()}” is not in this format.`);
     return [name, value];
   });
 }

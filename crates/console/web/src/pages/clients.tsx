@@ -19,7 +19,7 @@ const COLUMNS: Column<ClientRow>[] = [
   { title: "Address", cell: (client) => <code>{client.address.replace(/:0$/, "")}</code> },
   { title: "Node", class: "minor", cell: (client) => client.node },
   { title: "User", cell: (client) => <Name of={client.user ?? "none"} /> },
-  { title: "Software", class: "key minor", cell: (client) => <Name of={client.software ?? "not named"} /> },
+  { title: "Software", class: "key minor", cell: (client) => <Name of={client.software ?? "not reported"} /> },
   { title: "Connected", class: "number minor", cell: (client) => durationText(client.connected_ms) },
   { title: "Sends", class: "number", cell: (client) => `${sizeText(client.bytes_in)}/s` },
   { title: "Receives", class: "number", cell: (client) => `${sizeText(client.bytes_out)}/s` },
@@ -49,7 +49,7 @@ export function ClientsTab({ name }: { name: string }): JSX.Element {
 function Clients({ list, empty }: { list: Polled<ClientList>; empty: string }): JSX.Element {
   return (
     <List what="clients" list={list}>
-      {list.data?.is_incomplete && <Warning>Connections may be missing: a node is silent, or has more than 1,000.</Warning>}
+      {list.data?.is_incomplete && <Warning>Connections may be missing: a node is unreachable, or has more than 1,000.</Warning>}
       <Table
         label="Clients"
         columns={COLUMNS}

@@ -21,10 +21,10 @@ const FAILOVERS = ["node_ended", "node_silent", "node_fenced", "node_stopping", 
 function textOf({ kind, node, controller, setting, count, topic_count }: EventRow): string {
   const [partitions, replicas, topics] = [counted(count, "partition"), counted(count, "replica"), counted(topic_count, "topic")];
   const texts: Record<string, string> = {
-    node_ended: `The process of node ${node} ended`,
-    node_silent: `Node ${node} stopped answering`,
+    node_ended: `The process of node ${node} exited`,
+    node_silent: `Node ${node} stopped responding`,
     node_started: `Node ${node} started`,
-    node_restarted: `Node ${node} started again before it was marked as down`,
+    node_restarted: `Node ${node} restarted before it was marked as down`,
     node_serves: `Node ${node} began to serve`,
     node_stopping: `Node ${node} began to stop`,
     node_fenced: `The controller${controller == null ? "" : `, node ${controller},`} marked node ${node} as down`,
@@ -33,7 +33,7 @@ function textOf({ kind, node, controller, setting, count, topic_count }: EventRo
     node_removed: `Node ${node} left the cluster`,
     controller_elected: "A new controller was elected",
     leaders_left: `${partitions} of node ${node} got a new leader`,
-    leaders_lost: `${partitions} of node ${node} had no leader any more`,
+    leaders_lost: `${partitions} of node ${node} went offline`,
     leaders_came: `Node ${node} became the leader of ${partitions}`,
     isr_shrank: `${replicas} of node ${node} fell out of sync`,
     isr_grew: `${replicas} of node ${node} caught up`,
@@ -120,7 +120,7 @@ export function EventsPage(): JSX.Element {
     <>
       <Head
         title={last ? `The last change was ${durationText(now() - Number(last.last_ms))} ago.` : "Events"}
-        facts="Similar changes within 5 s are one event. The log of the nodes names the users behind them."
+        facts="Similar changes within 5 s are merged into one event. The audit log shows who made each change."
       />
       <Frozen />
       <Failed action="Cannot list the events" failure={failure} />

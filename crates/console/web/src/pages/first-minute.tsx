@@ -31,7 +31,7 @@ export function FirstMinute({ totals }: { totals: Overview }): JSX.Element {
   return (
     <div class="first">
       <Head
-        title={topic ? "The first topic exists." : "The cluster runs, and has no topics yet."}
+        title={topic ? "The first topic exists." : "The cluster is running and has no topics yet."}
         facts={`Every Kafka client works with ${broker}. Records appear here when they arrive.`}
       />
       <Problems totals={totals} />

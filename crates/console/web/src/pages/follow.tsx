@@ -139,7 +139,7 @@ function Dots({ topics, found }: { topics: string[]; found: Found[] }): JSX.Elem
   const dot = ({ ms }: Found): string => `M${(((ms - fromMs) / Math.max(1, untilMs - fromMs)) * 100).toFixed(2)} 50h0`;
   return (
     <div class="item">
-      <div class="lanes" role="img" aria-label="The records by topic and time; the table below has them all">
+      <div class="lanes" role="img" aria-label="The records by topic and time; the table below lists them all">
         {topics.map((topic, at) => [
           <small key={`label ${topic}`} class="cut">
             {topic}
@@ -251,7 +251,7 @@ export function FollowPage(): JSX.Element {
       </Head>
       <div class="stack">
         <Form topics={topics} />
-        {leftOut > 0 && <Warning>{counted(leftOut, "further topic")} left out. Name the topics that you need.</Warning>}
+        {leftOut > 0 && <Warning>{counted(leftOut, "further topic")} left out. Enter the topics to search.</Warning>}
         {found.length > 0 && (
           <Panel>
             <Dots topics={withKey} found={found} />

@@ -41,7 +41,7 @@ export function DeleteGroupDialog({ group, onClose }: { group: GroupDetails; onC
       onConflict={() => setConflicts(conflicts + 1)}
       onClose={onClose}
     >
-      <Failed action="No plan" failure={failure} />
+      <Failed action="Cannot compute the plan" failure={failure} />
       {plan && (
         <p>
           This deletes{" "}
@@ -50,8 +50,8 @@ export function DeleteGroupDialog({ group, onClose }: { group: GroupDetails; onC
           </b>{" "}
           with its offsets in {counted(plan.page.total, "partition")}
           {plan.topics.length > 0 && ` of ${listed(plan.topics.slice(0, NAMED), plan.topics.length)}`}.
-          {plan.lag && ` It has ${counted(plan.lag.records, "unread record")}.`} A new consumer of this group begins where its
-          auto.offset.reset says.
+          {plan.lag && ` It has ${counted(plan.lag.records, "unread record")}.`} A new consumer of this group starts according to
+          auto.offset.reset.
         </p>
       )}
       {members > 0 && (
@@ -84,7 +84,7 @@ export function DeleteOffsetDialog({ id, row, onClose }: { id: string; row: Offs
       onConflict={() => setConflicts(conflicts + 1)}
       onClose={onClose}
     >
-      <Failed action="No plan" failure={failure} />
+      <Failed action="Cannot compute the plan" failure={failure} />
       {moves && committed == null && <p>The group has no offset there any more.</p>}
       {committed != null && (
         <p>
@@ -92,7 +92,7 @@ export function DeleteOffsetDialog({ id, row, onClose }: { id: string; row: Offs
           <b>
             <Num of={committed} />
           </b>{" "}
-          in {topic} · {partition}. The next consumer begins where its auto.offset.reset says.
+          in {topic} · {partition}. The next consumer starts according to auto.offset.reset.
         </p>
       )}
     </ChangeDialog>

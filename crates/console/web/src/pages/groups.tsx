@@ -46,7 +46,7 @@ export function GroupsPage(): JSX.Element {
     <>
       <Head
         title={totals ? `${count}, ${totals.groups_behind > 0 ? whole(totals.groups_behind) : "none"} behind.` : "Groups"}
-        facts="Lag is the age of the oldest unread record. A group is behind from one minute on."
+        facts="Lag is the age of the oldest unread record. A group counts as behind once its lag reaches one minute."
       />
       <GroupTable />
     </>

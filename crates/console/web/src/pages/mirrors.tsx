@@ -130,7 +130,7 @@ function PauseDialog({ name, isPause, onClose }: { name: string; isPause: boolea
   const prepare = (): Change => ({
     send: () => change("POST", "mirror/pause", { body: { name, is_paused: isPause } }),
     isMade: async () => (await read<MirrorList>("mirrors")).mirrors.some((it) => it.name === name && it.is_paused === isPause),
-    done: () => (isPause ? "The mirror is paused." : "The mirror copies again."),
+    done: () => (isPause ? "The mirror is paused." : "The mirror has resumed."),
   });
   const verb = isPause ? "Pause" : "Resume";
   const command = (): string | undefined => dlog(`mirror ${verb.toLowerCase()}`, [name]);
@@ -160,7 +160,7 @@ function CheckDialog({ name, onClose }: { name: string; onClose: () => void }): 
     <Dialog title="Checks before the cut-over" onClose={onClose}>
       <div>
         <Failed action="Cannot check the cut-over" failure={failure} />
-        {!plan && !failure && <p class="dim">Asking the source…</p>}
+        {!plan && !failure && <p class="dim">Querying the source…</p>}
         {plan && (
           <p class="note">
             The cut-over of {counted(plan.topic_count, "topic")} {plan.refusals.length > 0 ? "cannot" : "can"} begin.

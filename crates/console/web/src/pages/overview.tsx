@@ -46,7 +46,7 @@ function headline(totals: Overview): string {
   const { controller, health, problems } = totals;
   const down = problems.flatMap((it) => (it.kind === "node_down" ? [it.node] : []));
   const sick = problems.flatMap((it) => (it.kind === "node_condition" && it.condition.sign ? [it.node] : []));
-  const cause = nodesAre(down, "down") || nodesAre(sick, "working badly");
+  const cause = nodesAre(down, "down") || nodesAre(sick, "unhealthy");
   const effect =
     (controller == null && "No controller has a majority.") ||
     (health.without_leader > 0 && "Some partitions have no leader.") ||
@@ -55,7 +55,7 @@ function headline(totals: Overview): string {
     (health.under_replicated > 0 && "Some replicas are not in sync.") ||
     "All partitions are in sync.";
   const count = cause ? 0 : findingCount(totals);
-  return [cause, effect, count > 0 && `${counted(count, "thing")} need${count === 1 ? "s" : ""} attention.`]
+  return [cause, effect, count > 0 && `${counted(count, "problem")} need${count === 1 ? "s" : ""} attention.`]
     .filter(Boolean)
     .join(" ");
 }
@@ -85,7 +85,7 @@ function Cluster({ totals }: { totals: Overview }): JSX.Element {
               columns={columns}
               rows={totals.busiest}
               rowKey={(it) => it.name}
-              empty="You see no topics."
+              empty="No topics are visible to you."
             />
           </Panel>
         </div>

@@ -44,11 +44,11 @@ function finding(problem: Problem): Finding {
         "dlog cluster status prints the command that adds them.",
       );
     case "halted": {
-      const text = `Offloaded records cannot be read, and the disks fill. dlog remote status has the cause, and dlog remote repair ${problem.topic} mends it.`;
+      const text = `Offloaded records cannot be read, and the disks fill. dlog remote status shows the cause, and dlog remote repair ${problem.topic} repairs it.`;
       return { ...ofPartitions(problem, "halted tiered storage", ""), text, isBad: true };
     }
     case "lost_segments": {
-      const text = `Their objects are missing or damaged, and readers stop there. Bring them back, or run dlog remote forget ${problem.topic}.`;
+      const text = `Their objects are missing or damaged, and consumers stop there. Restore the objects, or run dlog remote forget ${problem.topic}.`;
       return { ...ofPartitions(problem, "lost offloaded records", ""), text, isBad: true };
     }
     case "mirror_stopped":
@@ -61,7 +61,7 @@ function finding(problem: Problem): Finding {
     case "node_down":
       return {
         title: `Node ${problem.node} is down.`,
-        text: `Start it again, or see its log. If it is gone for good, run dlog cluster remove ${problem.node}.`,
+        text: `Restart it, or check its log. If it is permanently lost, run dlog cluster remove ${problem.node}.`,
         target: href(["nodes", "failover"], { node: problem.node }),
         isBad: true,
       };
@@ -70,10 +70,10 @@ function finding(problem: Problem): Finding {
       return { title: `${cause}.`, text: runbook ? `${action} See ${runbook}.` : action, isBad: state === "sick" };
     }
     case "node_silent":
-      return { title: `Node ${problem.node} does not report its figures.`, text: "Its values are old or unknown." };
+      return { title: `Node ${problem.node} does not report its metrics.`, text: "Its values are stale or unknown." };
     case "older_release":
       return {
-        title: `Node ${problem.node} has a release without the console.`,
+        title: `Node ${problem.node} runs a release without the console.`,
         text: "Its groups, lag, sizes and traffic are missing until it is upgraded.",
       };
     case "disk": {
@@ -84,7 +84,7 @@ function finding(problem: Problem): Finding {
     case "offline_replicas":
       return {
         title: `Node ${problem.node} cannot use ${counted(problem.replicas, "replica")}.`,
-        text: "dlog cluster status has the reasons.",
+        text: "dlog cluster status shows the reasons.",
         isBad: true,
       };
     case "storage_faults":
@@ -143,7 +143,7 @@ export function Problems({ totals }: { totals: Overview }): JSX.Element | null {
           </div>
         );
       })}
-      {hidden > 0 && <footer class="dim">The lists of groups and nodes have {whole(hidden)} more.</footer>}
+      {hidden > 0 && <footer class="dim">The group and node lists show {whole(hidden)} more.</footer>}
     </Panel>
   );
 }

@@ -18,16 +18,16 @@ function Dead({ group, queue }: { group: string; queue: QueueSummary }): JSX.Ele
   const { letters, letter_topic: topic, letter_topic_records: records } = queue;
   return (
     <>
-      <Num of={letters} /> <span class="dim">without their letter</span>
+      <Num of={letters} /> <span class="dim">waiting to be dead-lettered</span>
       {topic != null && (
         <>
           {" · "}
           <a
             class="underlined"
             href={topicHref(topic, "records", { [`header.${QUEUE_PREFIX}group`]: group })}
-            title="Show this group's letters"
+            title="Show this group's dead letters"
           >
-            {records == null ? "letters" : counted(records, "letter")} in <Name of={topic} />
+            {records == null ? "dead letters" : counted(records, "dead letter")} in <Name of={topic} />
           </a>
         </>
       )}
@@ -96,7 +96,9 @@ export function QueueSettings({ queue: { settings } }: { queue: QueueSummary }):
         </p>
       ))}
       <footer class="dim">
-        {settings.length === 0 ? "They need DESCRIBE_CONFIGS on the group." : "The command dlog group config changes them."}
+        {settings.length === 0
+          ? "Viewing the settings requires DESCRIBE_CONFIGS on the group."
+          : "The command dlog group config changes them."}
       </footer>
     </Panel>
   );

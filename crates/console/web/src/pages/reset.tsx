@@ -95,7 +95,7 @@ export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; und
       isMade: async () => (await planOf(id, toSide(moves, "to"))).moves.every((move) => move.from === move.to),
       refused: () => void keepUndo(id, before),
       done: () =>
-        `${counted(moves.length, "offset")} ${undo ? "restored" : "reset"}.${isKept ? "" : " This browser forgets the old ones with this page."}`,
+        `${counted(moves.length, "offset")} ${undo ? "restored" : "reset"}.${isKept ? "" : " The old offsets are lost when you reload or close the tab."}`,
     };
   };
   const afterReset = new Map(undo?.moves.map((move) => [`${move.topic} ${move.partition}`, move.to]));
@@ -111,9 +111,11 @@ export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; und
       onClose={onClose}
     >
       {!undo && <Choices choice={choice} topics={group.topics} onChange={setChoice} />}
-      {hasCommitted && <Warning>The group has committed offsets since the reset. This new plan begins at those.</Warning>}
+      {hasCommitted && (
+        <Warning>The group has committed offsets since the reset. This plan starts from the current offsets.</Warning>
+      )}
       <div class="plan" aria-live="polite">
-        <Failed action="No plan" failure={failure} />
+        <Failed action="Cannot compute the plan" failure={failure} />
         {plan && <Plan plan={plan} />}
       </div>
       {members > 0 && (
@@ -140,7 +142,7 @@ function Choices({
   const fields: Partial<Record<Kind, [string, string, string]>> = {
     time: [`Time, ${zone.value}`, "For example 2026-12-26 13:45, or -10m for ten minutes ago.", "-10m"],
     offset: ["Offset", "The same in each partition.", "0"],
-    shift: ["Records", "A negative number goes back.", "-100"],
+    shift: ["Records", "A negative number rewinds.", "-100"],
   };
   const [label, hint] = fields[choice.kind] ?? [];
   return (
@@ -174,7 +176,7 @@ function Choices({
 }
 
 function Plan({ plan: { moves, skipped, repeated, adjusted } }: { plan: ResetPlan }): JSX.Element {
-  if (moves.length === 0) return <p>No partition fits these choices.</p>;
+  if (moves.length === 0) return <p>No partition matches this selection.</p>;
   const distance = (move: Move): number => Math.abs(Number(move.to ?? 0) - Number(move.from ?? 0));
   const shown = moves.toSorted((one, other) => distance(other) - distance(one)).slice(0, SHOWN_MOVES);
   const effects = [
@@ -184,7 +186,7 @@ function Plan({ plan: { moves, skipped, repeated, adjusted } }: { plan: ResetPla
   return (
     <>
       <p>
-        The group <b>{effects.filter(Boolean).join(" and ") || "keeps its place"}</b> in {counted(moves.length, "partition")}.
+        The group <b>{effects.filter(Boolean).join(" and ") || "keeps its position"}</b> in {counted(moves.length, "partition")}.
         {adjusted > 0 && ` In ${whole(adjusted)} of them the target is outside the log, so the plan takes its start or end.`}
       </p>
       <Table label="Plan" columns={MOVE_COLUMNS} rows={shown} rowKey={(move) => `${move.topic} ${move.partition}`} />

@@ -14,7 +14,7 @@ import { type Column, FilterInput, Table } from "../parts/table";
 import { SettingValue } from "../parts/values";
 
 const INTERVAL_MS = 10_000;
-const ORIGINS = { node: "set for this node", cluster: "set for all nodes", start: "given at the start", default: "default" };
+const ORIGINS = { node: "set for this node", cluster: "set for all nodes", start: "set at startup", default: "default" };
 
 const COLUMNS: Column<NodeSetting>[] = [
   { title: "Setting", class: "title", cell: (it) => <code>{it.name}</code> },
@@ -25,7 +25,7 @@ const COLUMNS: Column<NodeSetting>[] = [
   },
   { title: "Origin", cell: (it) => (it.origin === "default" ? ORIGINS.default : <b>{ORIGINS[it.origin]}</b>) },
   { title: "Default", class: "text minor", cell: (it) => <code>{it.default}</code> },
-  { title: "Meaning", class: "prose minor dim", cell: (it) => it.help },
+  { title: "Description", class: "prose minor dim", cell: (it) => it.help },
 ];
 
 function NodeChoice({ node }: { node: number | undefined }): JSX.Element {
@@ -72,7 +72,7 @@ export function SettingsPage(): JSX.Element {
     <>
       <Head
         title={data ? `Node ${data.node} has ${counted(own, "setting")} besides the defaults.` : "Settings"}
-        facts="A value for the node comes first, then one for all nodes, then the file, environment and flags of its start."
+        facts="A value set for this node overrides a value set for all nodes, which overrides the file, environment and flags."
       />
       <Failed action="Cannot show the settings" failure={failure} />
       <Panel tools={[<FilterInput key="filter" label="Filter settings" />, <NodeChoice key="node" node={data?.node} />]}>

@@ -48,7 +48,7 @@ export function CreateDialog({ onClose }: { onClose: () => void }): JSX.Element 
     });
   return (
     <ChangeDialog title="Create a topic" submit="Create" prepare={prepare} command={command} onClose={onClose}>
-      <Field label="Name" hint="Letters, digits, dots, hyphens and underscores.">
+      <Field label="Name" hint="Use a-z, A-Z, digits, dots, hyphens and underscores.">
         <input name="topic" required autocomplete="off" autocapitalize="none" />
       </Field>
       <div class="halves">
@@ -93,7 +93,8 @@ export function GrowDialog({ topic, onClose }: { topic: TopicDetails; onClose: (
         <input name="total" required inputmode="numeric" />
       </Field>
       <Warning>
-        This cannot be undone. Most keys get another partition, so their new records may be read before their old ones.
+        This cannot be undone. Most keys will map to a different partition, so their new records may be read before their old
+        ones.
       </Warning>
     </ChangeDialog>
   );
@@ -139,7 +140,7 @@ export function ConfirmTopic({ name, onConfirm }: ConfirmProps): JSX.Element {
         />
       </dl>
       {(clients?.is_incomplete || Boolean(groups?.missing_nodes.length)) && (
-        <Warning>A node has not answered, so these lists may lack some.</Warning>
+        <Warning>A node has not responded, so these lists may be incomplete.</Warning>
       )}
       <Field label="Type the name of the topic">
         <input autocomplete="off" autocapitalize="none" onInput={(event) => setTyped(event.currentTarget.value)} />

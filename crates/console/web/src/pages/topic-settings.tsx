@@ -34,7 +34,7 @@ export function SettingsTab({ topic: { name, missing_rights } }: { topic: TopicD
       cell: (setting) => <SettingValue name={setting.name} value={setting.value} />,
     },
     { title: "Origin", cell: (setting) => (setting.is_set ? <b>this topic</b> : "default") },
-    { title: "Meaning", class: "text minor dim", cell: (setting) => setting.help },
+    { title: "Description", class: "text minor dim", cell: (setting) => setting.help },
     {
       title: "Change",
       cell: (setting) => (

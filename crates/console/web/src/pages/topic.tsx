@@ -53,7 +53,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
         )}
       </Head>
       <Failed action="Cannot show the topic" failure={failure} />
-      {data && <Tabs label="Parts of the topic" tabs={TABS.map((it) => [it, topicHref(name, it.toLowerCase())])} current={tab} />}
+      {data && <Tabs label="Topic tabs" tabs={TABS.map((it) => [it, topicHref(name, it.toLowerCase())])} current={tab} />}
       {data && <Tab key={data.id} topic={data} tab={tab} />}
       {isProducing && <ProduceDialog topic={name} onClose={() => setIsProducing(false)} />}
       {isDeleting && <DeleteDialog name={name} shown={data} onClose={() => setIsDeleting(false)} />}

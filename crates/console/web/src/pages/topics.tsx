@@ -31,7 +31,7 @@ export const TOPIC_COLUMNS = {
     title: "Records",
     class: "number minor",
     cell: (topic) => (
-      <span title="Offsets that can be read. Compaction and transactions make them more than the records.">
+      <span title="The number of readable offsets. With compaction or transactions, it exceeds the number of records.">
         <Num of={topic.offsets} />
       </span>
     ),

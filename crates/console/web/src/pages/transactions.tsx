@@ -89,11 +89,11 @@ export function TransactionsPage(): JSX.Element {
     <>
       <Head
         title={list.data ? headline(list.data) : "Transactions"}
-        facts="Readers of committed records wait at the oldest open transaction of a partition. No coordinator will end a hanging one."
+        facts="Consumers with read_committed wait at the oldest open transaction of a partition. No coordinator will end a hanging one."
       />
       <OlderNodes effect="this list lacks the transactions there" />
       {list.data?.is_incomplete && olderNodes.value.length === 0 && (
-        <Warning>Transactions may be missing: a node is silent, is loading them, or has more than 20,000.</Warning>
+        <Warning>Transactions may be missing: a node is unreachable, is loading them, or has more than 20,000.</Warning>
       )}
       <List what="transactions" list={list}>
         <Table
@@ -134,7 +134,7 @@ function AbortDialog({ row, onClose }: { row: TransactionRow; onClose: () => voi
       : dlog("transaction terminate", [id]);
   return (
     <ChangeDialog title="Abort the transaction" submit="Abort" isDangerous prepare={prepare} command={command} onClose={onClose}>
-      <p>Readers of committed records will skip its records for good. It has been open for {durationText(row.age_ms)}.</p>
+      <p>Consumers with read_committed will skip its records permanently. It has been open for {durationText(row.age_ms)}.</p>
       <dl class="facts">
         <dt>Partitions</dt>
         <dd class="chips">
@@ -147,7 +147,7 @@ function AbortDialog({ row, onClose }: { row: TransactionRow; onClose: () => voi
       </dl>
       {id != null && (
         <Warning>
-          The producer of <Name of={id} /> is fenced. It gets an error, and has to start again.
+          The producer of <Name of={id} /> is fenced. It receives an error and must be restarted.
         </Warning>
       )}
     </ChangeDialog>

@@ -54,7 +54,7 @@ export function RetentionPlan({ topic, name, value }: { topic: string; name: str
         <>
           <p>
             This value deletes up to {name === "retention.bytes" && "about "}
-            <b>{offsetsOf(plan.cuts)}</b> in {counted(plan.cuts.length, "partition")}, also offloaded ones.
+            <b>{offsetsOf(plan.cuts)}</b> in {counted(plan.cuts.length, "partition")}, including offloaded records.
           </p>
           <Cuts cuts={plan.cuts} />
         </>
@@ -140,17 +140,17 @@ export function TrimDialog({ name, onClose }: { name: string; onClose: () => voi
         </Field>
       </div>
       <div aria-live="polite">
-        <Failed action="No plan" failure={failure} />
+        <Failed action="Cannot compute the plan" failure={failure} />
         {plan && cuts.length === 0 && <p>There are no such records.</p>}
         {cuts.length > 0 && (
           <>
             <p>
-              This deletes <b>{offsets}</b> in {counted(cuts.length, "partition")}, also unread ones. It cannot be undone.
-              {choice.kind === "time" && " Each partition keeps all from its first record of that time or later."}
+              This deletes <b>{offsets}</b> in {counted(cuts.length, "partition")}, including unread records. It cannot be undone.
+              {choice.kind === "time" && " Each partition keeps everything from its first record at or after that time."}
               {choice.kind === "end" && " Records that arrive meanwhile stay; the command would delete them too."}
             </p>
             {Boolean(plan?.emptied) && (
-              <Warning>This deletes all records of {counted(plan?.emptied ?? 0, "partition")}, also the newest.</Warning>
+              <Warning>This deletes all records of {counted(plan?.emptied ?? 0, "partition")}, including the newest.</Warning>
             )}
             <Cuts cuts={cuts} />
           </>

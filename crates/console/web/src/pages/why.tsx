@@ -73,12 +73,12 @@ export function Why({ found: { data, failure } }: { found: Polled<Causes> }): JS
       )}
       {!data.is_measuring && data.causes.length === 0 && (
         <p class="item">
-          <b>The cause is unknown.</b> No check fits these facts.
+          <b>The cause is unknown.</b> No known cause matches these facts.
         </p>
       )}
       <footer class="dim">
         {data.facts.join(" ")}
-        {failure && " These findings are old."}
+        {failure && " These findings are stale."}
       </footer>
     </Panel>
   );

@@ -148,11 +148,11 @@ export function ChangeDialog(props: ChangeProps): JSX.Element {
         <Command line={() => props.command?.(fieldsOf(form))} />
         <Failed action={`${props.submit} failed`} failure={failure} />
         <div role="status">
-          {step === "checking" && <Warning>The answer was lost. Reading the current state…</Warning>}
+          {step === "checking" && <Warning>The response was lost. Reading the current state…</Warning>}
           {step === "unknown" && (
-            <Warning>The answer was lost, and the current state cannot be read. The change may have been made.</Warning>
+            <Warning>The response was lost, and the current state cannot be read. The change may have been made.</Warning>
           )}
-          {step === "not made" && <Warning>The answer was lost, and the current state does not show the change.</Warning>}
+          {step === "not made" && <Warning>The response was lost, and the current state does not show the change.</Warning>}
         </div>
         <footer>
           <button type="button" onClick={props.onClose}>

@@ -163,7 +163,8 @@ export function Frozen(): JSX.Element | null {
   if (!overview.value || overview.value.controller != null) return null;
   return (
     <Warning>
-      No controller has a majority, so no failure gets an event or new leaders. The list of nodes shows which are down.
+      No controller has a majority, so failures are not recorded and no new leaders are elected. The list of nodes shows which are
+      down.
     </Warning>
   );
 }
@@ -174,7 +175,7 @@ export function OlderNodes({ effect }: { effect: string }): JSX.Element | null {
   if (nodes.length === 0) return null;
   return (
     <Warning>
-      {nodes.length === 1 ? `Node ${nodes[0]} has` : `Nodes ${nodes.join(", ")} have`} a release without the console. Until the
+      {nodes.length === 1 ? `Node ${nodes[0]} runs` : `Nodes ${nodes.join(", ")} run`} a release without the console. Until the
       upgrade, {effect}.
     </Warning>
   );

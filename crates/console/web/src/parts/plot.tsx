@@ -63,9 +63,7 @@ function area(run: [string, string][]): string {
 
 /** The switch between the time spans of all plots. A page has one. */
 export function SpanPick(): JSX.Element {
-  return (
-    <Pick label="Time of the plots" options={SPANS} value={historySpan.value} onPick={(span) => (historySpan.value = span)} />
-  );
+  return <Pick label="Time range" options={SPANS} value={historySpan.value} onPick={(span) => (historySpan.value = span)} />;
 }
 
 export function Sparkline({ points }: { points: Point[] }): JSX.Element {
@@ -86,9 +84,9 @@ function clock(ms: number | string): string {
 }
 
 function gapText({ node, reason, from_ms, until_ms }: HistoryGap): string {
-  const silence = olderNodes.value.includes(node) ? "has a release without the console" : "does not answer";
-  if (reason === "silent") return `Node ${node} ${silence}, so its part is missing.`;
-  if (reason === "started") return `Node ${node} started at ${clock(until_ms)}, so its earlier part is missing.`;
+  const silence = olderNodes.value.includes(node) ? "runs a release without the console" : "does not respond";
+  if (reason === "silent") return `Node ${node} ${silence}, so its data is missing.`;
+  if (reason === "started") return `Node ${node} started at ${clock(until_ms)}, so its earlier data is missing.`;
   return `Node ${node} recorded nothing from ${clock(from_ms)} to ${clock(until_ms)}.`;
 }
 

@@ -71,7 +71,7 @@ export function Acls(): JSX.Element {
   );
   const columns: Column<Acl>[] = [
     { title: "Principal", class: "title", cell: (acl) => <Name of={acl.principal} /> },
-    { title: "Right", cell: (acl) => `${acl.permission} ${acl.operation}` },
+    { title: "Permission", cell: (acl) => `${acl.permission} ${acl.operation}` },
     {
       title: "Resource",
       class: "wide",
@@ -189,12 +189,12 @@ export function Denials(): JSX.Element {
   const columns: Column<Denial>[] = [
     { title: "Principal", class: "title", cell: (denial) => <Name of={denial.principal} /> },
     {
-      title: "Missing right",
+      title: "Missing permission",
       class: "wide",
       cell: (denial) => [`${denial.operation} on ${denial.resource_type} `, <Name key="name" of={denial.name} />],
     },
     { title: "Host", class: "minor", cell: (denial) => denial.host },
-    { title: "Times", class: "number", cell: (denial) => whole(denial.count) },
+    { title: "Count", class: "number", cell: (denial) => whole(denial.count) },
     { title: "Last", class: "number", cell: (denial) => `${durationText(now() - Number(denial.last_ms))} ago` },
     { title: "Change", cell: allow },
   ];
@@ -202,7 +202,7 @@ export function Denials(): JSX.Element {
   return (
     <>
       {Boolean(list.data?.silent_nodes.length) && (
-        <Warning>Node {list.data?.silent_nodes.join(", ")} did not answer, so denials may be missing.</Warning>
+        <Warning>Node {list.data?.silent_nodes.join(", ")} did not respond, so denials may be missing.</Warning>
       )}
       <List what="denials" list={list}>
         <Table
@@ -211,7 +211,7 @@ export function Denials(): JSX.Element {
           rows={list.data?.denials ?? []}
           rowKey={key}
           source={list.source}
-          empty="No denial is listed. The nodes keep denials only since their start."
+          empty="No denial is listed. A node forgets its denials when it restarts."
         />
       </List>
       {allowed && <AddDialog start={allowed} onClose={() => setAllowed(undefined)} />}

@@ -40,7 +40,7 @@ function parseLimit(given: string): number | null {
 
 function target(name: string | null | undefined): JSX.Element | string {
   if (name == null) return "any";
-  return name === "" ? "each without its own" : <Name of={name} />;
+  return name === "" ? "default" : <Name of={name} />;
 }
 
 function quotaKey({ user, client_id, ip }: Quota): string {
@@ -124,7 +124,7 @@ function QuotaDialog({ quota, onClose }: { quota?: Quota; onClose: () => void })
         <Field label="Time, in percent of a thread" hint="Such as 50.">
           <input name="time" defaultValue={String(quota?.request_percentage ?? "")} />
         </Field>
-        <Field label="Partitions, per second" hint="Created and deleted ones.">
+        <Field label="Partitions, per second" hint="Counts created and deleted partitions.">
           <input name="partitions" defaultValue={String(quota?.controller_mutation_rate ?? "")} />
         </Field>
         {!quota && (
@@ -132,7 +132,7 @@ function QuotaDialog({ quota, onClose }: { quota?: Quota; onClose: () => void })
             <input name="ip" />
           </Field>
         )}
-        <Field label="New connections, per second" hint="The only limit of an address.">
+        <Field label="New connections, per second" hint="This is the only quota that applies to an address.">
           <input name="connections" defaultValue={String(quota?.connection_creation_rate ?? "")} />
         </Field>
       </div>

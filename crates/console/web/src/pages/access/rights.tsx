@@ -12,7 +12,7 @@ import { Name } from "../../parts/values";
 import { CHOICES } from "./acls";
 
 export function Rights(): JSX.Element {
-  useView("Rights", dlog("whoami"));
+  useView("Permissions", dlog("whoami"));
   const groups = session.value?.groups ?? [];
   return (
     <div class="rights">
@@ -22,7 +22,7 @@ export function Rights(): JSX.Element {
       <Panel title={`You are in ${counted(groups.length, "group")}`}>
         {groups.length === 0 ? (
           <p class="dim">
-            Groups come from the claim that dlog.oauthbearer.groups.claim names. For a sign-on, the provider must put it into the
+            Groups come from the claim set in dlog.oauthbearer.groups.claim. For single sign-on, the provider must put it into the
             ID token. Passwords and certificates have no groups.
           </p>
         ) : (
@@ -79,7 +79,7 @@ function Check(): JSX.Element {
             <Field label="Another user" hint="Empty for yourself.">
               <input name="user" autocapitalize="none" />
             </Field>
-            <Field label="Groups of that user" hint="One in each line.">
+            <Field label="Groups of that user" hint="One per line.">
               <textarea name="groups" rows={2} />
             </Field>
             <Field label="Address of that user" hint="Optional.">

@@ -68,7 +68,7 @@ function PasswordDialog({ user, onClose }: { user?: string; onClose: () => void 
       },
       // No request shows a password, and setting it twice does no harm.
       isMade: async () => !user && (await exists(body.user)),
-      done: () => (user ? `${user} has a new password.` : `The user ${body.user} is added. ACLs give it rights.`),
+      done: () => (user ? `${user} has a new password.` : `The user ${body.user} is added. Add ACLs to grant it permissions.`),
     };
   };
   return (
@@ -78,7 +78,7 @@ function PasswordDialog({ user, onClose }: { user?: string; onClose: () => void 
           <input name="user" required autocomplete="off" autocapitalize="none" />
         </Field>
       )}
-      <Field label="Password" hint={user && "The user's sessions in the console end. Open Kafka connections stay."}>
+      <Field label="Password" hint={user && "This ends the user's console sessions. Existing Kafka connections stay open."}>
         <input name="password" type="password" required autocomplete="new-password" />
       </Field>
     </ChangeDialog>
@@ -93,7 +93,7 @@ function RemoveDialog({ user, onClose }: { user: string; onClose: () => void }):
   });
   return (
     <ChangeDialog title={`Remove ${user}`} submit="Remove" isDangerous prepare={prepare} onClose={onClose}>
-      <p>The connections of this user end at once. Its ACLs stay.</p>
+      <p>The user's connections are closed immediately. The user's ACLs are kept.</p>
       {user === session.value?.user && <Warning>You are logged in as this user.</Warning>}
     </ChangeDialog>
   );

@@ -22,10 +22,10 @@ const KINDS = [
 ] as const;
 
 const BEGINNINGS: Record<string, [string, string]> = {
-  node_ended: ["is gone", "Its port refuses connections."],
-  node_silent: ["stops responding", "The controller got its last answer then."],
+  node_ended: ["has exited", "Its port refuses connections."],
+  node_silent: ["stops responding", "This is the time of its last response to the controller."],
   node_stopping: ["begins to stop", "It hands over its partitions."],
-  node_restarted: ["has started again", "The controller had not noticed its absence, so the time of its end is unknown."],
+  node_restarted: ["has restarted", "The controller had not noticed the outage, so the time of the failure is unknown."],
   node_fenced: ["is lost", "The time is unknown."],
 };
 
@@ -48,7 +48,7 @@ function stepsOf(it: FailoverSteps, own: NodePartitions | undefined): Step[] {
       atMs: it.fenced_ms,
     },
     it.moved > 0 && { title: "New leaders", text: `For ${counted(it.moved, "partition")}.`, atMs: it.new_leaders_ms },
-    it.started_ms != null && { title: `${node} has started again`, text: "It opens its logs.", atMs: it.started_ms },
+    it.started_ms != null && { title: `${node} has restarted`, text: "It opens its logs.", atMs: it.started_ms },
     it.removed_ms != null && { title: `${node} has left the cluster`, atMs: it.removed_ms },
     (isAway || it.serves_ms != null) && { title: `${node} serves again`, atMs: it.serves_ms },
     own !== undefined && {
@@ -67,9 +67,9 @@ function headline(it: FailoverSteps, own: NodePartitions | undefined): string {
   const since = (endMs: number): string => durationText(endMs - Number(it.began_ms));
   const isRestart = it.cause === "node_restarted";
   if (it.serves_ms == null)
-    return `Node ${it.node} ${it.started_ms == null && !isRestart ? `has been away for ${since(now())}` : "is starting"}.`;
+    return `Node ${it.node} ${it.started_ms == null && !isRestart ? `has been down for ${since(now())}` : "is starting"}.`;
   if (it.in_sync_ms == null) return `Node ${it.node} is catching up. ${Math.floor((own.in_sync / own.replicas) * 100)}% in sync.`;
-  return `Node ${it.node} ${isRestart ? "has restarted" : `was away for ${since(Number(it.serves_ms))}`}, and is in sync again.`;
+  return `Node ${it.node} ${isRestart ? "has restarted" : `was down for ${since(Number(it.serves_ms))}`}, and is in sync again.`;
 }
 
 function Steps({ steps }: { steps: Step[] }): JSX.Element {

@@ -71,7 +71,7 @@ export function DiskUse({ node: { id, disk } }: { node: NodeRow }): JSX.Element 
   const text = `${Math.round(part * 100)}% · ${sizeText(disk.free_bytes)} free`;
   return (
     <span class="row disk">
-      <progress class="grow" aria-label={`Used part of the disk of node ${id}`} value={part} />
+      <progress class="grow" aria-label={`Disk usage of node ${id}`} value={part} />
       {disk.is_filling_up ? <Flag isBad={disk.is_full}>{text}</Flag> : <span class="dim">{text}</span>}
     </span>
   );

@@ -114,7 +114,7 @@ export function MovesTab({ tabs }: { tabs: JSX.Element }): JSX.Element {
           rows={data?.moves ?? []}
           rowKey={(it) => `${it.topic} ${it.partition}`}
           source={source}
-          empty={data && "The tab Partitions of a topic moves single partitions."}
+          empty={data && "To reassign a partition, open the Partitions tab of its topic."}
         />
         {data && <Pager page={data.page} size={PAGE_ROWS} />}
       </Panel>
@@ -126,7 +126,7 @@ export function MovesTab({ tabs }: { tabs: JSX.Element }): JSX.Element {
 /** Reads `2, 3, 4`. No text cancels a move. */
 function parseNodes(text: string): number[] | null {
   const words = text.split(/[\s,;]+/).filter(Boolean);
-  if (words.some((word) => !/^\d{1,9}$/.test(word))) throw new Error("Write the ids of the nodes, such as 2, 3, 4.");
+  if (words.some((word) => !/^\d{1,9}$/.test(word))) throw new Error("Enter the node ids, such as 2, 3, 4.");
   return words.length === 0 ? null : words.map(Number);
 }
 
@@ -173,7 +173,7 @@ export function MoveDialog({
       onConflict={() => setConflicts(conflicts + 1)}
       onClose={onClose}
     >
-      <Failed action="No plan" failure={failure} />
+      <Failed action="Cannot compute the plan" failure={failure} />
       <p aria-live="polite">
         {plan && `Its replicas are on ${nodesText(plan.replicas)}${plan.is_moving ? ", and it is moving" : ""}.`}
         {plan?.bytes != null && ` Each new replica copies ${sizeText(plan.bytes)}.`}

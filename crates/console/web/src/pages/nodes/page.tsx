@@ -11,7 +11,7 @@ const TABS: [string, string][] = [
 ];
 
 export function NodesPage({ tab }: { tab: string }): JSX.Element {
-  const tabs = <Tabs label="Parts of the nodes" tabs={TABS} current={tab} />;
+  const tabs = <Tabs label="Node tabs" tabs={TABS} current={tab} />;
   if (tab === "moves") return <MovesTab tabs={tabs} />;
   return tab === "failover" ? <FailoverTab tabs={tabs} /> : <NodeTable tabs={tabs} />;
 }

@@ -79,7 +79,7 @@ export function RebalanceDialog({ onClose }: { onClose: () => void }): JSX.Eleme
       onConflict={() => setConflicts(conflicts + 1)}
       onClose={onClose}
     >
-      <Failed action="No plan" failure={failure} />
+      <Failed action="Cannot compute the plan" failure={failure} />
       {plan && (
         <p>
           {moves === 0 ? (

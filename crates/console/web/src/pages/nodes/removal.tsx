@@ -36,7 +36,7 @@ export function RemoveDialog({ node, onClose }: Props): JSX.Element {
       onConflict={() => setConflicts(conflicts + 1)}
       onClose={onClose}
     >
-      <Failed action="No plan" failure={failure} />
+      <Failed action="Cannot compute the plan" failure={failure} />
       {plan && <Plan node={node} plan={plan} />}
     </ChangeDialog>
   );
@@ -52,11 +52,13 @@ function Plan({ node, plan }: { node: number; plan: RemovalPlan }): JSX.Element 
       </p>
       {plan.only_copy_count > 0 && (
         <Warning>
-          It has the only copy of {listed(plan.only_copies, plan.only_copy_count)}. It must run until the removal has ended.
+          It has the only copy of {listed(plan.only_copies, plan.only_copy_count)}. It must run until the removal is complete.
         </Warning>
       )}
       {node === session.value?.node && (
-        <Warning>This node serves the page. Open the console of another node to see the removal end.</Warning>
+        <Warning>
+          This node serves the console that you are using. Open another node's console to watch the removal finish.
+        </Warning>
       )}
       {plan.refusal != null && <p class="note bad">The node cannot be removed now. {sentence(plan.refusal)}</p>}
     </>

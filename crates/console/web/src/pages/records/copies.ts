@@ -38,7 +38,7 @@ export function byTarget(copies: Copy[]): [string, Copy[]][] {
 function checkSize(record: ShownRecord): ShownRecord {
   if (bytesOf(record) <= MAX_BYTES) return record;
   throw new Error(
-    `Offset ${record.offset} has more than ${sizeText(MAX_BYTES)}. Save the results, and use dlog produce --input json.`,
+    `The record at offset ${record.offset} exceeds ${sizeText(MAX_BYTES)}. Save the results, and use dlog produce --input json.`,
   );
 }
 
@@ -69,7 +69,7 @@ async function firstBatch(topic: string, copies: Copy[]): Promise<NewRecord[]> {
 export async function sendCopies(topic: string, copies: Copy[], progress: Progress, partitioner?: KeyHash): Promise<void> {
   for (const { record, source, target, original, refusal } of copies) {
     const isBack = target === source?.topic;
-    if (isBack && refusal) throw new Error(`Offset ${record.offset} cannot go back to ${target}. ${refusal}`);
+    if (isBack && refusal) throw new Error(`Offset ${record.offset} cannot be sent back to ${target}. ${refusal}`);
     checkSize((isBack && original) || record);
   }
   const targets = byTarget(copies.filter((it) => !progress.sent.has(copyId(it))));

@@ -27,7 +27,7 @@ function useRecord(topic: string, id: string, listed: ShownRecord[]): { record?:
     if (state.record) return;
     const find = async (): Promise<ShownRecord> => {
       const [, partition, offset] = /^(\d+)\/(\d+)$/.exec(id) ?? [];
-      if (!offset) throw new Error("The address names no partition and offset.");
+      if (!offset) throw new Error("The URL contains no partition and offset.");
       return recordAt(topic, Number(partition), offset);
     };
     find().then(

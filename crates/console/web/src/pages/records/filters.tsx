@@ -16,12 +16,12 @@ import { filterOf, MAX_PARTITIONS, type Params } from "./query";
 
 /** By parameter: its title, and an example of its text. Without an example it has no text. */
 const KINDS = new Map<string, [string, string?]>([
-  ["value.has", ["Value has", "declined"]],
-  ["value.like", ["Value has, in any case", "müller"]],
+  ["value.has", ["Value contains", "declined"]],
+  ["value.like", ["Value contains, ignoring case", "müller"]],
   ["key", ["Key is", "c-81734"]],
   ["key.long", ["Key is the 64-bit integer", "81734"]],
   ["key.hex", ["Key is the hex", "00ff"]],
-  ["key.has", ["Key has", "c-81"]],
+  ["key.has", ["Key contains", "c-81"]],
   ["json", ["JSON field", "items[0].price>=10"]],
   ["header", ["Header", "trace-id=4bf92f"]],
   ["from", ["From time", "13:45 or -10m"]],

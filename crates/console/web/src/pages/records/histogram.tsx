@@ -33,7 +33,7 @@ export function Histogram({
   const isRead = (at: number): boolean =>
     answer.cursor === null || (query.order === "oldest" ? edgeMs(data, at) <= reachedMs : edgeMs(data, at + 1) > reachedMs);
   const matched = new Set(query.filters?.length ? records.map((it) => Math.max(0, bucketOf(data, Number(it.timestamp_ms)))) : []);
-  const summary = `Records by time. ${Math.floor(done * 100)}% are read, and blue bars have matches.`;
+  const summary = `Records by time. ${Math.floor(done * 100)}% are read, and blue bars contain matches.`;
   return (
     <div class="scanned">
       <svg class="histogram" viewBox="0 0 100 100" preserveAspectRatio="none" role="img" aria-label={summary}>

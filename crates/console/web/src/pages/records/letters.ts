@@ -29,12 +29,14 @@ function isEmpty({ key, value }: ShownRecord): boolean {
 
 async function originalOf({ topic, partition, queue }: Source): Promise<ShownRecord> {
   if (partition === undefined || queue?.offset === undefined)
-    throw new Error("It has no copy, and its headers name no partition and offset.");
+    throw new Error("It contains no copy of the record, and its headers specify no partition and offset.");
   const original = await recordAt(topic, partition, queue.offset).catch((error) => {
-    throw new Error(`It has no copy, and its original in ${topic} is not available. ${sentence(Failure.of(error).message)}`);
+    throw new Error(
+      `It contains no copy of the record, and the original in ${topic} is not available. ${sentence(Failure.of(error).message)}`,
+    );
   });
   if (isEmpty(original) && sourceOf(original.headers)?.queue)
-    throw new Error(`Its original is a letter without a copy. Send that one back from ${topic}.`);
+    throw new Error(`Its original is itself a dead letter without a copy. Send that one back from ${topic}.`);
   return original;
 }
 
@@ -42,7 +44,9 @@ async function delayHeaderOf(group: string): Promise<string> {
   const found = await readIfExists<Causes>("group/why", { id: group });
   const setting = found?.queue?.settings.find(({ name }) => name === "dlog.share.delay.header");
   if (setting) return setting.value;
-  throw new Error("Its delay header is wrong. The name of that header needs the group, and DESCRIBE_CONFIGS on it.");
+  throw new Error(
+    "Its delay header is invalid. To look up that header's name, the console needs the group and DESCRIBE_CONFIGS on it.",
+  );
 }
 
 /** Completes the letter of a share group. */

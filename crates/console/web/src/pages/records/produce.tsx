@@ -103,7 +103,7 @@ function writing(topic: string, record: NewRecord, partitioner?: KeyHash): Chang
     isMade: () => isWritten(topic, record, sentMs),
     done: () => {
       written.value++;
-      if (!produced) return "The answer was lost, but the topic has such a record now.";
+      if (!produced) return "The response was lost, but the topic now contains a matching record.";
       const places = produced.batches.map(({ partition, offset }) => `partition ${partition}, offset ${offset}`);
       return withWarning(`The record is written to ${places.join(" and to ")}.`, produced.warning);
     },
@@ -154,7 +154,7 @@ export function ProduceDialog(props: Props): JSX.Element | null {
     <Dialog title={`Produce to ${props.topic}`} onClose={props.onClose}>
       <div>
         <Failed action="Cannot read the record's schema" failure={failure} />
-        {failure.isTemporary && "The page keeps trying."}
+        {failure.isTemporary && "The console keeps retrying."}
       </div>
     </Dialog>
   );
@@ -201,7 +201,7 @@ function ProduceForm({ topic, like, subjects, starts, failure, onClose }: Props 
         <Field label="Headers" hint="name=value, one on each line.">
           <textarea name="headers" rows={2} defaultValue={headerLines} />
         </Field>
-        <Field label="Partition" hint="Without it the key decides.">
+        <Field label="Partition" hint="By default, the key determines the partition.">
           <input
             name="partition"
             inputmode="numeric"
@@ -212,10 +212,10 @@ function ProduceForm({ topic, like, subjects, starts, failure, onClose }: Props 
       </div>
       {!partition.trim() && drafts.key.form !== "null" && (
         <Field
-          label="Placement"
-          hint="By default as Java does it. A tombstone for a compacted topic goes to the partitions that have its key."
+          label="Partitioner"
+          hint="The default matches the Java client. A tombstone for a compacted topic goes to the partitions that contain its key."
         >
-          <select name="hash" aria-label="Placement">
+          <select name="hash" aria-label="Partitioner">
             <KeyHashOptions />
           </select>
         </Field>

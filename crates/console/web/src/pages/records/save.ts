@@ -91,7 +91,7 @@ export async function saveRecords(topic: string, records: ShownRecord[]): Promis
   const parts = records.flatMap(({ key, value }) => [key, value, key?.decoded, value?.decoded]);
   const bytes = parts.reduce((sum, part) => sum + (part?.bytes ?? 0), 0);
   if (bytes > MAX_BYTES) {
-    const message = `the records have ${sizeText(bytes)}, and the limit is ${sizeText(MAX_BYTES)}`;
+    const message = `the records total ${sizeText(bytes)}, and the limit is ${sizeText(MAX_BYTES)}`;
     throw new Failure({ error: "invalid", message, help: "Use the command at the bottom of the page." });
   }
   const lines: BlobPart[] = [];

@@ -42,14 +42,14 @@ export function SchemaButton(props: Props): JSX.Element {
 
 /** Says how a schema fits the newest records. The node refuses a wrong schema. */
 async function trial(topic: string, part: PartName, schema: Schema, signal: AbortSignal): Promise<string> {
-  if (!schema.text.trim()) return "Without a pasted schema, the registry decodes the records that name one of its schemas.";
+  if (!schema.text.trim()) return "Without a pasted schema, the registry decodes the records that refer to one of its schemas.";
   const body: RecordQuery = { order: "newest", limit: TRIED, schemas: { [part]: forQuery(schema) } };
   const { records } = await read<RecordAnswer>(topicPath(topic, "/records/query"), { body, signal });
   const tried = records.flatMap((record) => record[part] ?? []);
   const fitting = tried.filter((it) => it.decoded?.is_pasted);
   const problem = tried.find((it) => it.problem)?.problem;
-  const reason = problem ? ` The first other one does not fit: ${problem}` : "";
-  return sentence(`It fits ${fitting.length} of ${counted(tried.length, part)} in the newest records.${reason}`);
+  const reason = problem ? ` First mismatch: ${problem}` : "";
+  return sentence(`It decodes ${fitting.length} of ${counted(tried.length, part)} in the newest records.${reason}`);
 }
 
 interface FormProps extends Props {
@@ -65,7 +65,8 @@ function SchemaForm({ topic, part, onPick, onClose }: FormProps): JSX.Element {
   const isWrong = failure?.code === "invalid";
   const save = (event: SubmitEvent): void => {
     event.preventDefault();
-    if (!setSchema(topic, part, isEmpty ? undefined : schema)) notice.value = "This browser forgets the schema with this page.";
+    if (!setSchema(topic, part, isEmpty ? undefined : schema))
+      notice.value = "This browser cannot store the schema, so it is lost when you reload or close the tab.";
     onClose();
   };
   return (
@@ -83,7 +84,7 @@ function SchemaForm({ topic, part, onPick, onClose }: FormProps): JSX.Element {
         />
       </Field>
       {!/^\s*($|[["]|\{(?!.*"schemaType"))/s.test(schema.text) && (
-        <Field label="Message" hint="Empty for the first one, or the one that the prefix of a record names.">
+        <Field label="Message" hint="Defaults to the message given in the record's prefix, or else the first message.">
           <input
             autocomplete="off"
             value={schema.message}
@@ -91,7 +92,7 @@ function SchemaForm({ topic, part, onPick, onClose }: FormProps): JSX.Element {
           />
         </Field>
       )}
-      <Failed action={isWrong ? "This is no schema" : "Cannot try the schema"} failure={failure} />
+      <Failed action={isWrong ? "The schema is invalid" : "Cannot try the schema"} failure={failure} />
       {!failure && <p role="status">{plan ?? "Trying the schema…"}</p>}
       <footer>
         <button type="button" onClick={onClose}>

@@ -72,23 +72,23 @@ function Sources({ letters }: { letters: Letter[] }): JSX.Element {
             {counted(own.length, "record")} to <b class="name">{target}</b>
           </p>
         ))}
-        {copies.length === 0 && <p>No record can go back.</p>}
+        {copies.length === 0 && <p>No record can be sent back.</p>}
         {originals > 0 && <p class="dim">Read from the source offset: {counted(originals, "record")} without a copy.</p>}
         {delays > 0 && <p class="dim">Sent without the delay header: {counted(delays, "record")} with a wrong delay.</p>}
       </div>
       {copies.length > 0 && <Warning>All other groups that read the source topic will read these records again.</Warning>}
-      {unknown > 0 && <Warning>This leaves out {counted(unknown, "record")} whose headers name no source.</Warning>}
+      {unknown > 0 && <Warning>This leaves out {counted(unknown, "record")} whose headers specify no source.</Warning>}
       {refusals.slice(0, MAX_REFUSALS).map((refusal) => (
         <Warning key={refusal}>
           This leaves out{" "}
           {counted(
             count((it) => it.refusal === refusal),
-            "letter",
+            "dead letter",
           )}
           . <bdi>{refusal}</bdi>
         </Warning>
       ))}
-      {refusals.length > MAX_REFUSALS && <Warning>It leaves out further letters, too.</Warning>}
+      {refusals.length > MAX_REFUSALS && <Warning>Other dead letters are also left out.</Warning>}
     </>
   );
 }
@@ -106,10 +106,10 @@ function SendForm({ topic, title, letters, progress, onDone, onClose }: FormProp
   const [sentCount, setSentCount] = useState(0);
   const prepare = (given: (name: string) => string): Change => {
     const copies = copiesOf(letters, given("partition"), way === "topic" ? given("topic").trim() : undefined);
-    if (copies.length === 0) throw new Error("No record can go back to its source.");
+    if (copies.length === 0) throw new Error("No record can be sent back to its source.");
     return {
       send: () => sendCopies(topic, copies, progress, hashOf(given("partition"))).finally(() => setSentCount(progress.sent.size)),
-      isMade: () => Promise.reject(new Error("A copy cannot be told from an equal record.")),
+      isMade: () => Promise.reject(new Error("A copy cannot be distinguished from an identical record.")),
       done: () => {
         if (copies.some((it) => it.target === topic)) written.value++;
         onDone();
@@ -133,17 +133,17 @@ function SendForm({ topic, title, letters, progress, onDone, onClose }: FormProp
       )}
       <Field label="Partition">
         <select key={way} name="partition">
-          {way === "back" && <option value="source">The original one, if a header names it</option>}
+          {way === "back" && <option value="source">The original one, if a header specifies it</option>}
           <KeyHashOptions />
           <option value="same">The same number as here</option>
         </select>
       </Field>
       <small>
-        The copies have the same keys, values and headers, and a new time. The originals stay.
-        {hasSources && " A copy for its source loses __dlq.errors.* and Spring's retry headers."}
+        The copies have the same keys, values and headers, and a new timestamp. The originals are kept.
+        {hasSources && " A copy sent back to its source topic loses __dlq.errors.* and Spring's retry headers."}
       </small>
       {letters.some((it) => (it.original ?? it.record).uncommitted) && (
-        <Warning>Some records are not committed. All readers get their copies.</Warning>
+        <Warning>Some records are not committed. Their copies will be visible to all consumers.</Warning>
       )}
       {sentCount > 0 && (
         <Warning>

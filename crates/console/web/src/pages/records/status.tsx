@@ -82,7 +82,7 @@ export function Status({ reader, order, params, children }: Props): JSX.Element 
         <p class="grow dim">
           <b>{answer ? `${counted(count, "record")}${isLive ? " received" : ""}.` : isReading && "Reading…"}</b>{" "}
           {answer && progressText(answer, order)}
-          {count > MAX_ROWS && ` The page keeps the last ${whole(MAX_ROWS)}.`}
+          {count > MAX_ROWS && ` The console keeps the last ${whole(MAX_ROWS)}.`}
           {answer && <LeftOut answer={answer} params={params} />}
         </p>
         {isLive && Number(answer?.remaining) > FAR_BEHIND && (

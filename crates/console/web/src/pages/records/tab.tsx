@@ -41,7 +41,7 @@ export function RecordsTab({ topic }: { topic: TopicDetails }): JSX.Element {
     <>
       <Filters params={params} />
       {query instanceof Failure ? (
-        <Failed action="The address has a wrong filter" failure={query} />
+        <Failed action="The URL contains an invalid filter" failure={query} />
       ) : (
         <Records topic={topic} query={{ ...query, schemas: pastedSchemas(topic.name) }} params={params} />
       )}
@@ -53,7 +53,7 @@ function emptyText(topic: string, { answer }: Reader, query: RecordQuery): JSX.E
   if (query.order === "live") return "Waiting for new records.";
   if (answer?.cursor !== null) return answer ? "No match so far." : " ";
   if (query.filters?.some((it) => it.field === "value" && validFilter(`json:${it.text}`, "")))
-    return "No record has this text. To compare a field, choose the filter “JSON field”.";
+    return "No record contains this text. To compare a field, choose the filter “JSON field”.";
   if (query.filters?.length || query.from_ms || query.until_ms || query.from_offset || query.partitions)
     return "No record matches.";
   return (
@@ -147,7 +147,7 @@ function Records({
         </button>
       </div>
       {selection.records.size >= MAX_ROWS && (reader.answer?.cursor || reader.count > MAX_ROWS) && (
-        <Warning>The page keeps {whole(MAX_ROWS)} records, and the search may have more. Narrow it by time or offset.</Warning>
+        <Warning>The console keeps {whole(MAX_ROWS)} records, and the search may have more. Narrow it by time or offset.</Warning>
       )}
       {saving !== "busy" && <Failed action="The results are not saved" failure={saving} />}
       {unreadable ? (

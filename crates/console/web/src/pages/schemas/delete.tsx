@@ -40,7 +40,7 @@ export function DeleteDialog({ subject, versions, uses, onClose }: Props): JSX.E
       command={() => dlog("schema delete", version ? [subject, version] : [subject])}
       onClose={onClose}
     >
-      <Field label="Versions" hint="Their ids stay, so consumers still decode the existing records.">
+      <Field label="Versions" hint="The schema ids remain valid, so consumers can still decode the existing records.">
         <select value={version} onChange={(event) => setVersion(event.currentTarget.value)}>
           <option value="">The whole subject, with {counted(versions.length, "version")}</option>
           {versions.toReversed().map((number) => (

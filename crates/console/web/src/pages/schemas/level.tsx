@@ -17,7 +17,7 @@ const LEVELS: Record<string, string> = {
   FORWARD_TRANSITIVE: "All versions must read the data of a new schema. Upgrade producers first.",
   FULL: "A new schema and the latest version must read each other's data.",
   FULL_TRANSITIVE: "A new schema and all versions must read each other's data.",
-  NONE: "Each valid schema is accepted, also if consumers fail on it.",
+  NONE: "Every valid schema is accepted, even if consumers fail on it.",
 };
 
 interface Config {

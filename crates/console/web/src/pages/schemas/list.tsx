@@ -30,7 +30,7 @@ const COLUMNS: Column<SubjectRow>[] = [
   { title: "Format", cell: (row) => FORMAT_NAMES[row.schemaType] },
   { title: "Versions", class: "number", cell: (row) => whole(row.versions) },
   { title: "Latest", class: "number minor", cell: (row) => row.version },
-  { title: "Its id", class: "number minor", cell: (row) => row.id },
+  { title: "Schema id", class: "number minor", cell: (row) => row.id },
   { title: "Compatibility", class: "minor", cell: (row) => row.compatibilityLevel },
 ];
 
@@ -89,7 +89,7 @@ export function SchemasPage(): JSX.Element {
     <>
       <Head
         title={data ? `${counted(data.total, "subject")}${scope}.` : "Schemas"}
-        facts={topic ? <a href={href(["schemas"])}>Show all subjects</a> : "A subject has the versions of one schema."}
+        facts={topic ? <a href={href(["schemas"])}>Show all subjects</a> : "A subject contains the versions of one schema."}
       >
         <Action blocked={notOwned(data)} onClick={() => setIsAdding(true)}>
           New subject…

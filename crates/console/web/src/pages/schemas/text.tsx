@@ -64,7 +64,7 @@ function linesOf(source: SchemaSource): string[] {
 }
 
 function Line({ kind, text }: DiffLine): JSX.Element {
-  if (kind === "skipped") return <span class="skipped">{counted(text, "equal line")}</span>;
+  if (kind === "skipped") return <span class="skipped">{counted(text, "unchanged line")}</span>;
   const Tag = ({ same: "span", removed: "del", added: "ins" } as const)[kind];
   return <Tag>{`${text}\n`}</Tag>;
 }

@@ -39,7 +39,7 @@ function Lane({
   top: number;
   positions: Positions;
 }): JSX.Element {
-  if (!row.counts) return <small>{row.leader == null ? "no leader" : "its leader has not answered"}</small>;
+  if (!row.counts) return <small>{row.leader == null ? "no leader" : "its leader has not responded"}</small>;
   const levels = row.counts.map((count) => Math.ceil((count / top) * LEVELS));
   return (
     <svg viewBox="0 0 100 100" preserveAspectRatio="none" aria-hidden="true">

@@ -141,7 +141,7 @@ export function TimelineTab({ topic: { name, partition_count: count } }: { topic
   const legend = (
     <p class="row wrap grow readers">
       {groups.map(({ id, lag }, at) => (
-        <a key={id} class="chip" href={groupHref(id)} title="Its marks are at the end of the oldest unread batches">
+        <a key={id} class="chip" href={groupHref(id)} title="The group's marks are at the end of the oldest unread batches">
           <b class={`g${at}`} aria-hidden="true">
             ▍
           </b>
