@@ -17,22 +17,7 @@ const NO_BROWSER: &str = "Chromium is not installed; CHROMIUM names another path
 const HEADLESS_SHELL: &str = "chromium-headless-shell";
 
 /// The pictures of `docs/CONSOLE.md`.
-const PICTURES: [&str; 14] = [
-    "overview-light",
-    "topics-light",
-    "records-light",
-    "group-dark",
-    "reset-light",
-    "node-down-dark",
-    "acls-light",
-    "follow-light",
-    "timeline-light",
-    "why-light",
-    "failover-light",
-    "transactions-light",
-    "events-dark",
-    "subject-light",
-];
+const PICTURES: [&str; 3] = ["overview-light", "records-light", "why-light"];
 
 /// Options of `cargo xtask ui`.
 #[derive(Clone, Debug, Args)]
