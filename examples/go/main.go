@@ -4,7 +4,7 @@
 //	seq 1000 | go run . -topic greetings produce
 //	go run . -topic greetings -group readers consume
 //
-// With -nodes A,B,C it goes on with the next node when one fails. A cluster with logins and TLS needs -user, -password-file and -ca.
+// With -nodes A,B,C it continues on the next node when one fails. A secured cluster needs -user, -password-file and -ca.
 package main
 
 import (
@@ -44,7 +44,7 @@ func main() {
 	count := flag.Int("count", 0, "end after so many records")
 	user := flag.String("user", "", "the user")
 	passwordFile := flag.String("password-file", "", "file with the password of the user")
-	ca := flag.String("ca", "", "file with the authority of the nodes' certificates, for nodes with TLS")
+	ca := flag.String("ca", "", "CA certificate file, for nodes that use TLS")
 	flag.Parse()
 	options, err := access(*user, *passwordFile, *ca)
 	if err != nil {

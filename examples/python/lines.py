@@ -5,7 +5,7 @@
     seq 1000 | .venv/bin/python lines.py produce greetings
     .venv/bin/python lines.py consume greetings --group readers
 
-With --nodes A,B,C it goes on with the next node when one fails. A cluster with logins and TLS needs --user, --password-file and --ca.
+With --nodes A,B,C it continues on the next node when one fails. A secured cluster needs --user, --password-file and --ca.
 """
 
 import argparse
@@ -194,7 +194,7 @@ def main() -> None:
     parser.add_argument("--count", type=int, default=0, help="end after so many records")
     parser.add_argument("--user")
     parser.add_argument("--password-file")
-    parser.add_argument("--ca", help="file with the authority of the nodes' certificates, for nodes with TLS")
+    parser.add_argument("--ca", help="CA certificate file, for nodes that use TLS")
     arguments = parser.parse_args()
     if bool(arguments.user) != bool(arguments.password_file):
         parser.error("--user and --password-file need each other")

@@ -331,7 +331,7 @@ impl Client {
             for slot in answer.topics.iter().flat_map(|topic| &topic.partitions) {
                 let what = || format!("delete records of {topic}-{}", slot.partition_index);
                 let is_kept = slot.error_code == ResponseError::PolicyViolation.code();
-                let hint = "its cleanup.policy is compact alone, which deletes by key only; or it belongs to a mirror";
+                let hint = "the topic's cleanup.policy is compact without delete, or the topic belongs to a mirror";
                 ClientError::check(slot.error_code, what, is_kept.then_some(hint))?;
                 first.insert(slot.partition_index, slot.low_watermark);
             }
@@ -478,7 +478,7 @@ impl Client {
             replicas.insert(topic.name, counts);
         }
         for moves in [before, after] {
-            let what = || "moves of replicas".to_owned();
+            let what = || "partition reassignments".to_owned();
             ClientError::check(moves.error_code, what, moves.error_message.as_deref())?;
             for topic in &moves.topics {
                 let counts = replicas.entry(topic.name.to_string()).or_default();
@@ -516,7 +516,7 @@ impl Client {
             let answer = connection.call(&request, 4).await?;
             let mut sizes = Vec::new();
             for folder in answer.results {
-                let what = || format!("log folder of broker {broker}");
+                let what = || format!("log directory of broker {broker}");
                 ClientError::check(folder.error_code, what, None)?;
                 for topic in folder.topics {
                     sizes.extend(topic.partitions.iter().map(|replica| ReplicaSize {

@@ -116,7 +116,9 @@ impl TopicInfo {
         if let Some(missing) = named.iter().find(|index| self.partition(**index).is_none()) {
             let (name, count) = (&self.name, self.partitions.len());
             return Err(ClientError::Refused {
-                what: format!("{name} has {count} partitions, no {missing}"),
+                what: format!(
+                    "{name} has {count} partitions, so partition {missing} does not exist"
+                ),
                 code: ResponseError::UnknownTopicOrPartition.code(),
                 message: None,
             });
@@ -357,7 +359,7 @@ impl Client {
         let address = self.own_address(id).or_else(known);
         address.ok_or_else(|| ClientError::Unreachable {
             address: format!("broker {id}"),
-            reason: "the metadata does not name it".to_owned(),
+            reason: "it is not in the cluster metadata".to_owned(),
         })
     }
 

@@ -34,7 +34,7 @@ use crate::requests::{Head, Requests};
 use crate::tokens::CLUSTER_TAG;
 
 /// The reason for closing a connection after a time-out.
-const ANSWER_TIMED_OUT: &str = "an answer did not come in time";
+const ANSWER_TIMED_OUT: &str = "a request timed out";
 
 /// A connection to a broker.
 pub struct Connection {
@@ -216,7 +216,7 @@ impl Connection {
             self.requests.decode::<ApiVersionsRequest>(frame, NEWEST)?
         };
         if answer.error_code == ResponseError::InconsistentClusterId.code() {
-            let reason = "another cluster has this address now, and gets no token: run dlog login again, or dlog logout";
+            let reason = "another cluster now uses this address, so the token was not sent: run dlog login again, or dlog logout";
             return Err(ClientError::Login {
                 address: self.address().to_owned(),
                 reason: reason.to_owned(),

@@ -33,7 +33,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The login failed. A retry cannot help.
-    #[error("cannot log in at {address}: {reason}")]
+    #[error("cannot authenticate to {address}: {reason}")]
     Login {
         /// The address.
         address: String,
@@ -49,7 +49,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The broker did not answer in time.
-    #[error("{address} did not answer {api:?} within {timeout_ms} ms{}", why_silent(*api))]
+    #[error("{address} did not respond to {api:?} within {timeout_ms} ms{}", why_silent(*api))]
     Timeout {
         /// The address.
         address: String,
@@ -89,7 +89,7 @@ pub enum ClientError {
         records: Vec<usize>,
     },
     /// The answer does not follow the protocol.
-    #[error("{address} sent an answer that cannot be read: {source}")]
+    #[error("{address} sent a response that cannot be read: {source}")]
     Malformed {
         /// The address.
         address: String,
@@ -109,7 +109,7 @@ pub enum ClientError {
         source: RecordError,
     },
     /// The answer lacks the requested topic, partition or group.
-    #[error("{what}: missing in the broker's answer")]
+    #[error("{what}: missing from the broker's response")]
     Incomplete {
         /// The operation.
         what: String,

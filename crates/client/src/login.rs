@@ -140,7 +140,7 @@ pub(crate) async fn log_in(
             )));
         }
         Some(ResponseError::IllegalSaslState) => {
-            let reason = "this port takes no logins: use that of a listener with SASL, or security.protocol=PLAINTEXT or SSL";
+            let reason = "this port does not support SASL authentication: connect to a SASL listener, or set security.protocol=PLAINTEXT or SSL";
             return Err(failed(reason.to_owned()));
         }
         Some(error) => return Err(failed(crate::explain_code(error.code()))),
@@ -218,7 +218,7 @@ pub(crate) async fn renew(
         match log_in(&requests, &login, versions).await {
             Ok(Some(next)) => lifetime = next,
             Ok(None) => return,
-            Err(error) => return requests.close(&format!("the login was not renewed: {error}")),
+            Err(error) => return requests.close(&format!("re-authentication failed: {error}")),
         }
     }
 }

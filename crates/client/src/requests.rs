@@ -35,8 +35,8 @@ const IS_IT_TLS: &str = "; does it speak TLS? (security.protocol, with --command
     It may also limit the connections from this address";
 
 /// Advice if the broker closes a new connection after ApiVersions.
-const IS_IT_LOGIN: &str = "; does it ask for a login? (security.protocol, with --command-config, or dlog login) \
-    If it is degraded, name other brokers too";
+const IS_IT_LOGIN: &str = "; does it require authentication? (security.protocol, with --command-config, or dlog login) \
+    If it is degraded, list other bootstrap brokers too";
 
 /// The first bytes of an alert in TLS, with which a server answers a request without TLS.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
@@ -367,7 +367,7 @@ async fn read(mut stream: impl AsyncBufRead + Unpin, waiting: Waiting) {
         match read_frame(&mut stream, &waiting, std::mem::take(&mut is_first)).await {
             Ok(frame) => {
                 let Some(&correlation) = frame.first_chunk::<4>() else {
-                    break "an answer is too short".into();
+                    break "a response is too short".into();
                 };
                 let caller = {
                     let mut waiting = waiting.lock();
@@ -379,7 +379,7 @@ async fn read(mut stream: impl AsyncBufRead + Unpin, waiting: Waiting) {
                         // Ignore the error: the caller may have stopped waiting.
                         let _ = caller.answer.send(frame);
                     }
-                    _ => break "an answer came without a request".into(),
+                    _ => break "a response arrived without a request".into(),
                 }
             }
             Err(reason) => break reason,
@@ -444,7 +444,7 @@ async fn read_body(
         let mut limited = (&mut *stream).take(missing as u64);
         let read = limited.read_buf(&mut frame).await?;
         if read == 0 {
-            return Err("the broker closed it inside an answer".into());
+            return Err("the broker closed it in the middle of a response".into());
         }
         if let Some(time) = transfer.advance(read) {
             waiting.lock().exclude(time);

@@ -244,7 +244,7 @@ async fn a_failed_login_is_reported_with_its_reason_and_not_retried() {
         (
             &open,
             (SHA_256, "billing", "pencil"),
-            "this port takes no logins",
+            "this port does not support SASL authentication",
         ),
     ] {
         let error = connect(net, Some(login)).await.err().unwrap();
@@ -253,7 +253,7 @@ async fn a_failed_login_is_reported_with_its_reason_and_not_retried() {
         assert!(!error.is_retriable());
     }
     let error = connect(&net, None).await.err().unwrap().to_string();
-    assert!(error.contains("does it ask for a login?"), "{error}");
+    assert!(error.contains("does it require authentication?"), "{error}");
     connect(&open, None).await.unwrap();
 }
 

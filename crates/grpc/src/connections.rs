@@ -142,7 +142,9 @@ async fn accept_all(
                         .send(Ok(Connection::new(stream, peer, patience)))
                         .await;
                 }
-                Err(error) => tracing::debug!(%address, %error, "no TLS on a gRPC connection"),
+                Err(error) => {
+                    tracing::debug!(%address, %error, "the TLS handshake of a gRPC connection failed")
+                }
             }
         }));
     }

@@ -67,6 +67,6 @@ pub fn admitted<T>(request: Request<T>) -> Result<(Arc<Caller>, T), Status> {
     let (_, mut extensions, message) = request.into_parts();
     let caller = extensions
         .remove()
-        .ok_or_else(|| Status::internal("the login was not checked"))?;
+        .ok_or_else(|| Status::internal("the credentials were not checked"))?;
     Ok((caller, message))
 }

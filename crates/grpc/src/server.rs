@@ -188,7 +188,7 @@ impl GrpcServer {
         {
             tracing::warn!(
                 event = "stop_cut_short",
-                "some gRPC calls took too long and were cut off"
+                "some gRPC calls took too long and were cancelled"
             );
         }
     }

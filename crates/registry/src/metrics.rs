@@ -26,12 +26,12 @@ impl Metrics {
         );
         registry.register(
             "ids",
-            "Ids of schemas when this node last read the registry",
+            "Number of schema ids when this node last read the registry",
             metrics.ids.clone(),
         );
         registry.register(
             "versions",
-            "Versions of subjects when this node last read the registry",
+            "Number of subject versions when this node last read the registry",
             metrics.versions.clone(),
         );
         registry.register(

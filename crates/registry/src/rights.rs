@@ -96,7 +96,7 @@ pub(crate) fn require(caller: &Caller, operation: Operation, on: Resource<'_>) -
     }
     let (principal, kind) = (&caller.principal, on.resource_type);
     Err(Code::Forbidden.error(format!(
-        "{principal} lacks the right {operation} on the {kind} {}",
+        "{principal} lacks the permission {operation} on the {kind} {}",
         on.name
     )))
 }

@@ -32,7 +32,7 @@ impl Classic {
             self.pending.remove(request.member_id.as_str());
             self.remove_member(&request.member_id, GroupError::GroupMaxSizeReached, step);
             if was_member {
-                self.after_removal("a member was turned away from the full group", step);
+                self.after_removal("a member was rejected because the group is full", step);
             }
             return Err(GroupError::GroupMaxSizeReached);
         }

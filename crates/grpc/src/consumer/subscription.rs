@@ -196,8 +196,9 @@ impl Subscription {
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<Option<ErrorDetail>, Status> {
         let member = self.source.member();
-        let member =
-            member.ok_or_else(|| invalid("only group members can commit: start names no group"))?;
+        let member = member.ok_or_else(|| {
+            invalid("only group members can commit: the start message did not specify a group")
+        })?;
         Ok(member
             .commit(offsets)
             .await
@@ -237,7 +238,7 @@ impl Subscription {
         };
         let sent = self.answers.send(Ok(answer)).await;
         self.heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
-        sent.map_err(|_| Status::cancelled("the client is gone"))
+        sent.map_err(|_| Status::cancelled("the client disconnected"))
     }
 }
 

@@ -248,7 +248,7 @@ impl Stream {
             acknowledgements,
         };
         let sent = self.answers.send(Ok(answer)).await;
-        sent.map_err(|_| Status::cancelled("the client is gone"))
+        sent.map_err(|_| Status::cancelled("the client disconnected"))
     }
 
     /// Acknowledges the open messages, for at most [`STOP_TIMEOUT`]. Returns the final status of the stream: `status`, or the

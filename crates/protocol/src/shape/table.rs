@@ -15,7 +15,7 @@ pub(super) struct Table {
 }
 
 pub(super) static TABLE: LazyLock<Table> =
-    LazyLock::new(|| Table::parse(TEXT).expect("shapes.txt is part of the program and tested"));
+    LazyLock::new(|| Table::parse(TEXT).expect("shapes.txt is part of the binary and tested"));
 
 impl Table {
     /// The shape of an API's request.

@@ -388,7 +388,7 @@ pub(crate) fn with_access<T>(
 fn check_may_change(caller: &Caller) -> Result<()> {
     match caller.read_only_by {
         Some(setting) => {
-            Err(Code::Forbidden.error(format!("This port makes no changes, because of {setting}.")))
+            Err(Code::Forbidden.error(format!("This port is read-only because of {setting}.")))
         }
         None => Ok(()),
     }

@@ -134,7 +134,7 @@ pub(super) fn with_imports(
     });
     if let Some(other) = read.filter(|it| access.state.content(&it.id) != Some(&version.content)) {
         return Err(Code::NotPermitted.error(format!(
-            "Readers of this topic take the id {} for a schema of the context {}. Register the schema there.", version.id, other.id.0
+            "Consumers of this topic would resolve the id {} to a schema in the context {}. Register the schema there.", version.id, other.id.0
         )));
     }
     Bundle::new(access.state, &id, true)

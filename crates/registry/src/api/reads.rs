@@ -172,7 +172,7 @@ fn subject_of(access: &Access<'_>, id: &Id) -> Result<Name> {
     access.require(Action::Read, &subject).map_err(|_| {
         let principal = &access.caller.principal;
         Code::Forbidden.error(format!(
-            "{principal} lacks the right DESCRIBE on the topics of the schema {}",
+            "{principal} lacks the permission DESCRIBE on the topics of the schema {}",
             id.1
         ))
     })?;

@@ -53,8 +53,9 @@ impl Cache {
         }
         if *parsed_bytes > MAX_PARSED_BYTES {
             let mib = MAX_PARSED_BYTES >> 20;
-            return Err(Code::SchemaTooLarge
-                .error(format!("the records name more than {mib} MiB of schemas")));
+            return Err(Code::SchemaTooLarge.error(format!(
+                "the records refer to more than {mib} MiB of schemas"
+            )));
         }
         let bundle = Bundle::new(state, id, false)?;
         let bytes = bundle.bytes().max(MIN_SCHEMA_BYTES);

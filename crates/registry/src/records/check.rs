@@ -181,7 +181,7 @@ impl Checker<'_> {
         let refuse = |cause: &str| format!("{setting} refuses the {}: {cause}", part.name());
         let frame = Frame::read(part, bytes, record.headers());
         let frame = frame.ok_or_else(|| {
-            refuse("it names no schema; write it with a serializer of the schema registry")
+            refuse("it contains no schema id; write it with a serializer of the schema registry")
         })?;
         if self.last[part as usize]
             .as_ref()
@@ -215,7 +215,7 @@ impl Checker<'_> {
             return known.clone();
         }
         if self.known.len() >= self.max_names {
-            return Err("its batch names too many schemas".to_owned());
+            return Err("its batch refers to too many schemas".to_owned());
         }
         let accepted = self.accept(part, check, name);
         self.known.insert((part, name), accepted.clone());

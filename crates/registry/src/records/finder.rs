@@ -100,7 +100,7 @@ impl Finder {
         {
             let principal = &caller.principal;
             return Err(Code::Forbidden.error(format!(
-                "{principal} lacks the right READ on the topic {SCHEMAS_TOPIC}"
+                "{principal} lacks the permission READ on the topic {SCHEMAS_TOPIC}"
             )));
         }
         let located = with_access(&*registry.node, caller, &view.state, |access| {

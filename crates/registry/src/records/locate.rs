@@ -71,7 +71,7 @@ pub(crate) fn readable(
         .map(|(id, is_own)| Located { id, is_own })
         .ok_or_else(|| {
             Code::Forbidden.error(format!(
-                "{principal} lacks the right DESCRIBE on the topics of the schema {name}"
+                "{principal} lacks the permission DESCRIBE on the topics of the schema {name}"
             ))
         })
 }

@@ -56,7 +56,7 @@ impl Submission {
             return Ok(());
         }
         Err(Code::NotPermitted.error(
-            "This registry lacks schemaTagsToAdd, schemaTagsToRemove and propagateSchemaTags. Write the tags into the schema or its metadata.",
+            "This registry does not support schemaTagsToAdd, schemaTagsToRemove and propagateSchemaTags. Write the tags into the schema or its metadata.",
         ))
     }
 }

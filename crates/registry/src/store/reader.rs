@@ -227,7 +227,7 @@ fn still_reading() -> Error {
 async fn offset(client: &Client, position: Position) -> Result<i64, Setback> {
     let silent = || {
         Setback::Temporary(
-            Code::Timeout.error(format!("The leader of {NAME} does not answer. Try again.")),
+            Code::Timeout.error(format!("The leader of {NAME} does not respond. Try again.")),
         )
     };
     let asking = timeout(REQUEST_TIMEOUT, client.offsets(NAME, &[0], position, false));

@@ -339,7 +339,8 @@ impl Parser {
     fn check_name(&self, text: &str, json: &Json) -> Result<()> {
         limited(text, json)?;
         if self.checks == Checks::Strict && !name::is_valid(text) {
-            let rule = "a name has only letters, digits and `_`, and does not begin with a digit";
+            let rule =
+                "a name may contain only A-Z, a-z, 0-9 and `_`, and must not begin with a digit";
             return fail(json, format!("the name `{text}` is invalid; {rule}"));
         }
         Ok(())

@@ -17,7 +17,7 @@ _HOLD = 'echo "$KAFKA_BOOTSTRAP_SERVERS $SCHEMA_REGISTRY_URL"; read -r line'
 
 
 class StartError(RuntimeError):
-    """The broker did not start. The message has its log."""
+    """The broker did not start. The message contains its log."""
 
 
 @dataclass(frozen=True)
@@ -42,12 +42,12 @@ def program() -> str:
     for file in metadata.files("distributedlog-dev") or []:
         if file.name == "dlog":
             return str(file.locate())
-    raise StartError("the program dlog is missing: install the wheel again")
+    raise StartError("the dlog binary is missing: install the wheel again")
 
 
 @contextmanager
 def start(*topics: str, settings: Mapping[str, object] | None = None) -> Iterator[Broker]:
-    """Runs a broker with free ports and a temporary folder, until the `with` block ends.
+    """Runs a broker with free ports and a temporary directory, until the `with` block ends.
 
     A topic is written as `orders:6` or `users:3:compact`. `settings` are those of the server, such as `{"num.partitions": 3}`.
     """

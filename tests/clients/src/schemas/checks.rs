@@ -56,7 +56,7 @@ impl Sample {
     fn reason(self) -> &'static str {
         match self {
             Self::Good | Self::Null => "",
-            Self::WithoutPrefix => "names no schema",
+            Self::WithoutPrefix => "contains no schema id",
             Self::Foreign => "has no schema",
             Self::Cut => "does not fit the schema",
         }

@@ -111,7 +111,7 @@ impl Keywords<'_, '_> {
             "then" | "else" | "additionalItems" | "unevaluatedItems" | "unevaluatedProperties" => {
                 "it has no effect here".to_owned()
             }
-            _ => "it is no keyword of JSON Schema".to_owned(),
+            _ => "it is not a JSON Schema keyword".to_owned(),
         };
         Some(format!("{} is not checked: {reason}", quoted(keyword)))
     }
