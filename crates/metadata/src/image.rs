@@ -60,7 +60,8 @@ pub enum MetadataError {
     },
     /// A snapshot is damaged.
     #[error(
-        "the metadata snapshot {path} is damaged: {reason}; restore it from a backup of the data folder. Nothing was changed"
+        "the metadata snapshot {path} is damaged: {reason}; restore it from a backup of the data directory. \
+         Nothing was changed"
     )]
     DamagedSnapshot {
         /// The file.
@@ -70,7 +71,8 @@ pub enum MetadataError {
     },
     /// Records between the newest snapshot and the log are missing.
     #[error(
-        "the metadata in {dir} is incomplete: its log has offsets {log_start} to {log_end}, and {}; restore the folder from a backup of the data folder. Nothing was changed", snapshot_found(*.snapshot)
+        "the metadata in {dir} is incomplete: its log has offsets {log_start} to {log_end}, and {}; restore the \
+         directory from a backup of the data directory. Nothing was changed", snapshot_found(*.snapshot)
     )]
     Incomplete {
         /// The folder of the metadata.

@@ -127,7 +127,7 @@ fn words(jaas: &str) -> Result<Vec<Word>, String> {
                             other => inner.extend(other),
                         },
                         Some(other) => inner.push(other),
-                        None => return Err(format!("a text lacks the {letter} at its end")),
+                        None => return Err(format!("a quoted string lacks its closing {letter}")),
                     }
                 }
                 words.push(Word::Text(inner));

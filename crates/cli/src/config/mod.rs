@@ -143,6 +143,6 @@ pub enum ConfigError {
         reason: String,
     },
     /// No data folder was given, and the user has no default one.
-    #[error("this user has no data folder: set data.dir (--data-dir, DLOG_DATA_DIR)")]
+    #[error("this user has no default data directory: set data.dir (--data-dir, DLOG_DATA_DIR)")]
     NoDataFolder,
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use dlog_metadata::configs::broker::{self, BROKER_CONFIGS};
+use dlog_metadata::configs::broker::{self, BROKER_CONFIGS, ServerValues};
 use dlog_metadata::configs::group::GROUP_CONFIGS;
 use dlog_metadata::configs::topic::TOPIC_CONFIGS;
 use dlog_metadata::configs::{ConfigDef, ConfigKind, Served, Update};
@@ -99,9 +99,9 @@ fn line(text: &mut String, line: &str) {
 pub fn markdown() -> String {
     let mut text = MARKDOWN_HEAD.to_owned();
     server_settings(&mut text);
-    resource_settings(&mut text, "topics", &TOPIC_CONFIGS);
-    resource_settings(&mut text, "groups", &GROUP_CONFIGS);
-    line(&mut text, "\n## In minutes and hours\n");
+    resource_settings(&mut text, "Topic", &TOPIC_CONFIGS);
+    resource_settings(&mut text, "Group", &GROUP_CONFIGS);
+    line(&mut text, "\n## Settings in minutes and hours\n");
     line(&mut text, IN_OTHER_UNITS);
     line(&mut text, "| setting | sets |\n|---|---|");
     for def in BROKER_CONFIGS.iter() {
@@ -110,6 +110,7 @@ pub fn markdown() -> String {
         }
     }
     without_effect(&mut text);
+    renamed(&mut text);
     text
 }
 
@@ -124,35 +125,32 @@ fn server_settings(text: &mut String) {
         if section != Some(def.section) {
             section = Some(def.section);
             line(text, &format!("\n## {}\n", def.section.title()));
-            line(
-                text,
-                "| setting | type | default | live | what it does |\n|---|---|---|---|---|",
-            );
+            line(text, "| setting | default | description |\n|---|---|---|");
         }
-        let (form, default, live) = (def.form(), code(def.default), live(def));
-        let doc = escaped(def.doc);
-        let row = format!("| `{}` | {form} | {default} | {live} | {doc} |", def.name);
-        line(text, &row);
+        // The table's default for the node id applies only to a single node.
+        let default = if def.name == ServerValues::node_id.name {
+            "automatic".to_owned()
+        } else {
+            code(def.default)
+        };
+        let (name, doc) = (name_with_update_mode(def), escaped(def.doc));
+        line(text, &format!("| {name} | {default} | {doc} |"));
     }
 }
 
 /// The table of the settings of topics or groups, each with the server setting that gives its default.
-fn resource_settings(text: &mut String, resources: &str, table: &[ConfigDef]) {
-    line(text, &format!("\n## Set on {resources}\n"));
-    line(
-        text,
-        &format!("| setting | for all {resources} | live | type | default | what it does |"),
-    );
-    line(text, "|---|---|---|---|---|---|");
+fn resource_settings(text: &mut String, resource: &str, table: &[ConfigDef]) {
+    line(text, &format!("\n## {resource} settings\n"));
+    line(text, "| setting | server setting | default | description |");
+    line(text, "|---|---|---|---|");
     for def in served(table) {
-        let live = def.synonym.and_then(broker::find).map_or("", live);
-        let (by, form, default) = (code(def.synonym), def.form(), code(def.default));
-        let doc = escaped(def.doc);
-        let row = format!(
-            "| `{}` | {by} | {live} | {form} | {default} | {doc} |",
-            def.name
+        let server = def.synonym.and_then(broker::find);
+        let server = server.map_or_else(|| code(def.synonym), name_with_update_mode);
+        let (name, default, doc) = (def.name, code(def.default), escaped(def.doc));
+        line(
+            text,
+            &format!("| `{name}` | {server} | {default} | {doc} |"),
         );
-        line(text, &row);
     }
 }
 
@@ -169,18 +167,15 @@ fn is_default_of(server: &ConfigDef, resource: &ConfigDef) -> bool {
 
 /// The settings without effect, one row for each reason.
 fn without_effect(text: &mut String) {
-    let mut by_reason: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+    let mut by_reason: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for table in [&BROKER_CONFIGS, &TOPIC_CONFIGS, &GROUP_CONFIGS] {
         for def in table.iter() {
-            let reason = match def.served {
-                Served::Yes | Served::Converted(..) => continue,
-                Served::No(why) => why.to_owned(),
-                Served::Renamed(here) => format!("refused: the name here is `{here}`"),
-            };
-            by_reason.entry(reason).or_default().insert(def.name);
+            if let Served::No(reason) = def.served {
+                by_reason.entry(reason).or_default().insert(def.name);
+            }
         }
     }
-    line(text, "\n## Without effect\n");
+    line(text, "\n## Ignored Kafka settings\n");
     line(text, WITHOUT_EFFECT);
     line(text, "| reason | settings |\n|---|---|");
     for (reason, names) in by_reason {
@@ -189,34 +184,53 @@ fn without_effect(text: &mut String) {
     }
 }
 
+/// The Kafka settings that the server rejects, each with its replacement.
+fn renamed(text: &mut String) {
+    line(text, "\n## Rejected Kafka settings\n");
+    line(text, RENAMED);
+    line(text, "| Kafka setting | use instead |\n|---|---|");
+    for def in BROKER_CONFIGS.iter() {
+        if let Served::Renamed(here) = def.served {
+            line(text, &format!("| `{}` | `{here}` |", def.name));
+        }
+    }
+}
+
 const MARKDOWN_HEAD: &str = "\
 # Settings
 
-<!-- Made from the tables in crates/metadata/src/configs by `cargo xtask docs`. -->
+<!-- Generated from crates/metadata/src/configs by `cargo xtask docs`. -->
 
-`dlog config print` lists all settings with the values that a server would start with.
-[OPERATIONS.md](OPERATIONS.md#settings) describes how to set them, and what SIGHUP does.
+Set a server setting in the configuration file (`data.dir`), as an environment variable (`DLOG_DATA_DIR`) or as a flag
+(`--data-dir`); see [Operations](OPERATIONS.md). `dlog config print` shows each setting's type and value.
 
-A server setting that is *live* can change while the server runs; where the column says `SIGHUP`, only in the server's file. The
-others need a restart, except `log.level`, which SIGHUP can change. Settings of topics and groups can always change. The server setting that gives the default of one is in
-the same row, under [Set on topics](#set-on-topics) and [Set on groups](#set-on-groups).
+Server settings marked *dynamic* can be changed at run time with `dlog config set`. To change `log.level` or a setting
+marked *SIGHUP*, edit the file and send that signal. All others require a restart.
+
+[Topic settings](#topic-settings) and [group settings](#group-settings) can be changed at any time, with
+`dlog topic alter` and `dlog group config`. Their tables also list the server settings that supply their defaults.
 ";
 
 const IN_OTHER_UNITS: &str = "\
-If one place gives a setting in several units, ms take precedence over minutes, and minutes over hours, as in Kafka.
+If one source gives a setting in several units, ms take precedence over minutes, and minutes over hours, as in Kafka.
 ";
 
 const WITHOUT_EFFECT: &str = "\
-The server accepts these settings of Kafka with a warning. They have no effect.
+The server accepts these Kafka settings with a warning, but they have no effect.
 ";
 
-/// Whether a server setting can change while the server runs, as the column `live` has it.
-fn live(def: &ConfigDef) -> &'static str {
-    match def.update {
+const RENAMED: &str = "\
+`dlog serve` does not start if its configuration contains one of these names.
+";
+
+/// The name of a server setting, marked if the setting can change while the server runs.
+fn name_with_update_mode(def: &ConfigDef) -> String {
+    let mode = match def.update {
         Update::ReadOnly => "",
-        Update::OnReload => "SIGHUP",
-        _ => "yes",
-    }
+        Update::OnReload => " (SIGHUP)",
+        _ => " (dynamic)",
+    };
+    format!("`{}`{mode}", def.name)
 }
 
 fn code(text: Option<&str>) -> String {

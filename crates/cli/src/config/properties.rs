@@ -147,7 +147,7 @@ fn translated(name: &str, values: &BTreeMap<&str, &str>) -> Option<Converted> {
         "listeners" | "advertised.listeners" | "port" | "host.name" => return None,
         "log.dir" | "log.dirs" => {
             return remark(format!(
-                "{value:?} holds the data of Kafka: dlog needs a folder of its own, data.dir"
+                "{value:?} holds the data of Kafka: dlog needs a directory of its own, data.dir"
             ));
         }
         "broker.id" if values.contains_key("node.id") || value.starts_with('-') => return None,
@@ -278,7 +278,7 @@ mod tests {
                     "\"num.partitions\" = 6\n",
                     "\"log.retention.hours\" = 24\n",
                     "# log.dirs: \"/var/lib/kafka\" holds the data of Kafka",
-                    "# num.io.threads: the number of cores decides\n",
+                    "# num.io.threads: thread counts follow the number of cores\n",
                     "# message.max.bytes: must be a whole number",
                 ][..],
                 "abcdefgh",

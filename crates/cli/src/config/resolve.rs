@@ -46,7 +46,8 @@ impl Resolved {
         };
         let (old, new) = (old.display(), self.server.broker.data_dir.display());
         let reason = format!(
-            "it stands for {new}, but earlier releases used {old}, which has data: move that folder to {new}, or set data.dir to {old}"
+            "it stands for {new}, but earlier releases used {old}, which has data: move that directory to {new}, \
+             or set data.dir to {old}"
         );
         Err(invalid(&self.given, def, reason))
     }
@@ -274,7 +275,7 @@ pub fn instead_of(name: &str) -> Option<&'static str> {
         ),
         (
             "sasl.mechanism.",
-            "nodes know each other by certificates: see peer.security",
+            "nodes authenticate each other with certificates: see peer.security",
         ),
     ];
     let found = REPLACEMENTS
@@ -399,7 +400,7 @@ fn check_listener_name(name: &str) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     if name.is_empty() || !name.chars().all(is_allowed) {
         return Err(format!(
-            "{name:?} is not a listener name: use letters, digits, _ and -"
+            "{name:?} is not a listener name: use alphanumeric characters, _ and -"
         ));
     }
     Ok(())

@@ -81,9 +81,12 @@ fn a_setting_without_effect_is_accepted_and_named() {
     let idle: Vec<_> = resolved.without_effect().collect();
     assert_eq!(idle.len(), 1);
     assert_eq!(idle[0].0.origin.to_string(), "dlog.toml:1");
-    assert_eq!(idle[0].1, "the number of cores decides");
+    assert_eq!(idle[0].1, "thread counts follow the number of cores");
     let printed = print::toml(Some(&resolved));
-    assert!(printed.contains("It has no effect in this server: the number of cores decides."));
+    assert!(
+        printed
+            .contains("It has no effect in this server: thread counts follow the number of cores.")
+    );
 }
 
 #[test]

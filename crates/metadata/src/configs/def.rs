@@ -119,13 +119,13 @@ impl Section {
             Self::Server => "Server",
             Self::Clients => "Connections and requests",
             Self::Security => "Security",
-            Self::Topics => "Defaults of topics",
+            Self::Topics => "Topic defaults",
             Self::Groups => "Consumer groups",
             Self::Transactions => "Transactions",
-            Self::Upkeep => "Upkeep",
-            Self::Remote => "Copies in object storage",
+            Self::Upkeep => "Background tasks",
+            Self::Remote => "Object storage",
             Self::Mirrors => "Mirrors",
-            Self::Disk => "Room on the disk",
+            Self::Disk => "Disk space",
         }
     }
 }

@@ -77,38 +77,38 @@ settings! {
     /// The effective settings of a group. Each field has the name of its setting.
     pub struct GroupValues = setting, Section::Groups;
 
-    /// Time between two assignments that the server computes for a consumer group, in ms.
+    /// Interval between assignments that the server computes for a consumer group, in ms.
     consumer_assignment_interval_ms: i32 = ("consumer.assignment.interval.ms", Some("100"), AtLeast(0), Some("group.consumer.assignment.interval.ms"));
 
-    /// Time between two heartbeats of a member of a consumer group, in ms.
+    /// Heartbeat interval of consumer group members, in ms.
     consumer_heartbeat_interval_ms: i32 = ("consumer.heartbeat.interval.ms", Some("5000"), AtLeast(1), Some("group.consumer.heartbeat.interval.ms"));
 
     /// Time without a heartbeat after which a member is removed from a consumer group, in ms.
     consumer_session_timeout_ms: i32 = ("consumer.session.timeout.ms", Some("45000"), AtLeast(1), Some("group.consumer.session.timeout.ms"));
 
-    /// Time between two assignments that the server computes for a share group, in ms.
+    /// Interval between assignments that the server computes for a share group, in ms.
     share_assignment_interval_ms: i32 = ("share.assignment.interval.ms", Some("1000"), AtLeast(0), Some("group.share.assignment.interval.ms"));
 
     /// Where a share group begins in a partition that is new to it: earliest, latest, or
     /// by_duration:PnDTnHnMn.nS before now.
     share_auto_offset_reset: ShareStart = ("share.auto.offset.reset", Some("latest"), By(share_start::check), None);
 
-    /// Number of times that a record is delivered to a share group before the group gives it up.
+    /// Maximum number of delivery attempts before a share group discards a record.
     share_delivery_count_limit: i32 = ("share.delivery.count.limit", Some("5"), AtLeast(1), Some("group.share.delivery.count.limit"));
 
-    /// Time between two heartbeats of a member of a share group, in ms.
+    /// Heartbeat interval of share group members, in ms.
     share_heartbeat_interval_ms: i32 = ("share.heartbeat.interval.ms", Some("5000"), AtLeast(1), Some("group.share.heartbeat.interval.ms"));
 
     /// Whether a share group gets records of open and aborted transactions.
     share_isolation_level: String = ("share.isolation.level", Some("read_uncommitted"), OneOf(&["read_committed", "read_uncommitted"]), None);
 
-    /// Most records of a partition that a share group may lock at the same time.
+    /// Maximum records of a partition that a share group may lock at the same time.
     share_partition_max_record_locks: i32 = ("share.partition.max.record.locks", Some("2000"), AtLeast(100), Some("group.share.partition.max.record.locks"));
 
-    /// Time that a member of a share group has for a record before another member gets it, in ms.
+    /// How long a share group member holds the lock on a record before it is redelivered, in ms.
     share_record_lock_duration_ms: i32 = ("share.record.lock.duration.ms", Some("30000"), AtLeast(1000), Some("group.share.record.lock.duration.ms"));
 
-    /// Whether members of a share group may extend their time for a record.
+    /// Whether members of a share group may renew their record locks.
     share_renew_acknowledge_enable: bool = ("share.renew.acknowledge.enable", Some("true"), Any, None);
 
     /// Time without a heartbeat after which a member is removed from a share group, in ms.
@@ -122,7 +122,7 @@ static UNSERVED: &[ConfigDef] = &[unserved(
     Any,
     Some("group.streams.rack.aware.assignment.tags"),
     (
-        "Client tags over which standby copies of a streams group are spread.",
+        "Client tags over which standby replicas of a streams group are spread.",
         "the assignor ignores tags, as that of Kafka 4.4 does",
     ),
 )];

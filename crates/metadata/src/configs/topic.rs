@@ -124,7 +124,7 @@ settings! {
     /// The effective settings of a topic. Each field has the name of its setting.
     pub struct TopicValues = setting, Section::Topics;
 
-    /// Removal of old records: delete by age and size, compact to the latest value of each key, or both.
+    /// How old records are removed: `delete` (by age and size), `compact` (keep the latest value of each key), or both.
     cleanup_policy: Vec<String> = ("cleanup.policy", Some("delete"), ListOf(&["compact", "delete"]), Some("log.cleanup.policy"));
 
     /// Level used when the broker compresses with gzip: 1 to 9, or -1 for the codec's default.
@@ -133,37 +133,37 @@ settings! {
     /// Level used when the broker compresses with lz4.
     compression_lz4_level: i32 = ("compression.lz4.level", Some("9"), Between(1, 17), Some("compression.lz4.level"));
 
-    /// Codec in which batches are stored; producer keeps what the producer chose.
+    /// Codec in which batches are stored; `producer` keeps the producer's codec.
     compression_type: String = ("compression.type", Some("producer"), OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), Some("compression.type"));
 
     /// Level used when the broker compresses with zstd.
     compression_zstd_level: i32 = ("compression.zstd.level", Some("3"), Between(-131_072, 22), Some("compression.zstd.level"));
 
-    /// Time that a tombstone of a compacted topic stays after the run that first kept it, in ms, so that readers see
-    /// it. The next run after that removes it.
+    /// How long a tombstone is retained after it is first compacted, in ms, so that consumers can see it. The next
+    /// compaction then removes it.
     delete_retention_ms: i64 = ("delete.retention.ms", Some("86400000"), AtLeast(0), Some("log.cleaner.delete.retention.ms"));
 
-    /// Whether a batch can name the offset that it must get, in the header dlog-expected-offset of its first record. With required,
-    /// each batch must do so. Unless it is off, the topic refuses transactions.
+    /// Conditional append. With `optional`, a batch may specify its expected offset in the dlog-expected-offset header
+    /// of its first record; with `required`, it must. In both modes, the topic rejects transactions.
     dlog_append_condition: String = ("dlog.append.condition", Some("off"), OneOf(&["off", "optional", "required"]), None);
 
-    /// Guarantee of an acknowledgement: always (on the disk), messages:N, interval:Tms, os. default follows
-    /// flush.messages and flush.ms where they are set, and the server's log.flush otherwise.
+    /// The topic's flush policy: `always`, `messages:N`, `interval:Tms` or `os`, as for log.flush. `default` follows
+    /// flush.messages and flush.ms if they are set, and otherwise log.flush.
     dlog_flush: IfOwn<String> = ("dlog.flush", Some("default"), By(flush_policy), Some("log.flush"));
 
-    /// Whether records are copied to the store of `dlog.remote.url`. Without copies, backups and recoveries have the topic
-    /// without records. Existing copies are deleted after `dlog.remote.delete.delay.ms`.
+    /// Whether records are uploaded to `dlog.remote.url`. If false, the topic is empty in backups and recoveries, and
+    /// its uploaded data is deleted after `dlog.remote.delete.delay.ms`.
     dlog_remote_copy: bool = ("dlog.remote.copy", Some("true"), Any, Some("dlog.remote.copy.default"));
 
-    /// Check of each value that is not null. With id, it must name a schema of the topic's subject. With payload, it must also
-    /// decode with that schema.
+    /// Schema validation of non-null values. With `id`, a value must refer to a schema of the topic's subject. With
+    /// `payload`, it must also decode with that schema.
     dlog_schema_check: String = ("dlog.schema.check", Some("off"), OneOf(&["off", "id", "payload"]), None);
 
-    /// As dlog.schema.check, for keys.
+    /// Like dlog.schema.check, for keys.
     dlog_schema_check_key: String = ("dlog.schema.check.key", Some("off"), OneOf(&["off", "id", "payload"]), None);
 
-    /// Time that the folders of a deleted topic stay on the disk, in ms, unless the disk is nearly full. Files of old
-    /// segments are deleted as soon as no reader uses them.
+    /// Time that the directories of a deleted topic stay on the disk, in ms, unless the disk is nearly full. Files of
+    /// old segments are deleted as soon as no reader uses them.
     file_delete_delay_ms: i64 = ("file.delete.delay.ms", Some("60000"), AtLeast(0), Some("log.segment.delete.delay.ms"));
 
     /// Flush to the disk after this many records; 1 flushes before every acknowledgement. When set, it replaces the
@@ -190,8 +190,8 @@ settings! {
     /// Time that the records of a tiered topic stay on the disks, in ms; -1 is no limit, and -2 follows retention.ms.
     local_retention_ms: i64 = ("local.retention.ms", Some("-2"), AtLeast(-2), Some("log.local.retention.ms"));
 
-    /// Age at which records are compacted regardless of the share of new bytes, in ms. The active segment is rolled by
-    /// then, at the next append.
+    /// Age at which records are compacted regardless of min.cleanable.dirty.ratio, in ms. The active segment is rolled
+    /// by then, at the next append.
     max_compaction_lag_ms: i64 = ("max.compaction.lag.ms", Some("9223372036854775807"), AtLeast(1), Some("log.cleaner.max.compaction.lag.ms"));
 
     /// Largest decompressed size of a record batch, in bytes, where the server has to decompress it.
@@ -200,35 +200,36 @@ settings! {
     /// Largest record batch accepted, in bytes, after compression.
     max_message_bytes: u32 = ("max.message.bytes", Some("1048588"), AtLeast(0), Some("message.max.bytes"));
 
-    /// How far a record's timestamp may lie after the broker's clock, in ms.
+    /// How far a record's timestamp may be ahead of the broker's clock, in ms.
     message_timestamp_after_max_ms: i64 = ("message.timestamp.after.max.ms", Some("3600000"), AtLeast(0), Some("log.message.timestamp.after.max.ms"));
 
-    /// How far a record's timestamp may lie before the broker's clock, in ms.
+    /// How far a record's timestamp may be behind the broker's clock, in ms.
     message_timestamp_before_max_ms: i64 = ("message.timestamp.before.max.ms", Some("9223372036854775807"), AtLeast(0), Some("log.message.timestamp.before.max.ms"));
 
     /// Whether timestamps are the producer's (CreateTime) or the broker's (LogAppendTime).
     message_timestamp_type: String = ("message.timestamp.type", Some("CreateTime"), OneOf(&["CreateTime", "LogAppendTime"]), Some("log.message.timestamp.type"));
 
-    /// A compacted log is compacted again when more than this share of its bytes is new; the log with
-    /// the largest share is next.
+    /// Fraction of uncompacted bytes above which a log is compacted again. The log with the highest fraction goes
+    /// first.
     min_cleanable_dirty_ratio: f64 = ("min.cleanable.dirty.ratio", Some("0.5"), Fraction, Some("log.cleaner.min.cleanable.ratio"));
 
     /// Time for which a new record is not compacted, in ms.
     min_compaction_lag_ms: i64 = ("min.compaction.lag.ms", Some("0"), AtLeast(0), Some("log.cleaner.min.compaction.lag.ms"));
 
-    /// Replicas that must have a record before acks=all is answered. Unless it is set, partitions with at least three
-    /// replicas need 2.
+    /// Minimum number of in-sync replicas that must store a record before an acks=all write succeeds. If unset,
+    /// partitions with at least three replicas require 2.
     min_insync_replicas: i32 = ("min.insync.replicas", Some("1"), AtLeast(1), Some("min.insync.replicas"));
 
-    /// Whether no further records of a tiered topic leave the disks. Offloaded records stay readable, and copies for backups
-    /// continue.
+    /// Whether a tiered topic stops offloading records from local disks. Offloaded records stay readable, and uploads
+    /// for backups continue.
     remote_log_copy_disable: bool = ("remote.log.copy.disable", Some("false"), Any, None);
 
-    /// Whether the offloaded records are deleted when remote.storage.enable is no longer true. That change needs this setting.
+    /// Whether offloaded records are deleted when remote.storage.enable is turned off. This must be true to turn off
+    /// tiered storage.
     remote_log_delete_on_disable: bool = ("remote.log.delete.on.disable", Some("false"), Any, None);
 
-    /// Whether the topic is tiered: records past local.retention.ms or local.retention.bytes leave the disks, and are read from the
-    /// store of `dlog.remote.url`.
+    /// Whether the topic uses tiered storage: records beyond local.retention.ms or local.retention.bytes are removed
+    /// from local disks and read from `dlog.remote.url`. Cloud object stores are in preview.
     remote_storage_enable: bool = ("remote.storage.enable", Some("false"), Any, None);
 
     /// Bytes kept per partition before the oldest segments are deleted; -1 is no limit.
@@ -243,8 +244,8 @@ settings! {
     /// Largest size of an index file, in bytes.
     segment_index_bytes: u32 = ("segment.index.bytes", Some("10485760"), AtLeast(4), Some("log.index.size.max.bytes"));
 
-    /// Age at which a segment is rolled even if it is not full, in ms. It is also rolled before a record whose
-    /// timestamp is later than that of its first record by more than this.
+    /// Age at which a segment is rolled even if it is not full, in ms. A segment is also rolled when a new record's
+    /// timestamp exceeds that of its first record by more than this.
     segment_ms: i64 = ("segment.ms", Some("604800000"), AtLeast(1), Some("log.roll.ms"));
 
     /// Whether a replica that is not in sync may become leader if no in-sync replica can. This can lose records.
@@ -259,8 +260,8 @@ static UNSERVED: &[ConfigDef] = &[
         Any,
         Some("log.preallocate"),
         (
-            "Whether segments are preallocated when they are made.",
-            "appends take room on the disk ahead by themselves",
+            "Whether segments are preallocated when they are created.",
+            "appends preallocate disk space automatically",
         ),
     ),
     unserved(
@@ -269,8 +270,8 @@ static UNSERVED: &[ConfigDef] = &[
         AtLeast(-1),
         None,
         (
-            "Bytes of a tiered partition that may wait for being copied to remote storage; -1 is no limit.",
-            "copies also serve backups, so they never wait",
+            "Bytes of a tiered partition that may wait to be uploaded to remote storage; -1 is no limit.",
+            "uploads also serve backups, so they are never delayed",
         ),
     ),
     unserved(
@@ -279,8 +280,8 @@ static UNSERVED: &[ConfigDef] = &[
         AtLeast(-1),
         None,
         (
-            "Time that a sealed segment of a tiered topic may wait for being copied, in ms.",
-            "copies also serve backups, so they never wait",
+            "Time that a sealed segment of a tiered topic may wait to be uploaded, in ms.",
+            "uploads also serve backups, so they are never delayed",
         ),
     ),
     unserved(

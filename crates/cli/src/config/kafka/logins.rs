@@ -72,7 +72,7 @@ pub(super) fn check_unused(given: &Given) -> Result<(), ConfigError> {
         return Ok(());
     }
     let instead = resolve::instead_of(name).unwrap_or("remove it");
-    let reason = format!("dlog cannot honour this setting of security: {instead}");
+    let reason = format!("dlog cannot honour this security setting: {instead}");
     Err(refuse(given, reason))
 }
 

@@ -21,12 +21,12 @@ settings! {
     /// delivered.
     dlog_share_cache_bytes: u64 = ("dlog.share.cache.bytes", Some("67108864"), Between(1 << 18, 1 << 36), ReadOnly);
 
-    /// Memory for the windows of all share groups with dead letters, order, backoff or delays, in bytes. Their partitions get equal
-    /// parts of it, at 256 bytes for a record, and at least 100 records.
+    /// Memory for tracking unfinished records of share groups that use dead letters, ordering, backoff or delays, in
+    /// bytes. It is divided equally among their partitions, at 256 bytes per record and at least 100 records each.
     dlog_share_windows_bytes: u64 = ("dlog.share.windows.bytes", Some("134217728"), Between(1 << 18, 1 << 36), ReadOnly);
 
-    /// Most partitions that one node may have a replica of. The controller refuses new topics and partitions beyond it. A memory
-    /// limit lowers the default.
+    /// Maximum number of partition replicas on one node. The controller rejects new topics and partitions beyond this
+    /// limit. A memory limit lowers the default.
     dlog_max_partitions_per_node: u32 = ("dlog.max.partitions.per.node", Some("2147483647"), AtLeast(1), ReadOnly);
 }
 

@@ -18,25 +18,27 @@ settings! {
     /// Largest first message of a connection, in bytes, if it is not a request that the server supports.
     first_request_max_bytes: u32 = ("first.request.max.bytes", Some("65536"), AtLeast(1), ReadOnly);
 
-    /// Most connections at any time. The limit of open files may allow fewer.
+    /// Maximum number of open connections. The open file limit may allow fewer.
     max_connections: u32 = ("max.connections", Some("100000"), AtLeast(0), ClusterWide);
 
-    /// Most connections from one address to the listeners for Kafka clients.
+    /// Maximum connections from one address to the listeners for Kafka clients.
     max_connections_per_ip: u32 = ("max.connections.per.ip", Some("2147483647"), AtLeast(0), ClusterWide);
 
-    /// Limits for single addresses in place of max.connections.per.ip, each ADDRESS:COUNT, separated by commas.
+    /// Per-address overrides of max.connections.per.ip, as a comma-separated list of ADDRESS:COUNT.
     max_connections_per_ip_overrides: AddressLimits = ("max.connections.per.ip.overrides", Some(""), By(check_address_limits), ClusterWide);
 
-    /// Most connections from one address to the HTTP port; without it no limit. Further connections can only check the health.
+    /// Maximum connections from one address to the HTTP port; unlimited by default. Further connections can only run
+    /// health checks.
     http_max_connections_per_ip: IfSet<u32> = ("http.max.connections.per.ip", None, AtLeast(1), ReadOnly);
 
-    /// Most connections from one address to the gRPC port; without it no limit. Further connections can only check the health.
+    /// Maximum connections from one address to the gRPC port; unlimited by default. Further connections can only run
+    /// health checks.
     grpc_max_connections_per_ip: IfSet<u32> = ("grpc.max.connections.per.ip", None, AtLeast(1), ReadOnly);
 
     /// Connections without a request for this long are closed, in ms.
     connections_max_idle_ms: u64 = ("connections.max.idle.ms", Some("600000"), AtLeast(1), ReadOnly);
 
-    /// Most requests of one connection that wait for their response.
+    /// Maximum number of requests per connection that await a response.
     max_in_flight_requests: u16 = ("max.in.flight.requests", Some("128"), Between(1, 65_535), ReadOnly);
 
     /// A connection is closed if its client reads nothing of a response for this long, in ms.
@@ -48,14 +50,14 @@ settings! {
     /// Receive buffer of connections, in bytes; 0 and -1 leave it to the operating system.
     socket_receive_buffer_bytes: i32 = ("socket.receive.buffer.bytes", Some("0"), AtLeast(-1), ReadOnly);
 
-    /// Most bytes of records in the response to a fetch request; one batch is always returned.
+    /// Maximum bytes of records in the response to a fetch request; one batch is always returned.
     fetch_max_bytes: u32 = ("fetch.max.bytes", Some("57671680"), AtLeast(1024), ReadOnly);
 
-    /// The replica that serves a consumer with client.rack: an in-sync one in the same rack, if there is one. Empty:
-    /// always the leader.
+    /// Selects the replica that serves consumers with client.rack. The default prefers an in-sync replica in the same
+    /// rack. An empty value always selects the leader.
     replica_selector_class: String = ("replica.selector.class", Some("org.apache.kafka.common.replica.RackAwareReplicaSelector"), OneOf(&["org.apache.kafka.common.replica.RackAwareReplicaSelector", ""]), ReadOnly);
 
-    /// Most incremental fetch sessions that are kept (KIP-227).
+    /// Maximum incremental fetch sessions that are kept (KIP-227).
     max_incremental_fetch_session_cache_slots: u32 = ("max.incremental.fetch.session.cache.slots", Some("1000"), AtLeast(0), ReadOnly);
 
     /// Time after which an unused fetch session may be replaced by a new one, in ms.

@@ -14,10 +14,10 @@ settings! {
     #[non_exhaustive]
     pub struct DeadLetterValues = setting, Groups;
 
-    /// Whether the server creates a missing dead letter topic.
+    /// Whether the server creates a missing dead-letter topic.
     errors_deadletterqueue_auto_create_topics_enable: bool = ("errors.deadletterqueue.auto.create.topics.enable", Some("false"), Any, ClusterWide);
 
-    /// The beginning of the name of each dead letter topic; empty allows all names.
+    /// Required prefix of dead-letter topic names. An empty value allows any name.
     errors_deadletterqueue_topic_name_prefix: String = ("errors.deadletterqueue.topic.name.prefix", Some("dlq."), Any, ClusterWide);
 }
 

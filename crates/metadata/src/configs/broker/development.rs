@@ -14,8 +14,8 @@ settings! {
     #[non_exhaustive]
     pub struct DevelopmentValues = setting, Topics;
 
-    /// Whether a topic that asks for more replicas than there are nodes gets fewer, in place of an error. min.insync.replicas is then
-    /// at most the number of replicas. `dlog dev` turns it on; do not use it in production.
+    /// Whether a replication factor above the number of nodes is lowered instead of rejected. min.insync.replicas is
+    /// then capped at the number of replicas. `dlog dev` enables this; do not use it in production.
     dlog_replicas_capped: bool = ("dlog.replicas.capped", Some("false"), Any, ReadOnly);
 }
 

@@ -13,10 +13,9 @@ settings! {
     /// Settings of the coordinators of groups.
     pub struct CoordinatorValues = setting, Groups;
 
-    /// Longest time that the answer to a heartbeat of a classic group waits for the next rebalance, in ms, and at most
-    /// a sixth of the member's session timeout. A waiting heartbeat is answered as soon as a rebalance begins. Any
-    /// other request of the member ends the wait. Clients that stop their other work until the answer arrives are
-    /// answered at once. 0 answers every heartbeat at once, as Kafka does.
+    /// Maximum time that a classic group's heartbeat response is held back so that it can announce a rebalance
+    /// immediately, in ms. It is capped at a sixth of the session timeout. Any other request from the member ends the
+    /// wait, and clients that block on heartbeats never wait. With 0, the broker responds immediately, as Kafka does.
     dlog_group_heartbeat_max_wait_ms: i32 = ("dlog.group.heartbeat.max.wait.ms", Some("3000"), AtLeast(0), ReadOnly);
 
     /// Time that the first rebalance of a new group waits for more members, in ms.
@@ -25,53 +24,53 @@ settings! {
     /// Shortest session timeout that a group member may ask for, in ms.
     group_min_session_timeout_ms: i32 = ("group.min.session.timeout.ms", Some("6000"), AtLeast(1), ReadOnly);
 
-    /// Longest session timeout that a group member may ask for, in ms.
+    /// Maximum session timeout that a group member may ask for, in ms.
     group_max_session_timeout_ms: i32 = ("group.max.session.timeout.ms", Some("1800000"), AtLeast(1), ReadOnly);
 
-    /// Most members of one group.
+    /// Maximum number of members in a group.
     group_max_size: u32 = ("group.max.size", Some("2147483647"), AtLeast(1), ReadOnly);
 
-    /// Longest text that a client may commit with an offset, in bytes.
+    /// Maximum size of the metadata in an offset commit, in bytes.
     offset_metadata_max_bytes: u32 = ("offset.metadata.max.bytes", Some("4096"), AtLeast(0), ReadOnly);
 
     /// Time that the offsets of a group without members are kept, in minutes.
     offsets_retention_minutes: i64 = ("offsets.retention.minutes", Some("10080"), AtLeast(1), ReadOnly);
 
-    /// Time between two searches for expired offsets, in ms.
+    /// Interval between checks for expired offsets, in ms.
     offsets_retention_check_interval_ms: i64 = ("offsets.retention.check.interval.ms", Some("600000"), AtLeast(1), ReadOnly);
 
-    /// Partitions of the topic that holds committed offsets.
+    /// Number of partitions of the topic that holds committed offsets.
     offsets_topic_num_partitions: i32 = ("offsets.topic.num.partitions", Some("50"), AtLeast(1), ReadOnly);
 
-    /// Assignors for consumer groups. Members that name none get the first one.
+    /// Assignors for consumer groups. Members that specify none get the first one.
     group_consumer_assignors: Vec<String> = ("group.consumer.assignors", Some("uniform,range"), ListOf(&["uniform", "range"]), ReadOnly);
 
-    /// Most members of one consumer group.
+    /// Maximum number of members in a consumer group.
     group_consumer_max_size: u32 = ("group.consumer.max.size", Some("2147483647"), AtLeast(1), ReadOnly);
 
-    /// Changes between the classic and the consumer protocol that a group with members may make.
+    /// Directions in which a group with members may migrate between the classic and consumer protocols.
     group_consumer_migration_policy: String = ("group.consumer.migration.policy", Some("bidirectional"), OneOf(&["disabled", "bidirectional", "upgrade", "downgrade"]), ReadOnly);
 
-    /// Longest time between two searches for topics that match a regular expression of a consumer group, in ms.
+    /// Maximum time between two searches for topics that match a regular expression of a consumer group, in ms.
     group_consumer_regex_refresh_interval_ms: i64 = ("group.consumer.regex.refresh.interval.ms", Some("600000"), AtLeast(10_000), ReadOnly);
 
     /// Assignors for share groups.
     group_share_assignors: Vec<String> = ("group.share.assignors", Some("simple"), ListOf(&["simple"]), ReadOnly);
 
-    /// Most sessions of share consumers that the server keeps.
+    /// Maximum sessions of share consumers that the server keeps.
     group_share_max_share_sessions: u32 = ("group.share.max.share.sessions", Some("2000"), AtLeast(1), ReadOnly);
 
-    /// Most members of one share group.
+    /// Maximum number of members in a share group.
     group_share_max_size: u32 = ("group.share.max.size", Some("200"), AtLeast(1), ReadOnly);
 
     /// Interval at which unchanged state of share groups is written again, in ms, so that the log before it can be
     /// deleted.
     share_coordinator_cold_partition_snapshot_interval_ms: i64 = ("share.coordinator.cold.partition.snapshot.interval.ms", Some("300000"), AtLeast(1), ReadOnly);
 
-    /// Changes of a share group's state in a partition after which the whole state is written again.
+    /// Number of updates between snapshots of a share group's state in a partition.
     share_coordinator_snapshot_update_records_per_snapshot: u32 = ("share.coordinator.snapshot.update.records.per.snapshot", Some("500"), AtLeast(0), ReadOnly);
 
-    /// Partitions of the topic that holds the state of share groups.
+    /// Number of partitions of the topic that holds the state of share groups.
     share_coordinator_state_topic_num_partitions: i32 = ("share.coordinator.state.topic.num.partitions", Some("50"), AtLeast(1), ReadOnly);
 
     /// Segment size of the topic that holds the state of share groups, in bytes.

@@ -13,8 +13,9 @@ settings! {
     #[non_exhaustive]
     pub struct IntegrityValues = setting, Upkeep;
 
-    /// How long a partition waits for a second replica to compare logs with, after all its in-sync replicas crashed. After this
-    /// time, the most complete running replica leads. A shorter wait restores service sooner, but gives a sound replica less time to return.
+    /// How long a partition waits for a second replica to compare logs with, after all its in-sync replicas crashed.
+    /// After this time, the most complete running replica leads. A shorter wait restores service sooner, but gives an
+    /// intact replica less time to return.
     dlog_election_wait_ms: u64 = ("dlog.election.wait.ms", Some("30000"), AtLeast(0), ClusterWide);
 
     /// Interval at which each node verifies all its segments, and repairs damaged ones from other replicas. 0 disables the scrubber.

@@ -10,10 +10,12 @@ settings! {
     /// Settings of mirrors. Clients cannot change them, because they let a node open files and connections.
     pub struct MirrorValues = setting, Mirrors;
 
-    /// The addresses that mirrors may reach, separated by commas: `HOST:PORT`, `*.DOMAIN:PORT` or `NETWORK/BITS:PORT`. PORT may be a
-    /// range such as `9092-9094`, or `*`. Without it, a node whose listeners are on loopback allows loopback, and others allow nothing.
+    /// The addresses that mirrors may reach, separated by commas: `HOST:PORT`, `*.DOMAIN:PORT` or `NETWORK/BITS:PORT`.
+    /// PORT may be a range such as `9092-9094`, or `*`. By default, a node whose listeners are on loopback allows
+    /// loopback, and others allow nothing.
     dlog_mirror_allowed_addresses: Option<String> = ("dlog.mirror.allowed.addresses", None, Any, OnReload);
 
-    /// The folder with a file `SOURCE.properties` for each source of a mirror: addresses, TLS and login, as for a Kafka client.
+    /// Directory with a `SOURCE.properties` file for each mirror source, containing its addresses, TLS settings and
+    /// credentials in Kafka client format.
     dlog_mirror_dir: Option<String> = ("dlog.mirror.dir", None, Any, OnReload);
 }

@@ -10,51 +10,54 @@ settings! {
     /// Settings of copies in object storage.
     pub struct RemoteValues = setting, Remote;
 
-    /// Time between two automatic backups, in ms; 0 turns them off.
+    /// Interval between automatic backups, in ms; 0 turns them off.
     dlog_backup_interval_ms: i64 = ("dlog.backup.interval.ms", Some("86400000"), AtLeast(0), ClusterWide);
 
-    /// Whether the cluster refuses producers and writes nothing to its store. `dlog recover --read-only` sets it.
+    /// Whether the cluster rejects producers and writes nothing to object storage. `dlog recover --read-only` sets it.
     dlog_read_only: bool = ("dlog.read.only", Some("false"), Any, ClusterWide);
 
-    /// Bytes of remote segments that a node uploads at a time. A segment has half of it, and at most 32 MiB. Tails take up to
-    /// three eighths more.
+    /// Memory for a node's segment uploads, in bytes. A remote segment is half this size, up to 32 MiB. Tail uploads
+    /// (see dlog.remote.tail.ms) use up to three eighths more.
     dlog_remote_copy_buffer_bytes: u64 = ("dlog.remote.copy.buffer.bytes", Some("67108864"), Between(1024, 1 << 40), OnReload);
 
-    /// Longest time that a record is only in tails, before it goes into a remote segment, in ms. Compaction waits for that.
+    /// Maximum time before records in tail objects are also uploaded in a remote segment, in ms. Compaction waits for
+    /// that upload.
     dlog_remote_copy_max_age_ms: i64 = ("dlog.remote.copy.max.age.ms", Some("3600000"), Between(100, 604_800_000), ClusterWide);
 
-    /// Time for which deleted records and topics stay in the store, in ms. Backups are offered for seven eighths of it. All
-    /// nodes need the same value. Clients cannot change it, because a short time deletes all backups.
+    /// How long deleted records and topics remain in object storage, in ms. Backups are available for seven eighths of
+    /// this time. All nodes need the same value. Clients cannot change it, because a short delay deletes all backups.
     dlog_remote_delete_delay_ms: i64 = ("dlog.remote.delete.delay.ms", Some("691200000"), Between(1000, 315_360_000_000), OnReload);
 
-    /// How the store is reached, as `name=value,name=value`: `credentials` (a file with keys, or `instance`), `endpoint`,
-    /// `region`, `account`, `encryption`, `kms_key`, `virtual_hosted`. Without `credentials`, keys come from the environment.
+    /// Connection options for the object store, as `name=value,name=value`: `credentials` (a file with keys, or
+    /// `instance`), `endpoint`, `region`, `account`, `encryption`, `kms_key`, `virtual_hosted`. Without `credentials`,
+    /// keys come from the environment.
     dlog_remote_options: String = ("dlog.remote.options", Some(""), Any, OnReload);
 
     /// Bytes of offloaded records that a node keeps in memory for its clients.
     dlog_remote_read_buffer_bytes: u32 = ("dlog.remote.read.buffer.bytes", Some("134217728"), Between(1 << 20, (1 << 31) - 1), OnReload);
 
-    /// Bytes that a node downloads ahead during a restore. Tails that many partitions share take up to half as much again.
+    /// Bytes that a node downloads ahead during a restore. Tail objects shared by many partitions use up to 50% more.
     dlog_remote_restore_buffer_bytes: u32 = ("dlog.remote.restore.buffer.bytes", Some("536870912"), Between(1 << 20, (1 << 31) - 1), OnReload);
 
-    /// Whether a restore goes on without the records of missing or damaged objects. Records of aborted transactions may then
-    /// become visible.
+    /// Whether a restore continues without the records of missing or damaged objects. Records of aborted transactions
+    /// may then become visible.
     dlog_remote_restore_skip_damaged: bool = ("dlog.remote.restore.skip.damaged", Some("false"), Any, ClusterWide);
 
-    /// Time between two uploads of the newest records of a node, in ms. The loss of all disks loses the records of one and a half
-    /// times this time.
+    /// Interval at which a node uploads its newest records as a tail object, in ms. If all disks are lost, the records
+    /// of the last 1.5 intervals can be lost.
     dlog_remote_tail_ms: i64 = ("dlog.remote.tail.ms", Some("10000"), Between(100, 3_600_000), ClusterWide);
 
-    /// The store to which all topics are copied: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or
-    /// `file:///FOLDER`. All nodes need the same value. Clients cannot change it, because the store gets all records.
+    /// Object store to which all topics are uploaded: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`,
+    /// `az://CONTAINER/PREFIX` or `file:///PATH`. Amazon S3, Google Cloud Storage and Azure Blob Storage are in
+    /// preview. All nodes need the same value. Clients cannot change it, because the destination receives all records.
     dlog_remote_url: Option<String> = ("dlog.remote.url", None, Any, OnReload);
 
-    /// Longest time that a fetch waits for offloaded records, in ms. Their download continues for the next fetch.
+    /// Maximum time that a fetch waits for offloaded records, in ms. Their download continues for the next fetch.
     remote_fetch_max_wait_ms: i32 = ("remote.fetch.max.wait.ms", Some("500"), AtLeast(1), ClusterWide);
 
-    /// Bytes a second with which a node uploads the remote segments of tiered topics.
+    /// Maximum bytes per second at which a node uploads the remote segments of tiered topics.
     remote_log_manager_copy_max_bytes_per_second: i64 = ("remote.log.manager.copy.max.bytes.per.second", Some("9223372036854775807"), AtLeast(1), ClusterWide);
 
-    /// Bytes a second with which a node downloads offloaded records for its clients.
+    /// Maximum bytes per second at which a node downloads offloaded records for its clients.
     remote_log_manager_fetch_max_bytes_per_second: i64 = ("remote.log.manager.fetch.max.bytes.per.second", Some("9223372036854775807"), AtLeast(1), ClusterWide);
 }

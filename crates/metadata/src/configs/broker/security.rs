@@ -10,48 +10,52 @@ settings! {
     /// Settings of TLS, logins and permissions.
     pub struct SecurityValues = setting, Security;
 
-    /// Folder with tls.crt, tls.key and ca.crt in PEM format, for the listeners SSL and SASL_SSL and for the peer port. The server
-    /// takes changed files within ten seconds.
+    /// Directory with tls.crt, tls.key and ca.crt in PEM format, for the listeners SSL and SASL_SSL and for the peer
+    /// port. The server reloads changed files within ten seconds.
     tls_dir: Option<String> = ("tls.dir", None, Path, ReadOnly);
 
-    /// Folder with the certificate for the peer port, if it is another one than for clients.
+    /// Directory with the certificate for the peer port, if it differs from the one for clients.
     peer_tls_dir: Option<String> = ("peer.tls.dir", None, Path, ReadOnly);
 
     /// DNS name that the certificate of each node must have for the peer port.
     peer_tls_name: String = ("peer.tls.name", Some("node.dlog.internal"), Any, ReadOnly);
 
-    /// Which connections the peer port accepts. open: all, so logins need a peer port on loopback. trusted-network: all, because
-    /// the network lets only nodes through. tls: those of nodes, which show their certificates. migrate: all, with TLS where both
-    /// sides have it; a server changes between migrate and tls without a restart.
+    /// Which connections the peer port accepts. `open` accepts all, so client authentication requires a loopback peer
+    /// port. `trusted-network` accepts all, and relies on the network to admit only nodes. `tls` requires a node
+    /// certificate. `migrate` accepts all, and uses TLS where both sides support it. Switching between `migrate` and
+    /// `tls` needs no restart.
     peer_security: String = ("peer.security", Some("open"), OneOf(&["open", "trusted-network", "migrate", "tls"]), OnReload);
 
-    /// Whether listeners with the protocol SSL ask clients for a certificate, whose subject is the user. With requested, clients
-    /// without one are User:ANONYMOUS. With both, the gRPC and HTTP ports accept certificates, too.
+    /// Whether SSL listeners ask for a client certificate (mutual TLS), whose subject becomes the user. With
+    /// `requested`, clients without a certificate are User:ANONYMOUS. With `requested` or `required`, the gRPC and HTTP
+    /// ports also accept certificates.
     ssl_client_auth: String = ("ssl.client.auth", Some("none"), OneOf(&["none", "requested", "required"]), ReadOnly);
 
     /// Versions of TLS on all ports, and on the connections to other nodes: TLSv1.2, TLSv1.3, or both. Older versions in the list have
     /// no effect.
     ssl_enabled_protocols: Vec<String> = ("ssl.enabled.protocols", Some("TLSv1.2,TLSv1.3"), By(check_tls_versions), ReadOnly);
 
-    /// Rules that make the user name from the subject of a client's certificate: DEFAULT for the whole subject, or
-    /// RULE:pattern/replacement/, where L or U may follow for small or capital letters. The first that matches counts.
+    /// Rules that derive the user name from a client certificate's subject: DEFAULT for the whole subject, or
+    /// RULE:pattern/replacement/, optionally followed by L or U for lower or upper case. The first matching rule
+    /// applies.
     ssl_principal_mapping_rules: String = ("ssl.principal.mapping.rules", Some("DEFAULT"), By(check_certificate_rules), OnReload);
 
     /// Protocol of each listener, NAME:PROTOCOL, for listeners with other names than PLAINTEXT, SSL, SASL_PLAINTEXT and
     /// SASL_SSL.
     listener_security_protocol_map: Vec<String> = ("listener.security.protocol.map", None, Any, ReadOnly);
 
-    /// Mechanisms with which clients may log in.
+    /// SASL mechanisms with which clients may authenticate.
     sasl_enabled_mechanisms: Vec<String> = ("sasl.enabled.mechanisms", Some("SCRAM-SHA-256,SCRAM-SHA-512"), ListOf(&["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"]), OnReload);
 
-    /// The JSON Web Key Set with the keys that sign the tokens of OAUTHBEARER: `https://HOST/PATH` or `file:///PATH`. The server takes a
-    /// changed file within ten seconds. Clients cannot change this setting.
+    /// The JSON Web Key Set with the keys that sign the tokens of OAUTHBEARER: `https://HOST/PATH` or `file:///PATH`.
+    /// The server reloads a changed file within ten seconds. Clients cannot change this setting.
     sasl_oauthbearer_jwks_endpoint_url: Option<String> = ("sasl.oauthbearer.jwks.endpoint.url", None, By(check_url_of_keys), OnReload);
 
-    /// Time between two downloads of the keys from an HTTPS URL, in ms. A key that the provider removes is accepted that long.
+    /// Interval between downloads of the keys from an HTTPS URL, in ms. A key that the provider removes is accepted
+    /// until the next download.
     sasl_oauthbearer_jwks_endpoint_refresh_ms: u64 = ("sasl.oauthbearer.jwks.endpoint.refresh.ms", Some("300000"), AtLeast(1000), OnReload);
 
-    /// PEM file with the certificate authorities that requests to the identity provider trust, in place of those of the operating system.
+    /// PEM file with the CA certificates to trust for the identity provider, instead of the operating system's.
     dlog_oauthbearer_jwks_ca_file: Option<String> = ("dlog.oauthbearer.jwks.ca.file", None, Path, OnReload);
 
     /// Issuer (iss) that a token must have.
@@ -60,24 +64,26 @@ settings! {
     /// Audiences (aud), one of which a token must have.
     sasl_oauthbearer_expected_audience: Vec<String> = ("sasl.oauthbearer.expected.audience", None, Any, OnReload);
 
-    /// Claim of a token that has the name of the user.
+    /// Token claim that contains the user name.
     sasl_oauthbearer_sub_claim_name: String = ("sasl.oauthbearer.sub.claim.name", Some("sub"), Any, OnReload);
 
-    /// Text that is put before the name in each token, such as sso-. Tokens then cannot name users with a password or a certificate.
-    /// ACLs and super.users need the name with this prefix; the same on all nodes.
+    /// Prefix added to the user name from each token, such as sso-, so that tokens cannot impersonate password or
+    /// certificate users. ACLs and super.users must use the prefixed name. All nodes need the same value.
     dlog_oauthbearer_user_prefix: String = ("dlog.oauthbearer.user.prefix", Some(""), By(check_user_prefix), OnReload);
 
-    /// Claim of a token that has the groups of the user, such as groups or realm_access.roles; the same on all nodes. ACLs and
-    /// super.users name them as Group:NAME.
+    /// Token claim that lists the user's groups, such as groups or realm_access.roles. ACLs and super.users refer to
+    /// them as Group:NAME. All nodes need the same value.
     dlog_oauthbearer_groups_claim: Option<String> = ("dlog.oauthbearer.groups.claim", None, Any, OnReload);
 
-    /// Whether a token without groups is refused. Otherwise a client that leaves out the scope for groups escapes their DENY.
+    /// Whether tokens without groups are rejected. Otherwise, a client can evade a group's DENY rules by omitting the
+    /// groups scope.
     dlog_oauthbearer_groups_required: bool = ("dlog.oauthbearer.groups.required", Some("false"), Any, OnReload);
 
-    /// Issuer of the OpenID Connect provider with which people sign in to the console.
+    /// Issuer of the OpenID Connect provider with which people sign in to the console. Support for hosted identity
+    /// providers is in preview.
     console_oidc_issuer: Option<String> = ("console.oidc.issuer", None, By(check_private_url), OnReload);
 
-    /// Client id of the console at that provider.
+    /// Client id of the console at the OpenID Connect provider.
     console_oidc_client_id: Option<String> = ("console.oidc.client.id", None, Any, OnReload);
 
     /// File with the client secret of the console; the same secret on all nodes. The server reads it for each sign-on.
@@ -86,29 +92,30 @@ settings! {
     /// Scopes that the console asks for besides openid.
     console_oidc_scopes: Vec<String> = ("console.oidc.scopes", Some("profile,email"), Any, OnReload);
 
-    /// Time after which the console asks the provider again about a person, in ms. A removed person or group has access that long.
+    /// Interval at which the console revalidates a user with the provider, in ms. A removed user or group keeps access
+    /// until then.
     console_oidc_recheck_ms: i64 = ("console.oidc.recheck.ms", Some("300000"), Between(1000, 28_800_000), OnReload);
 
     /// How far the clocks of the issuer and of this server may differ, in seconds.
     sasl_oauthbearer_clock_skew_seconds: u32 = ("sasl.oauthbearer.clock.skew.seconds", Some("30"), AtLeast(0), OnReload);
 
-    /// Largest message of a connection before its login is complete, in bytes.
+    /// Maximum message size before authentication completes, in bytes.
     sasl_server_max_receive_size: u32 = ("sasl.server.max.receive.size", Some("524288"), AtLeast(1024), OnReload);
 
-    /// Time before a failed login is answered, in ms.
+    /// Delay before the response to a failed authentication, in ms.
     connection_failed_authentication_delay_ms: u64 = ("connection.failed.authentication.delay.ms", Some("100"), AtLeast(0), OnReload);
 
-    /// Time after which a client has to log in again on its connection, in ms; 0 is no limit.
+    /// Time after which a client has to reauthenticate its connection, in ms; 0 is no limit.
     connections_max_reauth_ms: i64 = ("connections.max.reauth.ms", Some("0"), AtLeast(0), OnReload);
 
-    /// Users with all rights, User:NAME or Group:NAME, separated by semicolons; the same on all nodes.
+    /// Users with all permissions, User:NAME or Group:NAME, separated by semicolons; the same on all nodes.
     super_users: String = ("super.users", Some(""), By(check_super_users), OnReload);
 
     /// Whether all clients may use a resource that no ACL matches.
     allow_everyone_if_no_acl_found: bool = ("allow.everyone.if.no.acl.found", Some("false"), Any, OnReload);
 
-    /// File with NAME:PASSWORD of one of the super.users, or a folder with the files username and password. The server creates
-    /// that user while none of them has a password.
+    /// File with NAME:PASSWORD of one of the super.users, or a directory with the files username and password. The
+    /// server creates that user if no super user has a password.
     dlog_admin_file: Option<String> = ("dlog.admin.file", None, Path, OnReload);
 }
 
@@ -135,7 +142,7 @@ fn check_tls_versions(value: &str) -> Result<(), String> {
     if names().all(is_known) && names().any(is_spoken) {
         return Ok(());
     }
-    Err("the server speaks TLSv1.2 and TLSv1.3: name one of them, or both".to_owned())
+    Err("the server supports TLSv1.2 and TLSv1.3: name one of them, or both".to_owned())
 }
 
 fn check_certificate_rules(value: &str) -> Result<(), String> {

@@ -17,7 +17,7 @@ settings! {
     /// Assignors for streams groups.
     group_streams_assignors: Vec<String> = ("group.streams.assignors", Some("sticky"), ListOf(&["sticky"]), ReadOnly);
 
-    /// Most members of one streams group.
+    /// Maximum number of members in a streams group.
     group_streams_max_size: u32 = ("group.streams.max.size", Some("2147483647"), AtLeast(1), ReadOnly);
 }
 

@@ -13,17 +13,18 @@ settings! {
     /// Whether a topic is created when a client asks for it and it does not exist.
     auto_create_topics_enable: bool = ("auto.create.topics.enable", Some("true"), Any, ReadOnly);
 
-    /// Partitions of a new topic, if the client does not specify a number.
+    /// Number of partitions of a new topic, if the client does not specify a number.
     num_partitions: i32 = ("num.partitions", Some("1"), AtLeast(1), ReadOnly);
 
-    /// Replicas of a new topic, if the client does not specify a number. With -1 the cluster decides: three if it has
-    /// at least three nodes, else one. While nodes are down, a topic gets fewer, and the others when they are back.
+    /// Default replication factor of new topics. -1 means three in a cluster of at least three nodes, and otherwise
+    /// one. A topic created while nodes are down gets its remaining replicas when they return.
     default_replication_factor: i32 = ("default.replication.factor", Some("-1"), AtLeast(-1), ReadOnly);
 
-    /// Most partitions that one topic may have.
+    /// Maximum partitions that one topic may have.
     max_partitions_per_topic: i32 = ("max.partitions.per.topic", Some("10000"), AtLeast(1), ReadOnly);
 
-    /// Guarantee of an acknowledgement: always (on the disk), messages:N, interval:Tms, os.
+    /// When records are flushed to disk (fsync): `always` (before each acknowledgement), `messages:N` (every N
+    /// records), `interval:Tms` (every T ms) or `os` (left to the operating system).
     log_flush: String = ("log.flush", Some("always"), By(flush_policy), ClusterWide);
 }
 

@@ -10,24 +10,24 @@ settings! {
     /// Settings of transactions.
     pub struct TransactionValues = setting, Transactions;
 
-    /// Longest time that the first write of a transaction waits for the end of the previous one, in ms.
+    /// Maximum time that the first write of a transaction waits for the end of the previous one, in ms.
     add_partitions_to_txn_retry_backoff_max_ms: u64 = ("add.partitions.to.txn.retry.backoff.max.ms", Some("100"), AtLeast(0), ReadOnly);
 
-    /// Longest time between two checks whether the previous transaction has ended, while the first write of the next
+    /// Maximum time between two checks whether the previous transaction has ended, while the first write of the next
     /// one waits, in ms.
     add_partitions_to_txn_retry_backoff_ms: u64 = ("add.partitions.to.txn.retry.backoff.ms", Some("20"), AtLeast(1), ReadOnly);
 
-    /// Longest transaction timeout that a producer may ask for, in ms.
+    /// Maximum transaction timeout that a producer may ask for, in ms.
     transaction_max_timeout_ms: i32 = ("transaction.max.timeout.ms", Some("900000"), AtLeast(1), ReadOnly);
 
     /// Whether the first batch of a transaction in a partition is verified, for clients that add
     /// partitions themselves.
     transaction_partition_verification_enable: bool = ("transaction.partition.verification.enable", Some("true"), Any, ClusterWide);
 
-    /// Time between two searches for expired transactional ids, in ms.
+    /// Interval between checks for expired transactional ids, in ms.
     transaction_remove_expired_transaction_cleanup_interval_ms: i64 = ("transaction.remove.expired.transaction.cleanup.interval.ms", Some("3600000"), AtLeast(1), ReadOnly);
 
-    /// Partitions of the topic that holds transactions.
+    /// Number of partitions of the topic that holds transactions.
     transaction_state_log_num_partitions: i32 = ("transaction.state.log.num.partitions", Some("50"), AtLeast(1), ReadOnly);
 
     /// Segment size of the topic that holds transactions, in bytes.

@@ -13,8 +13,9 @@ use crate::configs::{Check, ConfigDef, ConfigKind, Section, Served, Update};
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 
-const INTERNAL_REPLICAS: &str = "default.replication.factor decides: by default there are three replicas as soon as there are three nodes";
-const INTERNAL_MIN_ISR: &str = "min.insync.replicas decides: by default two of three replicas";
+const INTERNAL_REPLICAS: &str = "default.replication.factor applies instead: by default, three replicas once there are three nodes";
+const INTERNAL_MIN_ISR: &str =
+    "min.insync.replicas applies instead: by default, two of three replicas";
 
 pub(super) static UNSERVED: &[ConfigDef] = &[
     unserved(
@@ -25,7 +26,7 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         ClusterWide,
         (
             "Threads for background work.",
-            "the number of cores decides",
+            "thread counts follow the number of cores",
         ),
     ),
     unserved(
@@ -57,7 +58,7 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         AtLeast(0),
         ClusterWide,
         (
-            "Most connections accepted in a second.",
+            "Maximum connections accepted in a second.",
             "the quota connection_creation_rate limits each address",
         ),
     ),
@@ -67,7 +68,10 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         Some("8"),
         AtLeast(1),
         ClusterWide,
-        ("Threads for requests.", "the number of cores decides"),
+        (
+            "Threads for requests.",
+            "thread counts follow the number of cores",
+        ),
     ),
     unserved(
         Server,
@@ -75,7 +79,10 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         Some("3"),
         AtLeast(1),
         ClusterWide,
-        ("Threads for the network.", "the number of cores decides"),
+        (
+            "Threads for the network.",
+            "thread counts follow the number of cores",
+        ),
     ),
     unserved(
         Upkeep,
@@ -118,7 +125,7 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         ReadOnly,
         (
             "Requests read ahead.",
-            "max.in.flight.requests bounds them for each connection",
+            "max.in.flight.requests limits requests per connection",
         ),
     ),
     unserved(
@@ -128,8 +135,8 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         AtLeast(0),
         PerBroker,
         (
-            "Bytes a second that moves between folders take.",
-            "there is one folder",
+            "Rate limit for replica moves between data directories, in bytes per second.",
+            "a node has one data directory",
         ),
     ),
     unserved(
@@ -140,7 +147,7 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         ReadOnly,
         (
             "Time after which a request to another node fails, in ms.",
-            "requests to other nodes have limits of their own",
+            "requests to other nodes have their own timeouts",
         ),
     ),
     unserved(
@@ -172,7 +179,7 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         Any,
         PerBroker,
         (
-            "Time between two attempts to renew a Kerberos login, in ms.",
+            "Time between two attempts to renew Kerberos credentials, in ms.",
             "Kerberos is not supported",
         ),
     ),
@@ -197,8 +204,8 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         AtLeast(1),
         ReadOnly,
         (
-            "Size of the pieces in which the topic of transactions is read, in bytes.",
-            "the topic of transactions is read in pieces of a fixed size",
+            "Buffer size for loading the transaction state topic, in bytes.",
+            "the transaction state topic is read with a fixed buffer size",
         ),
     ),
     unserved(
@@ -208,7 +215,7 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         AtLeast(1),
         ReadOnly,
         (
-            "Replicas of the topic of transactions that must be in sync.",
+            "Replicas of the transaction state topic that must be in sync.",
             INTERNAL_MIN_ISR,
         ),
     ),
@@ -218,7 +225,10 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         Some("3"),
         AtLeast(1),
         ReadOnly,
-        ("Replicas of the topic of transactions.", INTERNAL_REPLICAS),
+        (
+            "Replicas of the transaction state topic.",
+            INTERNAL_REPLICAS,
+        ),
     ),
     unserved(
         Transactions,
@@ -228,7 +238,7 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         ReadOnly,
         (
             "Whether producers may take part in two-phase commits.",
-            "two-phase commits (KIP-939) are not served",
+            "two-phase commits (KIP-939) are not supported",
         ),
     ),
     renamed(
@@ -253,14 +263,14 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         ("log.dir", String),
         Some("/tmp/kafka-logs"),
         "data.dir",
-        "Folder of the data.",
+        "The data directory.",
     ),
     renamed(
         Server,
         ("log.dirs", String),
         None,
         "data.dir",
-        "Folders of the data.",
+        "The data directories.",
     ),
     converted(
         ("log.retention.minutes", Int),
@@ -298,7 +308,7 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         ReadOnly,
         (
             "Time between two searches for logs that must be flushed, in ms.",
-            "log.flush says when a log is flushed, or log.flush.interval.ms",
+            "log.flush or log.flush.interval.ms determines when a log is flushed",
         ),
     ),
 ];

@@ -13,25 +13,25 @@ settings! {
     /// Time after which an unused producer id is deleted, in ms.
     producer_id_expiration_ms: i64 = ("producer.id.expiration.ms", Some("86400000"), AtLeast(1), ClusterWide);
 
-    /// Most producer ids that are kept for one partition; 0 is no limit. The ids that have been unused for the longest
-    /// time are deleted first.
+    /// Maximum producer ids that are kept for one partition; 0 is no limit. The ids that have been unused for the
+    /// longest time are deleted first.
     producer_id_max_per_partition: u32 = ("producer.id.max.per.partition", Some("200000"), AtLeast(0), ReadOnly);
 
-    /// Time between two searches for expired segments, in ms.
+    /// Interval between checks for expired segments, in ms.
     log_retention_check_interval_ms: u64 = ("log.retention.check.interval.ms", Some("300000"), AtLeast(1), ReadOnly);
 
-    /// Deletion by age ignores a jump of the clock by more than 10 minutes until it has lasted this long, in
-    /// ms; 0 accepts the new time at once. A restart after a longer stop counts as a jump.
+    /// How long time-based deletion ignores a clock jump of more than 10 minutes, in ms; 0 accepts the new time
+    /// immediately. A restart after more than 10 minutes of downtime counts as a jump.
     dlog_clock_jump_delay_ms: i64 = ("dlog.clock.jump.delay.ms", Some("3600000"), AtLeast(0), ClusterWide);
 
-    /// Threads that open partitions at start; 0 takes the number of cores.
+    /// Number of threads that open partitions at start; 0 uses the number of cores.
     num_recovery_threads_per_data_dir: u16 = ("num.recovery.threads.per.data.dir", Some("0"), Between(0, 1024), ClusterWide);
 
-    /// Threads that flush to the disk. Each has one flush under way at a time.
+    /// Number of threads that flush to the disk. Each has one flush under way at a time.
     flusher_threads: u16 = ("flusher.threads", Some("64"), Between(1, 1024), ReadOnly);
 
-    /// Limit of the journal, which makes small appends to many partitions durable with one sync, in bytes. It takes at most a
-    /// fiftieth of the disk, and grows only as needed. 0 turns it off.
+    /// Size limit of the journal, which makes small appends to many partitions durable with one sync, in bytes. It
+    /// takes at most 2% of the disk, and grows only as needed. 0 turns it off.
     dlog_journal_bytes: u64 = ("dlog.journal.bytes", Some("1073741824"), Between(0, 1 << 40), ReadOnly);
 
     /// The journal is created when partitions flush small appends more often than this in a second.
@@ -42,28 +42,28 @@ settings! {
     /// while the disk is nearly full.
     dlog_cleaner_busy_bytes_per_second: f64 = ("dlog.cleaner.busy.bytes.per.second", Some("8388608"), Any, ClusterWide);
 
-    /// Time between two searches for logs to compact, while there are none, in ms.
+    /// Interval between checks for logs to compact, while there are none, in ms.
     log_cleaner_backoff_ms: u64 = ("log.cleaner.backoff.ms", Some("15000"), AtLeast(0), ClusterWide);
 
-    /// Memory for the keys of logs that are compacted, of all threads, in bytes. A key takes 24 bytes, whatever its
-    /// length. If not all new keys fit, the next run continues after the last one that did.
+    /// Memory that all compaction threads share for keys, in bytes. Each key takes 24 bytes, regardless of its length.
+    /// If the new keys do not all fit, the next run continues with the rest.
     log_cleaner_dedupe_buffer_size: u64 = ("log.cleaner.dedupe.buffer.size", Some("134217728"), AtLeast(1 << 20), ClusterWide);
 
-    /// Whether compacted topics are compacted.
+    /// Whether log compaction is enabled.
     log_cleaner_enable: bool = ("log.cleaner.enable", Some("true"), Any, ReadOnly);
 
-    /// Share of log.cleaner.dedupe.buffer.size that may be filled.
+    /// Fraction of log.cleaner.dedupe.buffer.size that may be filled.
     log_cleaner_io_buffer_load_factor: f64 = ("log.cleaner.io.buffer.load.factor", Some("0.9"), Fraction, ClusterWide);
 
-    /// Bytes per second that all compaction threads together may read and write. The deletion of old files counts a
-    /// little, too.
+    /// Bytes per second that all compaction threads together may read and write. Deleting old files also uses a small
+    /// part of this limit.
     log_cleaner_io_max_bytes_per_second: f64 = ("log.cleaner.io.max.bytes.per.second", Some("1.7976931348623157E308"), Any, ClusterWide);
 
-    /// Threads for compaction; 0 turns compaction off. While the server runs, a new value must be between half and
-    /// double the current number, and at least 1.
+    /// Number of threads for compaction; 0 turns compaction off. While the server runs, a new value must be between
+    /// half and double the current number, and at least 1.
     log_cleaner_threads: u16 = ("log.cleaner.threads", Some("1"), Between(0, 1024), ClusterWide);
 
-    /// Time between two probe records, which the server writes and reads back for its metrics, in ms; 0 turns them off.
+    /// Interval between probe records, which the server writes and reads back for its metrics, in ms; 0 turns them off.
     /// They are in the topic __dlog_probe, and are written only while /metrics is scraped regularly.
     dlog_probe_interval_ms: u64 = ("dlog.probe.interval.ms", Some("5000"), AtLeast(0), ClusterWide);
 
@@ -76,15 +76,17 @@ settings! {
     /// Time for which all nodes must have served before an automatic rebalance begins or continues, in ms.
     dlog_rebalance_delay_ms: u64 = ("dlog.rebalance.delay.ms", Some("60000"), AtLeast(0), ClusterWide);
 
-    /// Bytes per second that a node copies for replicas that move to it from nodes that stay, while dlog.rebalance.auto is on.
-    /// A move ends only if this is more than the producers write to the moving partitions.
+    /// Reassignment throttle while dlog.rebalance.auto is enabled, in bytes per second per receiving node. It does not
+    /// apply to replicas leaving a decommissioned node. A reassignment completes only if this rate exceeds the write
+    /// rate of its partitions.
     dlog_rebalance_bytes_per_second: i64 = ("dlog.rebalance.bytes.per.second", Some("67108864"), AtLeast(1), ClusterWide);
 
-    /// Bytes per second that this node copies for partitions in which it is not in sync: after a move, or after an
-    /// outage. The topic setting follower.replication.throttled.replicas limits it to some partitions.
+    /// Maximum bytes per second that this node replicates for partitions in which it is not in sync: after a
+    /// reassignment or an outage. The topic setting follower.replication.throttled.replicas limits it to some
+    /// partitions.
     follower_replication_throttled_rate: i64 = ("follower.replication.throttled.rate", Some("9223372036854775807"), AtLeast(0), PerBroker);
 
-    /// Bytes per second that this node sends to replicas that are not in sync. The topic setting
+    /// Maximum bytes per second that this node sends to replicas that are not in sync. The topic setting
     /// leader.replication.throttled.replicas limits it to some partitions.
     leader_replication_throttled_rate: i64 = ("leader.replication.throttled.rate", Some("9223372036854775807"), AtLeast(0), PerBroker);
 }

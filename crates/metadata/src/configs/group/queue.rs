@@ -21,26 +21,28 @@ settings! {
     /// Header with the earliest time at which a share group gets a record, in decimal Unix ms; empty for no delays.
     dlog_share_delay_header: String = ("dlog.share.delay.header", Some(""), Any, None);
 
-    /// Longest delay, in ms. A record with a later or invalid time gets a dead letter. Without a dead letter topic it is delivered
-    /// at once.
+    /// Maximum delivery delay, in ms. A record with a later or invalid time goes to the dead-letter topic, or is
+    /// delivered immediately if there is no such topic.
     dlog_share_delay_max_ms: i64 = ("dlog.share.delay.max.ms", Some("86400000"), Between(0, MAX_WAIT_MS), None);
 
-    /// With key, a share group gets a record only after all earlier records with its key in the partition are finished.
+    /// With `key`, a share group gets a record only after all earlier records with its key in the partition are
+    /// finished.
     dlog_share_order: String = ("dlog.share.order", Some("none"), OneOf(&["none", "key"]), None);
 
-    /// Longest pause between two deliveries of a record to a share group, in ms.
+    /// Maximum pause between two deliveries of a record to a share group, in ms.
     dlog_share_retry_backoff_max_ms: i64 = ("dlog.share.retry.backoff.max.ms", Some("900000"), Between(0, MAX_WAIT_MS), None);
 
     /// Pause after the first failed delivery of a record to a share group, in ms. It doubles with each delivery.
     dlog_share_retry_backoff_ms: i64 = ("dlog.share.retry.backoff.ms", Some("0"), Between(0, MAX_WAIT_MS), None);
 
-    /// Most unfinished records that a share group works on in one partition. Later records wait.
+    /// Maximum unfinished records that a share group works on in one partition. Later records wait.
     dlog_share_window_records: i32 = ("dlog.share.window.records", Some("10000"), Between(1, 100_000), None);
 
-    /// Whether a dead letter has the key, the value and the headers of its record. Otherwise it only names the record.
+    /// Whether a dead letter includes the key, value and headers of the original record. Otherwise it only identifies
+    /// the record.
     errors_deadletterqueue_copy_record_enable: bool = ("errors.deadletterqueue.copy.record.enable", Some("false"), Any, None);
 
-    /// Topic for the dead letters of the records that a share group gives up; empty for none.
+    /// Dead-letter topic for the records that a share group discards; empty for none.
     errors_deadletterqueue_topic_name: String = ("errors.deadletterqueue.topic.name", Some(""), Any, None);
 }
 

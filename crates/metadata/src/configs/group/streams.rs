@@ -11,19 +11,19 @@ settings! {
     #[non_exhaustive]
     pub struct StreamsValues = setting, Section::Groups;
 
-    /// Time between two assignments that the server computes for a streams group, in ms.
+    /// Interval between assignments that the server computes for a streams group, in ms.
     streams_assignment_interval_ms: i32 = ("streams.assignment.interval.ms", Some("1000"), AtLeast(0), Some("group.streams.assignment.interval.ms"));
 
     /// Assignor of a streams group, one of group.streams.assignors.
     streams_assignor_name: String = ("streams.assignor.name", Some("sticky"), Any, Some("group.streams.assignors"));
 
-    /// Time between two heartbeats of a member of a streams group, in ms.
+    /// Heartbeat interval of streams group members, in ms.
     streams_heartbeat_interval_ms: i32 = ("streams.heartbeat.interval.ms", Some("5000"), AtLeast(1), Some("group.streams.heartbeat.interval.ms"));
 
     /// Time that the first assignment of an empty streams group waits for more members, in ms.
     streams_initial_rebalance_delay_ms: i32 = ("streams.initial.rebalance.delay.ms", Some("3000"), AtLeast(0), Some("group.streams.initial.rebalance.delay.ms"));
 
-    /// Standby copies of each task of a streams group that has state. Each runs on another instance.
+    /// Number of standby replicas for each stateful task of a streams group. Each runs on a different instance.
     streams_num_standby_replicas: u32 = ("streams.num.standby.replicas", Some("0"), AtLeast(0), Some("group.streams.num.standby.replicas"));
 
     /// Time without a heartbeat after which a member is removed from a streams group, in ms.
