@@ -26,12 +26,12 @@ use commands::serve::ServeArgs;
 /// The version and the commit, from `build.rs`.
 const BUILD_NAME: &str = include_str!(concat!(env!("OUT_DIR"), "/build-name"));
 
-const EXIT_CODES: &str = "Exit codes: 0 done; 1 failed, with one line on standard error that says why; 2 wrong \
-usage. Commands that talk to a broker have more: see their --help.";
+const EXIT_CODES: &str = "Exit codes: 0 success; 1 failure, with one line on standard error that says why; 2 usage error. \
+ Commands that talk to a broker have more: see their --help.";
 
-/// A distributed commit log that Kafka clients use.
+/// A Kafka-compatible distributed commit log.
 ///
-/// Without a command: `dlog serve`.
+/// The default command is `dlog serve`.
 #[derive(Debug, Parser)]
 #[command(name = "dlog", version = BUILD_NAME, max_term_width = 100, after_help = EXIT_CODES)]
 struct Arguments {
@@ -43,16 +43,19 @@ struct Arguments {
 enum Command {
     /// Run the server.
     Serve(Box<ServeArgs>),
-    /// Run one node for development and tests, alone or for the time of a command.
+    /// Run one node for development and tests, optionally for the duration of a command.
     Dev(Box<commands::dev::DevArgs>),
     /// Try a cluster: three nodes on this machine that you can kill and revive while records are
     /// written and read.
     Demo(commands::demo::DemoArgs),
-    /// Show the settings of a server, and show and change those of running brokers.
+    /// Print a server's configuration, or show and change the settings of running brokers.
     Config(commands::config::ConfigArgs),
     /// Check whether this machine suits the server, and say what to change.
     Doctor(Box<commands::doctor::DoctorArgs>),
     /// Send lines as records.
+    ///
+    /// The command succeeds only when every record is acknowledged. Ctrl-C sends the records that were already read,
+    /// and reports their number.
     Produce(Box<commands::produce::ProduceArgs>),
     /// Print records.
     Consume(Box<commands::consume::ConsumeArgs>),
@@ -60,17 +63,17 @@ enum Command {
     Topic(commands::topic::TopicArgs),
     /// List the topics, as `dlog topic list` does.
     Ls(commands::topic::LsArgs),
-    /// Show the nodes of a cluster, remove them, and spread partitions evenly.
+    /// Show the cluster status, decommission nodes and rebalance partitions.
     Cluster(commands::cluster::ClusterArgs),
     /// List the clients that are connected.
     Client(commands::client::ClientArgs),
     /// Check whether the server on this machine serves clients. For health checks.
     Health(commands::health::HealthArgs),
-    /// List, describe and delete groups, and move their offsets.
+    /// List, describe and delete groups, diagnose consumer lag and reset offsets.
     Group(commands::group::GroupArgs),
     /// List, describe and abort transactions.
     Transaction(commands::transaction::TransactionArgs),
-    /// Move topics and groups here from another cluster, with their offsets.
+    /// Migrate topics and groups from another cluster, preserving their offsets.
     Mirror(commands::mirror::MirrorArgs),
     /// List, register, check and delete the schemas of the registry.
     Schema(commands::schema::SchemaArgs),
@@ -84,15 +87,15 @@ enum Command {
     Logout(commands::login::ClusterArg),
     /// Show your user and your groups, or the ACL that decides a request of yours.
     Whoami(commands::whoami::WhoamiArgs),
-    /// Limit the bytes, the time, the partitions and the connections of clients.
+    /// Set client quotas for bandwidth, request time, partition changes and connections.
     Quota(commands::quota::QuotaArgs),
-    /// Check, show and verify the copies in object storage.
+    /// Check, inspect and repair the data in object storage (preview for cloud stores).
     Remote(commands::remote::StoreArgs),
-    /// Make, list, verify, copy and delete backups in object storage.
+    /// Create, list, verify, copy and delete backups in object storage.
     Backup(commands::backup::BackupArgs),
     /// Start a new cluster with the data of a lost one, from object storage.
     Recover(Box<commands::recover::RecoverArgs>),
-    /// Steps of the Helm chart that need the API of Kubernetes. They run in its pods.
+    /// Run the Helm chart's internal steps, which call the Kubernetes API from its pods.
     Kubernetes(commands::kubernetes::KubernetesArgs),
     /// Measure a broker: throughput and latency.
     Bench(commands::bench::BenchArgs),
@@ -107,8 +110,8 @@ enum Command {
     Man {
         /// The command, for example: topic create.
         command: Vec<String>,
-        /// Write the pages of all commands into this folder instead.
-        #[arg(long, value_name = "FOLDER", conflicts_with = "command", value_parser = paths::parser())]
+        /// Write the pages of all commands into this directory instead.
+        #[arg(long, value_name = "DIR", conflicts_with = "command", value_parser = paths::parser())]
         dir: Option<PathBuf>,
     },
 }
@@ -206,11 +209,11 @@ const FLAG_HINTS: [(&str, &str); 24] = [
     ),
     (
         "--resource-pattern-type",
-        "the flag is --prefixed; without it, names are whole names",
+        "the flag is --prefixed; by default, names match exactly",
     ),
     (
         "--password",
-        "passwords are not flags, which other users see: use --password-file, or --command-config to log in",
+        "other users could see a password in a flag: use --password-file, or --command-config to authenticate",
     ),
     (
         "--property",

@@ -24,7 +24,7 @@ fn expand_in(path: &Path, home: Option<&Path>) -> Result<PathBuf, String> {
         Some(first) if HOME.contains(&first) => {
             let home = home.ok_or_else(|| {
                 format!(
-                    "this user has no home folder to put in place of {first}: write the whole path"
+                    "this user has no home directory to put in place of {first}: write the whole path"
                 )
             })?;
             Ok(home.join(parts.as_path()))

@@ -178,7 +178,8 @@ impl Utf16 {
 }
 
 fn not_utf16() -> io::Error {
-    let text = "it begins with the byte-order mark of UTF-16, but some bytes are not UTF-16: is it cut off, or joined from several files?";
+    let text = "it begins with the byte-order mark of UTF-16, but some bytes are not UTF-16: is it truncated, or joined from \
+     several files?";
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 

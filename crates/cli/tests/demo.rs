@@ -42,7 +42,7 @@ fn a_node_is_killed_and_revived_and_nothing_is_lost() {
     assert!(output.status.success(), "{told}\n{errors}");
     for text in [
         "node 2 was killed",
-        "writes went on after",
+        "writes resumed after",
         "node 2 was started again",
     ] {
         assert!(told.contains(text), "{text}: {told}");
@@ -77,7 +77,7 @@ fn a_node_with_a_slow_disk_is_degraded() {
     let expected = [
         "the disk of node 2 is fast again",
         "node 3 is degraded",
-        "the others go on without node 3",
+        "the others continue without node 3",
     ];
     let is_complete = |told: &str| expected.iter().all(|text| told.contains(text));
     let mut told = String::new();

@@ -90,7 +90,7 @@ fn health_asks_the_port_that_the_settings_name() {
     assert!(refusal(off, 1).contains("the HTTP port is off"));
 
     server.stop(Signal::TERM);
-    assert!(refusal(health(), 1).starts_with("dlog: no answer from http://127.0.0.1:"));
+    assert!(refusal(health(), 1).starts_with("dlog: no response from http://127.0.0.1:"));
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_data_folder_is_no_log_to_dump() {
     let mut command = dlog();
     command.args(["log", "dump"]).arg(dir.path());
     let message = refusal(command, 1);
-    assert!(message.contains("give a log's folder"), "{message}");
+    assert!(message.contains("give a log's directory"), "{message}");
 }
 
 #[test]
@@ -318,7 +318,7 @@ fn the_home_folder_is_expanded_unless_an_earlier_release_took_it_for_a_name() {
     let error = refusal(serve(), 2);
     let (old, new) = (here.join("~/data"), home.join("data"));
     let way_out = format!(
-        "move that folder to {}, or set data.dir to {}",
+        "move that directory to {}, or set data.dir to {}",
         new.display(),
         old.display()
     );
@@ -361,4 +361,41 @@ fn a_configuration_file_of_kafka_is_written_again() {
         assert!(shown.contains(line), "{line}: {shown}");
     }
     assert!(!logs.exists());
+}
+
+/// The standard output of a command that succeeds, wrapped at 100 columns.
+fn help_text(words: &str) -> String {
+    let mut command = dlog();
+    command.args(words.split(' ')).env("COLUMNS", "100");
+    // The help shows the default data directory, and a long path would wrap.
+    command.env("HOME", "/home/ada").env_remove("XDG_DATA_HOME");
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn short_help_fits_on_one_screen() {
+    for command in ["serve", "dev", "doctor", "recover", "config print"] {
+        let help = help_text(&format!("{command} -h"));
+        assert!(help.lines().count() <= 32, "{help}");
+        assert!(help.contains("--data-dir"), "{help}");
+    }
+    let help = help_text("serve -h");
+    assert!(help.contains("--help lists them all"), "{help}");
+}
+
+#[test]
+fn long_help_and_manual_pages_keep_all_settings() {
+    let names = include_str!("../../../deploy/helm/dlog/files/settings.txt");
+    for command in ["serve", "doctor", "recover", "config print"] {
+        for words in [format!("{command} --help"), format!("man {command}")] {
+            let help = help_text(&words);
+            for name in names.lines() {
+                // Each description ends with the variable.
+                let variable = format!("DLOG_{}]", name.replace('.', "_").to_uppercase());
+                assert!(help.contains(&variable), "{words}: {name}");
+            }
+        }
+    }
 }

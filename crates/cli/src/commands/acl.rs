@@ -43,42 +43,42 @@ pub struct AclArgs {
 enum AclCommand {
     /// Allow or deny operations on topics, groups, transactional ids or the cluster.
     Add(RuleArgs),
-    /// Remove ACLs: all that fit the options, which are those of `add`.
+    /// Remove all ACLs that match the options, which are the same as for `add`.
     #[command(visible_alias = "rm")]
     Remove {
         #[command(flatten)]
         selection: Selection,
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
     },
-    /// List ACLs. With the name of a resource, list all that apply to it, also those for prefixes and for all names.
+    /// List ACLs. Given a resource name, list all ACLs that apply to it, including prefixed and wildcard ACLs.
     #[command(visible_alias = "ls")]
     List(Selection),
-    /// Show or change whether the ACLs decide.
+    /// Show or change whether ACLs are enforced.
     Mode {
-        /// off: every client may do everything. watch: the same, but `dlog acl denied` lists what the ACLs would deny. on: the
-        /// ACLs decide.
+        /// off: every client may do everything. watch: the same, but `dlog acl denied` lists what the ACLs would deny.
+        /// on: the ACLs are enforced.
         mode: Option<AccessMode>,
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
     },
-    /// List the requests that no ACL allowed, each as the command that allows it.
+    /// For each denied request, print the `acl add` command that would allow it.
     Denied,
-    /// Show whether a user may do an operation, and the rule that decides. Exit code 1 if not.
+    /// Show whether a user may perform an operation, and the deciding rule. Exits with 1 if the operation is denied.
     Check {
-        /// The user; ANONYMOUS is a client without a login.
+        /// The user; ANONYMOUS is an unauthenticated client.
         user: AclUser,
         /// The operation, such as read, write, create, describe or alter.
         operation: Operation,
         /// topic:NAME, group:NAME, transactional-id:NAME or cluster. A name alone is a topic.
         #[arg(value_parser = resource)]
         resource: (ResourceType, String),
-        /// Address of the client. Without it, only ACLs for all addresses count.
+        /// Address of the client. By default, only ACLs for all addresses are considered.
         #[arg(long, value_name = "ADDRESS")]
         host: Option<std::net::IpAddr>,
-        /// A group that the token of the user has; may be repeated.
+        /// A group in the user's token; may be repeated.
         #[arg(long, value_name = "GROUP", value_parser = |it: &str| GroupName::new(it.strip_prefix(GROUP_PREFIX).unwrap_or(it)))]
         member_of: Vec<GroupName>,
     },
@@ -194,7 +194,7 @@ async fn remove(
 ) -> Result<()> {
     let selected = select(client, &selection.filters()?).await?;
     if selected.is_empty() {
-        return Err(NotFound("no ACL fits these options".to_owned()).into());
+        return Err(NotFound("no ACL matches these options".to_owned()).into());
     }
     selected.iter().try_for_each(|acl| print(remote, acl))?;
     connection::confirm(&format!("Remove {} ACL(s)?", selected.len()), yes)?;
@@ -249,7 +249,7 @@ fn print(remote: &RemoteArgs, acl: &ListedAcl) -> Result<()> {
 
 async fn show_mode(remote: &RemoteArgs, client: &Client) -> Result<()> {
     let Reply::AccessMode { mode, users, acls } = ask(client, &Question::AclMode).await? else {
-        bail!("unexpected answer");
+        bail!("unexpected response");
     };
     if remote.json {
         return connection::print_json(
@@ -275,7 +275,7 @@ async fn change_mode(
     yes: bool,
 ) -> Result<()> {
     let Reply::AccessMode { users, acls, .. } = ask(client, &Question::AclMode).await? else {
-        bail!("unexpected answer");
+        bail!("unexpected response");
     };
     if !yes {
         eprintln!("{}", summary(&users, acls.len()));
@@ -283,7 +283,8 @@ async fn change_mode(
     let effect = match mode {
         AccessMode::Off => "Every client may then do everything, and ACLs have no effect.",
         AccessMode::Watch => {
-            "Requests succeed without an ACL, and dlog acl denied lists them. Changes of users and ACLs need the right."
+            "Requests succeed without an ACL, and dlog acl denied lists them. Changing users and ACLs still \
+             requires permission."
         }
         AccessMode::On => "Requests that no ACL allows then fail; dlog acl denied lists them.",
     };
@@ -307,7 +308,7 @@ pub(super) async fn check(
         mode,
     } = ask(client, question).await?
     else {
-        bail!("unexpected answer");
+        bail!("unexpected response");
     };
     if remote.json {
         let decision = json!({ "allowed": is_allowed, "rule": rule, "mode": mode });

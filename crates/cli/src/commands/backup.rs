@@ -29,9 +29,9 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Make a backup, and wait until it is complete. Clients go on meanwhile.
+    /// Create a backup, and wait until it is complete. The cluster keeps serving clients.
     Create {
-        /// Its name; by default the current time.
+        /// Backup name; by default the current time.
         #[arg(value_parser = name)]
         name: Option<String>,
     },
@@ -40,7 +40,7 @@ enum BackupCommand {
     List(PlaceArgs),
     /// Read a backup, and compare it with its checksums. Exit code 1 if an object is missing or damaged.
     Verify {
-        /// Its name.
+        /// Backup name.
         #[arg(value_parser = name)]
         name: String,
         #[command(flatten)]
@@ -51,24 +51,26 @@ enum BackupCommand {
     },
     /// Delete a backup. Its records stay as long as the cluster or another backup needs them.
     Delete {
-        /// Its name.
+        /// Backup name.
         #[arg(value_parser = name)]
         name: String,
         #[command(flatten)]
         place: PlaceArgs,
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
     },
-    /// Copy a backup with all its records to another store, where it never expires. An interrupted copy can be repeated.
+    /// Copy a backup with all its records to another object store, where it never expires. An interrupted copy can be
+    /// repeated.
     Copy {
-        /// Its name.
+        /// Backup name.
         #[arg(value_parser = name)]
         name: String,
-        /// The other store.
+        /// URL of the destination object store. Amazon S3, Google Cloud Storage and Azure Blob Storage are in preview.
         #[arg(value_name = "URL")]
         to: String,
-        /// How the other store is reached, as in dlog.remote.options. By default with the keys in the environment.
+        /// Connection options for the destination, as in dlog.remote.options. By default, credentials come from the
+        /// environment.
         #[arg(
             long,
             default_value = "",
@@ -100,7 +102,7 @@ pub fn run(arguments: BackupArgs) -> Result<ExitCode> {
                 let StoreResult::Created(backup) =
                     in_cluster(&remote, StoreTask::CreateBackup(name)).await?
                 else {
-                    bail!("unexpected answer");
+                    bail!("unexpected response");
                 };
                 print_done(&remote, "created", &backup)?;
                 return Ok(ExitCode::from(u8::from(backup.lacking_partitions > 0)));
@@ -148,7 +150,7 @@ async fn list(remote: &RemoteArgs, place: &PlaceArgs) -> Result<BackupList> {
     }
     match in_cluster(remote, StoreTask::ListBackups).await? {
         StoreResult::Backups(list) => Ok(list),
-        _ => bail!("unexpected answer"),
+        _ => bail!("unexpected response"),
     }
 }
 
@@ -189,7 +191,8 @@ fn as_json(backup: &Backup) -> Value {
 pub(super) fn lack(backup: &Backup) -> Option<String> {
     let (name, count) = (&backup.name, backup.lacking_partitions);
     (count > 0).then(|| format!(
-        "the backup {name} lacks records of {count} partitions: they had no leader, or `dlog backup verify {name}` names their lost objects"
+        "the backup {name} lacks records of {count} partitions: they had no leader, or `dlog backup verify \
+         {name}` lists their lost objects"
     )).or_else(|| backup.borrows.then(|| format!("the backup {name} needs segments of the cluster that this one was recovered from")))
 }
 
@@ -197,7 +200,8 @@ fn print_done(remote: &RemoteArgs, what: &str, backup: &Backup) -> Result<()> {
     lack(backup).inspect(|lack| connection::note(lack));
     if !backup.is_atomic {
         connection::note(
-            "the backup is not atomic, because a partition had no leader or leaders changed: it may have transactions in part",
+            "the backup is not atomic, because a partition had no leader or leaders changed: it may contain \
+             partial transactions",
         );
     }
     if remote.json {
@@ -229,7 +233,7 @@ fn print_list(remote: &RemoteArgs, list: &BackupList) -> Result<()> {
             .try_for_each(|backup| connection::print_json(&as_json(backup)));
     }
     if list.backups.is_empty() {
-        connection::note("there is no backup yet: `dlog backup create` makes one");
+        connection::note("there is no backup yet: `dlog backup create` creates one");
         return Ok(());
     }
     let rows = list.backups.iter().map(|backup| {

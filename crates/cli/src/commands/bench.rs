@@ -41,15 +41,25 @@ pub struct BenchArgs {
 
 #[derive(Debug, Subcommand)]
 enum BenchCommand {
-    /// Send ready-made batches and time their acknowledgements.
+    /// Measure produce throughput and acknowledgement latency with pre-built batches.
+    ///
+    /// The partitions are written in turn. --rate counts records, so `--rate 4000 --request-batches 20 --batch-records
+    /// 1` sends 200 requests per second. Latencies come from an HDR histogram with three significant digits.
+    ///
+    /// The command waits up to --timeout for an unresponsive leader. After a retriable error, it resends unacknowledged
+    /// batches for up to --timeout; with --acks 0, it fails instead.
+    ///
+    /// In the JSON report, `missed_records` were due but could not be sent in time, `longest_pause_ms` is the longest
+    /// wait of a connection for its next acknowledgement, and `resent_batches` may be stored twice unless --idempotent
+    /// is given.
     Produce(ProduceArgs),
     /// Fetch all records that a topic has now, without decoding them.
     Fetch(FetchArgs),
-    /// Send at a fixed rate and time until a consumer has each batch.
+    /// Measure end-to-end latency at a fixed rate. Exits when every acknowledged batch has been read.
     E2e(LoadArgs),
     /// Send in transactions that are committed at a fixed interval; each connection is a producer.
     Transactions(TransactionsArgs),
-    /// Time how long a group takes to agree when a member leaves and another joins.
+    /// Measure how long a group takes to rebalance when one member leaves and another joins.
     Group(GroupArgs),
     /// Have many idempotent producers write once each, to measure the memory that idle ones take in
     /// a broker.

@@ -41,7 +41,7 @@ pub fn run(arguments: ClientArgs) -> Result<ExitCode> {
     connection::run(async move {
         let client = remote.connect().await?;
         let Reply::Clients(mut connected) = ask(&client, &Question::Clients).await? else {
-            bail!("unexpected answer");
+            bail!("unexpected response");
         };
         if let Some(topic) = &topic {
             let uses =

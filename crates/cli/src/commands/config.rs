@@ -23,18 +23,18 @@ pub struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Shows every setting: name, type, default, what it does, and the value that `dlog serve` would
-    /// have with the same flags, environment and file.
+    /// Print every setting with its type, default and description, and the value that `dlog serve` would use with the
+    /// same flags, environment and file.
     Print(Box<PrintArgs>),
     /// Show the settings of running brokers.
     #[command(alias = "get")]
     Show {
         #[command(flatten)]
         remote: RemoteArgs,
-        /// Node id of a broker. Without it, the settings that apply to all brokers.
+        /// Node id of a broker. By default, show the cluster-wide settings.
         #[arg(long, value_name = "ID")]
         broker: Option<i32>,
-        /// Also show settings that have their default.
+        /// Also show settings that have their default value.
         #[arg(long)]
         all: bool,
     },
@@ -70,10 +70,10 @@ struct PrintArgs {
     /// Show the effective values and where each comes from (this is the default).
     #[arg(long)]
     effective: bool,
-    /// One JSON array
+    /// Print one JSON array
     #[arg(long)]
     json: bool,
-    /// The document docs/SETTINGS.md
+    /// Print the settings reference as Markdown
     #[arg(long, hide = true, conflicts_with = "json")]
     markdown: bool,
     #[command(flatten)]

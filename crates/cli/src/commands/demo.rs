@@ -51,10 +51,10 @@ pub struct DemoArgs {
     /// Write the screen into this file when the script has ended, as an SVG picture.
     #[arg(long, value_name = "FILE", hide = true, value_parser = crate::paths::parser())]
     svg: Option<PathBuf>,
-    /// As a node of a demo, have a slow disk while this file exists.
+    /// Internal: slow down the disk of a demo node while this file exists.
     #[arg(long, value_name = "FILE", hide = true, value_parser = crate::paths::parser())]
     slow_marker: Option<PathBuf>,
-    /// Be a node of a demo: arguments of `dlog serve`.
+    /// Internal: run as a demo node, with these arguments of `dlog serve`.
     #[arg(last = true, hide = true)]
     node: Vec<OsString>,
 }

@@ -23,30 +23,30 @@ use command::{Signals, UserCommand};
 use folder::TemporaryFolder;
 use settings::Settings;
 
-const AFTER_HELP: &str = "All flags of `dlog serve` work too, and so do the variables KAFKA_* and KAFKA_CFG_* of Kafka's images.
+const AFTER_HELP: &str = "The flags of `dlog serve --help` and Kafka's KAFKA_* and KAFKA_CFG_* variables also work.
 
 Examples:
   dlog dev --topic orders:6 --topic users:3:compact
   dlog dev -- pytest
 
-Exit codes: that of the command, or 128 plus the signal that ended it; 126 it cannot be run; 127 it was not found; 1 the node cannot \
-start; 2 wrong usage.";
+Exit codes: that of the command, or 128 plus the signal that killed it; 126 it cannot be run; 127 it was not found; \
+1 the node cannot start; 2 usage error.";
 
 /// Options of `dlog dev`.
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP, mut_args = show_own_flags)]
 pub struct DevArgs {
-    /// A topic that exists from the start: `NAME[:PARTITIONS][:compact][:SETTING=VALUE]`. May be repeated
+    /// Create a topic at startup: `NAME[:PARTITIONS][:compact][:SETTING=VALUE]`. May be repeated
     #[arg(long = "topic", value_name = "TOPIC")]
     topics: Vec<PresetTopic>,
-    /// A server.properties of Kafka. The variables KAFKA_* override it
+    /// A Kafka server.properties file. KAFKA_* variables override it
     #[arg(long, value_name = "FILE", value_parser = crate::paths::parser())]
     kafka_properties: Option<PathBuf>,
-    /// Ignore the variables KAFKA_*, for example because they belong to your application
+    /// Ignore KAFKA_* variables, such as those of your application
     #[arg(long)]
     no_kafka_variables: bool,
-    /// A command to run. The node takes free ports, and ends with the command, which gets KAFKA_BOOTSTRAP_SERVERS,
-    /// SCHEMA_REGISTRY_URL and DLOG_BOOTSTRAP
+    /// A command to run. The node uses free ports and stops when the command exits. The command receives
+    /// KAFKA_BOOTSTRAP_SERVERS, SCHEMA_REGISTRY_URL and DLOG_BOOTSTRAP
     #[arg(last = true)]
     command: Vec<OsString>,
     #[command(flatten)]
@@ -57,9 +57,7 @@ pub struct DevArgs {
 fn show_own_flags(flag: Arg) -> Arg {
     let help = match flag.get_id().as_str() {
         "topics" | "kafka_properties" | "no_kafka_variables" | "command" => return flag,
-        "data.dir" => {
-            "Folder that keeps the data. Without it a temporary folder is used, and removed at the end"
-        }
+        "data.dir" => "Data directory [default: a temporary one, removed on exit]",
         "kafka" => "Address for Kafka clients [default: 127.0.0.1:9092]",
         "http" => {
             "Address of the console, or off [default: 127.0.0.1:9644, or a free port if that one is taken]"
@@ -69,7 +67,10 @@ fn show_own_flags(flag: Arg) -> Arg {
         }
         _ => return flag.hide(true),
     };
-    flag.help(help).help_heading(None)
+    flag.help(help)
+        .long_help(None)
+        .hide_short_help(false)
+        .help_heading(None)
 }
 
 /// Runs `dlog dev`.
@@ -100,7 +101,7 @@ pub fn run(arguments: &DevArgs) -> Result<ExitCode> {
     let process = Process::start(&resolved)?;
     log_unused(&settings.unused);
     for (user, _) in &settings.preset.users {
-        tracing::info!(%user, "this user can log in, by the settings of Kafka");
+        tracing::info!(%user, "this user from the Kafka settings can authenticate");
     }
     let loggers = process.loggers.clone();
     let has_command = command.is_some();
@@ -139,7 +140,7 @@ fn log_unused(unused: &[Origin]) {
         tracing::warn!(
             event = "settings_not_applied",
             settings,
-            "these settings of Kafka have no meaning here"
+            "these Kafka settings have no effect in dlog"
         );
     }
 }

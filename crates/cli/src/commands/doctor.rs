@@ -45,24 +45,22 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 fn fault_of(file_system: &str) -> Option<&'static str> {
     Some(match &*file_system.to_ascii_lowercase() {
         "ext4" | "xfs" | "zfs" | "f2fs" | "apfs" | "hfs" => return None,
-        "btrfs" => "each flush writes its trees, too: ext4 and XFS are faster",
+        "btrfs" => "each flush writes file system trees as well: ext4 and XFS are faster",
         "tmpfs" | "ramfs" => "it is in memory: a restart of the machine loses everything",
         "overlayfs" => "its data is lost with the container: mount a volume there",
         "nfs" | "cifs" | "smb" | "smbfs" | "afpfs" | "webdav" => {
             "a log needs locks and flushes that do not depend on a network: use a local disk"
         }
-        "fuse" | "macfuse" => {
-            "whether it keeps acknowledged writes depends on the program behind it"
-        }
+        "fuse" | "macfuse" => "whether it keeps acknowledged writes depends on its driver",
         _ => "it is not known whether it keeps acknowledged writes",
     })
 }
 
 /// Options of `dlog doctor`.
 #[derive(Args, Debug)]
-#[command(after_help = "Exit codes: 0 no problem was found; 1 a problem was found; 2 wrong usage.")]
+#[command(after_help = "Exit codes: 0 no problem was found; 1 a problem was found; 2 usage error.")]
 pub struct DoctorArgs {
-    /// One JSON object a line
+    /// One JSON object per line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -232,7 +230,7 @@ fn disk(data_dir: &Path, limits: &Limits) -> Vec<Finding> {
     let found = whole.ancestors().find(|path| path.exists());
     let Some(folder) = found.filter(|path| path.is_dir()) else {
         let text = format!(
-            "{} cannot be created: no folder is above it",
+            "{} cannot be created: it has no parent directory",
             data_dir.display()
         );
         return vec![finding(Level::Problem, "disk", text)];
@@ -245,17 +243,17 @@ fn disk(data_dir: &Path, limits: &Limits) -> Vec<Finding> {
             Fullness::Refuse => finding(
                 Level::Problem,
                 "disk space",
-                format!("{text}: producers are refused; make room"),
+                format!("{text}: producers are refused; free disk space"),
             ),
             Fullness::Throttle => finding(
                 Level::Problem,
                 "disk space",
-                format!("{text}: producers are slowed down; make room"),
+                format!("{text}: producers are slowed down; free disk space"),
             ),
             Fullness::Alert => finding(
                 Level::Warning,
                 "disk space",
-                format!("{text}: make room soon"),
+                format!("{text}: free disk space soon"),
             ),
             Fullness::Normal => finding(Level::Ok, "disk space", text),
         });
@@ -304,7 +302,7 @@ fn judge_flushes(time: Duration) -> Finding {
             Level::Warning,
             "flushes",
             format!(
-                "{text}: the disk seems to ignore them, and a power loss could lose acknowledged records"
+                "{text}: the disk seems to ignore flushes, and a power loss could lose acknowledged records"
             ),
         ),
         _ if time >= SLOW_FLUSH => finding(
@@ -327,7 +325,7 @@ fn memory(limit_bytes: Option<u64>, buffer_bytes: u64) -> Finding {
     let (level, text) = match limit {
         ..MIN_MEMORY_BYTES => (
             Level::Problem,
-            format!("one large request can end the server; raise it to at least {enough}"),
+            format!("one large request can crash the server; raise it to at least {enough}"),
         ),
         _ if buffer_bytes > limit / 4 * 3 => (
             Level::Warning,
@@ -454,7 +452,7 @@ fn check_peer(peer: &str) -> Finding {
         Err(last)
     };
     match connect() {
-        Ok(address) => finding(Level::Ok, "peer", format!("{peer} answers at {address}")),
+        Ok(address) => finding(Level::Ok, "peer", format!("{peer} responds at {address}")),
         Err(error) => finding(
             Level::Warning,
             "peer",

@@ -28,7 +28,9 @@ const MAX_ANSWER_BYTES: u64 = 4096;
 
 /// Options of `dlog health`.
 #[derive(Args, Debug)]
-#[command(after_help = "Exit codes: 0 clients are served; 1 they are not, or nothing answers.")]
+#[command(
+    after_help = "Exit codes: 0 the server is serving clients; 1 it is not serving or does not respond."
+)]
 pub struct HealthArgs {
     /// Address of the server's HTTP port. By default it comes from the environment and the configuration file, as for `dlog
     /// serve`.
@@ -74,7 +76,7 @@ pub fn run(arguments: &HealthArgs) -> Result<ExitCode> {
         "/health/ready"
     };
     let answer = runtime.block_on(ask(&net, address, path));
-    let answer = answer.with_context(|| format!("no answer from {scheme}://{address}"))?;
+    let answer = answer.with_context(|| format!("no response from {scheme}://{address}"))?;
     let (is_ready, word) =
         read(&answer).with_context(|| format!("the server at {scheme}://{address} is not dlog"))?;
     println!("{word}");

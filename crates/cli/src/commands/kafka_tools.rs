@@ -99,7 +99,7 @@ struct ApiVersions {
     broker: Broker,
 }
 
-/// Asks the cluster.
+/// Queries the cluster.
 #[derive(Debug, Parser)]
 enum Cluster {
     /// Prints the id of the cluster.
@@ -230,7 +230,7 @@ async fn console_producer(ConsoleProducer { broker, topic }: ConsoleProducer) ->
 
 async fn cluster_id(Cluster::ClusterId(broker): Cluster) -> Result<()> {
     let Some(id) = broker.connect(WAIT_FOR_BROKER).await?.cluster().await?.id else {
-        bail!("the broker names no cluster");
+        bail!("the broker reports no cluster id");
     };
     Ok(write_line!(io::stdout(), "Cluster ID: {id}")?)
 }

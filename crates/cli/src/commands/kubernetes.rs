@@ -23,7 +23,7 @@ pub struct KubernetesArgs {
 
 #[derive(Debug, Subcommand)]
 enum KubernetesCommand {
-    /// Create the secrets with the authority, the certificate and the passwords, if they are missing.
+    /// Create the secrets with the CA, the certificate and the passwords, if they are missing.
     Secrets(secrets::SecretsArgs),
     /// Prepare a change of the StatefulSet: refuse an unsafe rollout, and remove surplus nodes from the cluster.
     Prepare(prepare::PrepareArgs),

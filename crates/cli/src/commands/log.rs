@@ -26,7 +26,7 @@ use crate::units::bytes_in;
 /// Arguments of `dlog log`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit codes: 0 all is sound; 1 damage was found, or the command failed; 2 wrong usage."
+    after_help = "Exit codes: 0 no damage was found; 1 damage was found, or the command failed; 2 usage error."
 )]
 pub struct LogArgs {
     #[command(subcommand)]
@@ -45,32 +45,32 @@ enum LogCommand {
     RepairIndex(RepairIndexArgs),
     /// Rewrite the segments of the original format (v1) as Kafka record batches (v2)
     Convert(ConvertArgs),
-    /// Write the records of a data folder's journal into its logs, and empty it: before a downgrade after a crash
+    /// Replay the journal of a data directory into its logs, and empty it. Run this before a downgrade that follows a
+    /// crash
     Replay(ReplayArgs),
 }
 
 #[derive(Debug, Args)]
 struct DumpArgs {
-    /// A log's folder (`topic-0`), one segment file (`….log`), or an index of aborted transactions
-    /// (`….txnindex`)
+    /// A log's directory (`topic-0`), one segment file (`….log`), or an index of aborted transactions (`….txnindex`)
     path: PathBuf,
     /// Begin with the batch that holds this offset
     #[arg(long, value_name = "OFFSET", default_value_t = 0)]
     from: i64,
-    /// End after this many batches; with --records, after this many records
+    /// Stop after this many batches; with --records, after this many records
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     /// Decode the records too
     #[arg(long)]
     records: bool,
-    /// One JSON object a line
+    /// One JSON object per line
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, Args)]
 struct VerifyArgs {
-    /// A log's folder, one segment file, or a data folder with many logs
+    /// A log's directory, one segment file, or a data directory with many logs
     path: PathBuf,
     /// One JSON object
     #[arg(long)]
@@ -82,21 +82,21 @@ const SALVAGE_EXAMPLES: &str = "Examples:
   dlog log salvage data/orders-0 --skip   # remove it: the server can serve the partition again
   dlog log salvage data/orders-0/*.salvage | dlog produce orders --input json   # append what was set aside
 
-Only for the last copy: in a cluster, a damaged replica is copied again from its leader automatically. Transactions whose end is lost
+Use this only on the last replica: in a cluster, a damaged replica is copied again from its leader automatically. Transactions whose end is lost
 stay committed or aborted, as the segment's .txnindex says; without that file they count as committed. If readers of committed records
 still wait, use `dlog transaction hanging`.";
 
 #[derive(Debug, Args)]
 #[command(after_help = SALVAGE_EXAMPLES)]
 struct SalvageArgs {
-    /// Folders of logs, or a data folder with many of them; no process may have it open when it is changed. Or files that
-    /// end in .salvage: their records are printed, as JSON
+    /// Log directories or a data directory, which must not be in use if you change them. Alternatively, .salvage files,
+    /// whose records are printed as JSON
     #[arg(required = true)]
     paths: Vec<PathBuf>,
     /// Remove the damaged records. All others keep their offsets, and the lost offsets are not used again
     #[arg(long, conflicts_with = "cut")]
     skip: bool,
-    /// Remove all records from the first damaged one on
+    /// Truncate the log at the first damaged record
     #[arg(long)]
     cut: bool,
     /// One JSON object for each log
@@ -106,7 +106,7 @@ struct SalvageArgs {
 
 #[derive(Debug, Args)]
 struct RepairIndexArgs {
-    /// A log's folder, or a data folder with many logs; no process may have it open
+    /// A log's directory, or a data directory with many logs; no process may have it open
     dir: PathBuf,
     /// Bytes of log for each index entry
     #[arg(long, value_name = "BYTES", default_value_t = 4096, value_parser = bytes_in::<u32>(0..=u64::from(u32::MAX)))]
@@ -118,7 +118,7 @@ struct RepairIndexArgs {
 
 #[derive(Debug, Args)]
 struct ConvertArgs {
-    /// A log's folder, or a data folder with many logs; no process may have it open
+    /// A log's directory, or a data directory with many logs; no process may have it open
     dir: PathBuf,
     /// Codec of the new batches: none, gzip, snappy, lz4, zstd
     #[arg(long, value_name = "CODEC", default_value = "none")]
@@ -130,9 +130,9 @@ struct ConvertArgs {
 
 #[derive(Debug, Args)]
 struct ReplayArgs {
-    /// A data folder; no process may have it open. A server replays the journal by itself when it starts
+    /// A data directory; no process may have it open. A server replays the journal by itself when it starts
     dir: PathBuf,
-    /// Give up the records that cannot be replayed, because the journal or their log is damaged or missing
+    /// Discard the records that cannot be replayed, because the journal or their log is damaged or missing
     #[arg(long)]
     accept_data_loss: bool,
     /// One JSON object
@@ -185,7 +185,7 @@ fn logs_at(path: &Path) -> Result<Vec<PathBuf>> {
     }
     if logs.is_empty() {
         bail!(
-            "{} has no segment files (….log), neither itself nor in the folders below it",
+            "{} has no segment files (….log), neither itself nor in the directories below it",
             path.display()
         );
     }

@@ -36,26 +36,26 @@ pub struct ClusterArg {
 pub struct LoginArgs {
     #[command(flatten)]
     cluster: ClusterArg,
-    /// PEM file with the authority of the brokers' certificates; without it those of the operating system.
+    /// PEM file with the CA certificate of the brokers; by default the operating system's CAs are trusted.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     ca: Option<PathBuf>,
     /// Connect without TLS. This works only for brokers on this machine.
     #[arg(long, conflicts_with = "ca")]
     plaintext: bool,
-    /// Issuer of the identity provider.
+    /// Issuer URL of the identity provider. Support for hosted identity providers is in preview.
     #[arg(long, value_name = "URL")]
     issuer: String,
-    /// PEM file with the authority of the provider's certificate.
+    /// PEM file with the CA certificate of the identity provider.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     issuer_ca: Option<PathBuf>,
     /// A client of the provider that may use the device flow.
     #[arg(long, value_name = "ID")]
     client_id: String,
-    /// File with the secret of that client. Only few providers, such as Google, need one.
+    /// File with the secret of that client. Only a few providers, such as Google, need one.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     client_secret_file: Option<PathBuf>,
-    /// All scopes to ask for, separated by commas or spaces; without it openid, profile and email, and offline_access if the
-    /// provider has it.
+    /// All scopes to ask for, separated by commas or spaces; by default openid, profile and email, and offline_access
+    /// if the provider has it.
     #[arg(long, value_delimiter = ',')]
     scope: Vec<String>,
     /// Send the ID token, for a provider whose access tokens the cluster cannot check.
@@ -119,7 +119,7 @@ async fn check_cluster(config: ClientConfig) -> Result<()> {
         .context("check --bootstrap, and --ca or --plaintext")?;
     ensure!(
         answer.error_code == 0,
-        "this port takes no tokens: it needs SASL, and OAUTHBEARER in sasl.enabled.mechanisms"
+        "this port accepts no tokens: it needs SASL, and OAUTHBEARER in sasl.enabled.mechanisms"
     );
     Ok(())
 }
@@ -132,7 +132,7 @@ pub fn run(arguments: LoginArgs) -> Result<ExitCode> {
             arguments.route()?,
             &arguments.cluster.bootstrap,
         );
-        let file = LoginFile::of(bootstrap).context("there is no home folder for the token")?;
+        let file = LoginFile::of(bootstrap).context("there is no home directory for the token")?;
         let mut config = ClientConfig {
             net: route.net()?,
             ..ClientConfig::new(bootstrap)
@@ -172,7 +172,7 @@ pub fn run(arguments: LoginArgs) -> Result<ExitCode> {
             "signed in: commands with --bootstrap {bootstrap} use the token in {file}"
         ));
         if std::env::var_os("DLOG_COMMAND_CONFIG").is_some() {
-            note("DLOG_COMMAND_CONFIG takes precedence over this login: unset it");
+            note("DLOG_COMMAND_CONFIG takes precedence over this token: unset it");
         }
         Ok(ExitCode::SUCCESS)
     })
@@ -182,7 +182,8 @@ pub fn run(arguments: LoginArgs) -> Result<ExitCode> {
 pub fn log_out(ClusterArg { bootstrap }: &ClusterArg) -> Result<ExitCode> {
     connection::run(async {
         let file = LoginFile::of(bootstrap).filter(LoginFile::exists);
-        let file = file.ok_or_else(|| NotFound(format!("there is no login for {bootstrap}")))?;
+        let file =
+            file.ok_or_else(|| NotFound(format!("there is no saved token for {bootstrap}")))?;
         let locked = file.lock().await?;
         let saved = file.read();
         locked.remove()?;

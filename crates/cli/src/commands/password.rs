@@ -109,8 +109,8 @@ fn ask_twice(user: &str) -> Result<String> {
     };
     let typed = ask(&format!("New password of {user}"))?;
     ensure!(
-        typed == ask("The same again")?,
-        "these are two passwords: nothing was changed"
+        typed == ask("Repeat the password")?,
+        "the passwords do not match: nothing was changed"
     );
     Ok(typed)
 }

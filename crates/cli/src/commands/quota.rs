@@ -37,8 +37,9 @@ enum QuotaCommand {
     Set {
         #[command(flatten)]
         target: TargetArgs,
-        /// producer_byte_rate or consumer_byte_rate in bytes a second, such as 10MB; request_percentage of one thread;
-        /// controller_mutation_rate in partitions a second; for addresses, connection_creation_rate in connections a second.
+        /// producer_byte_rate or consumer_byte_rate in bytes per second, such as 10MB; request_percentage of one
+        /// thread; controller_mutation_rate in partitions per second; for addresses, connection_creation_rate in
+        /// connections per second.
         #[arg(required = true, value_name = "NAME=RATE", value_parser = rate)]
         quotas: Vec<(String, f64)>,
     },
@@ -47,7 +48,7 @@ enum QuotaCommand {
     Remove {
         #[command(flatten)]
         target: TargetArgs,
-        /// Names of the quotas; all without them.
+        /// Names of the quotas; all by default.
         #[arg(value_name = "NAME")]
         names: Vec<String>,
     },
@@ -59,7 +60,7 @@ enum QuotaCommand {
 /// The clients that a quota applies to. With a user and a client id, it applies to that client of that user.
 #[derive(Args, Debug)]
 struct TargetArgs {
-    /// The clients of this user; ANONYMOUS stands for those without a login.
+    /// The clients of this user; ANONYMOUS stands for unauthenticated clients.
     #[arg(long, value_name = "NAME", value_parser = user_name)]
     user: Option<String>,
     /// The clients of each user without a quota of its own.

@@ -32,38 +32,47 @@ const MAX_NAMED: usize = 100;
 /// Options of `dlog recover`.
 #[derive(Args, Debug)]
 pub struct RecoverArgs {
-    /// The store of the lost cluster: its dlog.remote.url, or a store to which a backup was copied. --dlog-remote-options says
-    /// how it is reached.
+    /// The lost cluster's dlog.remote.url, or a backup copy's URL (preview for cloud stores).
+    ///
+    /// Set the endpoint and credentials with --dlog-remote-options. Amazon S3, Google Cloud Storage and Azure Blob
+    /// Storage are in preview.
     #[arg(value_name = "URL")]
     store: String,
-    /// The id of the lost cluster, if the store has several.
+    /// Id of the lost cluster, if the object store contains several.
     #[arg(long = "cluster", value_name = "ID", allow_hyphen_values = true)]
     old_cluster: Option<String>,
-    /// Recover the state in this backup, in place of the newest state.
+    /// Recover this backup instead of the newest state.
     #[arg(long, value_name = "NAME", value_parser = backup::name)]
     backup: Option<String>,
-    /// Wait until so many nodes have joined, and spread the partitions over them.
+    /// Wait for N nodes, and spread the partitions over them.
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..))]
     nodes: u16,
-    /// Serve a backup beside the living cluster, by default the newest one. Producers are refused, and nothing is written to the
-    /// store.
+    /// Serve a backup read-only, alongside the running cluster.
+    ///
+    /// The default is the newest backup. Producers are rejected, and nothing is written to object storage.
     #[arg(long)]
     read_only: bool,
-    /// Set retention.ms=-1 and retention.bytes=-1 on all topics. Otherwise retention deletes the old records of a backup within minutes.
+    /// Disable retention, which would delete old records within minutes.
+    ///
+    /// Sets retention.ms=-1 and retention.bytes=-1 on all topics.
     #[arg(long)]
     keep_records: bool,
-    /// Go on although the old cluster has written to the store within the last two minutes, or the store is full or read-only.
-    /// Stop its nodes first.
+    /// Confirm that all nodes of the old cluster are stopped.
+    ///
+    /// The recovery then continues even if the old cluster wrote to the object store within the last two minutes, or
+    /// the object store is full or read-only. Stop the old nodes first.
     #[arg(long)]
     old_cluster_is_gone: bool,
-    /// Go on although the plan names partitions that lack records. --yes does not imply it.
+    /// Continue even if partitions lack records. --yes does not imply this.
     #[arg(long)]
     accept_data_loss: bool,
-    /// Recover only if neither this node nor another one of --join has data; else start as `dlog serve` does. Give this to the
-    /// first node of --join, when a supervisor starts it with the same command each time.
+    /// Recover only if no node has data; otherwise act as `dlog serve`.
+    ///
+    /// Checks this node and the nodes in --join. Use this flag on the first node in --join if a supervisor always
+    /// starts it with the same command.
     #[arg(long)]
     if_lost: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -220,7 +229,7 @@ fn is_resumed(
     );
     if !is_same {
         bail!(
-            "{dir} belongs to the recovery of {old}: choose another, empty folder with --data-dir"
+            "{dir} belongs to the recovery of {old}: choose another, empty directory with --data-dir"
         );
     }
     if folder.is_founded() {
@@ -250,7 +259,7 @@ fn describe(recovery: &Recovery, arguments: &RecoverArgs) -> Result<String> {
             format!("the backup {} of {}", backup.name, shown(backup.created_ms))
         }
         (Some(backup), _) => format!(
-            "the backup {} of {}; it may have transactions in part",
+            "the backup {} of {}; it may contain partial transactions",
             backup.name,
             shown(backup.created_ms)
         ),
@@ -318,27 +327,29 @@ fn describe_new_cluster(
     let mut text = format!("New cluster:  begins in {dir}, and restores on {nodes} node(s)\n");
     let mut line = |line: &str| writeln!(text, "              {line}");
     if arguments.read_only {
-        line("It refuses producers, and writes nothing to the store.")?;
+        line("It refuses producers, and writes nothing to the object store.")?;
         return Ok(text);
     }
     let is_unmarked = recovery.request().store_refuses_writes;
     line(match recovery.activity.last_write_ms {
         _ if is_unmarked => {
-            "It has a new id. The store refuses writes, so nodes of the old cluster are NOT stopped, and a second recovery is not refused."
+            "It has a new id. The object store refuses writes, so nodes of the old cluster are NOT stopped, and a \
+             second recovery is not refused."
         }
         Some(_) => "It has a new id. Nodes of the old cluster refuse clients within a minute.",
         None => {
-            "It has a new id. Nodes of the old cluster do not read this store, and would go on serving."
+            "It has a new id. Nodes of the old cluster do not read this object store, and would keep serving."
         }
     })?;
     line("The offsets of new records are 1,000,000,000 higher, so that no consumer skips them.")?;
     if is_unmarked && copies_to == arguments.store {
         line(
-            "It has no copies or backups until this store takes writes again: --dlog-remote-url names another one.",
+            "It has no uploads or backups until this object store accepts writes again: choose another one with \
+             --dlog-remote-url.",
         )?;
     } else if !copies_to.is_empty() {
         line(&format!(
-            "It copies to {copies_to}: give that as dlog.remote.url to all nodes, and to later starts of this one."
+            "It uploads to {copies_to}: give that as dlog.remote.url to all nodes, and to later starts of this one."
         ))?;
     }
     Ok(text)
@@ -395,7 +406,7 @@ fn describe_lacks(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
     if recovery.lacks_metadata {
         writeln!(
             text,
-            "INCOMPLETE:   the store has lost its metadata, so all partitions lack the records that came after the backup"
+            "INCOMPLETE:   the object store has lost its metadata, so all partitions lack the records that came after the backup"
         )?;
     }
     let losses = recovery.losses.iter().map(ToString::to_string);

@@ -33,13 +33,13 @@ pub struct StoreArgs {
 
 #[derive(Debug, Subcommand)]
 enum StoreCommand {
-    /// Try all operations of the store, and whether it refuses a second create and a stale replace. Each node does that with its
-    /// own keys; with --url this program does. Exit code 1 if one fails.
+    /// Test all operations on the object store, including conditional writes. Each node runs the test with its own
+    /// credentials; with --url, this command runs it. Exits with 1 if an operation fails.
     Check(PlaceArgs),
     /// Show lag, sizes, requests and problems of each node, and the restores. Exit code 1 if there is a problem.
     Status,
-    /// Read all copies and backups, and compare them with their checksums, with each other and with the running cluster. Exit code 1
-    /// if an object is missing or damaged.
+    /// Read all uploaded data and backups, and compare them with their checksums, with each other and with the running
+    /// cluster. Exit code 1 if an object is missing or damaged.
     Verify {
         #[command(flatten)]
         place: PlaceArgs,
@@ -47,35 +47,35 @@ enum StoreCommand {
         #[arg(long)]
         quick: bool,
     },
-    /// Build the manifests of the halted partitions of a tiered topic again, and look for lost segments. Exit code 1 if a partition
-    /// fails or has lost records.
+    /// Rebuild the manifests of a tiered topic's halted partitions, and look for lost segments. Exits with 1 if a
+    /// partition fails or has lost records.
     Repair {
         #[command(flatten)]
         topic: mend::TopicArgs,
-        /// Download and check all segments. Without it, only those whose records are still on the disks are read.
+        /// Download and check all segments. By default, only those whose records are still on the disks are read.
         #[arg(long)]
         checksums: bool,
     },
-    /// Give up the lost records of a tiered topic, so that readers pass them. With the id of a tiered topic that the metadata do not
-    /// know, give up that topic. It lists the offsets and asks first.
+    /// Discard the lost records of a tiered topic, so that consumers skip them. Given the id of a tiered topic that is
+    /// missing from the metadata, discard that topic. Lists the offsets and asks for confirmation first.
     Forget {
         #[command(flatten)]
         topic: mend::TopicArgs,
-        /// Give up the held segments instead: those that the log has contradicted.
+        /// Discard the held segments instead, which are the uploaded segments that conflict with the log.
         #[arg(long)]
         held: bool,
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
     },
-    /// Delete all copies and backups of the cluster that --cluster names. It must have stopped.
+    /// Delete all uploaded data and backups of the cluster that --cluster names. It must have stopped.
     Delete {
         #[command(flatten)]
         place: PlaceArgs,
-        /// Delete them although the cluster that was recovered from them has no backup in this store.
+        /// Delete the data even if the cluster that was recovered from it has no backup in this object store.
         #[arg(long)]
         without_successor: bool,
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
     },
@@ -118,13 +118,13 @@ async fn tail_ends(remote: &RemoteArgs, place: &PlaceArgs) -> Vec<TailEnd> {
     }
     let Ok(StoreResult::TailEnds(nodes)) = in_cluster(remote, StoreTask::TailEnds).await else {
         connection::note(
-            "the cluster did not say how far it has copied, so the loss of its last tails may go unnoticed",
+            "the cluster did not report its upload progress, so the loss of its newest uploads may go unnoticed",
         );
         return Vec::new();
     };
     for (node, _) in nodes.iter().filter(|(_, ends)| ends.is_none()) {
         connection::note(&format!(
-            "node {node} is down or has an older release, so the loss of its last tails may go unnoticed"
+            "node {node} is down or has an older release, so the loss of its newest uploads may go unnoticed"
         ));
     }
     nodes
@@ -157,7 +157,7 @@ pub(super) fn print_verified(
             .try_for_each(|problem| write_line!(out, "{problem}"))?;
         let result = match verified.problems.len() {
             0 if is_quick => "all are there; their records were not read".to_owned(),
-            0 => "all are sound".to_owned(),
+            0 => "all are intact".to_owned(),
             count => {
                 format!("{count} cannot be used; see docs/RUNBOOKS.md#damaged-copies")
             }
@@ -183,13 +183,13 @@ async fn check(remote: &RemoteArgs, place: &PlaceArgs) -> Result<ExitCode> {
                 .into_iter()
                 .map(|(node, checked)| (Some(node), checked))
                 .collect(),
-            _ => bail!("unexpected answer"),
+            _ => bail!("unexpected response"),
         },
     };
     let silent = || {
         Checked::unusable(
             "answer",
-            &"the node did not answer: it is down, or has an older release",
+            &"the node did not respond: it is down, or has an older release",
         )
     };
     let mut has_failed = false;
@@ -244,7 +244,7 @@ async fn delete(
     yes: bool,
 ) -> Result<ExitCode> {
     let Some(id) = &place.cluster else {
-        bail!("name the cluster whose copies are deleted with --cluster ID");
+        bail!("specify the cluster whose uploaded data to delete with --cluster ID");
     };
     let (store, status) = place.store(remote).await?;
     if let Some(status) = status {

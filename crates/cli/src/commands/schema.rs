@@ -29,8 +29,7 @@ const HELP: &str = "Examples:
   dlog schema level orders-value --set FULL_TRANSITIVE
   dlog schema import --from http://old-registry:8081
 
-Exit codes: 0 done; 1 failed; 2 wrong usage; 3 there is no such subject, version or id; 5 the broker cannot be reached or does not \
-answer; 7 the schema is incompatible.";
+Exit codes: 0 success; 1 failure; 2 usage error; 3 there is no such subject, version or id; 5 the broker cannot be reached or does not respond; 7 the schema is incompatible.";
 
 /// The exit code of an incompatible schema.
 const INCOMPATIBLE: u8 = 7;
@@ -65,10 +64,10 @@ enum SchemaCommand {
     Delete(DeleteArgs),
     /// Take over the topic _schemas of another registry, which cannot write to it afterwards.
     Adopt {
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
-        /// Only name what this registry cannot honour.
+        /// Only list what this registry does not support, and change nothing.
         #[arg(long)]
         dry_run: bool,
     },
@@ -80,7 +79,7 @@ enum SchemaCommand {
 
 #[derive(Args, Debug)]
 struct LevelArgs {
-    /// The subject; without it the default of all subjects.
+    /// The subject. Omit it for the global level.
     subject: Option<String>,
     /// NONE, BACKWARD, FORWARD, FULL, or one of the last three with _TRANSITIVE.
     #[arg(long, value_name = "LEVEL")]
@@ -94,12 +93,12 @@ struct LevelArgs {
 struct DeleteArgs {
     /// The subject.
     subject: String,
-    /// A number or latest; without it all versions.
+    /// A number or latest; by default all versions.
     version: Option<String>,
-    /// Remove what was deleted before. Records with these schemas cannot be decoded afterwards.
+    /// Permanently remove soft-deleted versions. Records with these schemas cannot be decoded afterwards.
     #[arg(long)]
     permanent: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
 }

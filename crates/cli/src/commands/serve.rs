@@ -164,9 +164,9 @@ fn another_address(error: &std::io::Error, setting: &str) -> &'static str {
         (AddrInUse, "peer") => "; stop what runs there, or choose another address with --peer",
         (AddrInUse, _) => "; stop what runs there, or choose another address with --kafka",
         (AddrNotAvailable, _) => {
-            "; this machine does not have that address: 0.0.0.0 stands for all that it has"
+            "; this machine does not have that address: 0.0.0.0 stands for all its addresses"
         }
-        (PermissionDenied, _) => "; ports below 1024 may need more rights: choose a higher one",
+        (PermissionDenied, _) => "; ports below 1024 may need privileges: choose a higher one",
         _ => "",
     }
 }

@@ -57,7 +57,7 @@ enum TransactionCommand {
     },
     /// Find transactions that are open in a partition and unknown to all coordinators.
     Hanging {
-        /// Topic; all topics without it.
+        /// Topic; all topics by default.
         topic: Option<String>,
         /// Only those whose producer has written nothing for longer than this; a number alone is
         /// ms.
@@ -69,8 +69,7 @@ enum TransactionCommand {
         /// The transactional id.
         id: String,
     },
-    /// Abort an open transaction in one partition. Readers of committed records then skip its
-    /// records for good.
+    /// Abort an open transaction in one partition. Readers of committed records then skip its records permanently.
     Abort {
         /// Topic.
         topic: String,

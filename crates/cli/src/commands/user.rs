@@ -29,7 +29,7 @@ pub struct UserArgs {
 
 #[derive(Debug, Subcommand)]
 enum UserCommand {
-    /// Add a user, who can then log in with SCRAM-SHA-256 and SCRAM-SHA-512. `dlog acl add` gives permissions.
+    /// Add a user, who can then authenticate with SCRAM-SHA-256 and SCRAM-SHA-512. `dlog acl add` grants permissions.
     Add {
         /// Name of the user.
         #[arg(value_parser = user_name)]
@@ -40,7 +40,7 @@ enum UserCommand {
         #[arg(long)]
         if_not_exists: bool,
     },
-    /// Change the password of a user. Open connections stay open; to end them, remove the user and add it again.
+    /// Change the password of a user. Open connections stay open; to close them, remove the user and add it again.
     Passwd {
         /// Name of the user.
         #[arg(value_parser = user_name)]
@@ -48,7 +48,7 @@ enum UserCommand {
         #[command(flatten)]
         password: PasswordArgs,
     },
-    /// Remove a user, and end its connections. Its ACLs stay.
+    /// Remove a user, and close its connections. Its ACLs stay.
     #[command(alias = "rm")]
     Remove {
         /// Name of the user.
@@ -58,7 +58,7 @@ enum UserCommand {
     /// List users.
     #[command(visible_alias = "ls")]
     List,
-    /// End all sessions of the console, on all nodes. Their users have to log in again. Connections of clients stay open.
+    /// End all console sessions on all nodes, so that users must sign in again. Client connections stay open.
     EndSessions,
 }
 

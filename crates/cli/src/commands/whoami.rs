@@ -65,7 +65,7 @@ pub(super) async fn show(client: &Client, as_json: bool) -> Result<()> {
     }) = serde_json::from_slice(&answer)
     else {
         reply_in(&answer)?;
-        bail!("unexpected answer");
+        bail!("unexpected response");
     };
     let (person, groups) = (profile.person(), profile.groups());
     if as_json {

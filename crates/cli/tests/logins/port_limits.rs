@@ -45,7 +45,7 @@ async fn all_ports_speak_only_the_enabled_versions_of_tls() {
         command.arg("--tls-dir").arg(dir);
         command
     };
-    assert!(printed(&mut node("TLSv1.1")).contains("speaks TLSv1.2 and TLSv1.3"));
+    assert!(printed(&mut node("TLSv1.1")).contains("supports TLSv1.2 and TLSv1.3"));
     let server = Server::start(node("TLSv1.3,TLSv1.1"));
     let certificates = Certificates::read(dir).unwrap();
     for port in ["kafka", "http", "grpc", "peer"] {

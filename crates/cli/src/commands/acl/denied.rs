@@ -19,7 +19,7 @@ use crate::times;
 /// Lists the denials of all nodes.
 pub(super) async fn list(remote: &RemoteArgs, client: &Client) -> Result<ExitCode> {
     let Reply::Denied(denied) = ask(client, &Question::AclDenied).await? else {
-        bail!("unexpected answer");
+        bail!("unexpected response");
     };
     // One command allows the requests from all addresses.
     let mut commands: BTreeMap<String, (u64, i64)> = BTreeMap::new();
@@ -67,7 +67,7 @@ fn command(denial: &Denial) -> String {
     let operation = word(denial.operation.name());
     // Operators run the whole list, and each client can add to it.
     let warning = match (denial.operation, denial.resource_type) {
-        _ if denial.principal == "User:ANONYMOUS" => "# for all clients without a login: ",
+        _ if denial.principal == "User:ANONYMOUS" => "# for all unauthenticated clients: ",
         (Operation::Alter, ResourceType::Cluster) => "# lets the user change all ACLs: ",
         _ => "",
     };
@@ -98,7 +98,7 @@ mod tests {
             ),
             (
                 denial("User:ANONYMOUS", ResourceType::TransactionalId, "a\n'\x1b"),
-                r##"# for all clients without a login: dlog acl add --allow=User:ANONYMOUS --operation alter-configs --transactional-id="$(printf 'a\012\047\033')""##,
+                r##"# for all unauthenticated clients: dlog acl add --allow=User:ANONYMOUS --operation alter-configs --transactional-id="$(printf 'a\012\047\033')""##,
             ),
             (
                 denial("User:a", ResourceType::Cluster, "kafka-cluster"),

@@ -16,7 +16,8 @@ const MATCH: i8 = 2;
 /// Who may do what.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct RuleArgs {
-    /// User, or Group:NAME, that may do the operations; * stands for all users, ANONYMOUS for clients without a login. May be repeated.
+    /// User, or Group:NAME, that may do the operations; * stands for all users, ANONYMOUS for unauthenticated clients.
+    /// May be repeated.
     #[arg(long, visible_alias = "allow-principal", value_name = "USER")]
     allow: Vec<AclUser>,
     /// User, or Group:NAME, that may not do the operations, whatever other ACLs allow. May be repeated.
@@ -29,13 +30,13 @@ pub(super) struct RuleArgs {
     /// idempotent-write or all.
     #[arg(long, value_delimiter = ',', value_name = "OPERATION")]
     operation: Vec<Operation>,
-    /// What a producer needs: write and create topics, and use transactional ids.
+    /// Producer permissions: write to and create the topics, and use the transactional ids.
     #[arg(long)]
     producer: bool,
-    /// What a consumer needs: read topics, and take part in groups.
+    /// Consumer permissions: read the topics and join the groups.
     #[arg(long)]
     consumer: bool,
-    /// Topic; may be repeated, as the other resources. '*' stands for all.
+    /// Topic, or '*' for all topics. Like the other resource options, it may be repeated.
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
     /// Group.
@@ -47,7 +48,7 @@ pub(super) struct RuleArgs {
     /// The cluster.
     #[arg(long)]
     cluster: bool,
-    /// The names are the beginnings of names.
+    /// Treat the resource names as prefixes.
     #[arg(long)]
     prefixed: bool,
 }
@@ -55,7 +56,7 @@ pub(super) struct RuleArgs {
 /// Options that select existing ACLs.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct Selection {
-    /// Those that allow or deny something to this user or Group:NAME; may be repeated.
+    /// Select the ACLs of this user or Group:NAME; may be repeated.
     #[arg(long, visible_alias = "principal", value_name = "USER", conflicts_with_all = ["allow", "deny"])]
     user: Vec<AclUser>,
     #[command(flatten)]
@@ -208,7 +209,7 @@ fn check_operation(operation: Operation, on: ResourceType) -> Result<()> {
     let names = known.iter().map(|known| known.name().to_ascii_lowercase());
     ensure!(
         operation == Operation::All || known.contains(&operation),
-        "no request needs {} on a {}: there are {} and all",
+        "no request needs {} on a {}: the valid operations are {} and all",
         operation.name().to_ascii_lowercase(),
         on.name().to_ascii_lowercase(),
         names.collect::<Vec<_>>().join(", ")
@@ -229,7 +230,7 @@ impl Selection {
             || !rules.host.is_empty();
         ensure!(
             is_limited,
-            "name a user with --user, --allow or --deny, a resource such as --topic, or a --host; dlog acl list has all ACLs"
+            "name a user with --user, --allow or --deny, a resource such as --topic, or a --host; dlog acl list shows all ACLs"
         );
         Ok(self.build(|kind| rules.pattern_type(kind).code()))
     }

@@ -25,10 +25,10 @@ pub(super) struct FetchArgs {
     /// Stop after this many seconds, even when records are left.
     #[arg(long, default_value_t = 30, value_parser = whole_seconds)]
     seconds: u64,
-    /// Most bytes in one answer.
+    /// Maximum bytes in one response.
     #[arg(long, default_value_t = 32 << 20, value_parser = bytes_in::<i32>(1..=128 << 20))]
     max_bytes: i32,
-    /// Most bytes of one partition in an answer.
+    /// Maximum bytes of one partition in a response.
     #[arg(long, default_value_t = 4 << 20, value_parser = bytes_in::<i32>(1..=128 << 20))]
     partition_max_bytes: i32,
 }

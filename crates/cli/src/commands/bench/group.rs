@@ -26,7 +26,7 @@ use crate::commands::connection::{self, RemoteArgs, now_ms};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct GroupArgs {
-    /// Topic that the members subscribe to; created when it is missing and the broker does that.
+    /// Topic that the members subscribe to; created if it is missing and the broker creates topics automatically.
     topic: String,
     /// Protocol of the members.
     #[arg(long, value_enum, default_value_t = Protocol::Consumer)]
@@ -46,8 +46,8 @@ pub(super) struct GroupArgs {
     /// Session timeout of classic members, in ms; the broker has bounds for it.
     #[arg(long, default_value_t = 45_000, value_parser = clap::value_parser!(i32).range(1000..))]
     session_ms: i32,
-    /// Connections that members of the consumer protocol share, on a cluster of one broker; one each
-    /// without it. A classic join waits for others, so classic members always have their own.
+    /// Number of connections that members share with the consumer protocol on a single broker; by default one per
+    /// member. Classic members always have their own connections, because JoinGroup blocks.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: Option<u32>,
     /// Print the report, then keep all groups until standard input ends.

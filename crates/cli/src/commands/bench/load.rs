@@ -27,9 +27,9 @@ const MAX_VALUE_BYTES: u64 = 64 << 20;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct LoadArgs {
-    /// Topic; created when it is missing and the broker does that.
+    /// Topic; created if it is missing and the broker creates topics automatically.
     pub topic: String,
-    /// Bytes of a value.
+    /// Size of each value, in bytes.
     #[arg(long, default_value_t = 1024, value_parser = bytes_in::<u32>(0..=64 << 20))]
     pub record_bytes: u32,
     /// Each value is the content of this file, such as a record with a schema from dlog consume --format raw.
@@ -38,12 +38,11 @@ pub(super) struct LoadArgs {
     /// Records in a batch.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub batch_records: u32,
-    /// Records per second, over all connections; as many as possible without it (e2e: 1000). With a
-    /// rate, latency counts from when a batch was due, so that a stall is not hidden (coordinated
-    /// omission).
+    /// Records per second, over all connections; as many as possible by default (e2e: 1000). With a rate, latency
+    /// counts from when a batch was due, so that a stall is not hidden (coordinated omission).
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub rate: Option<u64>,
-    /// Give records random keys, with this many different ones. Batches are then made one by one.
+    /// Give the records random keys from a set of this size. Batches are then built individually.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: Option<u64>,
     /// Connections; at least one for each broker that leads a partition.
@@ -52,8 +51,7 @@ pub(super) struct LoadArgs {
     /// Requests in flight on each connection.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub in_flight: u32,
-    /// Replicas that must have a batch before it is acknowledged: 0 none, 1 the leader, all those
-    /// in sync.
+    /// Required acknowledgements: 0 (none), 1 (the leader) or all (the in-sync replicas).
     #[arg(long, default_value = "all", allow_hyphen_values = true, value_parser = parse_acks)]
     pub acks: i16,
     /// Codec: none, gzip, snappy, lz4 or zstd.
@@ -238,7 +236,7 @@ pub(super) async fn send(
         .responses
         .first()
         .and_then(|topic| topic.partition_responses.first())
-        .context("the answer names no partition")?;
+        .context("the response contains no partition")?;
     let what = || format!("produce to partition {}", slot.index);
     ClientError::check(slot.error_code, what, slot.error_message.as_deref())?;
     Ok(())

@@ -38,7 +38,7 @@ pub(super) struct ProduceArgs {
     /// Batches in a request, each for another partition; fewer if the broker leads fewer.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     request_batches: u32,
-    /// Write only to this many partitions, the first of the topic.
+    /// Write only to the first N partitions of the topic.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     busy_partitions: Option<u32>,
     /// Make each connection an idempotent producer, so that no batch is stored twice.

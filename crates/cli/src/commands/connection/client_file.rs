@@ -151,7 +151,7 @@ impl Settings {
 
     fn mechanism(&self) -> Result<Mechanism, String> {
         const THERE_ARE: &str =
-            "the supported values are SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER";
+            "the supported mechanisms are SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER";
         let mechanism = self
             .get(&["sasl.mechanism", "sasl.mechanisms"])
             .ok_or_else(|| {
@@ -340,10 +340,18 @@ mod tests {
         const SASL: &str = "security.protocol=SASL_PLAINTEXT\n";
         const SCRAM: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n";
         for (before, text, expected) in [
-            ("", "security.protocol=TLS", "there are PLAINTEXT, SSL"),
+            (
+                "",
+                "security.protocol=TLS",
+                "the supported values are PLAINTEXT, SSL",
+            ),
             ("", "config.providers=file", "write the values themselves"),
             (SASL, "", "sasl.mechanism is missing"),
-            (SASL, "sasl.mechanism=GSSAPI", "there are SCRAM-SHA-256"),
+            (
+                SASL,
+                "sasl.mechanism=GSSAPI",
+                "the supported mechanisms are SCRAM-SHA-256",
+            ),
             (
                 SASL,
                 "sasl.mechanism=OAUTHBEARER",
@@ -380,7 +388,7 @@ mod tests {
             (
                 "security.protocol=ssl\n",
                 "enable.ssl.certificate.verification=false",
-                "with ssl.ca.location",
+                "set ssl.ca.location",
             ),
             (
                 "security.protocol=SSL\nssl.truststore.type=PEM\n",

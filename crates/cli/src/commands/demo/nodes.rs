@@ -93,7 +93,7 @@ impl Nodes {
         });
         let mut nodes = Self {
             nodes: nodes.collect(),
-            folder: folder.context("cannot create a folder for the data")?,
+            folder: folder.context("cannot create a directory for the data")?,
         };
         (1..=COUNT).try_for_each(|id| nodes.act(Action::Revive, id).map(drop))?;
         Ok(nodes)

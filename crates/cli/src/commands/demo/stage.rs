@@ -111,7 +111,7 @@ impl Stage {
             report.context("the task that watches the cluster has ended")?;
         self.load.check_tasks()?;
         while let Some((node, log)) = self.nodes.find_ended() {
-            self.add_trouble(format!("node {node} ended by itself: {log}"))?;
+            self.add_trouble(format!("node {node} exited unexpectedly: {log}"))?;
         }
         if let Some(seen) = seen {
             let news = self.story.take_changes(&seen);
@@ -119,7 +119,7 @@ impl Stage {
             self.seen = seen;
         }
         if let Some(pause) = ended_pause {
-            self.add_event(format!("writes went on after {}", span(pause)))?;
+            self.add_event(format!("writes resumed after {}", span(pause)))?;
         }
         Ok(())
     }

@@ -86,7 +86,7 @@ impl Story {
         for node in seen.status.nodes.iter().map(|node| node.id) {
             let in_sync = seen.in_sync(node);
             if in_sync == 0 && self.left_behind.insert(node) {
-                changes.push(format!("the others go on without node {node}"));
+                changes.push(format!("the others continue without node {node}"));
             } else if in_sync == seen.partitions.len() && self.left_behind.remove(&node) {
                 changes.push(format!("node {node} has caught up and is in sync"));
             }
@@ -185,7 +185,7 @@ pub mod tests {
         let expected = [
             "node 3 is the controller now",
             "node 3 leads partitions 1 and 2 now",
-            "the others go on without node 2",
+            "the others continue without node 2",
         ];
         assert_eq!(story.take_changes(&without), expected);
         assert_eq!(story.take_changes(&without), [""; 0]);

@@ -29,7 +29,7 @@ impl TemporaryFolder {
         remove_abandoned(&parent);
         Self::create_in(&parent).with_context(|| {
             let parent = parent.display();
-            format!("cannot create a folder in {parent} (set TMPDIR, or give --data-dir)")
+            format!("cannot create a directory in {parent} (set TMPDIR, or give --data-dir)")
         })
     }
 

@@ -128,7 +128,7 @@ async fn matching(client: &Client, arguments: &Topics) -> Result<Vec<TopicInfo>>
         .replace(',', "|")
         .replace(' ', "");
     let pattern =
-        Regex::new(&format!("^(?:{pattern})$")).context("--topic is no regular expression")?;
+        Regex::new(&format!("^(?:{pattern})$")).context("--topic is not a regular expression")?;
     let mut topics = client.topics().await?;
     topics.retain(|topic| {
         pattern.is_match(&topic.name) && !(topic.internal && arguments.exclude_internal)

@@ -161,7 +161,7 @@ impl Api {
             }
         }
         let last = self.send_once(&method, &url, object).await;
-        last.context("the API of Kubernetes does not answer")
+        last.context("the Kubernetes API does not respond")
     }
 
     async fn send_once(
@@ -204,7 +204,7 @@ fn account_file(name: &str) -> Result<String> {
 fn accepted(status: StatusCode, answer: Value) -> Result<Value> {
     if !status.is_success() {
         let message = answer["message"].as_str().unwrap_or_default();
-        bail!("the API of Kubernetes answers {status}: {message}");
+        bail!("the Kubernetes API returned {status}: {message}");
     }
     Ok(answer)
 }

@@ -124,7 +124,8 @@ impl<'a> Claims<'a> {
                 }
             } else {
                 println!(
-                    "kept the claim {name}: node {ordinal} is no member of the cluster {}, and its volume may have the only data of another cluster",
+                    "kept the claim {name}: node {ordinal} is not a member of the cluster {}, and its volume may \
+                     have the only data of another cluster",
                     self.cluster_id
                 );
             }

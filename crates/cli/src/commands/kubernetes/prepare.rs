@@ -39,7 +39,7 @@ pub struct PrepareArgs {
     /// The number of pods after the change.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     replicas: i32,
-    /// The checksum of the pod template after the change. Another one than today's restarts the pods.
+    /// The checksum of the pod template after the change. A changed checksum restarts the pods.
     #[arg(long)]
     checksum: String,
     /// Accept a restart of the pods although some nodes must not be stopped.

@@ -35,7 +35,7 @@ pub struct SecretsArgs {
     /// The secret with the certificate of the nodes.
     #[arg(long, value_name = "SECRET", requires_all = ["authority", "hosts"])]
     certificate: Option<String>,
-    /// The secret with the authority that issues it.
+    /// The secret with the CA that issues it.
     #[arg(long, value_name = "SECRET")]
     authority: Option<String>,
     /// A host name or address of the certificate; may be repeated.
@@ -115,7 +115,8 @@ impl Secrets<'_> {
         let issuer = self.authority(authority).await?;
         ensure!(
             trusts(&secret, &issuer),
-            "the certificate of the nodes has to be issued again, but {AUTHORITIES} in the secret {name} lacks the authority of {authority}: add it, or set tls.existingSecret"
+            "the certificate of the nodes has to be issued again, but {AUTHORITIES} in the secret {name} lacks \
+             the CA of {authority}: add it, or set tls.existingSecret"
         );
         let mut data = issue(&issuer, &hosts)?;
         // An operator may have added authorities.
@@ -129,7 +130,8 @@ impl Secrets<'_> {
     async fn authority(&self, name: &str) -> Result<Authority> {
         let Some(secret) = self.api.get(SECRETS, name).await? else {
             bail!(
-                "the certificate of the nodes has to be issued again, but the secret {name} with its authority is missing: put it back, or set tls.existingSecret"
+                "the certificate of the nodes has to be issued again, but the secret {name} with its CA is \
+                 missing: put it back, or set tls.existingSecret"
             );
         };
         let own = pair(&secret).and_then(Authority::new);

@@ -21,7 +21,7 @@ pub(super) fn run(args: &DumpArgs, out: &mut impl Write) -> Result<bool> {
     }
     ensure!(
         args.path.is_file() || super::is_log(&args.path)?,
-        "{} has no segment files (….log): give a log's folder, such as orders-0, or one segment file",
+        "{} has no segment files (….log): give a log's directory, such as orders-0, or one segment file",
         args.path.display()
     );
     let mut journals = Journals::default();

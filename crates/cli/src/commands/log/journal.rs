@@ -14,7 +14,7 @@ use serde_json::json;
 use super::{ReplayArgs, render};
 use crate::commands::connection::note;
 
-const LOSS_NOTE: &str = "the next start reports a loss to the cluster; until then, releases without a journal refuse the folder";
+const LOSS_NOTE: &str = "the next start reports a loss to the cluster; until then, releases without a journal refuse the directory";
 
 /// The treatment of records in the journal that do not fit their log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(super) fn replay(args: &ReplayArgs, out: &mut impl Write) -> Result<bool> {
         .any(|name| dir.join(name).exists());
     ensure!(
         is_data_folder || (dir.is_dir() && !logs_with_ids(&dir)?.is_empty()),
-        "{} is not a data folder: give the folder that has the logs and `journal`",
+        "{} is not a data directory: give the directory that has the logs and `journal`",
         args.dir.display()
     );
     let opened = OfflineJournal::open(&dir, args.accept_data_loss)?;
@@ -65,7 +65,7 @@ pub(super) fn replay(args: &ReplayArgs, out: &mut impl Write) -> Result<bool> {
             .iter()
             .try_for_each(|damage| writeln!(out, "not replayed: {damage}"))?;
         lost.iter()
-            .try_for_each(|loss| writeln!(out, "given up: {loss}"))?;
+            .try_for_each(|loss| writeln!(out, "discarded: {loss}"))?;
         let rest = if is_empty {
             "is empty"
         } else {

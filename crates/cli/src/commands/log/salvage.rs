@@ -85,7 +85,7 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
         match (damaged, mends) {
             (false, _) | (true, true) if lost_metadata.is_some() => {}
             (false, _) => writeln!(out, "nothing is damaged")?,
-            (true, true) => writeln!(out, "the rest is sound, and can be served again")?,
+            (true, true) => writeln!(out, "the rest is intact, and can be served again")?,
             (true, false) => {
                 out.flush()?;
                 connection::note(
@@ -98,7 +98,7 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
         out.flush()?;
         bail!(
             "{} has the metadata, which needs every record: restore it from a backup, or start this node of a \
-             cluster with an empty folder",
+             cluster with an empty directory",
             log.display()
         );
     }
@@ -198,7 +198,7 @@ fn print(path: &Path, out: &mut impl Write) -> Result<()> {
         failed.is_none()
     })?;
     if batches == 0 {
-        connection::note(&format!("no batch in {} is sound", path.display()));
+        connection::note(&format!("no batch in {} is intact", path.display()));
     }
     if in_transactions > 0 {
         let count = render::count(in_transactions as u64, "record");

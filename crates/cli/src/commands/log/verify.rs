@@ -79,12 +79,12 @@ impl Salvaged {
         let file = &self.file;
         let sound = match self.offsets {
             Some((first, last)) => {
-                format!("offsets {first} to {last} in it are sound and may have been acknowledged")
+                format!("offsets {first} to {last} in it are intact and may have been acknowledged")
             }
-            None => "no batch in it is sound".to_owned(),
+            None => "no batch in it is intact".to_owned(),
         };
         format!(
-            "{} has {} that recovery cut off at offset {} ({}): {sound}",
+            "{} has {} that recovery truncated at offset {} ({}): {sound}",
             file.path.display(),
             render::bytes(file.bytes()),
             file.offset,
@@ -164,7 +164,7 @@ fn table(
         let state = match &report.damage {
             None if report.missing_offsets > 0 => {
                 let missing = render::count(report.missing_offsets, "offset");
-                format!("sound, compacted: {missing} gone between batches")
+                format!("sound, compacted: {missing} removed between batches")
             }
             None => "sound".to_owned(),
             Some((position, reason)) => format!("DAMAGED at byte {position}: {reason}"),
@@ -209,10 +209,10 @@ fn table(
     if damaged > 0 {
         writeln!(
             out,
-            "Damage at the very end of the last segment is usually a torn write after a crash: opening \
-             the log cuts it, unless it lies in the part that was flushed before. Other damage is repaired \
-             from another replica automatically; without one, `dlog log salvage` shows what would be lost and \
-             removes the damaged records."
+            "Damage at the very end of the last segment is usually a torn write after a crash: opening the log \
+             truncates it, unless it lies in the part that was flushed before. Other damage is repaired from \
+             another replica automatically; without one, `dlog log salvage` shows what would be lost and removes \
+             the damaged records."
         )?;
     }
     Ok(())

@@ -592,14 +592,14 @@ mod tests {
                 None,
                 b"{\"value\":\"a\"}\n{\"value\":\"b\n{}",
                 1,
-                "line 2: a text",
+                "line 2: a string",
             ),
             (
                 Input::Json,
                 None,
                 b"[{\"value\":\"a\"},\n",
                 1,
-                "f: the list has no end",
+                "f: the list is not closed",
             ),
             (
                 Input::Json,

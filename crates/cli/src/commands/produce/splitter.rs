@@ -188,8 +188,8 @@ mod tests {
     #[test]
     fn values_that_are_no_objects_or_have_no_end_are_refused() {
         for (text, expected) in [
-            ("[{},\n", "the list has no end"),
-            ("{}\n{\"a\":", "begins on line 2 has no end"),
+            ("[{},\n", "the list is not closed"),
+            ("{}\n{\"a\":", "begins on line 2 is not closed"),
             ("{}]", "but here is \"]\""),
             ("[[{}]]", "but here is \"["),
             ("{}\n```\n", "line 2: a record is an object"),

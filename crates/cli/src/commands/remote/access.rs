@@ -25,11 +25,12 @@ use crate::times;
 /// The store of a command, and the cluster in it.
 #[derive(Args, Debug)]
 pub struct PlaceArgs {
-    /// The store, as in dlog.remote.url. With it the command needs no running cluster. Without it the cluster names its store.
+    /// URL of the object store, as in dlog.remote.url; by default the one that the running cluster uses. With this
+    /// flag, no running cluster is needed. Amazon S3, Google Cloud Storage and Azure Blob Storage are in preview.
     #[arg(long, alias = "dlog-remote-url", value_name = "URL")]
     url: Option<String>,
-    /// How this program reaches the store, as in dlog.remote.options, such as endpoint=http://HOST:PORT,credentials=/PATH. Without
-    /// credentials, keys come from the environment.
+    /// Connection options for the object store, as in dlog.remote.options, such as
+    /// endpoint=http://HOST:PORT,credentials=/PATH. Without credentials, keys come from the environment.
     #[arg(
         long,
         alias = "dlog-remote-options",
@@ -37,7 +38,7 @@ pub struct PlaceArgs {
         hide_env_values = true
     )]
     pub options: Option<String>,
-    /// The id of the cluster, if the store has several.
+    /// The id of the cluster, if the object store contains several.
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     pub cluster: Option<String>,
 }
@@ -62,7 +63,7 @@ impl PlaceArgs {
         let status = status(&connect(remote).await?).await?;
         let mut nodes = status.nodes.iter().filter_map(|(_, node)| node.as_ref());
         let found = nodes.find_map(|node| Some((node.url.as_ref()?, &node.options)));
-        let (url, options) = found.context("the cluster has no store: set dlog.remote.url on its nodes, or name a store with --url")?;
+        let (url, options) = found.context("the cluster has no object store: set dlog.remote.url on its nodes, or specify one with --url")?;
         let location = Location::parse(url, self.options.as_ref().unwrap_or(options))?;
         Ok((Stores::Real.open(&location), Some(status)))
     }
@@ -112,7 +113,7 @@ pub async fn work(client: &Client, task: StoreTask) -> Result<StoreResult> {
     };
     match reply_in(&last_answer(client, &question).await?)? {
         Reply::Store(result) => Ok(*result),
-        _ => bail!("unexpected answer"),
+        _ => bail!("unexpected response"),
     }
 }
 
@@ -124,7 +125,7 @@ pub async fn work_further(client: &Client, task: FurtherStoreTask) -> Result<Fur
         return Ok(result);
     }
     reply_in(&answer)?;
-    bail!("unexpected answer")
+    bail!("unexpected response")
 }
 
 /// Repeats a request while its task runs.
@@ -141,7 +142,8 @@ async fn last_answer(client: &Client, question: &impl serde::Serialize) -> Resul
             },
             Err(Ok(_)) if may_repeat => may_repeat = false,
             Err(Ok(error)) if has_begun => {
-                return Err(error).context("the node went away during the task: see `dlog backup list` and `dlog remote status`, and ask another node");
+                return Err(error).context("the node became unreachable during the task: see `dlog backup list` and `dlog remote status`, \
+                 and ask another node");
             }
             Err(Ok(error)) => {
                 return Err(error).context("the node has failed, or is too old for this command");
@@ -155,7 +157,7 @@ async fn last_answer(client: &Client, question: &impl serde::Serialize) -> Resul
 pub async fn status(client: &Client) -> Result<CopiesStatus> {
     match work(client, StoreTask::Status).await? {
         StoreResult::Status(status) => Ok(status),
-        _ => Err(anyhow!("unexpected answer")),
+        _ => Err(anyhow!("unexpected response")),
     }
 }
 

@@ -39,7 +39,7 @@ async fn mend(client: &Client, topic: &str, partition: Option<i32>, task: Mend) 
     };
     match work(client, StoreTask::Mend(request)).await? {
         StoreResult::Mended(results) => Ok(results),
-        _ => bail!("unexpected answer"),
+        _ => bail!("unexpected response"),
     }
 }
 
@@ -101,7 +101,7 @@ pub(super) async fn forget(
         connection::note(&format!("{name} has no known {kind} records{hint}"));
     } else if !named.is_empty() {
         connection::confirm(
-            &format!("Give up these {kind} records of {topic} for good?"),
+            &format!("Discard these {kind} records of {topic} permanently?"),
             yes,
         )?;
     }
@@ -114,7 +114,7 @@ pub(super) async fn forget(
         let mended = mend(&client, topic, Some(index), task(offsets.clone())).await?;
         if mended.iter().all(|(_, result)| result.is_ok()) {
             connection::note(&format!(
-                "{topic}-{index}: gave up the offsets {}",
+                "{topic}-{index}: discarded the offsets {}",
                 shown(&offsets)
             ));
         }
@@ -136,7 +136,7 @@ async fn forget_unknown(
     let StoreResult::UnknownTopic(name, partitions) =
         work(client, StoreTask::UnknownTopic(id, false)).await?
     else {
-        bail!("unexpected answer");
+        bail!("unexpected response");
     };
     for (index, offsets) in partitions.iter().filter(|(_, it)| !it.is_empty()) {
         connection::note(&format!(
@@ -145,7 +145,7 @@ async fn forget_unknown(
         ));
     }
     connection::confirm(
-        &format!("Give up the topic {name}, which only the store has?"),
+        &format!("Discard the topic {name}, which exists only in object storage?"),
         yes,
     )?;
     work(client, StoreTask::UnknownTopic(id, true)).await?;
@@ -153,7 +153,7 @@ async fn forget_unknown(
         true => connection::print_json(&json!({ "topic": name, "id": id }))?,
         false => write_line!(
             io::stdout(),
-            "gave up {name}: cleaning deletes its objects as those of a deleted topic"
+            "discarded {name}: its objects will be removed like those of a deleted topic"
         )?,
     }
     Ok(ExitCode::SUCCESS)
@@ -209,7 +209,8 @@ fn described(topic: &str, mended: &Mended) -> String {
     });
     if !mended.held.is_empty() {
         parts.push(format!(
-            "offsets {} are held: read them with `dlog topic restore {topic} --lost`, and give them up with `dlog remote forget {topic} --held`",
+            "offsets {} are held: read them with `dlog topic restore {topic} --lost`, and discard them with `dlog \
+             remote forget {topic} --held`",
             shown(&mended.held)
         ));
     }

@@ -55,7 +55,7 @@ fn problems(status: &CopiesStatus) -> Vec<String> {
     let (urls, mut problems) = (urls(status), Vec::new());
     for (node, copies) in &status.nodes {
         let Some(copies) = copies else {
-            problems.push(format!("node {node} did not answer"));
+            problems.push(format!("node {node} did not respond"));
             continue;
         };
         problems.extend(
@@ -66,16 +66,16 @@ fn problems(status: &CopiesStatus) -> Vec<String> {
         );
         match &copies.url {
             None if !urls.is_empty() => problems.push(format!(
-                "node {node} copies nothing: give it the dlog.remote.url of the others"
+                "node {node} uploads nothing: give it the dlog.remote.url of the others"
             )),
             Some(url) if urls.len() > 1 => problems.push(format!(
-                "node {node} copies to {url}: give all nodes the same dlog.remote.url"
+                "node {node} uploads to {url}: give all nodes the same dlog.remote.url"
             )),
             _ => {}
         }
     }
     if urls.is_empty() && !status.is_read_only {
-        problems.push("nothing is copied: set dlog.remote.url on all nodes".to_owned());
+        problems.push("nothing is uploaded: set dlog.remote.url on all nodes".to_owned());
     }
     problems
 }
@@ -133,10 +133,10 @@ fn row(node: i32, copies: &NodeCopies) -> [String; 12] {
 fn print(status: &CopiesStatus, problems: &[String]) -> io::Result<()> {
     let (mut out, id) = (io::stdout(), &status.cluster_id);
     if status.is_read_only {
-        writeln!(out, "cluster {id} is read-only, and copies nothing")?;
+        writeln!(out, "cluster {id} is read-only, and uploads nothing")?;
     }
     if let Some(url) = urls(status).first() {
-        writeln!(out, "cluster {id} copies to {url}/{id}")?;
+        writeln!(out, "cluster {id} uploads to {url}/{id}")?;
         let titles = [
             "node",
             "partitions",

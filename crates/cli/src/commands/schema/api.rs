@@ -81,7 +81,7 @@ impl Api {
             body,
         });
         let Reply::Registry(answer) = ask(&self.client, &question).await? else {
-            bail!("the broker has answered another request");
+            bail!("the broker's response belongs to another request");
         };
         Ok((answer.status, serde_json::from_str(&answer.body)?))
     }

@@ -63,7 +63,8 @@ pub async fn entries(source: Source) -> Result<Vec<Value>> {
     }
     if subjects.is_empty() {
         note(
-            "warning: the registry lists no subject, so no schema is imported: it is empty, or the login may not read its subjects",
+            "warning: the registry lists no subject, so no schema is imported: it is empty, or this user may not \
+             read its subjects",
         );
     }
     let (source, mut running) = (Arc::new(source), JoinSet::new());
@@ -184,5 +185,5 @@ async fn complete_versions(source: &Source, subject: &str, versions: &mut Versio
 async fn numbers(source: &Source, target: &str) -> Result<BTreeSet<i64>> {
     let list = source.list(target).await?.unwrap_or_default();
     let numbers: Option<_> = list.iter().map(Value::as_i64).collect();
-    numbers.with_context(|| format!("the answer to GET {target} is not a list of versions"))
+    numbers.with_context(|| format!("the response to GET {target} is not a list of versions"))
 }

@@ -19,7 +19,7 @@ pub struct SchemaFile {
     /// The file with the schema; - is standard input.
     #[arg(value_parser = paths::parser())]
     file: PathBuf,
-    /// The language; without it the extension or the content decides.
+    /// The schema format; by default it is detected from the file extension or the content.
     #[arg(long, visible_alias = "type", value_parser = ["avro", "protobuf", "json"], ignore_case = true)]
     format: Option<String>,
     /// A schema that this one imports by NAME. Without a version it is the latest.

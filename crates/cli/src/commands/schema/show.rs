@@ -37,7 +37,7 @@ pub struct ShowArgs {
     /// A number, or latest.
     #[arg(default_value = "latest")]
     version: String,
-    /// The id that records have, in place of a subject.
+    /// Look up a schema id instead of a subject.
     #[arg(long, conflicts_with = "subject")]
     id: Option<i32>,
 }
@@ -46,7 +46,7 @@ pub struct ShowArgs {
 pub struct DiffArgs {
     /// The subject.
     subject: String,
-    /// A number, latest, or a file; without it the version before the latest.
+    /// A number, latest, or a file; by default the version before the latest.
     from: Option<String>,
     /// A number, latest, or a file.
     #[arg(default_value = "latest")]

@@ -28,7 +28,7 @@ const RETRY_PAUSES_MS: [u64; 6] = [100, 500, 2_000, 5_000, 15_000, 40_000];
 /// The login at another registry.
 #[derive(Args, Clone, Debug)]
 pub struct SourceLogin {
-    /// The login for --from. For Confluent Cloud it is an API key with its secret.
+    /// Credentials for --from. For Confluent Cloud (preview), use an API key and its secret.
     #[arg(
         long,
         value_name = "USER:PASSWORD",
@@ -36,7 +36,7 @@ pub struct SourceLogin {
         hide_env_values = true
     )]
     from_user: Option<String>,
-    /// A bearer token for --from, in place of a login.
+    /// A bearer token for --from, instead of a user and password.
     #[arg(
         long,
         value_name = "TOKEN",
@@ -45,14 +45,14 @@ pub struct SourceLogin {
         conflicts_with = "from_user"
     )]
     from_token: Option<String>,
-    /// A PEM file with the certificate authorities for --from; without it those of the system.
+    /// A PEM file with the certificate authorities for --from; by default those of the system.
     #[arg(long, value_name = "FILE", value_parser = paths::parser(), conflicts_with = "file")]
     from_ca: Option<PathBuf>,
 }
 
 /// An answer with another status than 200.
 #[derive(Debug, thiserror::Error)]
-#[error("the registry answers {status}: {message:.300}")]
+#[error("the registry returned {status}: {message:.300}")]
 pub struct Refusal {
     pub status: StatusCode,
     message: String,
@@ -81,7 +81,7 @@ impl Source {
         );
         ensure!(
             url.username().is_empty() || login.from_user.is_none() && login.from_token.is_none(),
-            "the URL has a login, and so has --from-user, --from-token or their variable; remove one"
+            "credentials are given both in the URL and by --from-user, --from-token or their variable; remove one"
         );
         let client = client_builder(login.from_ca.as_deref())?;
         Ok(Self {
@@ -130,7 +130,7 @@ impl Source {
                 .await?
             {
                 Some(Value::Array(page)) => page,
-                Some(_) => bail!("the answer to GET {target} is not a list"),
+                Some(_) => bail!("the response to GET {target} is not a list"),
                 None => return Ok((offset > 0).then_some(entries)),
             };
             let known = entries.len();
@@ -174,7 +174,7 @@ impl Source {
             let received = self.received_bytes.fetch_add(chunk.len() as u64, Relaxed);
             ensure!(
                 received < MAX_IMPORT_BYTES,
-                "the answers have more than {MAX_IMPORT_BYTES} bytes"
+                "the responses have more than {MAX_IMPORT_BYTES} bytes"
             );
             body.extend_from_slice(&chunk);
         }
@@ -183,11 +183,11 @@ impl Source {
             200 => {
                 return json
                     .map(Some)
-                    .context("the answer is not JSON; check the URL");
+                    .context("the response is not JSON; check the URL");
             }
             404 => return Ok(None),
             300..=399 => "redirects are not followed; check the URL",
-            401 => "give a valid login with --from-user or --from-token",
+            401 => "give valid credentials with --from-user or --from-token",
             _ => json
                 .as_ref()
                 .ok()
@@ -206,7 +206,7 @@ fn advice(error: &str) -> String {
     let known = [
         (
             "UnknownIssuer",
-            "name the authority of the registry's certificate with --from-ca FILE",
+            "specify the registry's CA certificate with --from-ca FILE",
         ),
         (
             "InvalidContentType",

@@ -17,7 +17,8 @@ const REQUEST_BYTES: usize = 1 << 20;
 
 #[derive(Args, Debug)]
 pub struct ImportArgs {
-    /// The output of `dlog schema export`, or the answers of another registry to GET /schemas?deleted=true; - is standard input.
+    /// The output of `dlog schema export`, or the responses of another registry to GET /schemas?deleted=true; - is
+    /// standard input.
     #[arg(value_parser = paths::parser(), required_unless_present = "from")]
     file: Option<PathBuf>,
     /// Read the versions and settings of the registry at this URL, with all contexts and deleted versions.
@@ -115,11 +116,12 @@ fn read_file(path: &Path) -> Result<Vec<Value>> {
     }
     if entries.len().is_multiple_of(PAGE_ENTRIES) {
         note(&format!(
-            "warning: the file looks cut: it has exactly {} entries, and Confluent's registry ends a list after {PAGE_ENTRIES}. `dlog schema import --from URL` reads all",
+            "warning: the file looks truncated: it has exactly {} entries, and Confluent's registry ends a list \
+             after {PAGE_ENTRIES}. `dlog schema import --from URL` reads all",
             entries.len()
         ));
     } else if text.trim_start().starts_with('{') {
-        note("warning: the file looks cut: it lacks the last lines of `dlog schema export`");
+        note("warning: the file looks truncated: it lacks the last lines of `dlog schema export`");
     }
     Ok(entries)
 }

@@ -10,6 +10,7 @@ use crate::config::table::{SETTINGS, Setting};
 use crate::config::{ConfigError, budgets, cgroup};
 use crate::paths;
 use dlog_metadata::configs::ConfigKind;
+use dlog_metadata::configs::broker::ServerValues;
 
 /// The flags of the command line. The default is a command line without flags.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +24,21 @@ pub struct ServeArgs {
 }
 
 const CONFIG: &str = "config-file";
+
+/// The settings that `-h` shows, each with a summary that fits on one line.
+const COMMON_SETTINGS: [(&str, &str); 8] = [
+    ("data.dir", "Data directory"),
+    ("kafka", "Listeners for Kafka clients"),
+    (
+        "advertised.listeners",
+        "Addresses advertised to clients, each NAME://host:port",
+    ),
+    ("http", "Console and metrics address, or off"),
+    ("node.id", "Id of this node"),
+    ("peer", "Address for traffic between the nodes of a cluster"),
+    ("join", "Peer addresses of the cluster to bootstrap or join"),
+    ("log.level", "error, warn, info, debug or trace"),
+];
 
 impl ServeArgs {
     /// A command line with only `--config`, or without flags.
@@ -112,7 +128,10 @@ impl Args for ServeArgs {
             .long("config")
             .value_name("path")
             .value_parser(clap::value_parser!(PathBuf))
-            .help("TOML file with settings, by the names that `dlog config print` shows [env: DLOG_CONFIG]")
+            .help("TOML configuration file. Every setting is also a flag: --help lists them all")
+            .long_help(
+                "TOML configuration file, in the format of `dlog config print` [env: DLOG_CONFIG]",
+            )
             .help_heading("Settings: flags override the environment, which overrides the file");
         SETTINGS
             .iter()
@@ -126,11 +145,18 @@ impl Args for ServeArgs {
 }
 
 fn argument(setting: &'static Setting) -> Arg {
-    let mut help = setting.def.doc.trim_end_matches('.').to_owned();
-    if let Some(default) = &setting.default {
-        help += &format!(" [default: {default}]");
-    }
-    help += &format!(" [env: {}]", setting.variable());
+    let default = match &setting.default {
+        // The table's default applies only to a single node.
+        _ if setting.def.name == ServerValues::node_id.name => " [default: automatic]".to_owned(),
+        Some(default) => format!(" [default: {default}]"),
+        None => String::new(),
+    };
+    let description = setting.def.doc.trim_end_matches('.');
+    let long_help = format!("{description}{default} [env: {}]", setting.variable());
+    let common = COMMON_SETTINGS
+        .iter()
+        .find(|(name, _)| *name == setting.def.name);
+    let summary = common.map_or(description, |(_, summary)| *summary);
     let action = match setting.def.kind {
         ConfigKind::List => ArgAction::Append,
         _ => ArgAction::Set,
@@ -138,7 +164,10 @@ fn argument(setting: &'static Setting) -> Arg {
     Arg::new(setting.def.name)
         .long(setting.flag)
         .value_name(setting.def.form())
-        .help(help)
+        // Shell completions use `help`. Manual pages need `long_help` for a flag that `-h` hides.
+        .help(format!("{summary}{default}"))
+        .long_help(long_help)
+        .hide_short_help(common.is_none())
         .help_heading(setting.def.section.title())
         // A hidden flag is still accepted, with a warning.
         .hide(!setting.is_served())

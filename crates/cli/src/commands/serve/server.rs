@@ -217,7 +217,7 @@ fn how_to_fix(error: &BrokerError, data_dir: &Path) -> &'static str {
         } if listener == PEER_LISTENER => another_address(source, "peer"),
         BrokerError::Listen { source, .. } => another_address(source, "kafka"),
         BrokerError::Io { path, .. } if path == data_dir => {
-            "; make that folder usable for this user, or choose another one with --data-dir"
+            "; make that directory usable for this user, or choose another one with --data-dir"
         }
         _ => "",
     }

@@ -105,8 +105,7 @@ fn extensions(settings: &Settings, options: &Options) -> Result<Vec<(String, Str
             !name.is_empty() && name != "auth" && name.bytes().all(|it| it.is_ascii_alphabetic());
         if !is_name || value.chars().any(char::is_control) {
             return Err(
-                "an extension of OAUTHBEARER is NAME=VALUE, and its name has only letters"
-                    .to_owned(),
+                "an OAUTHBEARER extension must be NAME=VALUE, with an alphabetic name".to_owned(),
             );
         }
         Ok((name.to_owned(), value.to_owned()))
