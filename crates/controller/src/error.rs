@@ -12,7 +12,7 @@ use crate::types::VoterId;
 pub type Result<T, E = ControllerError> = std::result::Result<T, E>;
 
 /// The advice for an operator when a voter cannot trust its folder.
-const REJOIN_ADVICE: &str = "If other controllers of the cluster work, move the whole data folder of this node away and start it empty: it joins as a new voter and copies all data from them. If it is the only controller, restore the data folder from a backup. Nothing was changed";
+const REJOIN_ADVICE: &str = "If other controllers of the cluster work, move the whole data directory of this node aside and start the node with an empty one: it joins as a new voter and copies all data from them. If it is the only controller, restore the data directory from a backup. Nothing was changed";
 
 /// Why a controller's folder cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,7 @@ pub enum ControllerError {
     },
     /// The folder was written by another voter.
     #[error(
-        "{path} belongs to the controller {found}, but this one is {expected}: a controller's folder cannot be copied or moved to another node"
+        "{path} belongs to the controller {found}, but this one is {expected}: a controller's directory cannot be copied or moved to another node"
     )]
     OtherVoter {
         /// The file that names the owner.

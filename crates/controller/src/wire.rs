@@ -268,7 +268,7 @@ pub(crate) fn last_id(request: &AppendEntriesRequest<RaftTypes>) -> Option<LogId
 fn unexpected(answer: &Answer) -> String {
     match answer {
         Answer::Failed(reason) => reason.clone(),
-        other => format!("the answer does not match the request: {other:?}"),
+        other => format!("the response does not match the request: {other:?}"),
     }
 }
 

@@ -25,10 +25,10 @@ pub enum DownloadError {
     #[error("{0}")]
     Request(String),
     /// The server answered with another status than 200.
-    #[error("the server answers {0}")]
+    #[error("the server responded with {0}")]
     Status(StatusCode),
     /// The document has more than this number of bytes.
-    #[error("the answer has more than {0} bytes")]
+    #[error("the response contains more than {0} bytes")]
     TooLarge(u64),
 }
 

@@ -293,14 +293,11 @@ async fn servers_check_the_certificates_of_clients() {
     called(client, &server, "localhost").await.unwrap();
     let error = called(client_of(&ca, None), &server, "localhost").await;
     let error = error.unwrap_err();
-    assert!(
-        error.contains("wants a certificate of this client"),
-        "{error}"
-    );
+    assert!(error.contains("requires a client certificate"), "{error}");
     let stranger = client_of(&ca, identity(node(&other, &["someone"])));
     let error = called(stranger, &server, "localhost").await.unwrap_err();
     assert!(
-        error.contains("does not trust the authority of this client"),
+        error.contains("does not trust the CA of this client"),
         "{error}"
     );
 }

@@ -169,7 +169,7 @@ pub(crate) fn remove_stream(disk: &dyn Disk, dir: &Path) -> Result<()> {
 /// The error for a log that is opened or changed without its journal, although its checkpoint has a stream id.
 pub(crate) fn needs_journal(dir: &Path) -> StorageError {
     let reason = format!(
-        "its newest records may be only in the journal of its data folder: run `dlog log replay {}`, or use `Journal::open_log`",
+        "its newest records may be only in the journal of its data directory: run `dlog log replay {}`, or use `Journal::open_log`",
         parent_of(dir).display()
     );
     StorageError::io("open", dir, std::io::Error::other(reason))

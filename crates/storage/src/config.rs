@@ -46,8 +46,9 @@ impl FromStr for FlushPolicy {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected =
-            || format!("{text:?} is no flush policy: use always, messages:N, interval:Tms or os");
+        let expected = || {
+            format!("{text:?} is not a flush policy: use always, messages:N, interval:Tms or os")
+        };
         match text.split_once(':') {
             None if text == "always" => Ok(Self::Always),
             None if text == "os" => Ok(Self::Os),

@@ -27,7 +27,7 @@ pub enum StorageError {
     },
     /// Another process (or another `Log` in this one) has this folder open.
     #[error(
-        "{dir} is in use by another process: stop it, or choose another data folder (one process owns a folder)"
+        "{dir} is in use by another process: stop it, or choose another data directory (one process owns a directory)"
     )]
     Locked {
         /// The locked folder.
@@ -35,7 +35,7 @@ pub enum StorageError {
     },
     /// Bytes before the recovery point are damaged. Nothing was truncated.
     #[error(
-        "{path} is damaged at byte {position}: {reason}; nothing was changed. `dlog log salvage {}` shows what would be lost, and goes on without it", folder(.path)
+        "{path} is damaged at byte {position}: {reason}; nothing was changed. `dlog log salvage {}` shows what would be lost, and can remove the damaged records", folder(.path)
     )]
     Damaged {
         /// The damaged file.
@@ -57,7 +57,7 @@ pub enum StorageError {
     },
     /// An earlier I/O error took the folder offline. Failed flushes are never retried, since the
     /// kernel may have dropped the dirty pages ("fsyncgate").
-    #[error("{dir} is offline after an I/O error ({cause}): reopen it once the disk is sound")]
+    #[error("{dir} is offline after an I/O error ({cause}): reopen it once the disk is healthy")]
     Offline {
         /// The folder.
         dir: PathBuf,
@@ -195,9 +195,9 @@ fn io_hint(source: &io::Error) -> Cow<'static, str> {
     }
     let hint = match source.kind() {
         io::ErrorKind::StorageFull => {
-            " (free space or lower retention; reads and deletes go on, nothing acknowledged is lost)"
+            " (free space or lower retention; reads and deletes continue, and nothing acknowledged is lost)"
         }
-        io::ErrorKind::PermissionDenied => " (check the owner and mode of the data folder)",
+        io::ErrorKind::PermissionDenied => " (check the owner and mode of the data directory)",
         io::ErrorKind::ReadOnlyFilesystem => " (the file system is mounted read-only)",
         _ => "",
     };

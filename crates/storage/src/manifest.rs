@@ -426,7 +426,7 @@ fn what_is_missing(segment: &SealedSegment, files: &[DirEntry]) -> Option<Missin
         file,
         position,
         reason: format!(
-            "{what}; it had {size} bytes when it was sealed (`dlog log salvage` shows what is gone, and goes on without it)"
+            "{what}; it had {size} bytes when it was sealed (`dlog log salvage` shows which records are missing, and can skip them)"
         ),
     })
 }

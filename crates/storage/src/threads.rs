@@ -108,7 +108,7 @@ impl Threads {
                 let named = thread::Builder::new().name(format!("{name}-{number}"));
                 // The threads share the work, so a missing one only costs time.
                 if let Err(error) = named.spawn_scoped(scope, &work) {
-                    tracing::warn!(event = "threads_short", %error, name, "fewer threads than wanted");
+                    tracing::warn!(event = "threads_short", %error, name, "started fewer threads than requested");
                     break;
                 }
             }

@@ -51,7 +51,12 @@ async fn a_damaged_vote_does_not_count_as_a_missing_one() {
             matches!(error, ControllerError::DamagedVote { .. }),
             "{error}"
         );
-        assert!(error.to_string().contains("start it empty"), "{error}");
+        assert!(
+            error
+                .to_string()
+                .contains("start the node with an empty one"),
+            "{error}"
+        );
         disk.set_content(&path("voter"), sound[..at].to_vec());
         assert!(matches!(
             refusal(&disk),

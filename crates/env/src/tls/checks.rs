@@ -24,7 +24,7 @@ impl Certificates {
         let dir = &self.dir;
         if !self.names_host(name) {
             let reason = format!(
-                "tls.crt lacks the DNS name {name}, by which nodes know each other: create one with `dlog cluster secure`, or name another folder in peer.tls.dir"
+                "tls.crt lacks the DNS name {name}, which nodes use to identify each other: create one with `dlog cluster secure`, or set peer.tls.dir to another directory"
             );
             return Err(unusable(dir, reason));
         }
@@ -33,8 +33,7 @@ impl Certificates {
         let (Ok(of_clients), Some((own, chain))) =
             (of_clients.build(), self.identity.chain.split_first())
         else {
-            let reason =
-                "ca.crt is missing or empty: it must have the authority of the nodes' certificates";
+            let reason = "ca.crt is missing or empty: it must contain the CA that signed the nodes' certificates";
             return Err(unusable(dir, reason));
         };
         let checked = of_clients.verify_client_cert(own, chain, self.last_valid_time());
@@ -114,13 +113,13 @@ impl Certificates {
                 "tls.crt needs both usages, serverAuth and clientAuth, because nodes connect to each other".to_owned()
             }
             (InvalidCertificate(Fault::UnknownIssuer), _) | (InvalidCertificate(Fault::BadSignature), None) => {
-                "no authority in ca.crt has signed tls.crt: add its authority to ca.crt on all nodes first, or append the intermediate certificates to tls.crt".to_owned()
+                "no CA in ca.crt has signed tls.crt: add its CA certificate to ca.crt on all nodes first, or append the intermediate certificates to tls.crt".to_owned()
             }
             (error, Some(kind)) => format!(
-                "others would refuse tls.crt, and an authority has a key of the type {kind}: use {} ({error})",
+                "tls.crt would fail verification, and a CA has a key of the type {kind}: use {} ({error})",
                 keys::SUPPORTED
             ),
-            (error, None) => format!("others would refuse tls.crt: {error}"),
+            (error, None) => format!("tls.crt would fail verification: {error}"),
         }
     }
 }

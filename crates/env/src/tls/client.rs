@@ -80,7 +80,7 @@ impl TlsClient {
         if store.is_empty() {
             return Err(unusable(
                 &dir,
-                "there is no certificate authority: name a file with ssl.truststore.location (Java) or ssl.ca.location (librdkafka)",
+                "there is no certificate authority: specify a CA file with ssl.truststore.location (Java) or ssl.ca.location (librdkafka)",
             ));
         }
         let versions = TlsVersions::Both;

@@ -5,7 +5,7 @@ use std::io;
 use rustls::{AlertDescription, CertificateError, Error};
 
 /// The setting that solves most problems with a server's certificate.
-const TRUST: &str = "name a PEM file with its certificate authority: ssl.truststore.location (Java) or ssl.ca.location (librdkafka)";
+const TRUST: &str = "specify a PEM file with its CA certificate in ssl.truststore.location (Java) or ssl.ca.location (librdkafka)";
 
 /// The setting that solves most problems with a client's certificate.
 const OWN: &str = "ssl.keystore.location (Java) or ssl.certificate.location (librdkafka)";
@@ -36,7 +36,7 @@ pub fn failure(error: &io::Error) -> Option<String> {
 #[must_use]
 pub fn old_version(error: &io::Error) -> Option<&'static str> {
     const REASON: &str = "certificate is X.509 version 1, and only version 3 is supported: issue it again with a subjectAltName, for \
-        example with `openssl x509 -req -extfile FILE`; its key and its authority can stay";
+        example with `openssl x509 -req -extfile FILE`; you can keep its key and its CA";
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     // The library has no variant for this fault.
     let is_old = matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if other.to_string().contains("UnsupportedCertVersion"));
@@ -47,10 +47,10 @@ fn of_certificate(error: &CertificateError) -> String {
     use CertificateError as E;
     match error {
         E::UnknownIssuer => {
-            format!("this client does not trust the authority of the server's certificate: {TRUST}")
+            format!("this client does not trust the CA of the server's certificate: {TRUST}")
         }
         E::BadSignature => format!(
-            "the server's certificate was signed by another authority with the same name: {TRUST}"
+            "the server's certificate was signed by another CA with the same name: {TRUST}"
         ),
         E::NotValidForNameContext {
             expected,
@@ -61,7 +61,7 @@ fn of_certificate(error: &CertificateError) -> String {
                 false => presented.iter().map(|name| plain(name)).collect::<Vec<_>>().join(", "),
             };
             format!(
-                "the server's certificate is for {names} and not for {}: connect to a name that it has, or issue one with this name",
+                "the server's certificate is for {names} and not for {}: connect to a name that it lists, or issue one with this name",
                 expected.to_str()
             )
         }
@@ -78,11 +78,11 @@ fn of_certificate(error: &CertificateError) -> String {
         }
         E::UnsupportedSignatureAlgorithmContext { .. }
         | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
-            "the server's certificate has a signature that is not supported: its authorities need {}, and SHA-2",
+            "the server's certificate has a signature that is not supported: its CAs need {}, and SHA-2",
             super::keys::SUPPORTED
         ),
         error if error.to_string().contains("CaUsedAsEndEntity") => {
-            "the server's certificate is that of an authority: issue one with CA:FALSE for the server"
+            "the server's certificate is a CA certificate: issue one with CA:FALSE for the server"
                 .to_owned()
         }
         error => format!("the server's certificate cannot be used: {error}"),
@@ -100,10 +100,10 @@ fn of_alert(alert: AlertDescription) -> String {
     use AlertDescription as A;
     match alert {
         A::CertificateRequired => {
-            format!("the server wants a certificate of this client: name it with {OWN}")
+            format!("the server requires a client certificate: specify it with {OWN}")
         }
         A::UnknownCA => format!(
-            "the server does not trust the authority of this client's certificate: name another one with {OWN}"
+            "the server does not trust the CA of this client's certificate: specify another certificate with {OWN}"
         ),
         // Java's servers also send this if the client has no certificate.
         A::BadCertificate
@@ -113,7 +113,7 @@ fn of_alert(alert: AlertDescription) -> String {
         | A::DecryptError
         | A::UnsupportedCertificate => {
             format!(
-                "the server wants another certificate of this client ({alert:?}): name it with {OWN}"
+                "the server requires a different client certificate ({alert:?}): specify it with {OWN}"
             )
         }
         A::ProtocolVersion | A::HandshakeFailure => format!(

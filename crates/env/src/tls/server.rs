@@ -243,7 +243,7 @@ fn config(
             if certificates.authorities.is_empty() {
                 return Err(unusable(
                     dir,
-                    "ca.crt is missing or empty: it must have the authorities of the clients' certificates",
+                    "ca.crt is missing or empty: it must contain the CAs that signed the clients' certificates",
                 ));
             }
             let roots = Arc::new(roots(dir, &certificates.authorities)?);

@@ -182,7 +182,7 @@ impl SimDisk {
     /// When there is no folder for it.
     pub fn set_content(&self, path: &Path, bytes: Vec<u8>) {
         let mut state = self.state.lock();
-        let name = state.names.name(path).expect("the folder is there");
+        let name = state.names.name(path).expect("the directory is there");
         let node = match state.names.find(path) {
             Some(node) => node,
             None => state.create(name.clone(), false),

@@ -163,7 +163,7 @@ impl JournalCore {
                 .context("append to a segment in", &self.data_dir)
         };
         if let Err(error) = self.drain_with_reserve(drain) {
-            tracing::debug!(%error, "a drain is put off");
+            tracing::debug!(%error, "writing a buffer to its segment is postponed");
         }
     }
 }

@@ -124,7 +124,9 @@ impl Target {
             Ok((Found::Missing | Found::Unreadable, _)) => {
                 let fault = match disk.list(dir) {
                     Ok(_) => "the file is missing or unreadable",
-                    Err(_) => "its folder is gone (restore that, or delete the topic)",
+                    Err(_) => {
+                        "its directory is missing (restore the directory, or delete the topic)"
+                    }
                 };
                 Self::Failed(StorageError::Damaged {
                     path: checkpoint::path(dir),

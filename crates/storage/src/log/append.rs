@@ -207,7 +207,7 @@ impl LogCore {
         }
         let most = config.max_producers as usize;
         if most > 0 && writer.producers.evict(most) > 0 {
-            tracing::debug!(dir = %self.dir.display(), most, "forgot the longest idle producers");
+            tracing::debug!(dir = %self.dir.display(), most, "evicted the producers that were idle longest");
         }
         let is_buffered = config.flush == FlushPolicy::Always;
         self.move_end_past(writer, &completed.unwrap_or_default(), frames, is_buffered);

@@ -39,7 +39,7 @@ impl LogCore {
         }
         let segments = self.sealed_before(current.segment);
         if let Err(error) = manifest.write(&*self.env.disk, &self.dir, segments) {
-            tracing::warn!(event = "log_upkeep_failed", dir = %self.dir.display(), %error, "the manifest is not tidied up");
+            tracing::warn!(event = "log_upkeep_failed", dir = %self.dir.display(), %error, "cannot clean up the manifest");
         }
     }
 }

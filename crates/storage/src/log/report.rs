@@ -78,7 +78,7 @@ pub(super) fn log_report(dir: &Path, report: &RecoveryReport) {
     }
     let dir = dir.display();
     if report.checkpoint_lost {
-        tracing::warn!(event = "log_rebuilt", %dir, scanned_bytes = report.scanned_bytes, "the checkpoint was missing; the whole log was read and is sound");
+        tracing::warn!(event = "log_rebuilt", %dir, scanned_bytes = report.scanned_bytes, "the checkpoint was missing; the whole log was read and is intact");
     } else if report.clean {
         tracing::debug!(%dir, "log opened");
     } else if report.scanned_bytes > 0 || !report.leftovers.is_empty() {
@@ -100,13 +100,13 @@ fn log_truncation(dir: &Path, cut: &Truncation) {
             first_offset,
             last_offset,
         } = sound;
-        tracing::error!(event = "records_may_be_missing", %dir, %segment, position, bytes, next_offset, batches, first_offset, last_offset, %kept, %reason, "acknowledged records may be missing: the log was cut at damage, and sound batches lie behind it");
+        tracing::error!(event = "records_may_be_missing", %dir, %segment, position, bytes, next_offset, batches, first_offset, last_offset, %kept, %reason, "acknowledged records may be missing: the log was truncated at a damaged batch that was followed by valid batches");
     } else if kept.is_empty() {
-        tracing::warn!(event = "log_tail_cut", %dir, %segment, position, bytes, next_offset, %reason, "a torn tail was cut: a batch that was never flushed");
+        tracing::warn!(event = "log_tail_cut", %dir, %segment, position, bytes, next_offset, %reason, "truncated a torn write at the end of the log: the batch was never flushed");
     } else {
-        tracing::warn!(event = "log_tail_cut", %dir, %segment, position, bytes, next_offset, %kept, %reason, "the last batch was not sound and was cut: most likely a write that the crash interrupted");
+        tracing::warn!(event = "log_tail_cut", %dir, %segment, position, bytes, next_offset, %kept, %reason, "the last batch was invalid and was truncated: most likely a write that the crash interrupted");
     }
     if let Kept::Failed(error) = &cut.kept {
-        tracing::error!(event = "log_tail_lost", %dir, bytes, next_offset, %error, "what recovery cut could not be kept and is gone");
+        tracing::error!(event = "log_tail_lost", %dir, bytes, next_offset, %error, "the bytes that recovery truncated could not be saved and are lost");
     }
 }

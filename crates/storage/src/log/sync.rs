@@ -568,7 +568,7 @@ impl Flushable for LogCore {
             Err(error)
                 if may_repeat(&error) && self.offline_reason().is_none() && work == Work::Flush =>
             {
-                tracing::debug!(dir = %self.dir.display(), %error, "a flush is put off");
+                tracing::debug!(dir = %self.dir.display(), %error, "a flush is postponed");
                 self.report_failure(Operation::Write, &error);
                 self.request_flush_after(SHORTAGE_PAUSE);
             }

@@ -292,7 +292,7 @@ fn hole(expected: i64, found: i64, holes_before: i64) -> Option<u64> {
 /// The checksum does not cover offsets, so the only check is that each follows the one before.
 fn jump(expected: i64, found: i64) -> String {
     format!(
-        "offset {found} stands where {expected} belongs: records are missing, or an offset was changed"
+        "found offset {found} in place of {expected}: records are missing, or an offset was changed"
     )
 }
 

@@ -361,7 +361,7 @@ pub(super) fn seal_in_place(mut header: BatchHeader, bytes: &mut [u8]) -> Result
     })?;
     let (head, _) = bytes
         .split_first_chunk_mut::<BATCH_HEADER_BYTES>()
-        .expect("the buffer starts with room for the header");
+        .expect("the buffer starts with space for the header");
     header.write(head);
     // The written header must be readable. This one check covers all values that a caller can set.
     BatchHeader::parse(head)?;

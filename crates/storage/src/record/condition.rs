@@ -30,14 +30,14 @@ pub fn expected_offset(
         for (_, value) in headers.filter(|(name, _)| *name == EXPECTED_OFFSET.as_bytes()) {
             if index > 0 {
                 return Err(refuse(&format!(
-                    "is on record {index}, and only the first may have it: wait for the answer to one change before you send the next"
+                    "is on record {index}, and only the first may have it: wait for the response to one change before you send the next"
                 )));
             }
             let offset = value.and_then(decimal);
             let offset =
                 offset.ok_or_else(|| refuse("must be a decimal number as text, such as 42"))?;
             if expected.replace(offset).is_some() {
-                return Err(refuse("is there twice"));
+                return Err(refuse("appears twice"));
             }
         }
     }

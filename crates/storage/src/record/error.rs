@@ -7,7 +7,7 @@ use super::Compression;
 #[non_exhaustive]
 pub enum RecordError {
     /// Fewer bytes are there than the structure needs.
-    #[error("{what} needs {needed} bytes, {available} are there")]
+    #[error("{what} needs {needed} bytes, but only {available} are available")]
     Truncated {
         /// The structure that was being read.
         what: &'static str,

@@ -142,7 +142,7 @@ impl DeepRules {
         if self.require_keys && record.key.is_none() {
             return Err(RecordError::BadRecord {
                 index,
-                reason: "a compacted topic takes no record without a key".into(),
+                reason: "a compacted topic does not accept a record without a key".into(),
             });
         }
         let time_ms = record.timestamp_ms;

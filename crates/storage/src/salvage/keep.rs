@@ -228,7 +228,7 @@ fn remove_oldest(from: &CutFrom<'_>, newest: &SalvageFile) -> Result<()> {
         files += 1;
         bytes = bytes.saturating_add(file.bytes());
         if files > MOST_FILES || bytes > MOST_BYTES {
-            tracing::warn!(event = "log_tail_lost", path = %file.path.display(), "an old file of bytes that recovery cut makes room for a new one");
+            tracing::warn!(event = "log_tail_lost", path = %file.path.display(), "deleting an old .salvage file to free space for a new one");
             from.disk
                 .remove_file(&file.path)
                 .context("remove", &file.path)?;

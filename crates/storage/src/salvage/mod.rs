@@ -197,7 +197,7 @@ pub(crate) fn open(
         None => Err(StorageError::Damaged {
             path: path.to_path_buf(),
             position: 0,
-            reason: "it does not begin as a file of bytes that recovery cut does".to_owned(),
+            reason: "it does not begin with the header of a .salvage file".to_owned(),
         }),
     }
 }
@@ -216,7 +216,7 @@ pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SalvageFile>> {
         .filter_map(|file| match open(disk, &dir.join(&file.name)) {
             Ok((found, _)) => Some(found),
             Err(error) => {
-                tracing::warn!(event = "log_upkeep_failed", %error, "a file of bytes that recovery cut cannot be read");
+                tracing::warn!(event = "log_upkeep_failed", %error, "a .salvage file cannot be read");
                 None
             }
         })

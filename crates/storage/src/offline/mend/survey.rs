@@ -238,7 +238,7 @@ impl Surveyor<'_> {
             Some(segment) => (segment.size(), self.end_of(segment, 0, base)?),
             None => (0, self.span.end),
         };
-        self.lose(0..size, base..end, "it is behind damage".to_owned())
+        self.lose(0..size, base..end, "it follows a damaged range".to_owned())
     }
 
     /// Reads sound frames up to the first damage, or the end.
