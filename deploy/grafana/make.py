@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Makes the dashboards in dashboards/ from the panels below; with --check it only says which are out of date.
+"""Generates the dashboards in dashboards/ from the panels below; with --check it only reports which are out of date.
 
-pip install -r requirements.txt. `cargo xtask watch` asks a real Prometheus every query.
+pip install -r requirements.txt. `cargo xtask watch` runs every query against a real Prometheus.
 """
 
 import argparse
@@ -87,13 +87,13 @@ OVERVIEW = Board(
     "DistributedLog / Overview",
     [
         (
-            "Is it well?",
+            "Health",
             [
-                Number("Nodes that serve", f"sum(dlog_ready{{{HERE}}})", bad_below=1),
-                Number("Nodes that do not answer", 'sum(up{job="dlog"} == bool 0)', bad_from=1),
+                Number("Ready nodes", f"sum(dlog_ready{{{HERE}}})", bad_below=1),
+                Number("Unreachable nodes", 'sum(up{job="dlog"} == bool 0)', bad_from=1),
                 Number("Partitions without a leader", "max(dlog_leaderless_partitions)", bad_from=1),
-                Number("Partitions that are behind", "sum(dlog_under_replicated_partitions)", bad_from=1),
-                Number("Partitions offline", "sum(dlog_offline_partitions)", bad_from=1),
+                Number("Under-replicated partitions", "sum(dlog_under_replicated_partitions)", bad_from=1),
+                Number("Offline partitions", "sum(dlog_offline_partitions)", bad_from=1),
                 Number(
                     "Fullest disk",
                     "max(dlog_disk_used_ratio)",
@@ -108,10 +108,10 @@ OVERVIEW = Board(
                 Graph("Records received", "cps", [(rate("dlog_messages_in_total", "instance"), "{{instance}}")], stacked=True),
                 Graph("Bytes received", "Bps", [(rate("dlog_bytes_in_total", "instance"), "{{instance}}")], stacked=True),
                 Graph("Bytes sent", "Bps", [(rate("dlog_bytes_out_total", "instance"), "{{instance}}")], stacked=True),
-                Graph("Produce", "s", latency("Produce"), "From a whole request to its sent reply, the disk and other replicas included."),
-                Graph("Fetch", "s", latency("Fetch"), "Without waiting for new records."),
+                Graph("Produce latency", "s", latency("Produce"), "Time from receiving a request to sending its response, including flushes and replication."),
+                Graph("Fetch latency", "s", latency("Fetch"), "Excludes the time spent waiting for new records."),
                 Graph(
-                    "Errors in replies",
+                    "Request errors",
                     "cps",
                     [(rate("dlog_request_errors_total", "api, error") + " > 0 or vector(0)", "{{api}} {{error}}")],
                 ),
@@ -124,11 +124,11 @@ OVERVIEW = Board(
                             "{{api}}: {{cause}} 99%",
                         ),
                     ],
-                    "disk: a flush here, or old records that have to be read. replicas: in-sync replicas, after that. quota: a client is above its quota, or the disk is nearly full.",
+                    "disk: a local flush, or a read of old records. replicas: replication to the ISR after the local flush. quota: throttling by a quota or a nearly full disk.",
                 ),
                 Graph("Connections", "short", [(f"dlog_connections{{{HERE}}}", "{{instance}}")]),
                 Graph(
-                    "Groups furthest behind",
+                    "Highest consumer lag",
                     "s",
                     [("topk(5, max by (group) (dlog_group_lag_seconds)) or vector(0)", "{{group}}")],
                     "Age of the oldest record that a group has not read.",
@@ -138,20 +138,20 @@ OVERVIEW = Board(
         (
             "Processes",
             [
-                Graph("Processor", "percentunit", [(rate("process_cpu_seconds_total", "instance", 'job="dlog"'), "{{instance}}")], "1 is one core."),
+                Graph("CPU", "percentunit", [(rate("process_cpu_seconds_total", "instance", 'job="dlog"'), "{{instance}}")], "100% is one core."),
                 Graph("Memory", "bytes", [(f'process_resident_memory_bytes{{job="dlog",{HERE}}}', "{{instance}}")]),
                 Graph(
                     "Open files",
                     "percentunit",
                     [(f'process_open_fds{{job="dlog",{HERE}}} / process_max_fds{{job="dlog",{HERE}}}', "{{instance}}")],
-                    "Of those that the process may have.",
+                    "Share of the open-file limit in use.",
                 ),
-                Graph("Version", "short", [(f"count by (version, commit) (dlog_build_info{{{HERE}}})", "{{version}} {{commit}}")], "During a rolling upgrade there are two."),
+                Graph("Version", "short", [(f"count by (version, commit) (dlog_build_info{{{HERE}}})", "{{version}} {{commit}}")], "Shows two versions during a rolling upgrade."),
                 Graph(
                     "Probe: write and read back",
                     "s",
                     [(quantile(0.99, "dlog_probe_seconds", "instance"), "{{instance}} 99%")],
-                    "A record through the leader of each node, every few seconds.",
+                    "Every few seconds, each node produces a test record and fetches it.",
                 ),
                 Graph("Failed probes", "cps", [(rate("dlog_probe_failures_total", "instance"), "{{instance}}")]),
             ],
@@ -176,7 +176,7 @@ TOPICS = Board(
             ],
         ),
         (
-            "What is there",
+            "Stored data",
             [
                 Graph("Size, all replicas", "bytes", [('sum by (topic) (dlog_partition_log_size_bytes{topic=~"$topic"})', "{{topic}}")]),
                 Graph(
@@ -189,7 +189,7 @@ TOPICS = Board(
                             "{{topic}}",
                         )
                     ],
-                    "By offsets: what compaction removed counts, too.",
+                    "Computed from offsets, so it includes records that compaction removed.",
                 ),
                 Graph(
                     "Busiest partitions",
@@ -201,7 +201,7 @@ TOPICS = Board(
                             "{{topic}}-{{partition}}",
                         )
                     ],
-                    "Records a second: one that stands out gets too many of the keys.",
+                    "Records per second. An outlier indicates skewed keys.",
                 ),
                 Graph(
                     "In-sync replicas missing",
@@ -215,12 +215,12 @@ TOPICS = Board(
                     ],
                 ),
                 Graph(
-                    "Acknowledged before they are on the disk",
+                    "Relaxed flush policies",
                     "short",
                     [("count by (topic, policy) (dlog_relaxed_flush_info) or vector(0)", "{{topic}} {{policy}}")],
-                    "Topics with a relaxed flush policy.",
+                    "Topics that acknowledge records before they are flushed to disk.",
                 ),
-                Graph("Dirty ratio", "percentunit", [('max by (topic) (dlog_partition_dirty_ratio{topic=~"$topic"}) or vector(0)', "{{topic}}")], "Of compacted topics."),
+                Graph("Dirty ratio", "percentunit", [('max by (topic) (dlog_partition_dirty_ratio{topic=~"$topic"}) or vector(0)', "{{topic}}")], "Covers only compacted topics."),
             ],
         ),
     ],
@@ -251,13 +251,13 @@ GROUPS = Board(
             "Lag",
             [
                 Graph(
-                    "In time",
+                    "Lag in time",
                     "s",
                     [('max by (group) (dlog_group_lag_seconds{group=~"$group"})', "{{group}}")],
                     "Age of the oldest record that a group has not read, by the record's timestamp.",
                     width=12,
                 ),
-                Graph("In records", "short", [('max by (group) (dlog_group_lag_records{group=~"$group"})', "{{group}}")], width=12),
+                Graph("Lag in records", "short", [('max by (group) (dlog_group_lag_records{group=~"$group"})', "{{group}}")], width=12),
                 Graph(
                     "Partitions furthest behind",
                     "s",
@@ -280,7 +280,7 @@ GROUPS = Board(
                             "{{group}}: {{topic}}",
                         )
                     ],
-                    "By what the group commits.",
+                    "Computed from the group's committed offsets.",
                     width=12,
                 ),
             ],
@@ -288,16 +288,16 @@ GROUPS = Board(
         (
             "Transactions",
             [
-                Graph("Under way", "short", [(f"sum by (instance) (dlog_open_transactions{{{HERE}}})", "{{instance}}")]),
+                Graph("Open transactions", "short", [(f"sum by (instance) (dlog_open_transactions{{{HERE}}})", "{{instance}}")]),
                 Graph(
-                    "Ended",
+                    "Completed transactions",
                     "cps",
                     [
                         (f"sum(rate(dlog_transactions_committed_total{RATE}))", "committed"),
                         (f"sum(rate(dlog_transactions_aborted_total{RATE}))", "aborted"),
                     ],
                 ),
-                Graph("Oldest open one", "s", [("max(dlog_oldest_open_transaction_age_seconds)", "age")], "It holds back readers of committed records."),
+                Graph("Oldest open transaction", "s", [("max(dlog_oldest_open_transaction_age_seconds)", "age")], "An open transaction blocks read_committed consumers."),
             ],
         ),
     ],
@@ -312,33 +312,33 @@ STORAGE = Board(
             "Disk",
             [
                 Graph(
-                    "Used",
+                    "Disk usage",
                     "percentunit",
                     [(f"dlog_disk_used_ratio{{{HERE}}}", "{{instance}}")],
-                    "From 95% on producers are slowed down.",
+                    "By default, producers are throttled at 95%.",
                 ),
-                Graph("Full in", "s", [(f"dlog_disk_free_bytes{{{HERE}}} / clamp_min(-deriv(dlog_disk_free_bytes{{{HERE}}}[1h]), 1)", "{{instance}}")], "If it goes on as in the last hour."),
-                Graph("Logs", "bytes", [(f"dlog_log_bytes{{{HERE}}}", "{{instance}}")], stacked=True),
+                Graph("Time until full", "s", [(f"dlog_disk_free_bytes{{{HERE}}} / clamp_min(-deriv(dlog_disk_free_bytes{{{HERE}}}[1h]), 1)", "{{instance}}")], "Extrapolated from the last hour."),
+                Graph("Log size", "bytes", [(f"dlog_log_bytes{{{HERE}}}", "{{instance}}")], stacked=True),
                 Graph(
-                    "Flushes",
+                    "Flush latency",
                     "s",
                     [
                         (quantile(0.5, "dlog_flush_seconds", "instance"), "{{instance}} median"),
                         (quantile(0.99, "dlog_flush_seconds", "instance"), "{{instance}} 99%"),
                     ],
-                    "Most of what a producer waits for.",
+                    "Usually the largest part of the produce latency.",
                 ),
-                Graph("Flushes a second", "ops", [(rate("dlog_flush_seconds_count", "instance"), "{{instance}}")]),
+                Graph("Flushes per second", "ops", [(rate("dlog_flush_seconds_count", "instance"), "{{instance}}")]),
                 Graph(
-                    "What went wrong",
+                    "Storage errors",
                     "cps",
                     [
                         (rate("dlog_flush_failures_total", "instance"), "{{instance}} failed flushes"),
                         (rate("dlog_checksum_errors_total", "instance, source"), "{{instance}} damaged, {{source}}"),
-                        (rate("dlog_disk_refused_batches_total", "instance"), "{{instance}} refused: disk full"),
+                        (rate("dlog_disk_refused_batches_total", "instance"), "{{instance}} rejected: disk full"),
                     ],
                 ),
-                Graph("Producers told to wait", "percentunit", [(rate("dlog_disk_throttled_seconds_total", "instance"), "{{instance}}")], "Because the disk is nearly full."),
+                Graph("Producer throttling", "percentunit", [(rate("dlog_disk_throttled_seconds_total", "instance"), "{{instance}}")], "Time for which producers are throttled because the disk is nearly full."),
             ],
         ),
         (
@@ -347,23 +347,23 @@ STORAGE = Board(
                 Graph("Segments", "short", [(f"dlog_segments{{{HERE}}}", "{{instance}}")]),
                 Graph("Segments kept open", "percentunit", [(f"dlog_open_segments{{{HERE}}} / dlog_open_segments_limit{{{HERE}}}", "{{instance}}")]),
                 Graph("Segments mapped", "percentunit", [(f"dlog_mapped_segments{{{HERE}}} / dlog_mapped_segments_limit{{{HERE}}}", "{{instance}}")]),
-                Graph("Still to be opened", "short", [(f"dlog_partitions_to_open{{{HERE}}}", "{{instance}}")], "After a start: what recovery has before it."),
+                Graph("Partitions to open", "short", [(f"dlog_partitions_to_open{{{HERE}}}", "{{instance}}")], "Partitions that remain to be recovered after a start."),
             ],
         ),
         (
             "Compaction",
             [
-                Graph("Logs that are due", "short", [(f"dlog_compaction_due_partitions{{{HERE}}}", "{{instance}}")]),
+                Graph("Logs awaiting compaction", "short", [(f"dlog_compaction_due_partitions{{{HERE}}}", "{{instance}}")]),
                 Graph("Bytes read", "Bps", [(rate("dlog_compaction_bytes_read_total", "instance"), "{{instance}}")]),
-                Graph("Bytes won", "Bps", [(rate("dlog_compaction_bytes_removed_total", "instance"), "{{instance}}")]),
+                Graph("Bytes reclaimed", "Bps", [(rate("dlog_compaction_bytes_removed_total", "instance"), "{{instance}}")]),
                 Graph("Runs", "cps", [(rate("dlog_compaction_runs_total", "end"), "{{end}}")]),
                 Graph("Logs that cannot be compacted", "short", [(f"dlog_compaction_uncleanable_partitions{{{HERE}}}", "{{instance}}")]),
             ],
         ),
         (
-            "Copies in object storage",
+            "Uploads to object storage",
             [
-                Graph("Oldest record that the store lacks", "s", [(f"dlog_remote_lag_seconds{{{HERE}}}", "{{instance}}")], "Empty without dlog.remote.url."),
+                Graph("Upload lag", "s", [(f"dlog_remote_lag_seconds{{{HERE}}}", "{{instance}}")], "Age of the oldest record that is not yet uploaded. Empty unless dlog.remote.url is set."),
                 Graph("Age of the newest backup", "s", [("min(dlog_backup_age_seconds)", "age")]),
                 Graph("Uploaded", "Bps", [(rate("dlog_remote_uploaded_bytes_total", "instance"), "{{instance}}")], stacked=True),
                 Graph(
@@ -375,33 +375,33 @@ STORAGE = Board(
                     ],
                 ),
                 Graph(
-                    "Size in the store",
+                    "Size in object storage",
                     "bytes",
                     [(f"sum(dlog_remote_size_bytes{{{HERE}}})", "segments"), (f"sum(dlog_remote_garbage_bytes{{{HERE}}})", "garbage")],
                     stacked=True,
                 ),
-                Graph("Partitions that wait for their restore", "short", [("max(dlog_remote_restoring_partitions)", "partitions")]),
+                Graph("Partitions awaiting restore", "short", [("max(dlog_remote_restoring_partitions)", "partitions")]),
             ],
         ),
         (
             "Tiered storage",
             [
                 Graph(
-                    "Only in the store",
+                    "Only in object storage",
                     "bytes",
                     [(f"sum(dlog_tiered_offloaded_bytes{{{HERE}}})", "offloaded"), (f"sum(dlog_tiered_borrowed_bytes{{{HERE}}})", "borrowed")],
                     "Empty until the cluster has had a tiered topic.",
                 ),
-                Graph("Overdue on the disks", "bytes", [(f"dlog_tiered_overdue_bytes{{{HERE}}}", "{{instance}}")], "Local segments that are past the local retention."),
+                Graph("Overdue for offloading", "bytes", [(f"dlog_tiered_overdue_bytes{{{HERE}}}", "{{instance}}")], "Local segments that are past the local retention."),
                 Graph(
                     "Needs a repair",
                     "short",
                     [(f"sum(dlog_tiered_{name}{{{HERE}}})", name.replace("_", " ")) for name in ["halted_partitions", "lost_segments", "held_segments"]],
-                    "`dlog remote status` names the way out.",
+                    "`dlog remote status` explains how to repair them.",
                 ),
                 Graph("Downloads for clients", "s", [(quantile(0.99, "dlog_tiered_read_seconds", "instance"), "{{instance}} 99%")]),
                 Graph("Failed downloads", "cps", [(rate("dlog_tiered_read_errors_total", "instance"), "{{instance}}")]),
-                Graph("Memory of the reader", "bytes", [(f"dlog_tiered_read_memory_bytes{{{HERE}}}", "{{instance}}")]),
+                Graph("Read buffer memory", "bytes", [(f"dlog_tiered_read_memory_bytes{{{HERE}}}", "{{instance}}")]),
             ],
         ),
     ],
@@ -412,31 +412,31 @@ CLUSTER = Board(
     "DistributedLog / Cluster",
     [
         (
-            "Who decides, who leads",
+            "Controller and leaders",
             [
-                Graph("Controller", "short", [(f"dlog_controller_id{{{HERE}}}", "as {{instance}} knows it")], "Id of the node; -1 when there is none."),
+                Graph("Controller", "short", [(f"dlog_controller_id{{{HERE}}}", "reported by {{instance}}")], "Id of the node; -1 when there is none."),
                 Graph("Brokers", "short", [("max by (state) (dlog_brokers)", "{{state}}")]),
                 Graph("Partitions led", "short", [(f"dlog_partitions_led{{{HERE}}}", "{{instance}}")], stacked=True),
-                Graph("Partitions there", "short", [(f"dlog_partitions{{{HERE}}}", "{{instance}}")]),
+                Graph("Replicas per node", "short", [(f"dlog_partitions{{{HERE}}}", "{{instance}}")]),
                 Graph("Leader elections", "cps", [(rate("dlog_leader_elections_total", "instance"), "to {{instance}}")]),
-                Graph("Changes of the metadata", "cps", [("max(rate(dlog_metadata_entries[5m]))", "entries")]),
+                Graph("Metadata changes", "cps", [("max(rate(dlog_metadata_entries[5m]))", "entries")]),
             ],
         ),
         (
             "Replicas",
             [
-                Graph("Behind", "short", [(f"dlog_under_replicated_partitions{{{HERE}}}", "{{instance}}")], "Partitions by the node that leads them."),
-                Graph("Too few for acks=all", "short", [(f"dlog_under_min_isr_partitions{{{HERE}}}", "{{instance}}")]),
-                Graph("Without a leader", "short", [("max(dlog_leaderless_partitions)", "partitions")]),
+                Graph("Under-replicated partitions", "short", [(f"dlog_under_replicated_partitions{{{HERE}}}", "{{instance}}")], "Partitions by the node that leads them."),
+                Graph("Partitions under min ISR", "short", [(f"dlog_under_min_isr_partitions{{{HERE}}}", "{{instance}}")]),
+                Graph("Partitions without a leader", "short", [("max(dlog_leaderless_partitions)", "partitions")]),
                 Graph(
-                    "Replicas that leave and join the in-sync ones",
+                    "ISR shrinks and expansions",
                     "cps",
                     [
-                        (rate("dlog_isr_shrinks_total", "instance"), "{{instance}} leave"),
-                        (rate("dlog_isr_expands_total", "instance"), "{{instance}} join"),
+                        (rate("dlog_isr_shrinks_total", "instance"), "{{instance}} shrinks"),
+                        (rate("dlog_isr_expands_total", "instance"), "{{instance}} expansions"),
                     ],
                 ),
-                Graph("Records that replicas lack", "short", [(f"dlog_replication_lag_records{{{HERE}}}", "{{instance}}")], "The one that is furthest behind."),
+                Graph("Replication lag", "short", [(f"dlog_replication_lag_records{{{HERE}}}", "{{instance}}")], "Lag, in records, of the replica that is furthest behind."),
                 Graph(
                     "How long producers wait for replicas",
                     "s",
@@ -446,12 +446,12 @@ CLUSTER = Board(
             ],
         ),
         (
-            "Sick nodes",
+            "Unhealthy nodes",
             [
-                Graph("Degraded", "short", [(flagged("dlog_node_degraded"), "{{node}} {{sign}}")], "Other nodes lead where they can."),
-                Graph("Signs", "short", [(flagged("dlog_node_sick"), "{{node}} {{sign}}")], "With or without a verdict."),
-                Graph("Demoted", "short", [(flagged("dlog_node_demoted"), "{{node}}")], "By dlog cluster demote."),
-                Graph("Time of a sync", "s", [(f"dlog_disk_sync_seconds{{{HERE}}}", "{{instance}}")]),
+                Graph("Degraded", "short", [(flagged("dlog_node_degraded"), "{{node}} {{sign}}")], "The partitions of these nodes have new leaders where possible."),
+                Graph("Symptoms", "short", [(flagged("dlog_node_sick"), "{{node}} {{sign}}")], "Shown whether or not the controller has degraded the node."),
+                Graph("Demoted", "short", [(flagged("dlog_node_demoted"), "{{node}}")], "Nodes demoted with `dlog cluster demote`."),
+                Graph("Sync latency", "s", [(f"dlog_disk_sync_seconds{{{HERE}}}", "{{instance}}")]),
                 Graph("Oldest unfinished write or sync", "s", [(f"dlog_disk_stalled_seconds{{{HERE}}}", "{{instance}}")]),
                 Graph("Workers blocked for", "s", [(f"dlog_workers_blocked_seconds{{{HERE}}}", "{{instance}}")]),
             ],

@@ -15,7 +15,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog, instance: a }
             exp_annotations:
-              summary: a does not answer
+              summary: a is unreachable
               runbook: docs/ALERTS.md#dlognodedown
       - { eval_time: 7m, alertname: DlogNodeDown }
 
@@ -42,7 +42,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: dlog, instance: a }
             exp_annotations:
-              summary: a has 95% of its files open
+              summary: a uses 95% of its open-file limit
               runbook: docs/ALERTS.md#dlogopenfiles
       - { eval_time: 12m, alertname: DlogOpenFiles }
 
@@ -72,7 +72,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog }
             exp_annotations:
-              summary: Nobody leads 3 partition(s)
+              summary: 3 partition(s) have no leader
               runbook: docs/ALERTS.md#dlognoleader
       - { eval_time: 6m, alertname: DlogNoLeader }
 
@@ -93,7 +93,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog, instance: a }
             exp_annotations:
-              summary: 2 partition(s) led by a take no records with acks=all
+              summary: 2 partition(s) led by a are below min.insync.replicas and reject acks=all writes
               runbook: docs/ALERTS.md#dlogunderminisr
       - { eval_time: 5m, alertname: DlogUnderMinIsr }
       - { eval_time: 4m, alertname: DlogUnderReplicated }
@@ -102,7 +102,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: dlog, instance: a }
             exp_annotations:
-              summary: Replicas of 4 partition(s) led by a are behind
+              summary: 4 partition(s) led by a are under-replicated
               runbook: docs/ALERTS.md#dlogunderreplicated
       - { eval_time: 12m, alertname: DlogUnderReplicated }
       - eval_time: 3m
@@ -118,7 +118,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog, instance: a }
             exp_annotations:
-              summary: The last start of a cut 1 log(s) before sound records
+              summary: Recovery on a truncated valid records from 1 damaged log(s)
               runbook: docs/ALERTS.md#dlogrecordsmaybemissing
       - { eval_time: 5m, alertname: DlogRecordsMayBeMissing }
 
@@ -135,7 +135,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: dlog, instance: a }
             exp_annotations:
-              summary: The disk of a is used to 85%
+              summary: The disk of a is 85% full
               runbook: docs/ALERTS.md#dlogdiskfillsup
       - { eval_time: 7m, alertname: DlogDiskFull }
       - eval_time: 11m
@@ -143,7 +143,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog, instance: a }
             exp_annotations:
-              summary: "The disk of a is used to 96%: producers are slowed down"
+              summary: "The disk of a is 96% full: producers are throttled"
               runbook: docs/ALERTS.md#dlogdiskfull
       - { eval_time: 14m, alertname: DlogDiskFillsUp }
       - { eval_time: 14m, alertname: DlogDiskFull }
@@ -170,7 +170,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: dlog, instance: a }
             exp_annotations:
-              summary: One flush in 100 on a takes 815.1ms or more
+              summary: The p99 flush latency on a is 815.1ms
               runbook: docs/ALERTS.md#dlogflushesslow
       - { eval_time: 40m, alertname: DlogFlushesSlow }
       - { eval_time: 5m, alertname: DlogFlushFailed }
@@ -179,7 +179,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog, instance: a }
             exp_annotations:
-              summary: "A flush failed on a: see to its disk"
+              summary: "A flush failed on a: check its disk"
               runbook: docs/ALERTS.md#dlogflushfailed
       - { eval_time: 20m, alertname: DlogFlushFailed }
       - eval_time: 8m
@@ -187,7 +187,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: dlog, instance: a, source: disk }
             exp_annotations:
-              summary: The disk of a returned other bytes than were written
+              summary: The disk of a returned corrupt data
               runbook: docs/ALERTS.md#dlogdamagefound
       - { eval_time: 80m, alertname: DlogDamageFound }
 
@@ -273,14 +273,14 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: dlog, instance: a, api: Produce }
             exp_annotations:
-              summary: One Produce in 100 takes 3.26s or more on a
+              summary: The p99 latency of Produce is 3.26s on a
               runbook: docs/ALERTS.md#dlogrequestsslow
       - eval_time: 9m
         alertname: DlogRequestsFail
         exp_alerts:
           - exp_labels: { severity: warning, job: dlog, instance: a, api: Produce, error: KafkaStorageError }
             exp_annotations:
-              summary: a answers Produce with KafkaStorageError
+              summary: Produce requests to a fail with KafkaStorageError
               runbook: docs/ALERTS.md#dlogrequestsfail
       - { eval_time: 20m, alertname: DlogRequestsFail }
       - eval_time: 5m
@@ -288,7 +288,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog, instance: a }
             exp_annotations:
-              summary: a cannot write a record through itself and read it back
+              summary: a cannot produce and fetch its probe record
               runbook: docs/ALERTS.md#dlogprobefails
       - { eval_time: 12m, alertname: DlogProbeFails }
 
@@ -308,11 +308,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: dlog, group: stuck }
             exp_annotations:
-              summary: Group stuck is 20m 0s behind, and falls back further
+              summary: Group stuck is 20m 0s behind, and its lag is growing
               runbook: docs/ALERTS.md#dloggroupfallsbehind
       - { eval_time: 35m, alertname: DlogGroupFallsBehind }
 
-  # The letters of "stuck" fail, and fill its window. "busy" works on a backlog.
+  # The dead letters of "stuck" fail, and fill its window. "busy" works on a backlog.
   - interval: 1m
     input_series:
       - series: dlog_queue_oldest_unfinished_seconds{job="dlog", instance="a", group="stuck"}
@@ -395,7 +395,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: dlog, instance: a }
             exp_annotations:
-              summary: 300 logins failed on a in five minutes
+              summary: 300 authentication attempts failed on a in five minutes
               runbook: docs/ALERTS.md#dlogloginsfail
   - interval: 1m
     input_series:
@@ -426,7 +426,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog, instance: a }
             exp_annotations:
-              summary: Object storage lacks the records of the last 10m 0s of a
+              summary: Uploads from a to object storage are 10m 0s behind
               runbook: docs/ALERTS.md#dlogcopiesbehind
       - eval_time: 40m
         alertname: DlogStoreFails
@@ -448,7 +448,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog, instance: c }
             exp_annotations:
-              summary: c copies nothing to object storage, and other nodes do
+              summary: c does not upload to object storage, although other nodes do
               runbook: docs/ALERTS.md#dlogcopiesoff
 
   - interval: 1m
@@ -482,7 +482,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog, mirror: old }
             exp_annotations:
-              summary: The source of the mirror old has got 3 records after the cut-over
+              summary: The source of the mirror old received 3 records after the cut-over
               runbook: docs/ALERTS.md#dlogmirrorlaterecords
 
   - interval: 1m
@@ -541,7 +541,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: dlog, node: "3", sign: slow }
             exp_annotations:
-              summary: "Node 3 is sick (slow, 2s), and the cluster has not degraded it"
+              summary: "Node 3 is unhealthy (slow, 2s), and the cluster has not degraded it"
               runbook: docs/ALERTS.md#dlognodesick
       - { eval_time: 3m, alertname: DlogNodeSick }
       - { eval_time: 3m, alertname: DlogNodeDegraded }
@@ -550,11 +550,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: dlog, node: "2", sign: full }
             exp_annotations:
-              summary: "Node 2 is degraded (full): other nodes lead where they can"
+              summary: "Node 2 is degraded (full): its partitions have new leaders where possible"
               runbook: docs/ALERTS.md#dlognodedegraded
           - exp_labels: { severity: warning, job: dlog, node: "3", sign: slow }
             exp_annotations:
-              summary: "Node 3 is degraded (slow, 2s): other nodes lead where they can"
+              summary: "Node 3 is degraded (slow, 2s): its partitions have new leaders where possible"
               runbook: docs/ALERTS.md#dlognodedegraded
       - { eval_time: 8m, alertname: DlogNodeDegraded }
       - { eval_time: 10m, alertname: DlogNodeRelapses }

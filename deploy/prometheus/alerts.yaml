@@ -1,6 +1,6 @@
 # What each alert means, and what to do about it: docs/ALERTS.md. Tests: promtool test rules alerts.test.yaml
 #
-# critical: clients fail, or records are in danger: wake somebody. warning: it becomes that, see to it today. info: good to know.
+# critical: clients fail or records are at risk, so page someone. warning: needs action today. info: needs no urgent action.
 groups:
   - name: dlog-nodes
     rules:
@@ -9,7 +9,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is unreachable"
           runbook: docs/ALERTS.md#dlognodedown
 
       - alert: DlogNodeStartsForLong
@@ -28,13 +28,13 @@ groups:
           summary: "No controller: a majority of the voters is missing"
           runbook: docs/ALERTS.md#dlognocontroller
 
-      # The value of the next two alerts is the delay, or 0 if the sign has none.
+      # The value of the next two alerts is the delay, or 0 if the symptom has none.
       - alert: DlogNodeDegraded
         expr: max by (job, node, sign) ((dlog_node_delay_seconds and dlog_node_degraded) or 0 * dlog_node_degraded)
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.node }} is degraded ({{ $labels.sign }}{{ if $value }}, {{ $value | humanizeDuration }}{{ end }}): other nodes lead where they can"
+          summary: "Node {{ $labels.node }} is degraded ({{ $labels.sign }}{{ if $value }}, {{ $value | humanizeDuration }}{{ end }}): its partitions have new leaders where possible"
           runbook: docs/ALERTS.md#dlognodedegraded
 
       - alert: DlogNodeSick
@@ -42,7 +42,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Node {{ $labels.node }} is sick ({{ $labels.sign }}{{ if $value }}, {{ $value | humanizeDuration }}{{ end }}), and the cluster has not degraded it"
+          summary: "Node {{ $labels.node }} is unhealthy ({{ $labels.sign }}{{ if $value }}, {{ $value | humanizeDuration }}{{ end }}), and the cluster has not degraded it"
           runbook: docs/ALERTS.md#dlognodesick
 
       - alert: DlogNodeRelapses
@@ -57,7 +57,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its files open"
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open-file limit"
           runbook: docs/ALERTS.md#dlogopenfiles
 
   - name: dlog-partitions
@@ -67,7 +67,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Nobody leads {{ $value }} partition(s)"
+          summary: "{{ $value }} partition(s) have no leader"
           runbook: docs/ALERTS.md#dlognoleader
 
       - alert: DlogUnderMinIsr
@@ -75,7 +75,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partition(s) led by {{ $labels.instance }} take no records with acks=all"
+          summary: "{{ $value }} partition(s) led by {{ $labels.instance }} are below min.insync.replicas and reject acks=all writes"
           runbook: docs/ALERTS.md#dlogunderminisr
 
       - alert: DlogUnderReplicated
@@ -83,7 +83,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Replicas of {{ $value }} partition(s) led by {{ $labels.instance }} are behind"
+          summary: "{{ $value }} partition(s) led by {{ $labels.instance }} are under-replicated"
           runbook: docs/ALERTS.md#dlogunderreplicated
 
       - alert: DlogLogOffline
@@ -98,7 +98,7 @@ groups:
         expr: dlog_recovery_cut_partitions > 0
         labels: { severity: critical }
         annotations:
-          summary: "The last start of {{ $labels.instance }} cut {{ $value }} log(s) before sound records"
+          summary: "Recovery on {{ $labels.instance }} truncated valid records from {{ $value }} damaged log(s)"
           runbook: docs/ALERTS.md#dlogrecordsmaybemissing
 
   - name: dlog-disks
@@ -123,7 +123,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is used to {{ $value | humanizePercentage }}"
+          summary: "The disk of {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
           runbook: docs/ALERTS.md#dlogdiskfillsup
 
       - alert: DlogDiskFull
@@ -131,7 +131,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is used to {{ $value | humanizePercentage }}: producers are slowed down"
+          summary: "The disk of {{ $labels.instance }} is {{ $value | humanizePercentage }} full: producers are throttled"
           runbook: docs/ALERTS.md#dlogdiskfull
 
       - alert: DlogFlushesSlow
@@ -139,14 +139,14 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One flush in 100 on {{ $labels.instance }} takes {{ $value | humanizeDuration }} or more"
+          summary: "The p99 flush latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           runbook: docs/ALERTS.md#dlogflushesslow
 
       - alert: DlogFlushFailed
         expr: increase(dlog_flush_failures_total[10m]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "A flush failed on {{ $labels.instance }}: see to its disk"
+          summary: "A flush failed on {{ $labels.instance }}: check its disk"
           runbook: docs/ALERTS.md#dlogflushfailed
 
       - alert: DlogJournalDamaged
@@ -175,7 +175,7 @@ groups:
         expr: increase(dlog_checksum_errors_total{source="disk"}[1h]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} returned other bytes than were written"
+          summary: "The disk of {{ $labels.instance }} returned corrupt data"
           runbook: docs/ALERTS.md#dlogdamagefound
 
       - alert: DlogRelaxedFlush
@@ -194,7 +194,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One {{ $labels.api }} in 100 takes {{ $value | humanizeDuration }} or more on {{ $labels.instance }}"
+          summary: "The p99 latency of {{ $labels.api }} is {{ $value | humanizeDuration }} on {{ $labels.instance }}"
           runbook: docs/ALERTS.md#dlogrequestsslow
 
       - alert: DlogRequestsFail
@@ -203,7 +203,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} answers {{ $labels.api }} with {{ $labels.error }}"
+          summary: "{{ $labels.api }} requests to {{ $labels.instance }} fail with {{ $labels.error }}"
           runbook: docs/ALERTS.md#dlogrequestsfail
 
       - alert: DlogGroupFallsBehind
@@ -211,7 +211,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind, and falls back further"
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind, and its lag is growing"
           runbook: docs/ALERTS.md#dloggroupfallsbehind
 
       - alert: DlogQueueRecordIsOld
@@ -240,12 +240,12 @@ groups:
           runbook: docs/ALERTS.md#dlogdeadlettersfail
 
       - alert: DlogProbeFails
-        # More than come back, for minutes: one disk that hangs for some seconds is no reason to wake somebody.
+        # Most probes must fail for minutes, so that a disk that stalls for a few seconds does not page anyone.
         expr: increase(dlog_probe_failures_total[3m]) > increase(dlog_probe_seconds_count[3m])
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} cannot write a record through itself and read it back"
+          summary: "{{ $labels.instance }} cannot produce and fetch its probe record"
           runbook: docs/ALERTS.md#dlogprobefails
 
   - name: dlog-security
@@ -270,7 +270,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value | humanize }} logins failed on {{ $labels.instance }} in five minutes"
+          summary: "{{ $value | humanize }} authentication attempts failed on {{ $labels.instance }} in five minutes"
           runbook: docs/ALERTS.md#dlogloginsfail
 
   - name: dlog-backups
@@ -279,7 +279,7 @@ groups:
         expr: dlog_remote_lag_seconds > 300
         labels: { severity: critical }
         annotations:
-          summary: "Object storage lacks the records of the last {{ $value | humanizeDuration }} of {{ $labels.instance }}"
+          summary: "Uploads from {{ $labels.instance }} to object storage are {{ $value | humanizeDuration }} behind"
           runbook: docs/ALERTS.md#dlogcopiesbehind
 
       - alert: DlogStoreFails
@@ -306,7 +306,7 @@ groups:
         for: 15m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} copies nothing to object storage, and other nodes do"
+          summary: "{{ $labels.instance }} does not upload to object storage, although other nodes do"
           runbook: docs/ALERTS.md#dlogcopiesoff
 
   - name: dlog-tiered-storage
@@ -354,5 +354,5 @@ groups:
         expr: max by (job, mirror) (dlog_mirror_late_records) > 0
         labels: { severity: critical }
         annotations:
-          summary: "The source of the mirror {{ $labels.mirror }} has got {{ $value }} records after the cut-over"
+          summary: "The source of the mirror {{ $labels.mirror }} received {{ $value }} records after the cut-over"
           runbook: docs/ALERTS.md#dlogmirrorlaterecords

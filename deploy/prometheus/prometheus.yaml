@@ -1,4 +1,4 @@
-# How Prometheus watches a cluster. The names of the jobs matter: alerts and dashboards look for "dlog".
+# Example configuration. Keep the job names: the alerts and dashboards select job="dlog".
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -12,7 +12,7 @@ scrape_configs:
     static_configs:
       - targets: ["node-1:9644", "node-2:9644", "node-3:9644"]
 
-  # What the first one has no room for. Leave it out where there are very many partitions.
+  # The partitions, topics and groups that /metrics omits. Remove this job if it produces too many series.
   - job_name: dlog-partitions
     metrics_path: /metrics/partitions
     scrape_interval: 60s
