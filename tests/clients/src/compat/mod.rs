@@ -52,13 +52,13 @@ pub struct CompatOptions {
     /// Number of nodes, as one cluster in which every topic has a replica on each node.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub nodes: u8,
-    /// Encrypt all connections, and let clients log in.
+    /// Encrypt all connections, and authenticate clients.
     #[arg(long)]
     pub secure: bool,
     /// Use a broker that runs already, HOST:PORT, and start none.
     #[arg(long, conflicts_with_all = ["against", "secure"])]
     pub bootstrap: Option<String>,
-    /// The server's program instead of the one that cargo builds.
+    /// The server binary to use instead of the one that cargo builds.
     #[arg(long, env = "DLOG_BIN")]
     pub dlog: Option<std::path::PathBuf>,
     /// Run only these clients; may be repeated.
@@ -67,7 +67,7 @@ pub struct CompatOptions {
     /// Fail when a client is skipped because its toolchain is missing.
     #[arg(long)]
     pub all: bool,
-    /// Write the table into docs/KAFKA_COMPATIBILITY.md and the keys into tests/compat/murmur2.json.
+    /// Write the table into tests/compat/RESULTS.md and the keys into tests/compat/murmur2.json.
     #[arg(long)]
     pub write: bool,
 }
@@ -108,7 +108,7 @@ pub fn run(steps: &mut Steps, options: &CompatOptions) {
         });
     }
     if options.write {
-        steps.step("docs/KAFKA_COMPATIBILITY.md", |root| {
+        steps.step("tests/compat/RESULTS.md", |root| {
             report.write_docs(root)?;
             clients::write_fixture(root)
         });
@@ -126,7 +126,7 @@ fn prepare(root: &Path, options: &CompatOptions) -> Result<Vec<(Client, Prepared
 fn matrix(root: &Path, options: &CompatOptions) -> Result<Report> {
     ensure!(
         !options.write || (options.nodes == 1 && !options.secure),
-        "the table that --write makes is about one node without logins"
+        "the table that --write makes is about one node without authentication"
     );
     let prepared = prepare(root, options)?;
     let mut target = Target::start(root, options)?;

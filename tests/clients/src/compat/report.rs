@@ -295,7 +295,7 @@ impl Report {
         let mut text = String::from(
             "\n✓ passed, ✗ failed, – the client has no such function or the step is not for it.",
         );
-        // The manual describes the release that contains it. A version here would be stale after the next release.
+        // The table describes the release that contains it. A version here would be stale after the next release.
         if !self.broker.starts_with("dlog ") {
             let _ = write!(text, " Broker: {}.", self.broker);
         }
@@ -334,12 +334,12 @@ impl Report {
         text
     }
 
-    /// Puts the table between the markers of `docs/KAFKA_COMPATIBILITY.md`.
+    /// Puts the table between the markers of `tests/compat/RESULTS.md`.
     ///
     /// # Errors
     /// When the file or its markers are missing.
     pub fn write_docs(&self, root: &Path) -> Result<()> {
-        let path = root.join("docs/KAFKA_COMPATIBILITY.md");
+        let path = root.join("tests/compat/RESULTS.md");
         let text =
             fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let replaced = between_markers(&text, &self.documentation())?;
