@@ -11,6 +11,10 @@
 //! files), `drain` and `reserve` (write buffers), `open`, `replay`, `orphans` and `salvage` (after a crash), `preview` (for tools
 //! that only read). `log/journaled.rs` has the part of a log.
 //!
+//! A log starts to use the journal after a flush of at most 32 KiB, and stops after one of more than 64 KiB. Both
+//! thresholds are lower in a journal below 4 MiB. The journal starts with two files of up to 32 MiB, and deletes its
+//! files after an hour with few flushes. The file `reserve` holds disk space for the contents of the write buffers.
+//!
 //! # Locks
 //!
 //! A thread that holds one takes only locks below it.
