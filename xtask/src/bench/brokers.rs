@@ -497,7 +497,7 @@ fn wait_for_answer(address: &str, secured: Option<&Secured>) -> Result<()> {
     let started = Instant::now();
     while let Err(error) = ask() {
         if started.elapsed() > ANSWER_TIMEOUT {
-            bail!("{address} does not answer: {error:#}");
+            bail!("{address} does not respond: {error:#}");
         }
         thread::sleep(Duration::from_millis(2));
     }
@@ -512,7 +512,7 @@ fn ask_versions(address: &str) -> Result<()> {
     let mut head = [0; 8];
     stream.read_exact(&mut head)?;
     if head[4..] != [0, 0, 0, 7] {
-        bail!("an answer to something else");
+        bail!("the response belongs to another request");
     }
     Ok(())
 }

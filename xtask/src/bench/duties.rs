@@ -157,7 +157,7 @@ pub(super) fn medians([dlog, kafka]: &[Vec<Figures>; 2]) -> Result<Vec<BrokerFig
 fn median_of(rounds: &[Figures], name: &str) -> Result<f64> {
     let of_name = rounds.iter().flatten().filter(|(other, _)| other == name);
     report::median(of_name.map(|(_, value)| *value))
-        .with_context(|| format!("no figure for {name}"))
+        .with_context(|| format!("no result for {name}"))
 }
 
 /// The measurements of one broker in one round.

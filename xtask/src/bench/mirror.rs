@@ -93,7 +93,7 @@ pub fn run(root: &Path, folder: &Path, programs: Programs, options: &BenchOption
     }
     println!("\n{text}");
     if options.write {
-        report::replace_in_docs(root, "mirror", &text)?;
+        report::save(root, "mirror.md", &text)?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 //! [`compaction`] and [`offsets`] in modules of their own, and [`tls`] the cost of encryption; both take their records from [`load`].
 //! [`mirror`] measures moves from Kafka, beside [`mirror_maker`].
 //! [`brokers`] starts both brokers. [`machine`] describes the machine and keeps the page cache as full as after a long uptime.
-//! [`report`] makes medians and updates the document.
+//! [`report`] computes medians and saves the reports.
 
 mod brokers;
 mod compaction;
@@ -34,10 +34,13 @@ use duties::{Measurement, wants};
 use machine::Filler;
 use records::RecordOptions;
 
+/// The directory for results and temporary data, relative to the repository.
+const DIRECTORY: &str = "target/bench";
+
 /// Options of `cargo xtask bench`.
 #[derive(Clone, Debug, Args)]
 pub struct BenchOptions {
-    /// Rounds; each figure is a median over them. 2 by default in a comparison of builds.
+    /// Rounds; each result is a median over them. 2 by default in a comparison of builds.
     #[arg(
         long,
         default_value_t = 3,
@@ -63,10 +66,10 @@ pub struct BenchOptions {
         value_parser = clap::value_parser!(u64).range(1..=60)
     )]
     pub seconds: u64,
-    /// The dlog program that serves, such as an old release; by default the client.
+    /// The dlog binary that serves, such as an old release; by default the client.
     #[arg(long, value_name = "PATH")]
     pub server: Option<PathBuf>,
-    /// The dlog program that sends the loads; by default one is built with the profile dist. Beside another build it is --server.
+    /// The dlog binary that sends the loads; by default one is built with the profile dist. Beside another build it is --server.
     #[arg(long, value_name = "PATH")]
     pub client: Option<PathBuf>,
     /// A setting of the dlog server; may be repeated. The build of --against does not get it.
@@ -77,7 +80,8 @@ pub struct BenchOptions {
     /// Only measure the cost of a bare loop of sendfile, the baseline of fetches.
     #[arg(long)]
     pub baseline: bool,
-    /// Measure transactions, rebalances, compaction and idle clients instead of records.
+    /// Measure transactions, rebalances, compaction and idle clients instead of records. Kafka's warm-up is short, so the ratios may
+    /// flatter dlog.
     #[arg(long)]
     pub duties: bool,
     /// With --duties, only these measurements.
@@ -89,13 +93,13 @@ pub struct BenchOptions {
         conflicts_with = "write"
     )]
     pub only: Vec<Measurement>,
-    /// Measure both brokers with TLS and a login, and without.
+    /// Measure both brokers with and without TLS and authentication. Kafka is not warmed up, so the ratios may flatter dlog.
     #[arg(long, conflicts_with = "duties")]
     pub tls: bool,
     /// Measure a mirror from Kafka, beside MirrorMaker 2.
     #[arg(long, conflicts_with_all = ["duties", "tls"])]
     pub mirror: bool,
-    /// Write the tables into docs/PERFORMANCE.md.
+    /// Also save the report in target/bench, as records.md with performance.svg, or as duties.md, tls.md or mirror.md.
     #[arg(long)]
     pub write: bool,
 }
@@ -141,7 +145,7 @@ impl BenchOptions {
 /// # Errors
 /// When a broker or a client fails.
 pub fn run(root: &Path, options: &BenchOptions) -> Result<()> {
-    let folder = root.join("target/bench");
+    let folder = root.join(DIRECTORY);
     fs::create_dir_all(&folder)?;
     if options.baseline {
         let baseline = machine::sendfile_baseline(&folder)?;
@@ -193,7 +197,7 @@ fn duties(root: &Path, folder: &Path, brokers: Brokers, options: &BenchOptions) 
     let markdown = report::duties_markdown(&about, &figures)?;
     println!("\n{markdown}");
     if options.write {
-        report::replace_in_docs(root, "duties", &markdown)?;
+        report::save(root, "duties.md", &markdown)?;
     }
     Ok(())
 }

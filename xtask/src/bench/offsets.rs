@@ -40,7 +40,7 @@ pub(super) fn loading(brokers: &Brokers, running: [Broker; 2]) -> Result<BrokerF
     let [dlog, kafka] = times_ms;
     let count = OFFSETS.0 * OFFSETS.1;
     Ok(BrokerFigure {
-        name: format!("{count} offsets served after SIGKILL, ms behind the first answer"),
+        name: format!("{count} offsets served after SIGKILL, ms after the first response"),
         dlog,
         kafka,
     })

@@ -1,12 +1,10 @@
-//! Medians, the table of `--duties` and `--tls`, and the update of `docs/PERFORMANCE.md`.
+//! Medians, the table of `--duties` and `--tls`, and the files that `--write` saves.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-
-use crate::docs::replace_between;
 
 /// A figure of a broker as a whole, such as its start-up time.
 #[derive(Clone, Debug)]
@@ -42,20 +40,14 @@ pub fn duties_markdown(about: &[String], rows: &[BrokerFigure]) -> Result<String
     Ok(about + &wholes(rows)?)
 }
 
-/// Replaces the part of the document between `<!-- NAME:begin -->` and `<!-- NAME:end -->`.
+/// Saves a report as `target/bench/FILE_NAME`, and prints its path. The manual quotes selected results, and is never written.
 ///
 /// # Errors
-/// An I/O error, or a document without the marks.
-pub(super) fn replace_in_docs(root: &Path, name: &str, markdown: &str) -> Result<()> {
-    replace_in(&root.join("docs/PERFORMANCE.md"), name, markdown)
-}
-
-/// As [`replace_in_docs`], for any document.
-pub(super) fn replace_in(path: &Path, name: &str, markdown: &str) -> Result<()> {
-    let text =
-        fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let [begin, end] = ["begin", "end"].map(|mark| format!("<!-- {name}:{mark} -->"));
-    fs::write(path, replace_between(&text, &begin, &end, markdown)?)?;
+/// When the file cannot be written.
+pub(super) fn save(root: &Path, file_name: &str, text: &str) -> Result<()> {
+    let path = root.join(super::DIRECTORY).join(file_name);
+    fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+    println!("wrote {}", path.display());
     Ok(())
 }
 

@@ -42,7 +42,7 @@ pub fn run(root: &Path, folder: &Path, programs: &Programs, options: &BenchOptio
     let markdown = report::duties_markdown(&about, &figures)?;
     println!("\n{markdown}");
     if options.write {
-        report::replace_in_docs(root, "tls", &markdown)?;
+        report::save(root, "tls.md", &markdown)?;
     }
     Ok(())
 }

@@ -27,7 +27,7 @@ pub enum Contender {
 }
 
 impl Contender {
-    /// The contenders that `docs/PERFORMANCE.md` shows.
+    /// The contenders that the report shows.
     pub const PUBLISHED: [Self; 4] = [Self::Dlog, Self::Kafka, Self::DlogOs, Self::KafkaFsync];
     pub const DEFAULTS: [Self; 2] = [Self::Dlog, Self::Kafka];
     pub const OTHER_BUILDS: [Self; 2] = [Self::Old, Self::Dist];
@@ -316,7 +316,7 @@ pub const GROUPS: [Group; 9] = [
         load("connections-1000", 100, Work::Produce(Requests::of(4, 4).over(1000)), "1,000 connections, 4 × 4 kB"),
         load("10000x100", 10_000, Work::Produce(Requests::of(100, 1)), "10,000 partitions, 100 × 1 kB"),
     ] },
-    Group { name: "tls", title: "TLS and a login", loads: &[
+    Group { name: "tls", title: "TLS and authentication", loads: &[
         load("tls-produce", 6, Work::Produce(Requests::of(1, 64)), "6 partitions, 1 × 64 kB").secured(),
         load("tls-fetch", 6, Work::Fetch { is_cold: false }, "a backlog from the page cache").secured(),
     ] },

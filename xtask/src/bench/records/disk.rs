@@ -2,6 +2,9 @@
 //!
 //! The slow disk is an imitation with two parts. A control group limits the requests of the brokers to the loop device, and a
 //! preloaded library (`slow_syncs.c`) lengthens their syncs.
+//!
+//! The control group does not limit the kernel's write-back threads or the journal of ext4, which favours a broker that does not sync.
+//! A loop device adds work to each request, so results are comparable only on the same kind of disk.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -40,7 +43,7 @@ done
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskKind {
-    /// The file system of the target folder.
+    /// The file system of the target directory.
     Own,
     /// ext4 with its journal, on a loop device.
     Ext4,

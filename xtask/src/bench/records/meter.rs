@@ -1,4 +1,7 @@
 //! Measures the costs of a load: the broker's CPU time and memory, and the requests and bytes of the disk.
+//!
+//! CPU time excludes the kernel's write-back threads and the JIT compiler threads. Disk counters are those of the block device, so
+//! they include other processes.
 
 use std::fs;
 use std::sync::mpsc::{self, RecvTimeoutError};

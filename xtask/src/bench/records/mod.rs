@@ -50,7 +50,7 @@ use session::Session;
 pub fn run(root: &Path, folder: &Path, options: &BenchOptions) -> Result<()> {
     ensure!(
         !(options.write && options.records.is_comparison()),
-        "a short comparison of builds is not for the documents: add --complete, or leave out --write"
+        "a short comparison of builds has no report to save: add --complete, or leave out --write"
     );
     let path = &root.join(options.records.results_file());
     let mut results = if options.records.reads_results() {

@@ -14,16 +14,17 @@ use super::warm_up::FIRST_SECONDS;
 #[derive(Clone, Debug, Args)]
 #[group(conflicts_with_all = ["duties", "tls"])]
 pub struct RecordOptions {
-    /// Compare the server with this older dlog program instead of Kafka, in short rounds. With --complete, add it to that run.
+    /// Compare the server with this older dlog binary instead of Kafka, in short rounds. With --complete, add it to that run. Work
+    /// deferred beyond a round is not counted, so confirm a gain with --seconds 20.
     #[arg(long, value_name = "PATH", conflicts_with = "mirror")]
     against: Option<PathBuf>,
     /// As --against, for the server's own code built with the profile dist.
     #[arg(long, value_name = "PATH", conflicts_with = "mirror")]
     against_dist: Option<PathBuf>,
-    /// Loads, or groups of loads. By default those of docs/PERFORMANCE.md, and in a comparison of builds those with a target.
+    /// Loads, or groups of loads. By default those of the complete run, and in a comparison of builds those with a target.
     #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(catalog::names()))]
     loads: Vec<String>,
-    /// By default those of docs/PERFORMANCE.md: dlog and kafka, and all for 6x1 and 1000x100 on one node.
+    /// By default dlog and kafka, and all for 6x1 and 1000x100 on one node.
     #[arg(long, value_enum, value_delimiter = ',')]
     contenders: Vec<Contender>,
     /// Numbers of nodes. Each node has a replica of each partition. By default 1; 3 for production, and both in a comparison of builds.
@@ -35,7 +36,8 @@ pub struct RecordOptions {
     /// Disks. All but the own one need root.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "own")]
     disks: Vec<DiskKind>,
-    /// All setups of docs/PERFORMANCE.md: one node on each disk, and three nodes on the own one.
+    /// Measure all setups: one node on each disk, and three nodes on the machine's own disk. This takes hours, and needs root, Java,
+    /// Maven, kcat, xfsprogs, a C compiler and 25 GB of free space.
     #[arg(long, conflicts_with_all = ["nodes", "disks"])]
     pub complete: bool,
     /// Leave out the loads of the Java clients.
@@ -70,7 +72,7 @@ pub struct RecordOptions {
     /// Skip the loads that have all their rounds in that file.
     #[arg(long)]
     pub resume: bool,
-    /// Measure nothing, and make the tables from that file.
+    /// Measure nothing, and print the tables from that file.
     #[arg(long)]
     pub report: bool,
 }

@@ -2,6 +2,9 @@
 //!
 //! One virtual machine serves all rounds of all contenders, so that its compiler does not disturb each of them. Each round has new
 //! producers and groups.
+//!
+//! Latency runs from the time at which a record was due until a consumer receives it. A rate counts uncompressed bytes, and the time
+//! until both groups have read the last record.
 
 use anyhow::{Context, Result};
 

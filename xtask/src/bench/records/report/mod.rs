@@ -1,36 +1,25 @@
-//! Shows the saved results: [`tables`] and a [`chart`] for `docs/PERFORMANCE.md`, a [`headline`] for the README, and
-//! [`builds`] and [`targets`] for the terminal.
+//! Shows the saved results: [`tables`] and a [`chart`] for the report, and [`builds`] and [`targets`] for the terminal.
 
 mod builds;
 mod chart;
-mod headline;
 mod tables;
 mod targets;
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
 use anyhow::Result;
 
 use super::catalog::Contender;
-use super::disk::DiskKind;
 use super::results::{Results, Setup};
-use crate::bench::report::{replace_in, replace_in_docs};
+use crate::bench::report::save;
 
-/// The file of the chart, in `docs`.
+/// The file of the chart. The manual contains a copy in `docs`.
 const CHART: &str = "performance.svg";
 
-/// Prints the tables of the document.
+/// Prints the tables of the report.
 pub fn print(results: &Results) {
-    print!(
-        "\n{}{}",
-        tables::production(results),
-        tables::summary(results)
-    );
-    for setup in setups(results) {
-        println!("\n## {setup}\n\n{}", tables::details(results, setup));
-    }
+    println!("\n{}", markdown(results));
 }
 
 /// Prints the comparisons with other builds, and then the targets. A complete run also names the targets that it lacks.
@@ -49,38 +38,23 @@ pub fn print_builds_and_targets(results: &Results, is_complete: bool) {
     }
 }
 
-/// Replaces the chart and those parts of the documents for which there are results.
+/// Saves the report, with the chart if both brokers have results for it.
 pub fn write(root: &Path, results: &Results) -> Result<()> {
-    let mut summary = tables::summary(results);
+    let mut text = markdown(results);
     if let Some(chart) = chart::svg(results) {
-        fs::write(root.join("docs").join(CHART), chart)?;
-        summary = format!("![{}]({CHART})\n\n{summary}", chart::TITLE);
+        save(root, CHART, &chart)?;
+        text = format!("![{}]({CHART})\n\n{text}", chart::TITLE);
     }
-    let on = |disk| {
-        let setups = setups(results)
-            .into_iter()
-            .filter(|setup| setup.disk == disk);
-        let sections =
-            setups.map(|setup| format!("### {setup}\n\n{}", tables::details(results, setup)));
-        Vec::from_iter(sections).join("\n")
-    };
-    let parts = [
-        ("summary", tables::production(results) + &summary),
-        ("bench", tables::details(results, Setup::ONE_NODE)),
-        ("cluster", tables::details(results, Setup::THREE_NODES)),
-        ("ext4", on(DiskKind::Ext4)),
-        ("xfs", on(DiskKind::Xfs)),
-        ("slow", on(DiskKind::Slow)),
-    ];
-    for (name, markdown) in parts.iter().filter(|(_, markdown)| !markdown.is_empty()) {
-        replace_in_docs(root, name, markdown)?;
+    save(root, "records.md", &text)
+}
+
+/// The summary, followed by a section for each setup.
+fn markdown(results: &Results) -> String {
+    let mut sections = vec![tables::production(results) + &tables::summary(results)];
+    for setup in setups(results) {
+        sections.push(format!("## {setup}\n\n{}", tables::details(results, setup)));
     }
-    if let Some(headline) = headline::markdown(results) {
-        replace_in(&root.join("README.md"), "figures", &headline)?;
-    } else {
-        println!("README.md is unchanged: it needs production, and shapes with all contenders");
-    }
-    Ok(())
+    sections.join("\n")
 }
 
 fn setups(results: &Results) -> BTreeSet<Setup> {

@@ -138,7 +138,7 @@ fn summary_table(results: &Results, comparisons: &[((Contender, Contender), Meas
 }
 
 /// The MB/s of records that the disk can store. All nodes share it, and each has a replica.
-pub fn disk_limit(results: &Results, setup: Setup) -> Option<f64> {
+fn disk_limit(results: &Results, setup: Setup) -> Option<f64> {
     let plain = Spread::of(&results.machine(setup)?.limits, Measure::SequentialMbPerS)?;
     Some(plain.median / f64::from(setup.nodes))
 }
