@@ -74,7 +74,7 @@ pub(crate) struct BackupFolder {
     pub(crate) backup: Result<Option<Backup>>,
 }
 
-const INCOMPLETE: &str = "it is incomplete: it is being made, or was interrupted";
+const INCOMPLETE: &str = "it is incomplete: it is still being created, or was interrupted";
 
 impl Archive {
     /// Writes a backup of these metadata and partitions.
@@ -134,7 +134,7 @@ impl Archive {
     /// The error for a new backup with the name of another one.
     pub fn name_is_taken(&self, name: &str) -> Error {
         Error::Refused(format!(
-            "{} has a backup {name} already: choose another name, or delete that one",
+            "{} already contains a backup named {name}: choose another name, or delete that one",
             self.store.url()
         ))
     }

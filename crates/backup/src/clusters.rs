@@ -122,7 +122,7 @@ pub async fn choose(
     match (&matching[..], &found[..]) {
         ([only], _) => Ok(only.archive.clone()),
         (_, []) => Err(Error::NotFound(format!(
-            "{url} has no cluster: give the dlog.remote.url of the cluster, without the cluster id at its end; a folder must be mounted"
+            "{url} has no cluster: give the dlog.remote.url of the cluster, without the cluster id at its end; for a file:// URL, check that the directory is mounted"
         ))),
         _ => {
             let mut described = Vec::new();
@@ -234,7 +234,7 @@ pub async fn check_owner(archive: &Archive, own: &MetadataImage) -> Result<()> {
         return Ok(());
     }
     Err(Error::Refused(format!(
-        "{} has the copies of an earlier cluster with this id, so nothing is written there. To get its data back, stop this cluster, empty its folders, and run `dlog recover`. To keep this cluster, give it another dlog.remote.url",
+        "{} contains the copies of an earlier cluster with this id, so nothing is written there. To recover that data, stop this cluster, empty its data directories, and run `dlog recover`. To keep this cluster, give it another dlog.remote.url",
         archive.store.url_of(archive.names.cluster())
     )))
 }
@@ -306,7 +306,7 @@ pub async fn deletable(
     let holding = manifests.values().find(|it| !it.held().is_empty());
     if let Some(manifest) = holding.filter(|_| needs_successor) {
         return Err(Error::Refused(format!(
-            "the topic {} of {id} has held segments, which no recovery has taken. If they are not needed, add --without-successor",
+            "the topic {} of {id} has held segments, which no recovery has restored. If they are not needed, add --without-successor",
             manifest.origin.topic.name
         )));
     }

@@ -23,7 +23,7 @@ pub enum Error {
         reason: FormatError,
     },
     /// An object that a manifest or a backup names is gone.
-    #[error("{0} is missing: a lifecycle rule or another program may have deleted it")]
+    #[error("{0} is missing: a lifecycle rule or another application may have deleted it")]
     Missing(String),
     /// A later leader has changed a manifest.
     #[error(transparent)]

@@ -60,7 +60,7 @@ impl fmt::Display for Cause {
                 out,
                 "the newest version of its manifest is missing; {NO_TAIL}"
             ),
-            Self::FirstCopy => write!(out, "its first copy has not ended; {NOT_COPIED}"),
+            Self::FirstCopy => write!(out, "its first upload has not finished; {NOT_COPIED}"),
             Self::NoTail => write!(out, "a tail is missing; {NO_TAIL}"),
             Self::SilentLeader(node) => {
                 write!(
@@ -73,7 +73,7 @@ impl fmt::Display for Cause {
                 "the object with its metadata is missing; {NO_METADATA}"
             ),
             Self::Unrestored => {
-                out.write_str("its restore from another store or cluster had not ended")
+                out.write_str("its restore from another store or cluster had not finished")
             }
             Self::InBackup => {
                 out.write_str("it had no leader during the backup, or the store had lost a segment")
@@ -83,7 +83,7 @@ impl fmt::Display for Cause {
 }
 
 /// The end of the text about a missing manifest.
-pub const NO_MANIFEST: &str = "it was deleted, or the first copy of the partition is under way";
+pub const NO_MANIFEST: &str = "it was deleted, or the first upload of the partition is in progress";
 
 /// The end of the text about a missing tail, or a missing version of a manifest.
 pub const NO_TAIL: &str = "it was deleted, or its upload was interrupted";

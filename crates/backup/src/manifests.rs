@@ -58,7 +58,7 @@ impl Archive {
             Ok((manifest, _)) => manifest,
             Err(reason @ FormatError::Newer(_)) => return Err(self.unusable(&name)(reason)),
             Err(reason) => {
-                tracing::warn!(event = "remote_copy_damaged", object = self.store.url_of(&name), %reason, "a manifest cannot be read: its partition is copied again, unless it is tiered");
+                tracing::warn!(event = "remote_copy_damaged", object = self.store.url_of(&name), %reason, "a manifest cannot be read: its partition is uploaded again, unless it is tiered");
                 Manifest::default()
             }
         };

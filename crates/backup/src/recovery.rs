@@ -71,7 +71,7 @@ pub struct Recovery {
     next_producer_id: i64,
 }
 
-const OR_OLDER_METADATA: &str = "recover a backup with --backup NAME, or delete this object to recover with the metadata before it: the topics and settings of the time in between are then lost";
+const OR_OLDER_METADATA: &str = "recover a backup with --backup NAME, or delete this object to recover with the previous metadata, which loses all later changes to topics and settings";
 
 const OR_A_BACKUP: &str = "recover a backup with --backup NAME, or delete this object and add --accept-data-loss: without a manifest its partition is empty, and without a tail its partitions end early";
 
@@ -186,8 +186,8 @@ impl Recovery {
         let newest = self.archive.list_backups().await?.backups.pop().ok_or_else(|| {
             let url = self.archive.store.url_of(self.archive.names.cluster());
             Error::NotFound(match self.request.is_read_only {
-                true => format!("{url} has no backup: make one with `dlog backup create`"),
-                false => format!("{url} has neither metadata nor a backup: the cluster was lost before its first copy, or its objects were deleted"),
+                true => format!("{url} has no backup: create one with `dlog backup create`"),
+                false => format!("{url} has neither metadata nor a backup: the cluster was lost before its first upload, or its objects were deleted"),
             })
         })?;
         self.read_backup(&newest.name).await
@@ -496,18 +496,18 @@ async fn check_is_lost(
         Some(new) => Err(recovered_already(archive, &new)),
         None if request.old_cluster_is_gone => Ok(()),
         None if request.store_refuses_writes => Err(Error::Refused(format!(
-            "{} refuses writes, so it cannot tell whether the cluster {} is alive, and cannot stop it. Stop all its nodes, and add --old-cluster-is-gone. For a drill beside it, use --read-only",
+            "{} refuses writes, so the recovery cannot tell whether the cluster {} is alive, and cannot stop it. Stop all its nodes, and add --old-cluster-is-gone. To test a recovery while it runs, use --read-only",
             archive.store.url(),
             archive.names.cluster()
         ))),
         None if activity.last_write_ms.is_none() => Err(Error::Refused(format!(
-            "{} has only copies of backups, so it cannot tell whether the cluster {} is alive, and cannot stop it. Stop all its nodes, and add --old-cluster-is-gone. For a drill beside it, use --read-only",
+            "{} has only copies of backups, so the recovery cannot tell whether the cluster {} is alive, and cannot stop it. Stop all its nodes, and add --old-cluster-is-gone. To test a recovery while it runs, use --read-only",
             archive.store.url(),
             archive.names.cluster()
         ))),
         None if now_ms >= activity.alive_until_ms => Ok(()),
         None => Err(Error::Refused(format!(
-            "the cluster {} wrote to the store {} s ago, and may be alive. Stop all its nodes, and then wait for {} s or add --old-cluster-is-gone. For a drill beside it, use --read-only",
+            "the cluster {} wrote to the store {} s ago, and may be alive. Stop all its nodes, and then wait for {} s or add --old-cluster-is-gone. To test a recovery while it runs, use --read-only",
             archive.names.cluster(),
             now_ms
                 .saturating_sub(activity.last_write_ms.unwrap_or(now_ms))

@@ -134,7 +134,7 @@ impl Archive {
             return Ok(());
         };
         Err(Error::Refused(format!(
-            "{} backups of the cluster {} name borrowed segments, and would lose them. Make a newer backup there, and delete those first: `dlog backup delete {}`",
+            "{} backups of the cluster {} refer to borrowed segments, and would lose them. Create a newer backup of that cluster, and delete the older ones first: `dlog backup delete {}`",
             backups.len(),
             self.names.cluster(),
             first.name

@@ -119,7 +119,7 @@ pub(crate) fn plan_name(new_id: Uuid) -> String {
 fn nothing_of(name: &str, source: &Source) -> Error {
     Error::NotFound(match source {
         Source::Lost => format!(
-            "the store has no lost records of the topic {name}: the event remote_records_lost names the topics that have some"
+            "the store has no lost records of the topic {name}: the event remote_records_lost reports the topics that have lost records"
         ),
         Source::Backup(backup) => format!(
             "the backup {backup} has no topic {name}: choose a backup from the time at which the topic existed"
@@ -131,7 +131,7 @@ fn nothing_of(name: &str, source: &Source) -> Error {
             "the store has no records of a deleted topic {name}: without --deleted the existing topic is restored"
         ),
         Source::Newest | Source::Existing => format!(
-            "the store has no records of a topic {name}: it had none, was not copied, was deleted longer ago than dlog.remote.delete.delay.ms, or has lost its manifests; --backup NAME may have it. The copies of an earlier cluster, as after the loss of the data folder, need `dlog recover`"
+            "the store has no records of a topic {name}: it was empty, was never uploaded, was deleted longer ago than dlog.remote.delete.delay.ms, or has lost its manifests; try --backup NAME. To restore the data of an earlier cluster, for example after the loss of the data directory, use `dlog recover`"
         ),
     })
 }

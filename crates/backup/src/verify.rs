@@ -277,7 +277,7 @@ impl Archive {
             size_bytes if size_bytes == piece.object_bytes => Ok(()),
             size_bytes => {
                 let reason = format!(
-                    "it has {size_bytes} bytes in place of {}",
+                    "it has {size_bytes} bytes instead of {}",
                     piece.object_bytes
                 );
                 Err(self.unusable(&piece.object)(FormatError::Damaged(reason)))

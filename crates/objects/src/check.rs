@@ -73,7 +73,7 @@ impl Checked {
 
     /// Adds whether the folder of the store is on the disk of the data folder.
     pub fn note_disk(&mut self, is_shared: bool) {
-        let problem = "the store is a folder on the same disk as the data, and is lost with that disk: use another disk or a bucket";
+        let problem = "the object store is a directory on the same disk as the data, and would be lost with that disk: use another disk or a bucket";
         self.note(
             "another disk",
             Severity::Warning,
@@ -226,7 +226,7 @@ fn store_ahead_ms(written_ms: i64, request: &RangeInclusive<i64>) -> i64 {
 
 fn inconsistent(operation: &str) -> String {
     format!(
-        "a {operation} does not show an object that was just written: use a store with consistent reads and lists, without a cache before it"
+        "a {operation} does not show an object that was just written: use a store with consistent reads and lists, without a cache in front of it"
     )
 }
 
@@ -234,7 +234,7 @@ fn refused(result: Result<Version, StoreError>) -> Result<(), String> {
     match result {
         Err(error) if error.kind == ErrorKind::Conflict => Ok(()),
         Err(error) => Err(error.to_string()),
-        Ok(_) => Err("the store ignores conditional writes, so a deposed leader could destroy copies: use another store, or a newer version of this one".to_owned()),
+        Ok(_) => Err("the store ignores conditional writes, so a deposed leader could destroy uploaded data: use another store, or a newer version of this one".to_owned()),
     }
 }
 

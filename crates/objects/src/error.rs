@@ -50,12 +50,12 @@ impl ErrorKind {
                 "; check the network, and `endpoint` and `region` in dlog.remote.options"
             }
             Self::Disk => {
-                "; check that the folder is mounted, has room, and belongs to the user of the server"
+                "; check that the directory is mounted, has free space, and is owned by the user that runs the server"
             }
-            Self::Full => "; make room in the store, or raise its quota",
+            Self::Full => "; free up space in the object store, or raise its quota",
             Self::ReadOnly => "; let the server write and delete there, or use another store",
             Self::Certificate => {
-                "; the certificate must be valid for the host of `endpoint`, and SSL_CERT_FILE must name a private certificate authority"
+                "; the certificate must be valid for the host of `endpoint`, and a private CA must be listed in SSL_CERT_FILE"
             }
         }
     }

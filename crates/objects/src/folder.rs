@@ -144,7 +144,7 @@ impl Folder {
             self.was_there.store(true, Ordering::Release);
         } else if was_there {
             let detail = format!(
-                "the folder has vanished with all its objects (only a restart begins a new store in {})",
+                "the directory has vanished with all its objects (only a restart creates a new store in {})",
                 self.root.display()
             );
             return Err(Failure::new(ErrorKind::Disk, detail));

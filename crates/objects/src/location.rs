@@ -57,7 +57,7 @@ fn refuse<T>(reason: impl Into<String>) -> Result<T, LocationError> {
 }
 
 const URL_FORMS: &str =
-    "write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER";
+    "write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
 
 impl Location {
     /// Reads a URL, and options of the form `name=value,name=value`.
@@ -69,7 +69,7 @@ impl Location {
         let (scheme, rest) = match url.split_once("://") {
             Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
             None if url.starts_with('/') => ("file".to_owned(), url),
-            None => return refuse(format!("this is no URL of a store: {URL_FORMS}")),
+            None => return refuse(format!("this is not an object storage URL: {URL_FORMS}")),
         };
         let (provider, scheme) = match scheme.as_str() {
             "s3" | "s3a" => (Provider::S3, "s3"),
@@ -155,13 +155,13 @@ fn check_parts(provider: Provider, bucket: &str, parts: &[&str]) -> Result<(), L
         return match bucket.is_empty() && !parts.is_empty() {
             true => Ok(()),
             false => refuse(
-                "the path of a folder must be absolute: write file:///mnt/backup, with three slashes",
+                "the directory path must be absolute: write file:///mnt/backup, with three slashes",
             ),
         };
     }
     if bucket.contains(['@', ':']) {
         return refuse(
-            "the URL has only the bucket: give keys in a file or in the environment, and an address as endpoint= in dlog.remote.options",
+            "the URL must contain only the bucket and a prefix: give keys in a file or in the environment, and an address as endpoint= in dlog.remote.options",
         );
     }
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
@@ -176,7 +176,7 @@ fn check_parts(provider: Provider, bucket: &str, parts: &[&str]) -> Result<(), L
     match parts.iter().all(is_valid) {
         true => Ok(()),
         false => refuse(
-            "the prefix may have letters, digits and - _ . = / only; options belong into dlog.remote.options",
+            "the prefix may contain only letters, digits and - _ . = /; options belong in dlog.remote.options",
         ),
     }
 }
@@ -207,7 +207,7 @@ impl Options {
             }
             ("credentials", _) => {
                 return refuse(
-                    "credentials is the absolute path of a file with keys, or `instance`",
+                    "credentials must be the absolute path of a file with keys, or `instance`",
                 );
             }
             ("endpoint", url) => self.endpoint = Some(endpoint(url)?),
@@ -216,21 +216,23 @@ impl Options {
             ("encryption", "AES256" | "aws:kms" | "aws:kms:dsse") => {
                 self.encryption = Some(value.to_owned());
             }
-            ("encryption", _) => return refuse("encryption is AES256, aws:kms or aws:kms:dsse"),
+            ("encryption", _) => {
+                return refuse("encryption must be AES256, aws:kms or aws:kms:dsse");
+            }
             ("kms_key", _) => self.kms_key = Some(value.to_owned()),
             ("virtual_hosted", "true" | "false") => self.is_virtual_hosted = value == "true",
-            ("virtual_hosted", _) => return refuse("virtual_hosted is true or false"),
+            ("virtual_hosted", _) => return refuse("virtual_hosted must be true or false"),
             _ if ["key", "secret", "token", "password"]
                 .iter()
                 .any(|word| name.contains(word)) =>
             {
                 return refuse(
-                    "keys are no options, because clients can read settings: put them into a file, and name it with credentials=/PATH",
+                    "keys are not accepted as options, because clients can read settings: put them into a file, and set credentials=/PATH",
                 );
             }
             _ => {
                 return refuse(format!(
-                    "the option {name:?} is unknown; there are credentials, endpoint, region, account, encryption, kms_key and virtual_hosted"
+                    "the option {name:?} is unknown; valid options are credentials, endpoint, region, account, encryption, kms_key and virtual_hosted"
                 ));
             }
         }
@@ -246,7 +248,7 @@ pub(crate) fn endpoint(url: &str) -> Result<String, LocationError> {
     };
     if !parsed.username().is_empty() || parsed.password().is_some() || parsed.query().is_some() {
         return refuse(
-            "endpoint has only the address: put keys into a file, and name it with credentials=/PATH",
+            "endpoint must contain only the address: put keys into a file, and set credentials=/PATH",
         );
     }
     Ok(parsed.as_str().trim_end_matches('/').to_owned())
@@ -273,7 +275,7 @@ mod tests {
     #[test]
     fn errors_name_the_cause_and_no_secret() {
         for (url, options, cause) in [
-            ("bucket", "", "no URL"),
+            ("bucket", "", "not an object storage URL"),
             ("https://host/bucket", "", "endpoint="),
             ("file://backup", "", "three slashes"),
             ("s3://id:SECRET@bucket", "", "only the bucket"),
@@ -284,7 +286,7 @@ mod tests {
             (
                 "s3://bucket",
                 "aws_secret_access_key=SECRET",
-                "keys are no options",
+                "keys are not accepted as options",
             ),
             ("s3://bucket", "endpoint=localhost:9000", "https://HOST"),
             (

@@ -80,7 +80,7 @@ pub(crate) async fn within<T>(
 }
 
 fn silence(limit: Duration) -> Failure {
-    let detail = format!("there was no answer for {} s", limit.as_secs());
+    let detail = format!("there was no response for {} s", limit.as_secs());
     Failure::new(ErrorKind::Unavailable, detail)
 }
 
@@ -101,7 +101,7 @@ mod tests {
             std::future::pending::<Result<(), _>>().await
         };
         let failure = progress.watch(IDLE_LIMIT, request).await.unwrap_err();
-        assert_eq!(failure.detail, "there was no answer for 30 s");
+        assert_eq!(failure.detail, "there was no response for 30 s");
         assert_eq!(began.elapsed().as_secs(), 100 * 29 + 30);
     }
 }

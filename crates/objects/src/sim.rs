@@ -203,11 +203,17 @@ impl SimObjects {
                 let (state, now_ms) = (&mut *self.state.lock(), (self.clock)());
                 state.deliver(now_ms);
                 if state.random.chance(state.faults.refused_percent) {
-                    return Err(Failure::new(ErrorKind::SlowDown, "the store answers 503"));
+                    return Err(Failure::new(
+                        ErrorKind::SlowDown,
+                        "the object store returned 503",
+                    ));
                 }
                 let answer = act(state, now_ms);
                 if state.random.chance(state.faults.lost_answer_percent) {
-                    return Err(Failure::new(ErrorKind::Unavailable, "the answer was lost"));
+                    return Err(Failure::new(
+                        ErrorKind::Unavailable,
+                        "the response was lost",
+                    ));
                 }
                 answer
             };
@@ -281,7 +287,10 @@ impl Backend for SimObjects {
     fn delete(self: Arc<Self>, name: String) -> Pending<()> {
         self.request(move |state, _| {
             if state.faults.denies_deletion {
-                return Err(Failure::new(ErrorKind::Denied, "the store answers 403"));
+                return Err(Failure::new(
+                    ErrorKind::Denied,
+                    "the object store returned 403",
+                ));
             }
             state.objects.remove(&name);
             Ok(())

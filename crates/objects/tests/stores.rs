@@ -119,7 +119,7 @@ async fn a_check_names_each_fault() {
                 ..fine
             },
             Severity::Unusable,
-            "no answer for 30 s",
+            "no response for 30 s",
         ),
         (
             SimFaults {

@@ -41,8 +41,11 @@ impl Provider {
         let url = self.endpoint("device_authorization_endpoint")?;
         let answer = self.http.post(url, client, &[("scope", scope)]).await?;
         let field = |name| {
-            let missing =
-                || Error::invalid(format!("the answer of the identity provider has no {name}"));
+            let missing = || {
+                Error::invalid(format!(
+                    "the identity provider's response contains no {name}"
+                ))
+            };
             text(&answer, name).ok_or_else(missing)
         };
         // The second name is Google's.

@@ -81,7 +81,8 @@ impl Tokens {
                 .filter(|it| it.bytes().all(|it| it.is_ascii_graphic()))
                 .map(Secret::from)
         };
-        let missing = || Error::invalid("the answer of the identity provider has no access_token");
+        let missing =
+            || Error::invalid("the identity provider's response contains no access_token");
         let access = token("access_token").ok_or_else(missing)?;
         let granted = text(answer, "scope").filter(|it| it.split(' ').any(|it| it == "openid"));
         Ok(Self {

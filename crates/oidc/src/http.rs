@@ -22,7 +22,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(5);
 /// The fields of a form whose values an error may repeat.
 const PUBLIC_FIELDS: [&str; 4] = ["client_id", "grant_type", "redirect_uri", "scope"];
 
-const AUTHORITY_ADVICE: &str = "; name its authority with dlog.oauthbearer.jwks.ca.file on a node, --issuer-ca of dlog login, or https.ca.location in a client file";
+const AUTHORITY_ADVICE: &str = "; specify its CA certificate with dlog.oauthbearer.jwks.ca.file on a node, --issuer-ca of dlog login, or https.ca.location in a client file";
 
 pub(crate) type Object = Map<String, Value>;
 
@@ -121,8 +121,11 @@ async fn send(url: &str, request: RequestBuilder, secrets: &[&str]) -> Result<Ob
         Ok::<_, DownloadError>((response.status(), read_body(response, MAX_BYTES).await?))
     };
     let received = tokio::time::timeout(TIME_LIMIT, receiving).await;
-    let received =
-        received.map_err(|_| failed(format!("no whole answer came within {TIME_LIMIT:?}")))?;
+    let received = received.map_err(|_| {
+        failed(format!(
+            "no complete response arrived within {TIME_LIMIT:?}"
+        ))
+    })?;
     let (status, body) = received.map_err(|error| {
         let reason = error.to_string();
         let advice = if reason.contains("UnknownIssuer") {
@@ -151,6 +154,6 @@ async fn send(url: &str, request: RequestBuilder, secrets: &[&str]) -> Result<Ob
         _ if !status.is_success() => Err(failed(DownloadError::Status(status).to_string())),
         Some(object) => Ok(object),
         None if body.is_empty() => Ok(Object::new()),
-        None => Err(failed("the answer is not a JSON object".to_owned())),
+        None => Err(failed("the response is not a JSON object".to_owned())),
     }
 }

@@ -41,7 +41,7 @@ impl Provider {
         if provider.issuer().trim_end_matches('/') != issuer {
             let found = quoted(provider.issuer());
             return Err(Error::invalid(format!(
-                "the identity provider at {issuer} names another issuer, `{found}`"
+                "the identity provider at {issuer} reports another issuer, `{found}`"
             )));
         }
         Ok(provider)
@@ -61,7 +61,7 @@ impl Provider {
         let url = text(&self.metadata, name).ok_or_else(missing)?;
         let refused = |_| {
             Error::invalid(format!(
-                "the {name} of the identity provider is no https:// address"
+                "the {name} of the identity provider is not an https:// address"
             ))
         };
         check_private(url).map(|()| url).map_err(refused)

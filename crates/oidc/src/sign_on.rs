@@ -181,7 +181,7 @@ impl SignOn {
             .filter(|it| *it != provider.issuer())
         {
             return Err(Error::invalid(format!(
-                "the answer comes from another issuer, `{}`",
+                "the response comes from another issuer, `{}`",
                 quoted(other)
             )));
         }
@@ -194,7 +194,7 @@ impl SignOn {
         let code = callback
             .code
             .as_deref()
-            .ok_or_else(|| Error::invalid("the answer has no code"))?;
+            .ok_or_else(|| Error::invalid("the response has no code"))?;
         let grant = [
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -270,9 +270,9 @@ impl SignOn {
             nonce: &renewal.nonce,
             subject: renewal.subject.as_deref(),
         };
-        let token = tokens
-            .id
-            .ok_or_else(|| Error::invalid("the answer of the identity provider has no id_token"))?;
+        let token = tokens.id.ok_or_else(|| {
+            Error::invalid("the identity provider's response contains no id_token")
+        })?;
         let mut token = IdToken::check(
             exposed(&token),
             &provider.keys().await?,
@@ -357,7 +357,7 @@ impl SignOn {
 
 fn parse(url: &str) -> Result<Url> {
     Url::parse(url)
-        .map_err(|error| Error::invalid(format!("`{}` is no address: {error}", quoted(url))))
+        .map_err(|error| Error::invalid(format!("`{}` is not a valid URL: {error}", quoted(url))))
 }
 
 /// Explains the refusal of a code.

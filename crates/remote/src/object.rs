@@ -168,7 +168,7 @@ pub fn footer_checksum(object: &[u8]) -> u32 {
 pub fn check_bytes(bytes: &[u8], size_bytes: u64, crc32c: u32) -> Result<(), FormatError> {
     if bytes.len() as u64 != size_bytes {
         return Err(FormatError::damaged(format!(
-            "{} bytes were read in place of {size_bytes}",
+            "{} bytes were read instead of {size_bytes}",
             bytes.len()
         )));
     }

@@ -10,7 +10,7 @@ pub struct AddressLimits(BTreeMap<IpAddr, u32>);
 
 /// An invalid entry of [`AddressLimits`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not ADDRESS:COUNT, such as 10.0.0.5:200; the server looks up no host names")]
+#[error("`{0}` is not ADDRESS:COUNT, such as 10.0.0.5:200; the server does not resolve host names")]
 pub struct AddressLimitError(String);
 
 impl AddressLimits {

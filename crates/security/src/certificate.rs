@@ -49,7 +49,7 @@ pub enum CertificateUserError {
     NoRule(String),
     /// The rules make a name that no user can have.
     #[error(
-        "the subject `{subject}` of the client's certificate gives no user: {reason}; a rule in ssl.principal.mapping.rules can change it"
+        "the subject `{subject}` of the client's certificate does not map to a valid user: {reason}; a rule in ssl.principal.mapping.rules can change it"
     )]
     Name {
         /// The subject.
@@ -263,7 +263,7 @@ pub enum CertificateRulesError {
     },
     /// A dollar sign without a number.
     #[error(
-        "in the replacement `{0}`, the number of a group must follow each $; write \\$ for the sign"
+        "in the replacement `{0}`, the number of a group must follow each $; write \\$ for a literal dollar sign"
     )]
     Group(String),
 }

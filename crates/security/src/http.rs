@@ -71,25 +71,25 @@ impl LoginForm {
 pub enum Refusal {
     /// It showed no password.
     #[error(
-        "this cluster needs a login: send the header `authorization: Basic …` with user and password"
+        "this cluster requires authentication: send the header `authorization: Basic …` with user and password"
     )]
     NoLogin,
     /// The user is unknown, or the password is wrong.
     #[error("wrong user or password")]
     WrongPassword,
     /// The token is not valid here.
-    #[error("the token is refused; the log of the server has the reason")]
+    #[error("the token is refused; see the server log for the reason")]
     WrongToken,
     /// The certificate names no user.
-    #[error("ssl.principal.mapping.rules makes no user from the subject of the certificate")]
+    #[error("ssl.principal.mapping.rules does not map the subject of the certificate to a user")]
     WrongCertificate,
     /// Others could read the password on its way.
     #[error(
-        "logins from other machines need TLS: start the server with tls:// before the address of this port"
+        "authentication from other hosts requires TLS: start the server with tls:// before the address of this port"
     )]
     NoTls,
     /// The user lacks a right.
-    #[error("the user needs the right DESCRIBE on the cluster")]
+    #[error("the user needs the DESCRIBE permission on the cluster")]
     Forbidden,
 }
 

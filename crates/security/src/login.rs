@@ -161,12 +161,12 @@ impl LoginState {
                 }
                 Frame::SaslHandshake { .. } => Reaction::IllegalState,
                 _ if session.is_expired(now_ms) => Reaction::Close {
-                    cause: format!("{} after the login had expired", frame.name()),
+                    cause: format!("{} after the session had expired", frame.name()),
                     expired: true,
                 },
                 _ => serve_unless_sasl(frame),
             },
-            State::Closed => close("the connection sent a frame after its login had failed"),
+            State::Closed => close("the connection sent a frame after authentication had failed"),
         };
         if matches!(
             reaction,
@@ -180,7 +180,7 @@ impl LoginState {
     fn receive_before_login(&mut self, frame: Frame<'_>) -> Reaction {
         self.frames += 1;
         if self.frames > MAX_FRAMES_BEFORE_LOGIN {
-            return close("the connection sent too many frames before its login was complete");
+            return close("the connection sent too many frames before authentication was complete");
         }
         match (&self.state, frame) {
             (State::New, Frame::ApiVersions) => Reaction::Serve,
@@ -190,10 +190,10 @@ impl LoginState {
             (State::Tokens { raw: false, .. }, Frame::SaslAuthenticate)
             | (State::Tokens { raw: true, .. }, Frame::RawToken) => Reaction::Token,
             (State::New, Frame::Other(api)) => close(format!(
-                "{api} before a login: the client's security.protocol lacks SASL"
+                "{api} before authentication: the client's security.protocol lacks SASL"
             )),
             (State::New, _) => close("a SASL token before SaslHandshake"),
-            _ => close(format!("{} during a login", frame.name())),
+            _ => close(format!("{} during authentication", frame.name())),
         }
     }
 
@@ -220,7 +220,7 @@ impl LoginState {
                     let wanted: String = wanted.chars().take(20).collect();
                     format!("the mechanism `{}` is not enabled", wanted.escape_debug())
                 }
-                Some((old, _)) => format!("a later login needs the mechanism {old} again"),
+                Some((old, _)) => format!("re-authentication must use the same mechanism, {old}"),
             };
             return Reaction::UnsupportedMechanism { cause };
         };
@@ -250,11 +250,11 @@ impl LoginState {
             ..
         } = std::mem::replace(&mut self.state, State::Closed)
         else {
-            return Err("no login has begun".to_owned());
+            return Err("authentication has not started".to_owned());
         };
         if let Some(previous) = previous.filter(|previous| *previous != principal) {
             return Err(format!(
-                "a later login changed the principal from {previous} to {principal}"
+                "re-authentication changed the principal from {previous} to {principal}"
             ));
         }
         // A limited login must not look unlimited.
@@ -293,7 +293,7 @@ fn serve_unless_sasl(frame: Frame<'_>) -> Reaction {
     match frame {
         Frame::ApiVersions | Frame::Other(_) => Reaction::Serve,
         Frame::SaslHandshake { .. } | Frame::SaslAuthenticate => Reaction::IllegalState,
-        Frame::RawToken => close("a token without a header outside of a login"),
+        Frame::RawToken => close("a token without a header outside of a SASL exchange"),
     }
 }
 

@@ -25,7 +25,7 @@ pub enum PlainError {
     #[error("the authorization id is not the user")]
     AuthorizationId,
     /// The password is empty or too long.
-    #[error("a password has 1 to {MAX_PASSWORD_BYTES} bytes")]
+    #[error("a password must have 1 to {MAX_PASSWORD_BYTES} bytes")]
     Password,
     /// No user can have this name.
     #[error(transparent)]

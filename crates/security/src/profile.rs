@@ -83,11 +83,11 @@ impl From<GroupName> for String {
 pub enum GroupsError {
     /// No group can have this name.
     #[error(
-        "the name of a group has 1 to {MAX_GROUP_NAME_BYTES} bytes, has no control character, and is not `*`"
+        "a group name must be 1 to {MAX_GROUP_NAME_BYTES} bytes long, contain no control character, and not be `*`"
     )]
     Name,
     /// The claim has another type.
-    #[error("its claim {0} is neither a list of texts nor one text")]
+    #[error("its claim {0} is neither a list of strings nor a string")]
     Form(String),
     /// The provider has left the groups out.
     #[error(
@@ -96,7 +96,7 @@ pub enum GroupsError {
     CutOff,
     /// The user has this many groups.
     #[error(
-        "it has {0} groups, and the limit is {MAX_GROUPS}: let the provider send only the groups that ACLs name"
+        "it has {0} groups, and the limit is {MAX_GROUPS}: let the provider send only the groups that ACLs refer to"
     )]
     TooMany(usize),
 }

@@ -155,7 +155,7 @@ pub enum EntityError {
     #[error("an entity has a user, a client-id or both, or else only an ip")]
     Parts,
     /// The name is no address.
-    #[error("`{0}` is not an IP address; the server looks up no host names")]
+    #[error("`{0}` is not an IP address; the server does not resolve host names")]
     Address(String),
     /// The entity cannot have this quota.
     #[error(
@@ -163,7 +163,7 @@ pub enum EntityError {
     )]
     Key(String),
     /// The quota, its range, and the value outside of it.
-    #[error("{0} is {1}, and not {2}; to lift a limit, remove the quota")]
+    #[error("{0} must be {1}, not {2}; to lift a limit, remove the quota")]
     Value(String, &'static str, f64),
     /// A name or a rate of bytes is refused.
     #[error(transparent)]
@@ -190,7 +190,7 @@ impl fmt::Display for QuotaEntity {
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum QuotaError {
     /// There is no quota with this name.
-    #[error("there is no quota `{0}`; there are {known}", known = KEYS.join(" and "))]
+    #[error("there is no quota `{0}`; valid quotas are {known}", known = KEYS.join(" and "))]
     Key(String),
     /// The value is not a number of bytes.
     #[error(
@@ -201,7 +201,7 @@ pub enum QuotaError {
     #[error(transparent)]
     User(#[from] UserNameError),
     /// No client can have an id of this length.
-    #[error("a client id has 1 to {MAX_CLIENT_ID_BYTES} bytes, not {0}")]
+    #[error("a client id must have 1 to {MAX_CLIENT_ID_BYTES} bytes, not {0}")]
     ClientId(usize),
 }
 
@@ -405,7 +405,7 @@ mod tests {
         let error = check("request_percentage", 50.0).unwrap_err().to_string();
         assert_eq!(
             error,
-            "there is no quota `request_percentage`; there are producer_byte_rate and consumer_byte_rate"
+            "there is no quota `request_percentage`; valid quotas are producer_byte_rate and consumer_byte_rate"
         );
     }
 

@@ -69,7 +69,9 @@ impl fmt::Display for Mechanism {
 
 /// A mechanism that this server does not have.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not supported; there are SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER")]
+#[error(
+    "`{0}` is not supported; the supported mechanisms are SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER"
+)]
 pub struct UnknownMechanism(String);
 
 impl FromStr for Mechanism {
@@ -186,7 +188,10 @@ impl SaslServer {
                 *self = Self::Ended;
                 Step::Failed(failure)
             }
-            Self::Ended => Step::Failed(Failure::invalid("SASL", "the login has ended")),
+            Self::Ended => Step::Failed(Failure::invalid(
+                "SASL",
+                "the SASL exchange has already finished",
+            )),
         }
     }
 

@@ -51,7 +51,7 @@ impl fmt::Display for AccessMode {
 
 /// A text that is no [`AccessMode`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a mode; there are off, watch and on")]
+#[error("`{0}` is not a mode; valid modes are off, watch and on")]
 pub struct UnknownMode(String);
 
 impl FromStr for AccessMode {
@@ -140,7 +140,9 @@ fn super_user(entry: &str) -> Result<UserName, SuperUsersError> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SuperUsersError {
     /// The entry gives all rights to clients without a login, or to all clients.
-    #[error("`{0}` cannot be a super user: every client would have all rights; name single users")]
+    #[error(
+        "`{0}` cannot be a super user: every client would have all permissions; list individual users"
+    )]
     Everyone(String),
     /// The entry contains several users.
     #[error("`{0}` contains several users: separate them by `;`, because names may contain commas")]
@@ -177,7 +179,7 @@ mod tests {
             ("User:a, User:b", "separate them by `;`"),
             ("admin", "users are written `User:NAME`"),
             ("Role:ops", "users are written `User:NAME`"),
-            ("Group:*", "the name of a group"),
+            ("Group:*", "a group name must be"),
             ("User:a, Group:b", "separate them by `;`"),
             ("User:", "the user name is empty"),
         ];

@@ -128,7 +128,7 @@ fn the_last_message_must_belong_to_the_first() {
     let last = &login.last;
     let nonce = last["c=biws,r=".len()..].split(',').next().unwrap();
     let with_nonce = |new: &str| last.replace(nonce, new);
-    let other_nonce = "its nonce is not the one of this login";
+    let other_nonce = "its nonce does not match this SASL exchange";
     let other_header = "its header differs from the first one";
     let cases = [
         // A server that compares only the end of the nonce accepts a replayed login.

@@ -78,7 +78,7 @@ fn other_frames_close_the_connection() {
     let new = [
         (
             METADATA,
-            "Metadata before a login: the client's security.protocol lacks SASL",
+            "Metadata before authentication: the client's security.protocol lacks SASL",
         ),
         (Frame::SaslAuthenticate, "a SASL token before SaslHandshake"),
         (Frame::RawToken, "a SASL token before SaslHandshake"),
@@ -97,7 +97,7 @@ fn other_frames_close_the_connection() {
     ] {
         let mut login = connection();
         login.receive(handshake(SCRAM), 0);
-        assert!(cause(login.receive(frame, 0)).ends_with("during a login"));
+        assert!(cause(login.receive(frame, 0)).ends_with("during authentication"));
         assert!(login.complete(billing(), None, 0).is_err());
     }
 }
@@ -143,7 +143,7 @@ fn a_later_login_keeps_mechanism_and_principal() {
     let reaction = login.receive(handshake(Mechanism::Plain), 2000);
     assert_eq!(
         cause(reaction),
-        "a later login needs the mechanism SCRAM-SHA-256 again"
+        "re-authentication must use the same mechanism, SCRAM-SHA-256"
     );
 
     let mut login = logged_in(Some(5000));
@@ -153,7 +153,7 @@ fn a_later_login_keeps_mechanism_and_principal() {
         .unwrap_err();
     assert_eq!(
         error,
-        "a later login changed the principal from User:billing to User:admin"
+        "re-authentication changed the principal from User:billing to User:admin"
     );
     assert!(matches!(
         login.receive(METADATA, 2000),

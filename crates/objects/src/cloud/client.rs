@@ -30,7 +30,7 @@ pub(super) fn build(
         Provider::S3 => s3(location, keys, sends_checksums),
         Provider::Gcs => gcs(location, keys),
         Provider::Azure => azure(location, keys),
-        Provider::Folder => Err(Failure::new(ErrorKind::Disk, "a folder is no bucket")),
+        Provider::Folder => Err(Failure::new(ErrorKind::Disk, "a directory is not a bucket")),
     }
 }
 
@@ -163,7 +163,7 @@ fn no_keys(location: &Location, names: &str) -> Failure {
     let detail = match &location.options.credentials {
         Credentials::File(path) => format!("{} has no keys: it needs {names}", path.display()),
         _ => format!(
-            "there are no keys: set {names} in the environment, or name a file with keys as credentials=/PATH in dlog.remote.options; credentials=instance uses the identity of a machine in the cloud"
+            "there are no keys: set {names} in the environment, or specify a credentials file as credentials=/PATH in dlog.remote.options; credentials=instance uses the identity of a machine in the cloud"
         ),
     };
     Failure::new(ErrorKind::NoKeys, detail)

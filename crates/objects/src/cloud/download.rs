@@ -48,11 +48,13 @@ impl Download<'_> {
             }
             if bytes.len() == before || version.tag.is_none() {
                 received?;
-                return Err(broken("the answer ends too early"));
+                return Err(broken("the response is truncated"));
             }
             answer = (self.request(Some(rest)).await?)
                 .filter(|next| version_of(&next.meta) == version)
-                .ok_or_else(|| broken("the read broke off, and the object has changed since"))?;
+                .ok_or_else(|| {
+                    broken("the download was interrupted, and the object has changed since")
+                })?;
         }
     }
 

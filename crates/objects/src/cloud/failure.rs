@@ -81,7 +81,7 @@ fn of_answer(text: &str) -> Option<Failure> {
         (404, "NoSuchKey" | "BlobNotFound") => ErrorKind::NotFound,
         (404, "") => {
             let detail =
-                "the answer is a 404 without the error code of a store, perhaps from a proxy";
+                "the response is a 404 without an object storage error code, perhaps from a proxy";
             return Some(Failure::new(ErrorKind::Unavailable, detail));
         }
         (429 | 503, _) => ErrorKind::SlowDown,
@@ -96,7 +96,7 @@ fn of_answer(text: &str) -> Option<Failure> {
         .filter(|letter| !letter.is_control())
         .take(MAX_MESSAGE_CHARS)
         .collect();
-    let detail = format!("the store answers {status} {said}");
+    let detail = format!("the object store returned {status} {said}");
     Some(Failure::new(kind, detail.trim_end_matches(['.', ' '])))
 }
 
@@ -130,7 +130,7 @@ mod tests {
             <Error><Code>ExpiredToken</Code><Message>The token has expired.</Message><Token-0>SECRET</Token-0></Error>";
         let expected = Failure::new(
             ErrorKind::Denied,
-            "the store answers 400 ExpiredToken The token has expired",
+            "the object store returned 400 ExpiredToken The token has expired",
         );
         assert_eq!(of_answer(text), Some(expected));
         assert_eq!(

@@ -202,7 +202,7 @@ impl Cloud {
             // A disk that hangs blocks the threads for stores, together with their timers.
             if timeout(IDLE_LIMIT, until_keys).await.is_err() {
                 let detail = format!(
-                    "the keys were not read within {} s: check the disk of their file",
+                    "the keys were not read within {} s: check the disk that holds the credentials file",
                     IDLE_LIMIT.as_secs()
                 );
                 return Err(Failure::new(ErrorKind::NoKeys, detail));

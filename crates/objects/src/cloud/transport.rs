@@ -111,7 +111,7 @@ struct Transport {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the answer is no list of a store")]
+#[error("the response is not a valid object listing")]
 struct NoList;
 
 impl HttpService for Transport {

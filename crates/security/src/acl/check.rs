@@ -28,8 +28,8 @@ pub enum AclError {
     ClusterName(String),
     /// The ACL names a topic that cannot exist, such as `orders-*`.
     #[error(
-        "no ACL can match the topic `{0}`: topic names have letters, digits, `.`, `_` and `-`; for all names with a common \
-         beginning, use the pattern type PREFIXED and the beginning without `*`"
+        "no ACL can match the topic `{0}`: topic names consist of letters, digits, `.`, `_` and `-`; to match a prefix, use \
+         the pattern type PREFIXED and the prefix without `*`"
     )]
     TopicName(String),
     /// The ACL names no user.
@@ -154,7 +154,7 @@ mod tests {
             (AclFields { name: None, ..GOOD }, "the resource name is missing"),
             (AclFields { principal: None, ..GOOD }, "the principal is missing"),
             (AclFields { principal: Some("Role:x"), ..GOOD }, "`Role:x` is not a user"),
-            (AclFields { principal: Some("Group:*"), ..GOOD }, "the name of a group"),
+            (AclFields { principal: Some("Group:*"), ..GOOD }, "a group name must be"),
             (AclFields { principal: Some("billing"), ..GOOD }, "`billing` is not a user"),
             (AclFields { principal: Some("User:"), ..GOOD }, "the user name is empty"),
             (AclFields { host: None, ..GOOD }, "the host is missing"),

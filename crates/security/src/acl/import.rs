@@ -29,7 +29,7 @@ pub enum LeftOut {
     AddressForm,
     /// The other cluster may take its groups from another place, such as LDAP.
     #[error(
-        "only tokens have groups here: add this ACL yourself if the members log in with tokens"
+        "only tokens have groups here: add this ACL yourself if the members authenticate with tokens"
     )]
     Group,
     /// An ALLOW overlaps this DENY, which is left out.

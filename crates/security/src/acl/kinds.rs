@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The reason why a text is no value of an enum of this module.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is no {what}; there are {}", known.join(", "))]
+#[error("`{text}` is not a valid {what}; valid values are {}", known.join(", "))]
 pub struct UnknownName {
     text: String,
     what: &'static str,
@@ -214,6 +214,9 @@ mod tests {
             assert_eq!(name.parse(), Ok(ResourceType::TransactionalId));
         }
         let error = "permit".parse::<Permission>().unwrap_err().to_string();
-        assert_eq!(error, "`permit` is no permission; there are DENY, ALLOW");
+        assert_eq!(
+            error,
+            "`permit` is not a valid permission; valid values are DENY, ALLOW"
+        );
     }
 }

@@ -215,7 +215,9 @@ pub enum AclHost {
 
 /// A host in an ACL that is not `*`, an address or a range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not an IP address, or a range such as 10.0.0.0/8; ACLs compare no host names")]
+#[error(
+    "`{0}` is not an IP address, or a range such as 10.0.0.0/8; ACLs do not support host names"
+)]
 pub struct HostError(String);
 
 impl AclHost {

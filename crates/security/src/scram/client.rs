@@ -102,13 +102,13 @@ pub enum ClientError {
     #[error("the server's SCRAM message is invalid: {0}")]
     Invalid(&'static str),
     /// The server does not repeat the client's nonce, or adds nothing to it.
-    #[error("the server's SCRAM message belongs to another login")]
+    #[error("the server's SCRAM message belongs to another SASL exchange")]
     Nonce,
     /// Password, salt or number of iterations cannot be used.
     #[error(transparent)]
     Credential(#[from] CredentialError),
     /// The server refused the login.
-    #[error("the server refused the login: {0}")]
+    #[error("the server rejected the authentication: {0}")]
     Refused(String),
     /// The server does not know the credential of the user.
     #[error("the server could not prove that it knows this user; it may be an impostor")]

@@ -60,10 +60,10 @@ pub enum CredentialError {
     #[error("{0} iterations are not allowed; use {min} to {max}", min = Iterations::MIN.get(), max = Iterations::MAX.get())]
     Iterations(u32),
     /// The password is empty or too long.
-    #[error("a password has 1 to {MAX_PASSWORD_BYTES} bytes, not {0}")]
+    #[error("a password must have 1 to {MAX_PASSWORD_BYTES} bytes, not {0}")]
     Password(usize),
     /// The salt is empty or too long.
-    #[error("a salt has 1 to {MAX_SALT_BYTES} bytes, not {0}")]
+    #[error("a salt must have 1 to {MAX_SALT_BYTES} bytes, not {0}")]
     Salt(usize),
     /// The salted password has another length than the hash of the mechanism.
     #[error("the salted password for {mechanism} has {expected} bytes, not {len}")]

@@ -68,7 +68,7 @@ impl ScramServer {
                 Err(failure) => Step::Failed(failure),
             },
             State::Final(exchange) => self.last(*exchange, message).unwrap_or_else(Step::Failed),
-            State::Ended => Step::Failed(self.invalid("the login has ended")),
+            State::Ended => Step::Failed(self.invalid("the SASL exchange has already finished")),
         }
     }
 
@@ -103,7 +103,7 @@ impl ScramServer {
         // librdkafka before 2.6.1 puts its own nonce before it once more.
         let repeated = last.nonce.strip_prefix(&*exchange.client_nonce);
         if last.nonce != exchange.nonce && repeated != Some(&*exchange.nonce) {
-            return Err(self.invalid("its nonce is not the one of this login"));
+            return Err(self.invalid("its nonce does not match this SASL exchange"));
         }
         let (bare, server_first) = (&exchange.client_first_bare, &exchange.server_first);
         let auth = auth_message(bare, server_first, last.without_proof);

@@ -51,7 +51,7 @@ fn no_timeouts(site: &Site) -> Result<()> {
     let failed: u64 = status.nodes.iter().map(NodeStatus::failed_requests).sum();
     let log = site.cluster.log(0)?;
     ensure!(
-        failed == 0 && !log.contains("no answer for"),
+        failed == 0 && !log.contains("no response for"),
         "requests have timed out: {status:?}"
     );
     Ok(())

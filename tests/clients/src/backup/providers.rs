@@ -21,7 +21,12 @@ pub fn run(bench: &Bench<'_>) -> Result<()> {
 
     // fake-gcs-server takes writes of the XML interface only with signed URLs, so the check ends at its first write.
     let fake = Store::fake_gcs_server(bench)?;
-    refused(bench, &fake, &fake.options(), "the store answers 400")?;
+    refused(
+        bench,
+        &fake,
+        &fake.options(),
+        "the object store returned 400",
+    )?;
 
     let store = Store::gofakes3(bench)?;
     let proxy = Proxy::start(store.address)?;

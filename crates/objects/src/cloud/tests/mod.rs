@@ -100,7 +100,10 @@ async fn a_page_of_a_proxy_is_no_empty_list() {
     for url in URLS {
         let bucket = bucket(url, &server);
         let error = bucket.store.list("a").await.unwrap_err();
-        assert!(error.detail.contains("no list"), "{error}");
+        assert!(
+            error.detail.contains("not a valid object listing"),
+            "{error}"
+        );
         bucket.store.folders("").await.unwrap_err();
     }
 }
@@ -384,7 +387,7 @@ async fn requests_without_progress_end() {
         store.delete("a").map(Result::unwrap_err),
     );
     for error in <[_; 5]>::from(errors) {
-        assert!(error.detail.contains("no answer for 2 s"), "{error}");
+        assert!(error.detail.contains("no response for 2 s"), "{error}");
     }
 }
 
