@@ -17,17 +17,17 @@ pub struct Difference {
 /// All known differences.
 pub const DIFFERENCES: &[Difference] = &[
     Difference {
-        why: "In Kafka, a user with CLUSTER_ACTION may do what only nodes may do here. Such an ACL is stored here, and grants nothing.",
+        why: "Kafka lets users with CLUSTER_ACTION send inter-broker requests. dlog stores such an ACL, but it grants nothing.",
         explains: |case, came| {
             case.user.is_node_in_kafka() && came == Outcome::allowed().to_string()
         },
     },
     Difference {
-        why: "A refused DescribeUserScramCredentials of Kafka repeats the error for each user. Without users, it has no answer.",
+        why: "When Kafka denies DescribeUserScramCredentials, it repeats the error for each user, and does not respond if the request lists no users.",
         explains: |case, _| case.row.api == ApiKey::DescribeUserScramCredentials,
     },
     Difference {
-        why: "A refused AlterShareGroupOffsets of Kafka contains the id of the topic, if it exists.",
+        why: "When Kafka denies AlterShareGroupOffsets, its response reveals the id of an existing topic.",
         explains: |case, came| case.row.api == ApiKey::AlterShareGroupOffsets && came == DIFFERS,
     },
 ];

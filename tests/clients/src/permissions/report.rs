@@ -14,21 +14,17 @@ const DOCUMENT: &str = "docs/PERMISSIONS.md";
 const INTRODUCTION: &str = "\
 # Permissions
 
-The rights that a client needs on a cluster with access control. An ACL allows or denies a user an operation on a resource: a topic, a
-group, a transactional id, or the cluster.
+This page lists the [ACLs](SECURITY.md) that each request requires.
 
-- A producer needs WRITE on its topics. A consumer needs READ on its topics and on its group.
-- READ, WRITE, DELETE and ALTER include DESCRIBE of the same resource. ALTER_CONFIGS includes DESCRIBE_CONFIGS. ALL includes everything.
-- An ACL that denies wins over each one that allows. What no ACL allows is forbidden. Super users need no ACL.
-- A client learns nothing about what it may not use: a forbidden name has the same answer, whether it exists or not.
-- `dlog cluster status` and the other reports of `dlog cluster` need DESCRIBE on the cluster; its changes need ALTER.
-- `dlog mirror status` needs DESCRIBE on the cluster, and shows the topics with DESCRIBE. Its other commands need ALTER on the cluster.
-  A cut-over also needs DESCRIBE on its topics.
-- `dlog remote status` and the sizes of a tiered topic need DESCRIBE on the cluster. `dlog remote repair` and `forget` need ALTER on the cluster.
-- `dlog group why` needs DESCRIBE on the group, covers the topics with DESCRIBE, and samples keys only with READ.
-- The settings of a group for [dead letters](QUEUES.md#dead-letters) also need WRITE on the topic of the letters.
-- Metrics and `/cluster/safe-to-stop` need DESCRIBE on the cluster; `/health` needs no login. [The console](CONSOLE.md#rest-api) has a table
-  of its own. A gRPC client needs the rights of the requests that its call sends.
+- READ, WRITE, DELETE and ALTER imply DESCRIBE. ALTER_CONFIGS implies DESCRIBE_CONFIGS. ALL implies every operation.
+- A denied request gets the same response whether or not the resource exists.
+- `dlog cluster`, `dlog mirror`, `dlog remote` and `dlog backup` require DESCRIBE on the cluster for reports, and ALTER
+  for changes. `dlog topic restore` also requires ALTER on the cluster. A mirror's status and cut-over require DESCRIBE
+  on its topics.
+- `dlog group why` requires DESCRIBE on the group and its topics, and READ to sample keys.
+- Configuring a [dead-letter topic](QUEUES.md) requires WRITE on that topic.
+- Metrics, tiered storage sizes and `/cluster/safe-to-stop` require DESCRIBE on the cluster.
+- A gRPC call requires the permissions of the Kafka requests that it sends.
 ";
 
 /// A case with another result than the table says.
@@ -126,8 +122,9 @@ fn text() -> String {
             None => actions.push((row.action, vec![row])),
         }
     }
-    let mut text =
-        format!("{INTRODUCTION}\n| to | with | a client needs | or gets |\n|---|---|---|---|\n");
+    let mut text = format!(
+        "{INTRODUCTION}\n| Action | API | Required permissions | Result if denied |\n|---|---|---|---|\n"
+    );
     for (action, rows) in actions {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{}", line(action, &rows));
@@ -159,7 +156,7 @@ fn line(action: &str, rows: &[&Row]) -> String {
     }
     let (mut rights, mut errors): (Vec<String>, Vec<String>) = needs.into_iter().unzip();
     if rights.is_empty() {
-        rights.push("no right".to_owned());
+        rights.push("none".to_owned());
     }
     errors.dedup();
     let [apis, rights, errors] = [apis.join(", "), rights.join("<br>"), errors.join("<br>")];
@@ -175,7 +172,7 @@ fn right(need: &Need) -> String {
 fn error(need: &Need) -> String {
     match need.denied {
         Denied::Error(_) => format!("`{}`", need.resource.error_name()),
-        Denied::LeftOut(resource) => format!("an answer without the {resource}"),
+        Denied::LeftOut(resource) => format!("{resource} omitted"),
         Denied::Closed => "a closed connection".to_owned(),
     }
 }

@@ -43,16 +43,24 @@ const LITERAL: i8 = 3;
 const ALLOW: i8 = 3;
 
 pub(super) static ROWS: &[Row] = &[
-    Row::new(ApiKey::ApiVersions, "connect and log in", &[], |_, _| {
-        api_versions_request().into()
-    }),
-    Row::new(ApiKey::SaslHandshake, "connect and log in", &[], |_, _| {
-        let request = SaslHandshakeRequest::default();
-        request.with_mechanism(text("PLAIN")).into()
-    }),
+    Row::new(
+        ApiKey::ApiVersions,
+        "connect and authenticate",
+        &[],
+        |_, _| api_versions_request().into(),
+    ),
+    Row::new(
+        ApiKey::SaslHandshake,
+        "connect and authenticate",
+        &[],
+        |_, _| {
+            let request = SaslHandshakeRequest::default();
+            request.with_mechanism(text("PLAIN")).into()
+        },
+    ),
     Row::new(
         ApiKey::SaslAuthenticate,
-        "connect and log in",
+        "connect and authenticate",
         &[],
         |_, _| SaslAuthenticateRequest::default().into(),
     ),
@@ -61,21 +69,21 @@ pub(super) static ROWS: &[Row] = &[
     }),
     Row::new(
         ApiKey::DescribeLogDirs,
-        "list data folders and the sizes of partitions",
+        "list log directories",
         &[Need::to_see(Topic, &[Right(Describe, Cluster)])],
         |_, _| DescribeLogDirsRequest::default().with_topics(None).into(),
     )
     .until(2),
     Row::new(
         ApiKey::DescribeLogDirs,
-        "list data folders and the sizes of partitions",
+        "list log directories",
         DESCRIBE,
         |_, _| DescribeLogDirsRequest::default().with_topics(None).into(),
     )
     .since(3),
     Row::new(
         ApiKey::AlterReplicaLogDirs,
-        "move a partition to another data folder",
+        "move a partition to another log directory",
         &[Need::at(
             &["results.partitions.error_code"],
             &[Right(Alter, Cluster)],
@@ -95,7 +103,7 @@ pub(super) static ROWS: &[Row] = &[
     ),
     Row::new(
         ApiKey::ListPartitionReassignments,
-        "list partitions that move to other nodes",
+        "list reassignments",
         DESCRIBE,
         |_, _| {
             let request = ListPartitionReassignmentsRequest::default();
@@ -104,7 +112,7 @@ pub(super) static ROWS: &[Row] = &[
     ),
     Row::new(
         ApiKey::AlterPartitionReassignments,
-        "move partitions to other nodes",
+        "reassign partitions",
         &[Need::at(
             &["error_code", "responses.partitions.error_code"],
             &[Right(Alter, Cluster)],
@@ -136,7 +144,7 @@ pub(super) static ROWS: &[Row] = &[
     .since(1),
     Row::new(
         ApiKey::DescribeQuorum,
-        "describe the quorum of controllers",
+        "describe the controller quorum",
         DESCRIBE,
         |_, _| {
             let topic = TopicData::default()
@@ -148,7 +156,7 @@ pub(super) static ROWS: &[Row] = &[
     ),
     Row::new(
         ApiKey::UpdateFeatures,
-        "change the levels of features",
+        "change feature levels",
         ALTER,
         |version, _| {
             let unknown = FeatureUpdateKey::default()

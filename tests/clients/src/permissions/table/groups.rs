@@ -77,7 +77,7 @@ pub(super) static ROWS: &[Row] = &[
     .since(6),
     Row::new(
         ApiKey::JoinGroup,
-        "be a member of a group",
+        "join a group",
         &[Need::at(TOP, &[Right(Read, Group)])],
         |_, names| {
             let protocol = JoinGroupRequestProtocol::default().with_name(text("range"));
@@ -93,7 +93,7 @@ pub(super) static ROWS: &[Row] = &[
     ),
     Row::new(
         ApiKey::SyncGroup,
-        "be a member of a group",
+        "join a group",
         &[Need::at(TOP, &[Right(Read, Group)])],
         |version, names| {
             let with_protocol = |text| (version >= 5).then_some(text);
@@ -107,7 +107,7 @@ pub(super) static ROWS: &[Row] = &[
     ),
     Row::new(
         ApiKey::Heartbeat,
-        "be a member of a group",
+        "join a group",
         &[Need::at(TOP, &[Right(Read, Group)])],
         |_, names| {
             HeartbeatRequest::default()
@@ -118,7 +118,7 @@ pub(super) static ROWS: &[Row] = &[
     ),
     Row::new(
         ApiKey::LeaveGroup,
-        "be a member of a group",
+        "join a group",
         &[Need::at(TOP, &[Right(Read, Group)])],
         |version, names| {
             let request = LeaveGroupRequest::default().with_group_id(names.group());
@@ -131,7 +131,7 @@ pub(super) static ROWS: &[Row] = &[
     ),
     Row::new(
         ApiKey::ConsumerGroupHeartbeat,
-        "be a member of a group (`group.protocol=consumer`)",
+        "join a group (`group.protocol=consumer`)",
         &[
             Need::at(TOP, &[Right(Read, Group)]),
             Need::at(TOP, &[Right(Describe, Topic)]),
@@ -140,14 +140,14 @@ pub(super) static ROWS: &[Row] = &[
     ),
     Row::new(
         ApiKey::ConsumerGroupHeartbeat,
-        "be a member of a group (`group.protocol=streams`); missing internal topics also need CREATE, as in CreateTopics",
+        "join a group (`group.protocol=streams`); missing internal topics also need CREATE, as in CreateTopics",
         &[Need::at(TOP, &[Right(Read, Group)]), Need::at(TOP, &[Right(Describe, Topic)])],
         stranger_heartbeat,
     )
     .standing_for(HEARTBEAT, "StreamsGroupHeartbeat"),
     Row::new(
         ApiKey::ConsumerGroupHeartbeat,
-        "learn that descriptions of topologies are not stored",
+        "store a topology description (unsupported)",
         &[Need::at(TOP, &[Right(Read, Group)])],
         stranger_heartbeat,
     )

@@ -12,8 +12,8 @@ use crate::users::Operation::Alter;
 
 const ALTER: &[Need] = &[Need::at(&["error_code"], &[Right(Alter, Cluster)])];
 
-const VOTERS: &str = "learn that the voters of the quorum cannot be chosen";
-const TOKENS: &str = "learn that delegation tokens are disabled";
+const VOTERS: &str = "change voters (unsupported)";
+const TOKENS: &str = "use delegation tokens (unsupported)";
 
 pub(super) static ROWS: &[Row] = &[
     Row::new(ApiKey::AddRaftVoter, VOTERS, ALTER, |_, _| {

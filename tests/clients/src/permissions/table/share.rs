@@ -35,7 +35,7 @@ const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 pub(super) static ROWS: &[Row] = &[
     Row::new(
         ApiKey::ShareGroupHeartbeat,
-        "be a member of a share group",
+        "join a share group",
         &[
             Need::at(TOP, &[Right(Read, Group)]),
             Need::at(TOP, &[Right(Describe, Topic)]),
@@ -51,7 +51,7 @@ pub(super) static ROWS: &[Row] = &[
     ),
     Row::new(
         ApiKey::ShareFetch,
-        "read records as a member of a share group",
+        "read records in a share group",
         &[
             Need::at(TOP, &[Right(Read, Group)]),
             Need::at(OF_PARTITIONS, &[Right(Read, Topic)]),
@@ -60,7 +60,7 @@ pub(super) static ROWS: &[Row] = &[
     ),
     Row::new(
         ApiKey::ShareAcknowledge,
-        "acknowledge records as a member of a share group",
+        "acknowledge records in a share group",
         &[
             Need::at(TOP, &[Right(Read, Group)]),
             Need::at(OF_PARTITIONS, &[Right(Read, Topic)]),
