@@ -2,7 +2,7 @@
 #
 #     docker build -t distributedlog -f deploy/Dockerfile --build-arg SOURCE_COMMIT="$(git rev-parse HEAD)" .
 #
-# From an unpacked release archive, with the program that is in it:
+# From an unpacked release archive, with the binary that it contains:
 #
 #     docker build -t distributedlog -f deploy/Dockerfile --build-arg PROGRAM=archive .
 #
@@ -43,7 +43,7 @@ CMD ["/opt/dlog/start"]
 # The image for production is the last stage, and so the default.
 FROM debian:bookworm-slim
 COPY --from=program /dlog /usr/local/bin/dlog
-# A new volume gets the owner of the folder that it covers. The rest of the file system is never written to.
+# A new volume gets the owner of the directory that it is mounted on. The rest of the file system is never written to.
 RUN install --directory --owner=1000 --group=1000 /var/lib/dlog
 USER 1000:1000
 ENV DLOG_DATA_DIR=/var/lib/dlog DLOG_KAFKA=0.0.0.0:9092 DLOG_HTTP=0.0.0.0:9644

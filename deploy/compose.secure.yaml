@@ -1,9 +1,9 @@
-# Three brokers with TLS, logins and ACLs, from a clone or an unpacked release archive:
+# Three brokers with TLS, authentication and ACLs, from a clone or an unpacked release archive:
 #
 #     docker compose -f deploy/compose.secure.yaml up --detach --wait
 #     docker compose -f deploy/compose.secure.yaml exec node-1 dlog cluster status
 #
-# The ports are those of compose.yaml, so only one of the two runs at a time. docs/DEPLOYMENT.md shows how clients log in.
+# The ports are those of compose.yaml, so only one of the two runs at a time. docs/DEPLOYMENT.md shows how to connect.
 name: dlog-secure
 
 x-image: &image
@@ -40,8 +40,8 @@ x-settings: &settings
   DLOG_COMMAND_CONFIG: /etc/dlog/client.properties
 
 services:
-  # Creates the authority, the certificates and the password at the first start, and gives each node its files. Only this service
-  # sees the key of the authority.
+  # Creates the CA, the certificates and the password at the first start, and gives each node its files. Only this service
+  # sees the CA key.
   secrets:
     <<: *image
     user: root

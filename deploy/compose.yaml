@@ -8,8 +8,8 @@
 # The console is at http://localhost:9644, and on the other nodes at :9645 and :9646.
 # Prometheus is at http://localhost:9090, Grafana at http://localhost:3000.
 #
-# Nothing has a password, so the ports are open on this machine only. BROKER_HOST=192.0.2.7, an address of this machine, opens
-# them there instead, and tells clients to connect to it.
+# There is no authentication, so the ports are published on loopback only. Set BROKER_HOST to an address of this host to publish
+# and advertise them on that address instead.
 name: dlog
 
 x-broker: &broker
@@ -19,16 +19,16 @@ x-broker: &broker
     dockerfile: deploy/Dockerfile
     args:
       PROGRAM: ${BROKER_PROGRAM:-clone}
-  # A broker that cannot write its metadata any more ends, to be started again.
+  # A broker that cannot write its metadata exits, and must be restarted.
   restart: unless-stopped
-  # It answers what is under way for 30 s at most, then closes its logs.
+  # A stopping broker completes in-flight requests for up to 30 s, and then closes its logs.
   stop_grace_period: 45s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
 x-settings: &settings
-  # A client goes on with the addresses that the listener names to which it connected: containers use INSIDE, the host uses
+  # Clients get the advertised addresses of the listener that they bootstrap from. Containers use INSIDE, and the host uses
   # HOST, whose port is published.
   DLOG_KAFKA: INSIDE://0.0.0.0:9092,HOST://0.0.0.0:19092
   DLOG_PEER: 0.0.0.0:9093
@@ -92,7 +92,7 @@ services:
     restart: unless-stopped
     ports: ["${BROKER_HOST:-127.0.0.1}:3000:3000"]
     environment:
-      # Whoever reaches the port may look; changes need the password of admin.
+      # Anonymous users can view dashboards. Changes require the admin password.
       GF_AUTH_ANONYMOUS_ENABLED: "true"
     volumes:
       - ./grafana/provisioning:/etc/grafana/provisioning:ro

@@ -1,6 +1,7 @@
-# docs/KUBERNETES.md has examples.
+# docs/KUBERNETES.md contains examples. Values marked as previews have not been tested against their real counterpart.
 
-# Number of nodes, at most 200. A change adds nodes and spreads the replicas, or moves the replicas away and removes nodes.
+# Number of nodes, at most 200. Scaling up rebalances the replicas. Scaling down decommissions nodes and deletes their claims.
+# Claims of nodes that you removed yourself are kept. A pod cannot join with such a claim, so delete it before you scale up.
 replicaCount: 3
 
 image:
@@ -15,7 +16,7 @@ nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# Settings of the server, by their names in docs/SETTINGS.md. A change restarts the pods, one after the other.
+# Settings of the server, by their names in docs/SETTINGS.md. A change causes a rolling restart.
 # Put "off" in quotes: YAML reads it as false.
 config: {}
 #  num.partitions: 6
@@ -35,32 +36,35 @@ resources:
     memory: 2Gi
 
 security:
-  # TLS, logins and ACLs. false gives an open cluster for development. Choose it at the installation.
+  # TLS, authentication and ACLs. Set it to false for an unsecured development cluster. It cannot change after the installation.
   enabled: true
 
-# The administrator. The cluster takes the password once, at its first start.
+# The administrator. The cluster reads the password only at its first start. To change it later, run
+# `dlog user passwd admin` in a pod, and then update the secret or auth.password. Commands in pods cannot authenticate until the
+# new secret reaches them, after about a minute.
 auth:
   # It cannot change later, and must equal the name in existingSecret.
   username: admin
   # Without a password or a secret, the chart generates a password.
   password: ""
-  # A secret with the keys username and password.
+  # A secret with the keys username and password. A trailing line break counts as part of the password.
   existingSecret: ""
 
-# Logins with an OpenID Connect provider.
+# Single sign-on with an OpenID Connect provider; see docs/SINGLE_SIGN_ON.md. Providers other than Keycloak are a preview.
+# Configure console, tokens or both. Entries in config take precedence.
 oidc:
   issuer: ""
-  # The claims with the user (default: sub) and with its groups, and a text before each user's name.
+  # The claims that contain the user name (default: sub) and the groups, and a prefix for each user name.
   userClaim: ""
   groupsClaim: ""
   userPrefix: sso-
-  # Groups whose members have all rights.
+  # Groups whose members are super users.
   adminGroups: []
-  # A secret whose key ca.crt is the authority of the provider, if that is no public one.
+  # A secret whose key ca.crt is the provider's CA certificate, if it uses a private CA.
   caSecret: ""
   # Sign-on for the console. It opens the console to all browsers that reach it.
   console:
-    # The address at which browsers open the console.
+    # The address at which browsers open the console. Route it to the service's http port with an ingress that uses HTTPS to the pods.
     url: ""
     clientId: ""
     # A secret with the key clientSecret.
@@ -68,30 +72,34 @@ oidc:
     # Default: profile and email.
     scopes: []
     recheckSeconds: 300
-  # Tokens of Kafka clients, of the other ports, and of `dlog login`.
+  # Token authentication for Kafka clients, the gRPC and HTTP ports, and `dlog login`.
   tokens:
     # The provider's jwks_uri.
     jwksUrl: ""
     audiences: []
 
-# The certificate of the nodes. By default the chart creates an authority that issues it.
+# The certificate of the nodes. By default the chart creates a CA that issues it.
 tls:
   # More host names and addresses for the certificate.
   extraHosts: []
-  # A secret with the keys tls.crt, tls.key and ca.crt.
+  # A secret with the keys tls.crt, tls.key and ca.crt. The certificate must allow server and client authentication. For a
+  # release named dlog, it must include these names: *.dlog-headless.NAMESPACE.svc.cluster.local, the same name without "*.",
+  # dlog.NAMESPACE.svc, every other host that clients use, localhost (for the console), and node.dlog.internal.
   existingSecret: ""
   certManager:
-    # An issuer of cert-manager, such as {name: my-authority, kind: ClusterIssuer}.
+    # Preview. A cert-manager issuer, such as {name: my-ca, kind: ClusterIssuer}. It must fill in ca.crt, which is then in the
+    # secret dlog-tls-issued. Changing the CA after the installation requires a CA rotation with existingSecret.
     issuerRef: {}
 
 # One service for each node, for clients outside Kubernetes.
 externalAccess:
   enabled: false
-  # NodePort or LoadBalancer.
+  # NodePort or LoadBalancer (preview).
   type: NodePort
-  # The host that clients are told. {index} is the number of the pod, and {nodeIP} the address of its machine.
+  # The advertised host. {index} is the pod's ordinal, and {nodeIP} is the address of its machine. If machines are replaced often,
+  # use one name that resolves to any of them. Load balancers need a name for each pod, such as dlog-{index}.example.com.
   host: "{nodeIP}"
-  # Pod 0 gets this NodePort, pod 1 the next one, and so on. A LoadBalancer has the port 9094.
+  # Pod 0 gets this NodePort, pod 1 the next one, and so on. A LoadBalancer uses port 9094.
   firstNodePort: 31090
   # Annotations of the services; {index} works here too.
   annotations: {}
@@ -99,21 +107,27 @@ externalAccess:
   # The controller of the load balancers, such as service.k8s.aws/nlb. Kubernetes cannot change it in an existing service.
   loadBalancerClass: ""
 
-# Copies and backups in object storage.
+# Object storage for backups and tiered storage. Amazon S3, Google Cloud Storage and Azure are previews.
 objectStorage:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX.
   url: ""
   # endpoint, region, account, encryption, kms_key and virtual_hosted, as in dlog.remote.options.
   options: {}
-  # A secret whose key credentials is the file with the keys.
+  # A secret whose key credentials is the credentials file. It can change without a restart.
   existingSecret: ""
-  # Use the identity of the pod in its cloud in place of keys.
+  # Preview. Use the pod's cloud identity instead of keys:
+  # - IRSA on EKS: annotate the service account with eks.amazonaws.com/role-arn.
+  # - EKS Pod Identity: associate the role with the service account.
+  # - AKS: annotate the service account with azure.workload.identity/client-id, set the pod label
+  #   azure.workload.identity/use: "true", and set options.account.
+  # - GKE: optionally annotate the service account with iam.gke.io/gcp-service-account. Credentials files of the type
+  #   external_account are not supported.
   podIdentity: false
 
 # Recover the cluster from objectStorage.url, if no pod has data.
 recovery:
   enabled: false
-  # The id of the lost cluster, if the store has several.
+  # The id of the lost cluster, if the bucket contains several.
   cluster: ""
   # The name of a backup. Default: the newest state.
   backup: ""
@@ -123,7 +137,8 @@ recovery:
   acceptDataLoss: false
 
 rollout:
-  # Restart the pods even if `dlog cluster safe-to-stop` objects.
+  # Restart the pods even if `dlog cluster safe-to-stop` fails. Clusters of one or two nodes are never checked. For a rollback,
+  # use `helm rollback --no-hooks` instead, and only to a revision with the same replicaCount.
   force: false
 
 # Make the zone of each pod's machine its rack. This adds a cluster role that may get nodes.
@@ -131,7 +146,8 @@ rackAwareness:
   enabled: false
   topologyKey: topology.kubernetes.io/zone
 
-# The first two need the Prometheus operator, and the last one Grafana's sidecar.
+# Preview. serviceMonitor and prometheusRule require the Prometheus operator, and dashboards requires Grafana's sidecar.
+# The ServiceMonitor authenticates as the user prometheus. Alerts and dashboards expect one dlog cluster per Prometheus.
 metrics:
   serviceMonitor:
     enabled: false
@@ -146,7 +162,7 @@ metrics:
       grafana_dashboard: "1"
 
 networkPolicy:
-  # Only the nodes may connect to their peer port.
+  # Preview. Only the nodes may connect to their peer port.
   enabled: true
 podDisruptionBudget:
   enabled: true
@@ -157,6 +173,7 @@ serviceAccount:
   annotations: {}
 
 # The pods of the jobs and of `helm test`. They have the security contexts, nodeSelector, nodeAffinity, tolerations and priority of the nodes.
+# Disable sidecar injection for them, because a sidecar can keep a job from finishing.
 hooks:
   # Default: requests of 10m and 32Mi, and limits of 250m and 256Mi.
   resources: {}
@@ -164,7 +181,7 @@ hooks:
   podLabels: {}
 
 openShift:
-  # Leave runAsUser, runAsGroup and fsGroup out of all pods, so that OpenShift assigns them.
+  # Preview. Leave runAsUser, runAsGroup and fsGroup out of all pods, so that OpenShift assigns them.
   enabled: false
 
 # These two values apply only to the pods of the nodes.

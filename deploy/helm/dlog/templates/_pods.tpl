@@ -121,7 +121,7 @@ checksum/config: {{ print (include "dlog.toml" .) (.Files.Get "files/start.sh") 
 {{ include "dlog.podBasics" . }}
 serviceAccountName: {{ include "dlog.serviceAccount" . | quote }}
 automountServiceAccountToken: false
-# A node answers the requests under way for at most 30 s, and then closes its logs.
+# A node completes in-flight requests for at most 30 s, and then closes its logs.
 terminationGracePeriodSeconds: 45
 affinity:
   {{- with .Values.affinity }}
@@ -194,7 +194,7 @@ containers:
       {{- if $external.enabled }}
       - {name: external, containerPort: 9094}
       {{- end }}
-    # The port answers while logs recover. Only the plan of a recovery from a store comes before it, and gets an hour.
+    # The port responds while logs recover. Only the plan of a recovery from a store comes before it, and gets an hour.
     startupProbe:
       httpGet: {path: /health/live, port: http, scheme: {{ $scheme }}}
       periodSeconds: 1
@@ -205,7 +205,7 @@ containers:
       periodSeconds: 10
       timeoutSeconds: 5
       failureThreshold: 6
-    # A slow pod leaves the first address of clients, and uses up the disruption budget. Its own name still reaches it.
+    # A slow pod leaves the bootstrap service, and uses up the disruption budget. Its own name still reaches it.
     readinessProbe:
       httpGet: {path: "/health/in-sync?slow=fail", port: http, scheme: {{ $scheme }}}
       periodSeconds: 2

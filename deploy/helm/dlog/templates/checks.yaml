@@ -12,15 +12,15 @@
 {{- $ofChart := list "kafka" "http" "registry" "peer" "join" "node.id" "data.dir" "tls.dir" "peer.security" "peer.tls.dir" "peer.tls.name" "dlog.admin.file" "listener.security.protocol.map" }}
 {{- range $name, $value := $settings }}
 {{- if hasKey $elsewhere $name }}
-{{- fail (printf "config: use the value %s in place of the setting %s" (get $elsewhere $name) $name) }}
+{{- fail (printf "config: use the value %s instead of the setting %s" (get $elsewhere $name) $name) }}
 {{- else if has $name $ofChart }}
 {{- fail (printf "config: the chart sets %s itself" $name) }}
 {{- else if not (has $name $known) }}
-{{- fail (printf "config: %s is no setting that has an effect; docs/SETTINGS.md lists them" $name) }}
+{{- fail (printf "config: %s is unknown or has no effect; see docs/SETTINGS.md" $name) }}
 {{- else if and (kindIs "float64" $value) (ge $value 9007199254740992.0) }}
 {{- fail (printf "config: Helm rounds the large number of %s: put it in quotes" $name) }}
 {{- else if and $v.security.enabled (eq $name "sasl.enabled.mechanisms") (not (contains "SCRAM-SHA-512" (toString $value | upper))) }}
-{{- fail "config: sasl.enabled.mechanisms needs SCRAM-SHA-512, with which the administrator logs in" }}
+{{- fail "config: sasl.enabled.mechanisms needs SCRAM-SHA-512, with which the administrator authenticates" }}
 {{- end }}
 {{- end }}
 {{- range $name := list "checksum/pod" "checksum/config" "dlog/client.properties" }}

@@ -1,6 +1,6 @@
 {{- $external := .Values.externalAccess }}
 {{- $grpc := include "dlog.grpcPort" . -}}
-# The first address of clients.
+# The bootstrap address for clients.
 apiVersion: v1
 kind: Service
 metadata: {{- include "dlog.metadata" (list . "") | nindent 2 }}

@@ -50,7 +50,7 @@ dlog kubernetes secrets
 {{- end }}
 {{- end }}
 {{- end }}
-# The service leads only to ready pods. A pod with the volume of a lost cluster accepts connections, and never answers.
+# The service leads only to ready pods. A pod with the volume of a lost cluster accepts connections, and never responds.
 exec dlog kubernetes prepare {{ $name }} --bootstrap {{ include "dlog.serviceHost" . }}:9092 \
   --replicas {{ int .Values.replicaCount }} --checksum {{ include "dlog.nodeChecksum" . }}
 {{- if .Values.rollout.force }} --force{{ end }}
