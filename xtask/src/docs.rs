@@ -1,11 +1,15 @@
 //! `cargo xtask docs`: updates the parts of the documents that are generated from the code.
 //!
-//! The table of APIs in `docs/KAFKA_COMPATIBILITY.md` comes from the broker's own table, and the program prints
-//! `docs/SETTINGS.md` and the settings that the chart accepts. The handlers of the REST API give `openapi.json`, and that gives the types of the page.
-//! The files in `proto` give `crates/grpc/generated`.
+//! Blocks between markers contain the API versions, metrics, log events and example programs. The binary prints `docs/SETTINGS.md` and
+//! the settings that the chart accepts. `openapi.json` and the console's types are generated from the REST handlers, and
+//! `crates/grpc/generated` from `proto`.
 //!
-//! Every direct dependency must have its line in `docs/dependencies.md`. Links to files must not be broken.
-//! Links must lead from the README to each page, and the pages that code and alerts name must exist.
+//! The lint also checks links, terms, the length of the manual, and that `docs/dependencies.md` lists every direct dependency.
+
+mod links;
+mod reference;
+mod terms;
+mod user_text;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -15,26 +19,52 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use cargo_metadata::MetadataCommand;
+use clap::Args;
 use dlog_test_clients::permissions::Served;
 use dlog_test_clients::process::must;
 use dlog_test_clients::server;
 use dlog_test_clients::steps::cargo;
 use serde::Deserialize;
 
-const BEGIN: &str = "<!-- apis:begin -->";
-const END: &str = "<!-- apis:end -->";
+/// The README, the changelog and `docs` together must have fewer words than this, as `wc -w` counts them.
+const WORD_LIMIT: usize = 70_000;
+
+/// Options of `cargo xtask docs`.
+#[derive(Clone, Debug, Args)]
+pub struct DocsOptions {
+    /// Update only the blocks that need no build of the server, and then check the manual.
+    #[arg(long)]
+    pages: bool,
+}
+
+/// Generated text that belongs between `<!-- NAME:begin -->` and `<!-- NAME:end -->` in a page.
+struct Block {
+    page: PathBuf,
+    name: String,
+    /// Ends with a line break.
+    text: String,
+}
+
+impl Block {
+    /// The text of the page with this block updated.
+    fn updated_page(&self) -> Result<String> {
+        let [begin, end] = ["begin", "end"].map(|edge| format!("<!-- {}:{edge} -->", self.name));
+        replace_between(&read(&self.page)?, &begin, &end, &self.text)
+            .with_context(|| format!("cannot update {}", self.page.display()))
+    }
+}
 
 /// Writes the generated parts.
 ///
 /// # Errors
 /// When a file cannot be read or written, or does not have the expected form.
-pub fn write(root: &Path) -> Result<()> {
-    for (path, _, wanted) in [
-        compatibility(root)?,
-        clients(root)?,
-        conditional_append(root)?,
-    ] {
-        fs::write(&path, wanted).with_context(|| format!("cannot write {}", path.display()))?;
+pub fn write(root: &Path, options: &DocsOptions) -> Result<()> {
+    for block in blocks(root)? {
+        fs::write(&block.page, block.updated_page()?)
+            .with_context(|| format!("cannot write {}", block.page.display()))?;
+    }
+    if options.pages {
+        return check(root);
     }
     copy_into_chart(root)?;
     // Each of these tests writes its generated files if the variable is set, and otherwise compares them.
@@ -101,24 +131,18 @@ fn write_settings(root: &Path) -> Result<()> {
 /// When they are not.
 pub fn check(root: &Path) -> Result<()> {
     let mut findings = Vec::new();
-    for (path, found, wanted) in [
-        compatibility(root)?,
-        clients(root)?,
-        conditional_append(root)?,
-    ] {
-        if found != wanted {
+    for block in blocks(root)? {
+        if read(&block.page)? != block.updated_page()? {
             findings.push(format!(
                 "{} is not up to date: run cargo xtask docs",
-                path.display()
+                block.page.display()
             ));
         }
     }
     findings.extend(undocumented_dependencies(root)?);
-    findings.extend(dead_references(root)?);
-    findings.extend(unreachable_documents(root)?);
-    for document in documents(root)? {
-        findings.extend(dead_links(&document)?);
-    }
+    findings.extend(links::findings(root)?);
+    findings.extend(terms::findings(root)?);
+    findings.extend(excess_length(root)?);
     for finding in &findings {
         println!("  {finding}");
     }
@@ -129,10 +153,24 @@ pub fn check(root: &Path) -> Result<()> {
     }
 }
 
-/// The document with the table of APIs: its path, its text, and the text that it should have.
-fn compatibility(root: &Path) -> Result<(PathBuf, String, String)> {
-    let path = root.join("docs/KAFKA_COMPATIBILITY.md");
-    let text = read(&path)?;
+/// A finding if the manual has reached [`WORD_LIMIT`].
+fn excess_length(root: &Path) -> Result<Option<String>> {
+    let mut words = 0;
+    for document in documents(root)? {
+        words += read(&document)?.split_whitespace().count();
+    }
+    Ok((words >= WORD_LIMIT)
+        .then(|| format!("the manual contains {words} words, and must stay below {WORD_LIMIT}")))
+}
+
+fn blocks(root: &Path) -> Result<Vec<Block>> {
+    let mut blocks = reference::blocks(root)?;
+    blocks.push(api_versions(root)?);
+    blocks.extend(examples(root)?);
+    Ok(blocks)
+}
+
+fn api_versions(root: &Path) -> Result<Block> {
     let mut table = "| API | versions |\n|---|---|\n".to_owned();
     for (api, min, max) in served(root)? {
         if min == max {
@@ -141,51 +179,40 @@ fn compatibility(root: &Path) -> Result<(PathBuf, String, String)> {
             writeln!(table, "| {api} | {min}–{max} |")?;
         }
     }
-    let wanted = replace_between(&text, BEGIN, END, &table)?;
-    Ok((path, text, wanted))
+    Ok(Block {
+        page: root.join("docs/API_VERSIONS.md"),
+        name: "apis".to_owned(),
+        text: table,
+    })
 }
 
-fn clients(root: &Path) -> Result<(PathBuf, String, String)> {
-    let files = [
-        ("Orders.java", "java"),
-        ("orders.py", "python"),
-        ("orders.go", "go"),
-        ("orders.cjs", "js"),
-    ];
-    with_programs(root, "docs/CLIENTS.md", &files)
-}
-
-fn conditional_append(root: &Path) -> Result<(PathBuf, String, String)> {
-    let files = [("Tickets.java", "java"), ("tickets.py", "python")];
-    with_programs(root, "docs/CONDITIONAL_APPEND.md", &files)
-}
-
-/// A document with programs of `examples/clients`, each with its language, as [`compatibility`].
-fn with_programs(
-    root: &Path,
-    document: &str,
-    files: &[(&str, &str)],
-) -> Result<(PathBuf, String, String)> {
-    let path = root.join(document);
-    let text = read(&path)?;
-    let mut wanted = text.clone();
-    for (file, language) in files {
-        let code = read(&root.join("examples/clients").join(file))?;
-        let (begin, end) = (
-            format!("<!-- {file}:begin -->"),
-            format!("<!-- {file}:end -->"),
-        );
-        wanted = replace_between(
-            &wanted,
-            &begin,
-            &end,
-            &format!("```{language}\n{code}```\n"),
-        )?;
+/// The blocks whose name is a file of `examples/clients`.
+fn examples(root: &Path) -> Result<Vec<Block>> {
+    let mut blocks = Vec::new();
+    for page in documents(root)? {
+        let text = read(&page)?;
+        let names = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("<!-- ")?.strip_suffix(":begin -->"));
+        for name in names {
+            let language = match name.rsplit_once('.') {
+                Some((_, "py")) => "python",
+                Some((_, "cjs")) => "js",
+                Some((_, extension)) => extension,
+                None => continue,
+            };
+            let code = read(&root.join("examples/clients").join(name))?;
+            blocks.push(Block {
+                page: page.clone(),
+                name: name.to_owned(),
+                text: format!("```{language}\n{code}```\n"),
+            });
+        }
     }
-    Ok((path, text, wanted))
+    Ok(blocks)
 }
 
-/// The APIs that the server answers.
+/// The APIs that the server supports.
 ///
 /// # Errors
 /// When the file with the broker's table cannot be read, or has no rows.
@@ -250,135 +277,6 @@ fn documents(root: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Links to files that do not exist, or to source files without the name in the link text: `[`name`](file.rs)`.
-fn dead_links(document: &Path) -> Result<Vec<String>> {
-    let text = read(document)?;
-    let folder = document.parent().unwrap_or(document);
-    let mut dead = Vec::new();
-    for (name, target) in links(&text) {
-        let file = target.split('#').next().unwrap_or(target);
-        if file.contains("://") {
-            continue;
-        }
-        let path = if file.is_empty() {
-            document.to_owned()
-        } else {
-            folder.join(file)
-        };
-        let anchor = target.split_once('#').map(|(_, anchor)| anchor);
-        if !path.exists() {
-            dead.push(format!("{}: {target} does not exist", document.display()));
-        } else if let Some(anchor) = anchor
-            && !has_heading(&read(&path)?, anchor)
-        {
-            dead.push(format!("{}: {target} names no heading", document.display()));
-        } else if let Some(name) = identifier(name).filter(|_| file.ends_with(".rs"))
-            && !has_word(&read(&path)?, name)
-        {
-            dead.push(format!("{}: {file} has no {name}", document.display()));
-        }
-    }
-    Ok(dead)
-}
-
-/// The documents to which no chain of links leads from the README.
-fn unreachable_documents(root: &Path) -> Result<Vec<String>> {
-    let mut unvisited = BTreeSet::new();
-    for document in documents(root)? {
-        unvisited.insert(document.canonicalize()?);
-    }
-    let mut pending = vec![root.join("README.md").canonicalize()?];
-    while let Some(document) = pending.pop() {
-        if !unvisited.remove(&document) {
-            continue;
-        }
-        let text = read(&document)?;
-        for (_, target) in links(&text) {
-            let file = target.split('#').next().unwrap_or(target);
-            // `dead_links` reports the targets that do not exist.
-            pending.extend(document.with_file_name(file).canonicalize().ok());
-        }
-    }
-    Ok(unvisited
-        .iter()
-        .map(|path| format!("no links lead from the README to {}", path.display()))
-        .collect())
-}
-
-/// The pages and headings that messages, comments and alerts name, and that do not exist.
-fn dead_references(root: &Path) -> Result<Vec<String>> {
-    let (mut sources, mut dead) = (Vec::new(), Vec::new());
-    collect(&root.join("crates"), "rs", &mut sources)?;
-    collect(&root.join("deploy"), "yaml", &mut sources)?;
-    for source in sources {
-        let text = read(&source)?;
-        for target in references(&text) {
-            let (page, anchor) = target.split_once('#').unwrap_or((target, ""));
-            let exists = read(&root.join("docs").join(page))
-                .is_ok_and(|page| anchor.is_empty() || has_heading(&page, anchor));
-            if !exists {
-                dead.push(format!(
-                    "{}: docs/{target} does not exist",
-                    source.display()
-                ));
-            }
-        }
-    }
-    Ok(dead)
-}
-
-/// The pages that a source file names, relative to `docs`: `docs/PAGE.md`, `docs/PAGE.md#anchor` or `PAGE.md#anchor`.
-fn references(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !is_in_anchor(c) && !matches!(c, '.' | '/' | '#'))
-        .map(|word| word.trim_end_matches('.'))
-        .filter(|word| word.contains(".md#") || (word.ends_with(".md") && word.contains("docs/")))
-        .map(|word| word.split_once("docs/").map_or(word, |(_, page)| page))
-}
-
-fn is_in_anchor(c: char) -> bool {
-    c.is_alphanumeric() || c == '-' || c == '_'
-}
-
-/// Whether a document has a heading with this anchor, by the rule of GitHub.
-fn has_heading(text: &str, anchor: &str) -> bool {
-    let mut headings = text.lines().filter(|line| line.starts_with('#'));
-    headings.any(|line| {
-        let title = line
-            .trim_start_matches('#')
-            .trim()
-            .to_lowercase()
-            .replace(' ', "-");
-        title
-            .chars()
-            .filter(|c| is_in_anchor(*c))
-            .eq(anchor.chars())
-    })
-}
-
-/// The links of a document: text and target.
-fn links(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    let is_prose = |(at, _): &(usize, &str)| text[..*at].matches("```").count().is_multiple_of(2);
-    text.match_indices("](").filter(is_prose).map(|(at, _)| {
-        let name = text[..at].rsplit('[').next().unwrap_or_default();
-        let target = text[at + 2..].split(')').next().unwrap_or_default();
-        (name, target)
-    })
-}
-
-/// The text of a link, if it is the name of a function or type.
-fn identifier(name: &str) -> Option<&str> {
-    let name = name.strip_prefix('`')?.strip_suffix('`')?;
-    let is_one = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    is_one.then_some(name)
-}
-
-fn has_word(text: &str, word: &str) -> bool {
-    text.match_indices(word).any(|(at, found)| {
-        let is_part = |c: char| c.is_alphanumeric() || c == '_';
-        !text[at + found.len()..].starts_with(is_part) && !text[..at].ends_with(is_part)
-    })
-}
-
 pub fn collect(folder: &Path, extension: &str, found: &mut Vec<PathBuf>) -> Result<()> {
     let entries =
         fs::read_dir(folder).with_context(|| format!("cannot list {}", folder.display()))?;
@@ -410,18 +308,7 @@ mod tests {
         assert_eq!(served_apis(source), expected);
     }
 
-    #[test]
-    fn a_link_to_code_must_name_an_item_of_the_file() {
-        let text = "see [`must_roll`](../a.rs), [the map](b.md#c)";
-        let found: Vec<_> = links(text).collect();
-        assert_eq!(found, [("`must_roll`", "../a.rs"), ("the map", "b.md#c")]);
-        assert_eq!(identifier("`must_roll`"), Some("must_roll"));
-        assert_eq!(identifier("the map"), None);
-        assert_eq!(identifier("`crates/cli`"), None);
-        assert!(has_word("fn must_roll(", "must_roll") && !has_word("must_rolls", "must_roll"));
-    }
-
-    fn repository(files: &[(&str, &str)]) -> tempfile::TempDir {
+    pub fn repository(files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let path = root.path().join(name);
@@ -432,37 +319,16 @@ mod tests {
     }
 
     #[test]
-    fn links_must_lead_to_each_page() {
-        let root = repository(&[
-            ("README.md", "[map](docs/MAP.md#top), [dead](docs/GONE.md)"),
-            ("CHANGELOG.md", ""),
-            ("docs/MAP.md", "[a](design/a.md), [top](#top)"),
-            (
-                "docs/design/a.md",
-                "[map](../MAP.md), [new](../../CHANGELOG.md)",
-            ),
-            ("docs/design/b.md", "[itself](b.md)"),
-        ]);
-        let found = unreachable_documents(root.path()).unwrap();
-        assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].ends_with("docs/design/b.md"));
-    }
-
-    #[test]
-    fn code_and_alerts_must_name_existing_pages() {
-        let root = repository(&[
-            ("docs/design/a.md", "# Full disk"),
-            (
-                "crates/good.rs",
-                "README.md, `docs/design/a.md`, docs/design/a.md#full-disk.",
-            ),
-            ("crates/bad.rs", "See docs/GONE.md."),
-            ("deploy/alerts.yaml", "runbook: design/a.md#gone"),
-        ]);
-        let found = dead_references(root.path()).unwrap();
-        assert_eq!(found.len(), 2, "{found:?}");
-        assert!(found[0].ends_with("bad.rs: docs/GONE.md does not exist"));
-        assert!(found[1].ends_with("docs/design/a.md#gone does not exist"));
+    fn the_word_limit_applies_to_all_pages_together() {
+        let long = "word ".repeat(WORD_LIMIT - 2);
+        for (changelog, is_too_long) in [("", false), ("one", true)] {
+            let root = repository(&[
+                ("README.md", "one"),
+                ("CHANGELOG.md", changelog),
+                ("docs/design/a.md", &long),
+            ]);
+            assert_eq!(excess_length(root.path()).unwrap().is_some(), is_too_long);
+        }
     }
 
     #[test]

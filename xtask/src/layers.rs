@@ -7,14 +7,13 @@
 mod places;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::Path;
-use std::str::FromStr;
 
-use anyhow::{Context, Result, anyhow, bail};
-use proc_macro2::{Delimiter, TokenStream, TokenTree};
+use anyhow::{Context, Result, bail};
+use proc_macro2::{Delimiter, TokenTree};
 
 use crate::docs::{collect, read};
+use crate::tokens::{is_for_tests, is_word, item_length, tokens, word};
 
 const TABLE: &str = "| layer | modules |";
 const MAP: &str = "docs/ARCHITECTURE.md";
@@ -99,13 +98,6 @@ fn module_path(file: &str) -> Vec<String> {
         .collect()
 }
 
-fn tokens(file: &Path) -> Result<Vec<TokenTree>> {
-    let text = fs::read_to_string(file)?;
-    let stream = TokenStream::from_str(&text)
-        .map_err(|error| anyhow!("cannot read {}: {error}", file.display()))?;
-    Ok(stream.into_iter().collect())
-}
-
 /// Names that `lib.rs` exports from its modules, with their modules.
 fn exports(tokens: &[TokenTree]) -> BTreeMap<String, String> {
     let mut exports = BTreeMap::new();
@@ -186,39 +178,12 @@ fn path_heads(tokens: &[TokenTree]) -> Vec<(usize, String)> {
     }
 }
 
-/// Whether an item begins here that exists in tests only.
-fn is_for_tests(tokens: &[TokenTree]) -> bool {
-    let [TokenTree::Punct(hash), TokenTree::Group(attribute), ..] = tokens else {
-        return false;
-    };
-    let text = attribute.stream().to_string().replace(' ', "");
-    hash.as_char() == '#' && (text == "cfg(test)" || text.starts_with("cfg(all(test,"))
-}
-
-/// The number of tokens up to the end of the item that begins here.
-fn item_length(tokens: &[TokenTree]) -> usize {
-    let ends = |token: &TokenTree| match token {
-        TokenTree::Group(group) => group.delimiter() == Delimiter::Brace,
-        TokenTree::Punct(mark) => mark.as_char() == ';',
-        _ => false,
-    };
-    let end = tokens.iter().position(ends);
-    end.map_or(tokens.len(), |end| end + 1)
-}
-
-fn word(token: Option<&TokenTree>) -> Option<String> {
-    match token {
-        Some(TokenTree::Ident(name)) => Some(name.to_string()),
-        _ => None,
-    }
-}
-
-fn is_word(token: &TokenTree, expected: &str) -> bool {
-    matches!(token, TokenTree::Ident(name) if name == expected)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::str::FromStr;
+
+    use proc_macro2::TokenStream;
+
     use super::*;
 
     fn found(source: &str, module: &[&str]) -> Vec<String> {

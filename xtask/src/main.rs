@@ -18,6 +18,7 @@ mod lint;
 mod sim;
 mod systems;
 mod test;
+mod tokens;
 mod ui;
 mod web;
 
@@ -50,7 +51,7 @@ enum Command {
     /// Compares the public APIs of the libraries with those of the last release. It is a part of lint.
     Api(api::ApiOptions),
     /// Updates the parts of the documents that are generated from the code.
-    Docs,
+    Docs(docs::DocsOptions),
     /// Checks, tests and builds the page of the console.
     Web,
     /// Runs the console in Chromium against real nodes.
@@ -143,7 +144,7 @@ fn main() -> ExitCode {
         Command::Check(options) => check::run(&mut steps, &options),
         Command::Lint => lint::run(&mut steps),
         Command::Api(options) => steps.step("public APIs", |root| api::run(root, &options)),
-        Command::Docs => steps.step("documents", docs::write),
+        Command::Docs(options) => steps.step("documents", |root| docs::write(root, &options)),
         Command::Web => web::run(&mut steps),
         Command::Ui(options) => ui::run(&mut steps, &options),
         Command::Compat(options) => compat::run(&mut steps, &options),

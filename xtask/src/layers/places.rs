@@ -4,7 +4,7 @@
 
 use proc_macro2::TokenTree;
 
-use super::{is_for_tests, item_length};
+use crate::tokens::{is_for_tests, item_length};
 
 /// Forbids names in some files. Files are given as prefixes of their paths in the broker's sources.
 struct Rule {
