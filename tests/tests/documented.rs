@@ -1,14 +1,18 @@
 //! Runs the commands of the README and of the manual exactly as written, one after the other in a shell. They run in
-//! namespaces of their own, where the documented ports are free.
+//! namespaces of their own, where the documented ports are free. The output that a page shows must match the actual output.
 //!
 //! New commands in a document usually need no change here. [`Session::run_as_documented`] has the exceptions: commands that need
 //! preparation, or do not end with success.
 
+mod examples;
+
+use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use dlog_system_tests::network::Network;
 use dlog_system_tests::process::{Guarded, is_installed};
@@ -16,12 +20,14 @@ use dlog_system_tests::server::binary;
 use dlog_system_tests::wire::Connection;
 use dlog_system_tests::{CONDITION_TIMEOUT, skip};
 
+use self::examples::Example;
 use crate::transaction_command::{coordinator, init};
 
 /// Starts a program with files and processes of its own.
 const IN_NAMESPACES: &str = "unshare --mount --pid --fork --kill-child --mount-proc";
 /// Marks the exit code of a command in the output.
 const ENDED: &str = "\u{1}ended ";
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Hosts of the documents, which are those of the network.
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 
@@ -39,37 +45,16 @@ const SESSIONS: [&[&str]; 2] = [
         "docs/OPERATIONS.md",
         "docs/COMMAND_LINE.md",
         "docs/DURABILITY.md",
-        "docs/LOGS.md",
+        "docs/MONITORING.md",
     ],
 ];
-
-/// The lines of all shell blocks of a document, and the commands that its tables explain.
-fn commands(document: &str) -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("..")
-        .join(document);
-    let text = std::fs::read_to_string(path).unwrap();
-    let mut is_shell = false;
-    let mut commands = Vec::new();
-    for line in text.lines() {
-        let explained = line
-            .strip_prefix("| `dlog ")
-            .and_then(|rest| rest.split_once('`'));
-        if line.starts_with("```") {
-            is_shell = line == "```sh";
-        } else if is_shell && !line.is_empty() {
-            commands.push(line.to_owned());
-        } else if let Some((explained, _)) = explained {
-            commands.push(format!("dlog {explained}"));
-        }
-    }
-    commands
-}
 
 /// A shell on a host. All processes that it starts end with it.
 struct Shell {
     process: Guarded,
     lines: Receiver<String>,
+    /// The most recent output of each command.
+    outputs: HashMap<String, String>,
 }
 
 impl Shell {
@@ -97,7 +82,11 @@ impl Shell {
             let mut lines = output.lines().map_while(Result::ok);
             lines.try_for_each(|line| send.send(line))
         });
-        let mut shell = Self { process, lines };
+        let mut shell = Self {
+            process,
+            lines,
+            outputs: HashMap::new(),
+        };
         let hosts = folder.join("hosts");
         shell.run(&format!(
             "exec 2>&1; set -m; mount --bind {} /etc/hosts",
@@ -137,15 +126,18 @@ impl Shell {
         let (code, said) = self.until(ENDED);
         // A log that is dumped is long.
         said.iter().take(50).for_each(|line| println!("{line}"));
-        (code.parse().unwrap(), said.join("\n"))
+        let output = said.join("\n");
+        self.outputs.insert(line.to_owned(), output.clone());
+        (code.parse().unwrap(), output)
     }
 
     /// Repeats a line until it succeeds.
     fn repeat_until_success(&mut self, line: &str) {
-        self.run(&format!(
-            "timeout {} bash -c 'until {line}; do sleep 0.2; done'",
-            CONDITION_TIMEOUT.as_secs()
-        ));
+        let deadline = Instant::now() + CONDITION_TIMEOUT;
+        while self.ends(line).0 != 0 {
+            assert!(Instant::now() < deadline, "{line}: {}", self.outputs[line]);
+            thread::sleep(RETRY_INTERVAL);
+        }
     }
 
     /// Runs a line that must succeed.
@@ -161,6 +153,17 @@ impl Shell {
         self.until(written);
     }
 
+    /// Runs a line that starts servers in the background, and waits until they are ready.
+    fn start_servers(&mut self, line: &str, count: usize) {
+        println!("$ {line}");
+        self.say(&format!("{line}\n"));
+        let mut ready: Vec<_> = (0..count)
+            .map(|_| format!("ready {}", self.until("ready ").0))
+            .collect();
+        ready.sort();
+        self.outputs.insert(line.to_owned(), ready.join("\n"));
+    }
+
     fn interrupt(&mut self) {
         self.run("kill -INT %%; wait %% || true");
     }
@@ -173,6 +176,27 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
+    /// Runs an example and compares its output. A query is repeated until the cluster has reached the documented state.
+    fn check(&mut self, example: &Example) {
+        let deadline = Instant::now() + CONDITION_TIMEOUT;
+        loop {
+            let mut outputs = Vec::new();
+            for line in &example.commands {
+                self.run_as_documented(line);
+                outputs.extend(self.shells[0].outputs.remove(line));
+            }
+            let output = outputs.join("\n");
+            if example.accepts(&output) {
+                return;
+            }
+            assert!(
+                example.is_query() && Instant::now() < deadline,
+                "{example:#?} printed:\n{output}"
+            );
+            thread::sleep(RETRY_INTERVAL);
+        }
+    }
+
     fn run_as_documented(&mut self, line: &str) {
         let shell = &mut self.shells[0];
         match line {
@@ -183,30 +207,14 @@ impl Session<'_> {
                 shell.run("disown");
             }
             _ if line.starts_with("dlog serve") && line.ends_with(".log &") => {
-                println!("$ {line}");
-                shell.say(&format!("{line}\n"));
-                shell.until("ready ");
-            }
-            // The comment has the output.
-            _ if let Some((command, count)) = line.split_once("| wc -l   # ") => {
-                assert_eq!(
-                    shell
-                        .ends(&format!("{command} | wc -l"))
-                        .1
-                        .trim()
-                        .lines()
-                        .last(),
-                    Some(count)
-                );
+                shell.start_servers(line, 1);
             }
             // This command started the test itself.
             _ if line.starts_with("cargo xtask test") => {}
             // It has its own test.
             _ if line.starts_with("dlog demo") => {}
             _ if line.starts_with("for n in 1 2 3; do dlog serve") => {
-                println!("$ {line}");
-                shell.say(&format!("{line}\n"));
-                (0..3).for_each(|_| drop(shell.until("ready ")));
+                shell.start_servers(line, 3);
             }
             _ if line.contains("--join h1:9093") => {
                 for shell in &mut self.shells {
@@ -255,7 +263,7 @@ impl Session<'_> {
                 shell.run(line);
             }
             // The nodes have just found each other.
-            "dlog cluster status" => shell.repeat_until_success("dlog cluster status"),
+            "dlog cluster status" => shell.repeat_until_success(line),
             "dlog cluster safe-to-stop N" => {
                 shell.repeat_until_success("dlog cluster safe-to-stop 2");
             }
@@ -331,23 +339,20 @@ fn documented_commands_work_as_they_stand_there() {
             network: &network,
             shells: shells.collect(),
         };
-        let mut commands: Vec<_> = documents.iter().flat_map(|it| commands(it)).collect();
-        assert!(
-            commands.len() > 5,
-            "{documents:?} have commands: {commands:?}"
-        );
-        // Offline tools come after everything that needs a server, and before what changes its folder for good.
-        commands.sort_by_key(|line| {
-            let recovers = line.starts_with("dlog cluster force-quorum");
-            (recovers, line.starts_with("dlog log "))
+        let mut examples: Vec<_> = documents.iter().flat_map(|it| examples::read(it)).collect();
+        // Offline tools run after everything that needs a server, and before commands that change its data directory permanently.
+        examples.sort_by_key(|example| {
+            (
+                example.runs("dlog cluster force-quorum"),
+                example.runs("dlog log "),
+            )
         });
-        for line in &commands {
-            let needs = line.split_whitespace().find(|word| *word == "kcat");
-            if needs.is_some() && !is_installed("kcat", "-V") {
-                println!("{line}: kcat is not installed");
+        for example in &examples {
+            if example.runs("kcat ") && !is_installed("kcat", "-V") {
+                println!("{:?}: kcat is not installed", example.commands);
                 continue;
             }
-            session.run_as_documented(line);
+            session.check(example);
         }
     }
 }
