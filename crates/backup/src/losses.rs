@@ -2,6 +2,10 @@
 //!
 //! A lost cluster always lacks its last seconds. A *loss* is more than that: a tail, a backup, the list of objects or a running leader
 //! proves that the store had more, or should have had more.
+//!
+//! Nothing proves the loss of the very last objects, or of metadata that added no partition. The plan's time can be too late if
+//! a node that the stored metadata lists as down became a leader without reaching object storage, or if all replicas of a
+//! partition moved before its records were uploaded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

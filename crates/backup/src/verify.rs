@@ -1,4 +1,7 @@
 //! Reads objects, and compares them with the sizes and checksums that manifests and backups have.
+//!
+//! Two findings can be transient. A partition may be only seconds old. And if a topic's first upload arrives after its deletion,
+//! its metadata is reported as missing until the next cleaning or metadata upload.
 
 use std::collections::{BTreeMap, BTreeSet};
 

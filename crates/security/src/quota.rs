@@ -1,4 +1,8 @@
 //! Quotas: the bytes, the time, the partitions and the connections that clients may use in a second.
+//!
+//! Request time excludes waiting and the work of other threads, such as disk reads. Partition mutations include validations and
+//! automatically created topics, but not dead-letter topics. A client without a debt may make one mutation of any size, and
+//! clients older than Kafka 2.7 are throttled instead of rejected. A debt survives the removal of its quota.
 
 use std::fmt;
 

@@ -1,6 +1,9 @@
 //! S3, GCS and Azure, through the crate `object_store`.
 //!
 //! Requests run on threads of their own. Signing and encrypting 32 MiB takes long enough to delay clients.
+//!
+//! An object counts as missing only after `NoSuchKey` or `BlobNotFound`; any other 404 is an error. An interrupted download
+//! resumes at its last byte, whereas an upload starts again.
 
 mod address;
 mod client;
