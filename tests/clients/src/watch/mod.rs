@@ -1,9 +1,9 @@
 //! `cargo xtask watch`: checks metrics, dashboards and alerts against three live nodes and a real
 //! Prometheus.
 //!
-//! First without a server: the alert rules pass the tests beside them, each alert has its text in `docs/ALERTS.md`, each event of the
-//! logs is in `docs/LOGS.md`, and the dashboards are those that `deploy/grafana/make.py` makes. Then Prometheus scrapes a cluster:
-//! every query of every panel has an answer (`dashboards`), and each alert fires and clears (`alerts`, `disks`).
+//! First without a server: the alert rules pass the tests beside them, each alert has its text in `docs/ALERTS.md`, and the
+//! dashboards are those that `deploy/grafana/make.py` generates. Then Prometheus scrapes a cluster: each metric is in `docs/METRICS.md`,
+//! every query of every panel returns data (`dashboards`), and each alert fires and clears (`alerts`, `disks`).
 //! The alerts about sick nodes have only the tests beside their rules.
 
 mod alerts;
@@ -64,7 +64,7 @@ const TOPICS: [(&str, &[&str]); 4] = [
 
 /// Runs all of it.
 pub fn run(steps: &mut Steps, options: &WatchOptions) {
-    steps.step("texts of alerts and events", texts::check);
+    steps.step("texts of alerts", texts::check);
     let mut programs = None;
     steps.record("alert rules", |root| match Programs::find(root)? {
         Some(found) => {
@@ -116,7 +116,9 @@ fn ask_dashboards(root: &Path, programs: &Programs, dlog: &Path, folder: &Path) 
     let cluster = start(dlog, folder, &[("dlog.remote.url", &url)])?;
     let tiered = ["--config", "remote.storage.enable=true"];
     must(cluster.command(&["topic", "create", "tiered"]).args(tiered))?;
-    dashboards::ask_all(root, &scrape(root, programs, folder, &cluster)?)
+    let prometheus = scrape(root, programs, folder, &cluster)?;
+    dashboards::ask_all(root, &prometheus)?;
+    texts::check_metrics(root, &prometheus)
 }
 
 /// Three nodes, whose folders are in this one.

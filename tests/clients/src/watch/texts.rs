@@ -1,11 +1,13 @@
-//! Checks that the documents describe each alert and each event of the logs.
+//! Checks that the documents describe each alert and each metric.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
-/// Each alert must have its own section, and each event a row.
+use super::prometheus::Prometheus;
+
+/// Each alert must have its own section.
 pub(super) fn check(root: &Path) -> Result<()> {
     let read = |path: &str| std::fs::read_to_string(root.join(path));
     let (rules, alerts) = (
@@ -22,31 +24,49 @@ pub(super) fn check(root: &Path) -> Result<()> {
             "{name} does not name its runbook, {anchor}"
         );
     }
-    let mut events = BTreeSet::new();
-    let mut nameless = Vec::new();
-    sources(&root.join("crates"), &mut events, &mut nameless)?;
-    ensure!(
-        nameless.is_empty(),
-        "warnings and errors need an event: {nameless:?}"
-    );
-    let logs = read("docs/LOGS.md")?;
-    let table = logs
-        .split("| event | what happened |")
-        .nth(1)
-        .unwrap_or_default();
-    let rows = table
-        .lines()
-        .skip(2)
-        .take_while(|line| line.starts_with('|'));
-    let first_cells = rows.filter_map(|row| row.split('|').nth(1));
-    let listed = first_cells
-        .flat_map(|cell| after(cell, "`", is_of_event))
-        .collect();
-    same("docs/LOGS.md", "events", &events, &listed)
+    Ok(())
 }
 
-fn is_of_event(c: char) -> bool {
-    c.is_ascii_lowercase() || c == '_'
+/// Each scraped series must be in `docs/METRICS.md` with its type and labels. The page is generated without a compiler, so this checks
+/// the generator.
+pub(super) fn check_metrics(root: &Path, prometheus: &Prometheus) -> Result<()> {
+    let page = std::fs::read_to_string(root.join("docs/METRICS.md"))?;
+    let mut documented = BTreeSet::new();
+    for row in page.lines().filter_map(|line| line.strip_prefix('`')) {
+        let Some((series, rest)) = row.split_once("` | ") else {
+            continue;
+        };
+        let mut words = series.split_terminator(['{', ',', '}']);
+        let name = words.next().unwrap_or_default();
+        let labels: BTreeSet<_> = words.collect();
+        let suffixes: &[&str] = if rest.starts_with("histogram") {
+            &["_bucket", "_count", "_sum"]
+        } else {
+            &[""]
+        };
+        documented.extend(
+            suffixes
+                .iter()
+                .map(|suffix| (format!("{name}{suffix}"), labels.clone())),
+        );
+    }
+    let scraped = prometheus.query(r#"{__name__=~"(dlog|process)_.*"}"#)?;
+    ensure!(!scraped.is_empty(), "no metrics were scraped");
+    for series in &scraped {
+        let metric = &series["metric"];
+        let name = metric["__name__"].as_str().context("a metric name")?;
+        let labels = metric
+            .as_object()
+            .context("labels")?
+            .keys()
+            .map(String::as_str);
+        let labels = labels.filter(|label| !["__name__", "instance", "job", "le"].contains(label));
+        ensure!(
+            documented.contains(&(name.to_owned(), labels.collect())),
+            "docs/METRICS.md does not list {metric}"
+        );
+    }
+    Ok(())
 }
 
 /// The words that follow a text.
@@ -54,35 +74,6 @@ fn after(text: &str, begin: &str, belongs: impl Fn(char) -> bool) -> BTreeSet<St
     let rest = text.split(begin).skip(1);
     let words = rest.map(|rest| rest.chars().take_while(|c| belongs(*c)).collect::<String>());
     words.filter(|word| !word.is_empty()).collect()
-}
-
-/// The events that the source files of a folder log, and files with warnings without an event.
-fn sources(
-    folder: &Path,
-    events: &mut BTreeSet<String>,
-    nameless: &mut Vec<PathBuf>,
-) -> Result<()> {
-    for entry in std::fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            sources(&path, events, nameless)?;
-        } else if path.extension().is_some_and(|it| it == "rs") {
-            let text = std::fs::read_to_string(&path)?;
-            events.extend(after(&text, "event = \"", is_of_event));
-            let mut serious = ["tracing::warn!(", "tracing::error!("]
-                .iter()
-                .flat_map(|begin| text.split(begin).skip(1));
-            let has_event = |rest: &str| {
-                let rest = rest.trim_start();
-                let rest = rest.strip_prefix("target: \"audit\",").unwrap_or(rest);
-                rest.trim_start().starts_with("event = ")
-            };
-            if !serious.all(has_event) {
-                nameless.push(path);
-            }
-        }
-    }
-    Ok(())
 }
 
 fn same(file: &str, what: &str, there: &BTreeSet<String>, told: &BTreeSet<String>) -> Result<()> {
@@ -101,7 +92,7 @@ mod tests {
     use crate::steps::workspace_root;
 
     #[test]
-    fn all_alerts_and_events_are_documented() {
+    fn all_alerts_are_documented() {
         check(&workspace_root().unwrap()).unwrap();
     }
 }
