@@ -1,4 +1,7 @@
 //! Accepts connections, and limits their number: each takes a file descriptor that the logs may need.
+//!
+//! A connection beyond a limit can still check the health, and is closed after 10 s. Its other calls fail with
+//! `RESOURCE_EXHAUSTED` unless a slot has become free. On a full port, they wait 5 s for one.
 
 use std::future::Future as _;
 use std::io::{self, IoSlice};

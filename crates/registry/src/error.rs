@@ -5,7 +5,7 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The value of `error_code`. Its first three digits are the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it; docs/SCHEMAS.md has the table.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum Code {
     BadRequest = 400,
     NoRoute = 404,

@@ -1,4 +1,8 @@
 //! The settings of a scope, compatibility levels and modes.
+//!
+//! The policy `LENIENT` lets a JSON Schema add an optional property to an open object, remove one from a closed object, and
+//! close an object. `compatibilityGroup` specifies a metadata property, and only versions with the same value are compared. An
+//! alias uses the settings and permissions of its target, and rejects deletions and settings of its own.
 
 use dlog_schemas::Policy;
 use serde_json::{Map, Value};

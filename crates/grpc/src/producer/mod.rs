@@ -3,6 +3,10 @@
 //! * [`rules`]: chooses the partition of a record, and refuses invalid records.
 //! * [`token`]: the state that lets a client resume its stream on another node.
 //! * [`writer`]: writes messages, and acknowledges them in order.
+//!
+//! A resume token contains the stream's sequence number for each partition, so any node can skip records that were already
+//! written. Keyless records go to the partitions that had a leader when the stream began. If such a partition stays offline for
+//! a minute, the stream fails, and can resume only when the partition is back.
 
 mod rules;
 mod token;

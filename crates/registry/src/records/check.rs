@@ -1,4 +1,8 @@
 //! `dlog.schema.check`: whether the records of a batch name schemas of their topic, and decode with them.
+//!
+//! A rejection reports the first 1,000 invalid records of the batch. For an unknown id, the leader first reads `_schemas`, which
+//! may belong to another registry. If that takes more than 5 s, the producer receives `NOT_ENOUGH_REPLICAS` and retries.
+//! Soft-deleted versions pass, and a permanent deletion takes effect in the background.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Delivers single records from the index, the oldest first.
+//!
+//! Members own no keys. A fetch acquires at most its member's share of the keys. A new member starts with at most 16 keys per
+//! partition, and each full fetch doubles that limit, so that the first member leaves keys for the others.
 
 use std::sync::Arc;
 

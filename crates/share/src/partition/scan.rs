@@ -2,6 +2,10 @@
 //!
 //! *The scan passes all unfinished offsets in ascending order*, also after a change of the leader. So each queue has the earlier
 //! records of its key.
+//!
+//! A delay header is read only when its record enters the window, and the last such header counts. A record that compaction
+//! removes during its delay blocks its key until it is due, and may still be delivered. An undecodable batch is delivered whole,
+//! after all earlier records and before all later ones.
 
 use dlog_coordination::Time;
 

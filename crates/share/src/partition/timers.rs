@@ -1,4 +1,8 @@
 //! The times at which waiting records become available.
+//!
+//! A clock jump does not change a running backoff. A new leader continues the backoff by its own wall clock, and retries
+//! immediately if that clock is behind by more than the whole backoff. Lower settings also apply to records that already wait.
+//! An orderly close of a consumer starts no backoff, and a delay uses neither a lock nor a delivery attempt.
 
 use std::collections::BTreeSet;
 

@@ -10,6 +10,9 @@
 //!
 //! [`search`] remembers answers and handles recursive schemas. The other modules have
 //! the rules. Each rule runs in two modes: it decides a question, or it explains a negative answer.
+//!
+//! Unlike Confluent's registry, the check rejects a new `required` name without a property, a new `type`, and narrower
+//! `patternProperties`, `propertyNames` or `contains`. It accepts a safe change of `items` from one schema to a list.
 
 mod arrays;
 mod emptiness;

@@ -1,4 +1,8 @@
 //! Names the keywords that validation does not check.
+//!
+//! These are `format`, the `content*` keywords, and keywords that the draft ignores (draft 7 by default). Patterns are unchecked
+//! if they use look-around, backreferences or flags, or exceed 10,000 bytes or about 85,000 repetitions. An ambiguous
+//! `$dynamicRef` or `$recursiveRef` counts as `$ref`. A reference to a standard meta-schema checks only the type of the value.
 
 use std::collections::BTreeMap;
 
