@@ -131,7 +131,7 @@ func (c *cluster) onAnyNode(work func(context.Context, *grpc.ClientConn) error) 
 		if code := status.Code(err); code != codes.Unavailable && code != codes.Canceled && !errors.Is(err, io.EOF) {
 			return err
 		}
-		fmt.Fprintf(os.Stderr, "%s: %v; going on with the next node\n", node, err)
+		fmt.Fprintf(os.Stderr, "%s: %v; continuing on the next node\n", node, err)
 		time.Sleep(200 * time.Millisecond)
 	}
 }

@@ -136,7 +136,7 @@ def produce(cluster: Cluster, topic: str, outgoing: Iterable[Message]) -> tuple[
         except grpc.RpcError as error:
             if error.code() not in PASSING:
                 raise
-            print(f"{node}: {error.details()}; going on with the next node", file=sys.stderr)
+            print(f"{node}: {error.details()}; continuing on the next node", file=sys.stderr)
             time.sleep(0.2)
         finally:
             requests.put(None)  # Ends our side of the stream.
@@ -179,7 +179,7 @@ def consume(cluster: Cluster, topic: str, group: str, count: int) -> None:
         except grpc.RpcError as error:
             if error.code() not in PASSING:
                 raise
-            print(f"{node}: {error.details()}; going on with the next node", file=sys.stderr)
+            print(f"{node}: {error.details()}; continuing on the next node", file=sys.stderr)
             time.sleep(0.2)
         finally:
             requests.put(None)
