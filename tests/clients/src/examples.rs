@@ -1,8 +1,12 @@
 //! `cargo xtask examples`: runs the programs of `docs/CLIENTS.md` against an open node and a secured one.
 //!
 //! Each program writes three records. Then each one reads those of all, in a group of its own. `tickets` runs the programs of
-//! `docs/CONDITIONAL_APPEND.md`.
+//! `docs/CONDITIONAL_APPEND.md` while leaders fail. The `sh` blocks of that page, `docs/TRANSACTIONS.md`, `docs/TESTING.md`
+//! and `docs/GRPC.md` also run.
+//!
+//! *Each example prints the output that its page shows.*
 
+mod page;
 mod tickets;
 
 use std::collections::BTreeMap;
@@ -24,6 +28,7 @@ use crate::process::{Guarded, ended, must, signal};
 use crate::steps::{Outcome, Steps};
 use crate::users::PASSWORD;
 use crate::{CONDITION_TIMEOUT, server};
+use page::Page;
 
 const LIBRARIES: [Client; 4] = [
     Client::Java4,
@@ -31,10 +36,13 @@ const LIBRARIES: [Client; 4] = [
     Client::Franz,
     Client::Kafkajs,
 ];
-const SETTINGS: [(&str, &str); 2] = [
+const SETTINGS: [(&str, &str); 3] = [
+    ("transaction.state.log.num.partitions", "2"),
     ("offsets.topic.num.partitions", "2"),
     ("group.initial.rebalance.delay.ms", "0"),
 ];
+/// Makes the commands of the pages use the binary under test, and the Python that has the client.
+const SHELL_PRELUDE: &str = r#"PATH="$BIN:$PATH"; python() { "$PYTHON" "$@"; }"#;
 
 /// Options of `cargo xtask examples`.
 #[derive(Clone, Debug, Args)]
@@ -42,7 +50,7 @@ pub struct ExamplesOptions {
     /// Fail when a toolchain is missing.
     #[arg(long)]
     pub all: bool,
-    /// The server's program instead of the one that cargo builds.
+    /// The server binary to use instead of the one that cargo builds.
     #[arg(long, env = "DLOG_BIN")]
     pub dlog: Option<PathBuf>,
 }
@@ -59,16 +67,66 @@ pub fn run(steps: &mut Steps, options: &ExamplesOptions) {
             .dlog
             .clone()
             .map_or_else(|| server::build(root), Ok)?;
+        let sellers = compile(root, "Tickets")?;
+        run_pages(&dlog, root, &sellers)?;
         let programs = prepare(root)?;
+        let page = Page::read(root, "docs/CLIENTS.md")?;
         for start in [Cluster::start_here, Cluster::start_secured] {
             let folder = tempfile::tempdir()?;
             let mut cluster = start(&dlog, folder.path(), 1, &SETTINGS)?;
-            exchange(&cluster, &programs)?;
+            exchange(&cluster, &programs, &page)?;
             cluster.stop()?;
         }
-        tickets::sell(&dlog, root)?;
+        tickets::sell(&dlog, &sellers)?;
         Ok(Outcome::Passed)
     });
+}
+
+/// Runs the shell commands of the pages on one node, and then the ticket seller of each language.
+fn run_pages(dlog: &Path, root: &Path, sellers: &[Vec<OsString>]) -> Result<()> {
+    let python = clients::environment(root)?;
+    let bin = tempfile::tempdir()?;
+    std::os::unix::fs::symlink(dlog.canonicalize()?, bin.path().join("dlog"))?;
+    let directory = tempfile::tempdir()?;
+    let mut cluster = Cluster::start_here(dlog, directory.path(), 1, &SETTINGS)?;
+    let shell = |script: &str| {
+        let mut shell = Command::new("timeout");
+        shell
+            .arg(CONDITION_TIMEOUT.as_secs().to_string())
+            .args(["bash", "-e", "-o", "pipefail", "-c"])
+            .args([&format!("{SHELL_PRELUDE}\n{script}"), "bash"])
+            .current_dir(root.join("examples/clients"))
+            .env("BIN", bin.path())
+            .env("PYTHON", &python)
+            .env("DLOG_BOOTSTRAP", cluster.bootstrap())
+            .env("KAFKA_BOOTSTRAP", cluster.bootstrap());
+        shell
+    };
+    Page::read(root, "docs/TRANSACTIONS.md")?.run(shell)?;
+    Page::read(root, "docs/TESTING.md")?.run(shell)?;
+    let grpc_python = crate::grpc::python(root)?;
+    let grpc_client = format!(
+        "../python/lines.py --nodes {}:9640",
+        cluster.network().address(0)
+    );
+    Page::read(root, "docs/GRPC.md")?.run(|script| {
+        let mut command = shell(&script.replace("lines.py", &grpc_client));
+        command.env("PYTHON", &grpc_python);
+        command
+    })?;
+    let page = Page::read(root, "docs/CONDITIONAL_APPEND.md")?;
+    page.run(shell)?;
+    let sale = page.example("python tickets.py")?;
+    for (number, seller) in sellers.iter().enumerate() {
+        let script = sale.script.replace("python tickets.py", r#""$@""#);
+        let script = script.replace("tickets", &format!("tickets-{number}"));
+        let printed = must(shell(&script).args(seller))?;
+        // Libraries also print their log.
+        let tickets = printed.lines().filter(|line| line.starts_with("ticket "));
+        sale.compare(tickets)
+            .with_context(|| format!("{seller:?}"))?;
+    }
+    cluster.stop()
 }
 
 /// Compiles the Java, Python and Go programs with the name of this class, and installs their libraries. Returns their commands.
@@ -108,7 +166,7 @@ fn prepare(root: &Path) -> Result<[Vec<OsString>; 4]> {
     Ok([java, python, go, vec!["node".into(), script.into()]])
 }
 
-fn exchange(cluster: &Cluster, programs: &[Vec<OsString>]) -> Result<()> {
+fn exchange(cluster: &Cluster, programs: &[Vec<OsString>], page: &Page) -> Result<()> {
     let operator = cluster.operator();
     operator.run("topic create orders --partitions 6")?;
     let mut environment = vec![("KAFKA_BOOTSTRAP", OsString::from(cluster.bootstrap()))];
@@ -139,19 +197,18 @@ fn exchange(cluster: &Cluster, programs: &[Vec<OsString>]) -> Result<()> {
         counted(places.lines()).len() == 3,
         "the programs put a key into different partitions: {places}"
     );
-    let expected: Vec<_> = (1..=3)
-        .map(|at| format!("customer-{at} order {at}"))
-        .collect();
-    let expected: BTreeMap<_, _> = expected
-        .iter()
-        .map(|line| (line.as_str(), programs.len()))
-        .collect();
+    // Each producer has written the same records, and partitions are read in any order.
+    let shown = page
+        .example("orders.py consume")?
+        .output
+        .repeat(programs.len());
+    let expected = counted(shown.lines());
     for program in programs {
         let lines = first_records(&mut command(program, "consume"), 3 * programs.len());
         let lines = lines.with_context(|| format!("{program:?}"))?;
         ensure!(
             counted(lines.iter().map(String::as_str)) == expected,
-            "{program:?} has read {lines:?}"
+            "{program:?} has read {lines:?}, but docs/CLIENTS.md implies {expected:?}"
         );
     }
     for group in ["billing", "shipping", "stock", "mail"] {

@@ -22,8 +22,7 @@ const KILLS: usize = 4;
 const TICKETS_BETWEEN: usize = 2 * SELLERS;
 
 /// Runs it on three nodes.
-pub(super) fn sell(dlog: &Path, root: &Path) -> Result<()> {
-    let programs = super::compile(root, "Tickets")?;
+pub(super) fn sell(dlog: &Path, programs: &[Vec<OsString>]) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::start_here(dlog, folder.path(), 3, &[])?;
     let operator = cluster.operator();
