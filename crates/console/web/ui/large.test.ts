@@ -96,7 +96,7 @@ test.runIf(process.env.UI_OLD_DLOG)("the pages that ask all nodes name the older
   for (const [fragment, text] of [
     ["#/transactions", /Node 1 runs a release without the console.*lacks the transactions there/],
     ["#/topics/both/timeline", /have no counts.*about 2 offsets.*It lacks 2 partitions/s],
-    ["#/group?id=old-group", /Node 1 runs a release without the console.*has an older release/s],
+    ["#/group?id=old-group", /Node 1 runs a release without the console.*runs an older release/s],
     ["#/", "Shaded: Node 1 runs a release without the console"],
   ] as const) {
     await go(page, fragment);

@@ -132,11 +132,11 @@ test.each<[string, Behaviour]>([
   ["the limit is 1000", { claims: { groups: Array.from({ length: 1001 }, (_, at) => `${at}`) } }],
   ["another subject", { claims: { groups: undefined }, userInfo: { sub: "18" } }],
   ["its signature is wrong", { answer: { id_token: new Provider().token({}) } }],
-  ["has no id_token", { answer: { id_token: undefined } }],
+  ["contains no id_token", { answer: { id_token: undefined } }],
   ["not a JSON object", { token: (response) => response.end("<html>") }],
-  ["answers 307", { token: (response) => response.writeHead(307, { location: "/token" }).end() }],
+  ["responded with 307", { token: (response) => response.writeHead(307, { location: "/token" }).end() }],
   ["more than 1048576 bytes", { token: (response) => response.end(" ".repeat(20 << 20)) }],
-  ["no whole answer came within 5s", { token: (response) => response.write("{") }],
+  ["no complete response arrived within 5s", { token: (response) => response.write("{") }],
 ])("a wrong answer gives no session: %s", async (cause, behaviour) => {
   provider.behaviour = behaviour;
   await isRefused(await (await attempt())(), cause);
@@ -195,7 +195,7 @@ test("dlog login keeps a private token, and its commands renew it one at a time"
   await laptop.run("logout");
   expect(laptop.tokenFiles()).toEqual([]);
   await expect(laptop.run(`login --plaintext --client-id cli --issuer ${provider.issuer}/other`)).rejects.toThrow(
-    "names another issuer",
+    "reports another issuer",
   );
 });
 
@@ -207,7 +207,7 @@ test("another cluster at the address of a login gets no token", async () => {
   await laptop.logIn(provider.issuer, fetch);
   await node.kill();
   await second.add([...secure(second), ...teams.tokenFlags], { listener: LISTENER, ports: node.ports });
-  await expect(laptop.run("whoami")).rejects.toThrow("another cluster has this address");
+  await expect(laptop.run("whoami")).rejects.toThrow("another cluster now uses this address");
 });
 
 test("commands and mirrors read client credentials in the forms of Java and librdkafka", async () => {

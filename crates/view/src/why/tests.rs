@@ -586,7 +586,7 @@ fn letters_are_a_cause_only_with_an_error() {
     facts.partitions[0].window.as_mut().unwrap().letter_error = Some("the disk is full".to_owned());
     assert_eq!(kinds(&facts), ["letters_not_written"]);
     let detail = &why(&facts).causes[0].detail;
-    assert!(detail.ends_with("5 letters has failed: the disk is full."));
+    assert!(detail.ends_with("5 dead letters has failed: the disk is full."));
 }
 
 #[test]

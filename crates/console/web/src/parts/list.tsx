@@ -27,7 +27,7 @@ export function List({ what, list: { data, failure }, tools, children }: Props):
   return (
     <>
       <Failed action={`Cannot list the ${what}`} failure={failure} />
-      <Panel tools={[<FilterInput key="filter" label={`Filter ${what}`} />, <span key="room" class="grow" />, tools]}>
+      <Panel tools={[<FilterInput key="filter" label={`Filter ${what}`} />, <span key="spacer" class="grow" />, tools]}>
         {data && children}
         {data && <Pager page={data.page} size={PAGE_ROWS} />}
       </Panel>
