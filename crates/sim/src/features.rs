@@ -9,9 +9,9 @@ use dlog_env::SplitMix;
 /// A part of the product that a run may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Feature {
-    /// Clients log in, and have ACLs and quotas.
+    /// Clients authenticate with SCRAM or tokens, and are subject to ACLs and quotas.
     Secure,
-    /// Servers use the journal.
+    /// Servers use the journal, with a random size at each start.
     Journal,
     /// Disks are replaced, and machines join and leave.
     Operations,
@@ -21,43 +21,43 @@ pub enum Feature {
     Groups,
     /// Share groups accept and release records.
     ShareGroups,
-    /// Writers append at the offset that they expect.
+    /// Writers use conditional appends.
     Conditions,
     /// Topics are compacted.
     Compaction,
     /// Topics are deleted and created again.
     Recreation,
-    /// The clients begin in another cluster, and a mirror moves their topics here.
+    /// The clients start in another cluster, and a mirror migrates their topics.
     Mirror,
-    /// Servers copy to object storage, and make backups.
+    /// Servers upload to object storage, and create backups.
     Copies,
-    /// Old records leave the disks.
+    /// Old records are offloaded to object storage. Requires `copies`.
     Tiering,
-    /// An accident threatens the only copy of offloaded records.
+    /// An accident threatens the only copy of offloaded records. Requires `tiering`.
     Accidents,
-    /// All disks are lost, and a new cluster is recovered.
+    /// All disks are lost, and a new cluster is recovered. Requires `copies`.
     Recovery,
     /// Administrators change the topics that clients are using.
     Changes,
-    /// They set limits of age and size.
+    /// Administrators set retention by age and size. Requires `changes`.
     Retention,
-    /// They add partitions.
+    /// Administrators add partitions. Requires `changes`.
     Growth,
-    /// They delete the first records of partitions.
+    /// Administrators delete the first records of partitions. Requires `changes`.
     DeleteRecords,
-    /// They move replicas.
+    /// Administrators reassign replicas. Requires `changes`.
     Moves,
-    /// They delete topics, and restore them from the store.
+    /// Administrators delete topics, and restore them from object storage. Requires `changes` and `copies`.
     Restore,
-    /// Readers look up times.
+    /// Readers look up offsets by timestamp. Requires `changes`.
     Lookups,
-    /// Nodes run but work badly. One such fault does not end.
+    /// Nodes keep running, but are slow or partly unreachable. One such fault persists while progress is checked.
     SickNodes,
-    /// Share groups have dead letters, backoff, order per key and delays.
+    /// Share groups use dead letters, backoff, per-key ordering and delays.
     Queues,
-    /// The workers with transactions form a streams group.
+    /// The transactional workers form a streams group instead of a consumer group. Requires `transactions`.
     StreamsGroups,
-    /// The disk of one node damages files or fails calls.
+    /// The disk of one node corrupts files or returns errors.
     FaultyDisks,
 }
 

@@ -56,7 +56,7 @@ struct Arguments {
     /// Print the features that have met on each topic, for the process that tries several seeds.
     #[arg(long, hide = true)]
     met: bool,
-    /// Put this fault into the server. docs/SIMULATION.md lists the names.
+    /// Enable this deliberate bug in the server. crates/storage/src/planted.rs lists and describes the names.
     #[cfg(feature = "planted")]
     #[arg(long, value_parser = named_fault)]
     planted: Option<Fault>,
@@ -69,22 +69,22 @@ struct Arguments {
 /// Without a preset, the seed draws the features. Presets can be combined.
 #[derive(Args, Debug)]
 struct FeatureArguments {
-    /// Preset: all clients except queues and streams groups work in one cluster, without a store. No settings change.
+    /// Preset: journal, operations, transactions, groups, share-groups, conditions, compaction and recreation.
     #[arg(long)]
     plain: bool,
-    /// Preset: clients log in with SCRAM, and have ACLs and quotas.
+    /// Preset: the features of --plain, and secure.
     #[arg(long)]
     secure: bool,
-    /// Preset: the servers copy to object storage. After the work all disks are lost, and a new cluster is recovered.
+    /// Preset: the features of --plain except conditions, and copies and recovery.
     #[arg(long)]
     lost_disks: bool,
-    /// Preset: the clients work in another cluster first, whose topics a mirror moves here.
+    /// Preset: mirror, journal, transactions and compaction.
     #[arg(long)]
     mirror: bool,
-    /// Preset: old records leave the disks. After the work comes an accident that could lose their only copy.
+    /// Preset: the features of --plain except conditions, and copies, tiering and accidents.
     #[arg(long)]
     tiered: bool,
-    /// Preset: queues with dead letters, backoff, order per key and delays, beside transactions.
+    /// Preset: queues, journal and transactions.
     #[arg(long)]
     queues: bool,
     /// Add features, and those that they need.

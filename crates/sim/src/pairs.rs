@@ -1,4 +1,8 @@
 //! Counts the pairs of features that have met on one topic.
+//!
+//! A feature counts for a topic only if it had an effect there: tiering must have offloaded a record, and compaction must have
+//! removed one. Features of whole servers, such as `secure` and `journal`, count for all topics. A mirrored or restored topic
+//! keeps the features of its original.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -50,7 +50,7 @@ pub async fn cut_over(target: Arc<Shared>, left_out: &'static str, source: Optio
     loop {
         let status = target.retry(|| ask(&target, MirrorQuestion::Status(None)));
         let MirrorReply::Status(mirrors) = status.await else {
-            panic!("the answer to a status is none");
+            panic!("unexpected response to a status request");
         };
         let all = mirrors.iter().flat_map(|it| &it.topics);
         let wanted = all.filter(|it| *it.name != *left_out && !it.state.is_done());

@@ -61,7 +61,7 @@ impl RecreatedTopic {
             self.name,
             info.id
         );
-        Err(ClientError::Usage("the metadata are old".to_owned()))
+        Err(ClientError::Usage("the metadata is stale".to_owned()))
     }
 
     /// The name of one life in the history.
@@ -239,7 +239,9 @@ async fn read_life(
         partitions.map(|one| one.leader).collect::<Vec<_>>()
     };
     if read.id != life || leaders(&read) != leaders(&known) {
-        return Err(ClientError::Usage("another life was read".to_owned()));
+        return Err(ClientError::Usage(
+            "another incarnation of the topic was read".to_owned(),
+        ));
     }
     confirm(&client, &read).await?;
     // During faults, the end offset may come from a former leader that does not know its successor.

@@ -133,7 +133,10 @@ pub async fn trespass(shared: Arc<Shared>) {
         };
         let client = shared.retry(|| Client::connect(config.clone())).await;
         let created = client.create_topic("forbidden", 1, 1, &[]).await;
-        assert!(created.is_err(), "a user without the right created a topic");
+        assert!(
+            created.is_err(),
+            "a user without permission created a topic"
+        );
         shared.pause(500).await;
     }
 }

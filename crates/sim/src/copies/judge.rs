@@ -1,4 +1,8 @@
 //! Compares a recovered state with the records that its cluster has committed.
+//!
+//! Each recovered record must be the committed one at its offset, and none may be missing before the recovered end. The newest
+//! state must contain all records committed before the time that it reports, unless their topic was deleted before the upload. An
+//! atomic backup must also contain no partial transaction, and no committed offset beyond the end of its partition.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -131,7 +131,7 @@ impl Committed {
         let end = lookup.found.map_or(lookup.offsets.end, |(at, _)| at);
         let first = self.start_by_age(lookup.time_ms);
         if first < end {
-            bail!("the lookup of a time passes offset {first}: {lookup:?}");
+            bail!("a timestamp lookup skips offset {first}: {lookup:?}");
         }
         let Some((offset, found_ms)) = lookup.found.filter(|it| it.0 >= self.unseen_before) else {
             return Ok(());
@@ -141,7 +141,7 @@ impl Committed {
             offset >= lookup.offsets.start
                 && found_ms >= lookup.time_ms
                 && real_ms == Some(found_ms),
-            "the lookup of a time names a wrong record, with the timestamp {real_ms:?}: {lookup:?}"
+            "a timestamp lookup returns the wrong record, with the timestamp {real_ms:?}: {lookup:?}"
         );
         Ok(())
     }

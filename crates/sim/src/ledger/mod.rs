@@ -6,6 +6,10 @@
 //! * `observe` reads the servers after each step, and so before compaction. `entries` reads their logs.
 //! * `policy` and `partition` decide which records may be missing.
 //! * `answers` checks fetches and lookups.
+//!
+//! A server may commit and remove records within one step, or before it has finished starting. The ledger cannot read those
+//! records, and then checks only later offsets. The retention rules are lenient: they use the fastest clock of the run, and
+//! overestimate sizes.
 
 mod answers;
 mod entries;

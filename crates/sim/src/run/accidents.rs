@@ -255,7 +255,7 @@ impl World {
                 .context("no result")?
                 .1
                 .map_err(anyhow::Error::msg),
-            other => anyhow::bail!("unexpected answer: {other:?}"),
+            other => anyhow::bail!("unexpected response: {other:?}"),
         }
     }
 

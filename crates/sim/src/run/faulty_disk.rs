@@ -3,6 +3,9 @@
 //! The cluster is healthy at the start, and all other disks are sound. So each partition has at most one bad replica, and the
 //! controller has at most one bad voter. A single server has no second copy, so its files are not damaged. In one variant all
 //! replicas of a partition are damaged, each in another segment.
+//!
+//! After each fault, every server must start, and every verified replica must contain all committed records. Within 60 s of the
+//! cluster becoming healthy, all replicas must be readable and equal.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! The phase in which all disks are lost, and a new cluster is recovered from object storage.
+//!
+//! The new cluster consists of one or three nodes, and starts from the newest state or from a backup. Faults continue during the
+//! restore. The restore must finish with equal replicas, and no offset may be reused. The new cluster uploads to the same bucket,
+//! and the objects of both clusters must pass the checks of `dlog remote verify`.
 
 use std::sync::Arc;
 

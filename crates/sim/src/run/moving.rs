@@ -2,6 +2,11 @@
 //!
 //! Clients of both clusters write one history, whose logs continue at the cut-over. So its checks also show that each record
 //! arrives once, at its offset, and that the group transforms each input once.
+//!
+//! Both clusters suffer faults. The source deletes and recreates one topic, whose mirrored records must remain. The other topics
+//! are cut over, and none may finish before its end is committed. The source then receives late records, which must not be
+//! mirrored, and new producers receive the ids of old ones. In a quarter of the runs the source is lost with open transactions,
+//! and new records must follow an offset gap.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -257,7 +262,7 @@ impl World {
     fn wait_for_state(&mut self, what: &str, is_reached: fn(MirrorState) -> bool) -> Result<()> {
         self.wait_at_most(FINISH_TIMEOUT_MS, what, |world| {
             let image = world.image()?;
-            let topic = image.topic(INPUT).context("the inputs are gone")?;
+            let topic = image.topic(INPUT).context("the input topic is missing")?;
             let state = image.ever_mirrored(topic.id).context("no mirror")?.state;
             Ok((!is_reached(state)).then(|| format!("{INPUT} is {state:?}")))
         })
@@ -317,7 +322,7 @@ impl World {
         self.write_few(&at_source.apart(), 0, INPUT)?;
         self.wait(LATE_MS)?;
         let image = self.watch.newest().context("no metadata")?;
-        let topic = image.topic(INPUT).context("the inputs are gone")?.id;
+        let topic = image.topic(INPUT).context("the input topic is missing")?.id;
         let ends = &image.ever_mirrored(topic).context("no mirror")?.ends;
         (0..).zip(ends).try_for_each(|(index, end)| {
             let committed = self.watch.committed_end((topic, index));

@@ -44,7 +44,9 @@ impl World {
     /// The topic of the producers, in the newest metadata.
     fn input(&self) -> Result<Arc<TopicImage>> {
         let topic = self.watch.newest().and_then(|image| image.topic(INPUT));
-        topic.cloned().context("the topic of the producers is gone")
+        topic
+            .cloned()
+            .context("the topic of the producers is missing")
     }
 
     /// Advances the time until the cluster is healthy, and the first partition has its preferred leader. Returns that node.

@@ -124,7 +124,7 @@ impl Queue {
         let (name, at) = (self.name, source_of(letter));
         assert!(
             !self.is_left_out(known, at.1),
-            "{name} has a letter for {at:?}, which it must not get"
+            "{name} has a dead letter for {at:?}, which it must not get"
         );
         let Some(original) = known.entries.get(&at.1).map(|it| &it.record) else {
             return;
@@ -134,7 +134,7 @@ impl Queue {
         assert_eq!(
             content(letter),
             expected.map_or((None, None), content),
-            "the letter of {name} for {at:?}"
+            "the dead letter of {name} for {at:?}"
         );
         let message = header(letter, "message");
         let is_right = if message.contains("rejected") {
@@ -146,7 +146,7 @@ impl Queue {
         };
         assert!(
             is_right,
-            "{name} has a letter for {at:?} with a wrong cause: {message}"
+            "{name} has a dead letter for {at:?} with a wrong cause: {message}"
         );
     }
 

@@ -2,6 +2,10 @@
 //!
 //! Members accept, release and reject records, and hang on some until their lock has expired. `seen` has the checks of each delivery,
 //! `letters` those of the end, and `alarm` one of the timers.
+//!
+//! A record is delivered only after all earlier records of its key are finished, and never before its delay or backoff has
+//! passed. Each record is finally accepted, or gets a dead letter with the correct cause. A late rejection has no effect. With
+//! `read_committed`, aborted records reach neither a member nor the dead-letter topic.
 
 mod alarm;
 mod letters;
