@@ -32,7 +32,7 @@ use dlog_test_clients::{
     verdicts, watch,
 };
 
-/// Automation of this repository.
+/// Tests, checks and benchmarks for dlog. `cargo xtask COMMAND --help` describes a command in detail.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
 struct Arguments {
@@ -42,82 +42,146 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs the quick Rust tests and one real client; with options, all other tests.
+    /// Runs the quick Rust tests and one real client. Options add the other tests.
+    ///
+    /// Each Rust test runs in its own process, with a timeout of 20 minutes. Two tests run per core, unless `RUST_TEST_THREADS`
+    /// sets a lower total. Durations are written to target/test-times. Without options, the real client is skipped if Python is
+    /// missing.
     Test(test::TestOptions),
     /// Lints and tests the crates that a change touches, and their dependants.
     Check(check::CheckOptions),
-    /// Checks format, lints, documentation and dependencies.
+    /// Checks formatting, clippy, documentation, public APIs, Python files, workflows, the Helm chart and dependencies.
     Lint,
-    /// Compares the public APIs of the libraries with those of the last release. It is a part of lint.
+    /// Compares the public APIs of the libraries with those of the last release. The lint includes this check.
+    ///
+    /// It rejects a removed item, a changed signature, a removed trait implementation, a new required method, and a new field or
+    /// variant in an exhaustive type. It follows exposed types into the other crates of the workspace. An exposed third-party
+    /// crate, such as kafka-protocol, must keep a compatible version and its features.
+    ///
+    /// The check requires Rust 1.95. It does not see whether a future is `Send`, or the methods of a type that no module exports.
     Api(api::ApiOptions),
-    /// Updates the parts of the documents that are generated from the code.
+    /// Regenerates the reference pages, the gRPC code, the REST API description, and the Helm chart's alerts and dashboards.
     Docs(docs::DocsOptions),
-    /// Checks, tests and builds the page of the console.
+    /// Checks, tests and builds the console's front end.
     Web,
     /// Runs the console in Chromium against real nodes.
+    ///
+    /// It covers both colour schemes, accessibility (axe-core), each cause of consumer lag with librdkafka and Java clients, a
+    /// cluster with 10,000 partitions and 1,000 groups, single sign-on (Keycloak), and the REST API (Schemathesis).
     Ui(ui::UiOptions),
-    /// Runs real Kafka clients against the server, or against a real Kafka.
+    /// Runs real Kafka clients against dlog or Apache Kafka.
+    ///
+    /// These clients and kafka-go also read across the offset gaps that a restore leaves.
     Compat(compat::CompatOptions),
-    /// Measures the server and a real Kafka in the same run, with the same clients.
+    /// Measures dlog and Apache Kafka in the same run, with the same clients.
     Bench(Box<bench::BenchOptions>),
-    /// Counts the instructions of produce and fetch with callgrind, and compares them with a baseline.
+    /// Counts the instructions of produce, replicated produce and fetch with callgrind.
+    ///
+    /// It fails if a count exceeds the baseline in xtask/instructions.json by 15%. The baseline applies to the release profile on
+    /// an otherwise idle x86-64 machine.
     Instructions(instructions::InstructionsOptions),
-    /// Sends a real data set through real clients while the server is killed, and reads it back.
+    /// Sends three million rows of a real data set through real clients while the server is killed, and reads them back.
     Dataset(dataset::DatasetOptions),
-    /// Runs transactions of real clients while the server and the clients are killed, and judges the outcome.
+    /// Checks exactly-once semantics with real transactional clients, while the server and the clients are killed.
     Eos(eos::EosOptions),
-    /// Runs a cluster whose nodes are killed, paused, cut off and made sick, with real clients, and judges the outcome.
+    /// Kills, pauses and isolates the nodes of a cluster under real clients, and checks the recorded history.
+    ///
+    /// The files of one node are corrupted after each kill. When run as root, it also injects the disk and network faults in
+    /// tests/clients/src/faults.
     Chaos(chaos::ChaosOptions),
-    /// Loses a cluster under the load of real clients, and recovers it from test stores.
+    /// Tests backups, disaster recovery and tiered storage with real clients.
+    ///
+    /// Three nodes lose their disks, and are recovered from emulated object storage, MinIO and SeaweedFS. The last two require
+    /// micromamba, and run in a network namespace. Other steps cover a slow link, slow or failing object storage, a kill in each
+    /// phase, expired credentials, thousands of partitions, and the cost of uploads. Tiered topics are tested with kills, small
+    /// disks and an outage.
     Backup(backup::BackupOptions),
-    /// Brings three nodes of a release to the current version one by one, and back, with real clients, and judges the outcome.
+    /// Performs a rolling upgrade of three nodes from the last release, and a downgrade, under real clients.
+    ///
+    /// The cluster uses authentication, object storage, a tiered topic, a mirror and schemas, and includes a degraded node. The
+    /// old release must also open the data directory of a node that was killed with records in its write buffer.
     Upgrade(upgrade::UpgradeOptions),
-    /// Moves clusters of Apache Kafka here with their clients, while brokers on both sides are killed.
+    /// Migrates Apache Kafka clusters and their clients to dlog, while brokers on both sides are killed.
+    ///
+    /// It covers three secured brokers with transactional clients, Kafka 2.8 with old batch formats, reused producer ids, the
+    /// loss of the source cluster, and the topic of another schema registry.
     Mirror(mirror::MirrorOptions),
-    /// Measures how long writes wait when a node is killed, falls silent or becomes sick.
+    /// Measures how long writes pause when a node is killed, stops responding or becomes unhealthy.
+    ///
+    /// The faults of unhealthy nodes require root.
     Failover(failover::FailoverOptions),
-    /// Checks that no healthy node is degraded: under full load, during a stall of all disks, and at a distance.
+    /// Checks that healthy nodes are never marked as degraded.
+    ///
+    /// It covers a rolling restart under full load, a stall of all disks, and a network delay of 30 ms. It requires root and 10
+    /// GiB of free space.
     Verdicts(verdicts::VerdictsOptions),
     /// Runs one node under a memory limit, and through power losses on ext4 and XFS.
+    ///
+    /// The node loses power with records in its write buffer. It must also serve 10,000 busy partitions in 256 MiB, before and
+    /// after a kill. The suite requires root and 4 GiB of free space.
     Survival(survival::SurvivalOptions),
-    /// Runs the programs of docs/CLIENTS.md against an open and a secured node.
+    /// Runs the client examples of the manual against an unsecured and a secured node.
     Examples(examples::ExamplesOptions),
-    /// Runs the examples of gRPC clients against three nodes, and kills one.
+    /// Runs the Python and Go gRPC examples against three nodes, and kills one node.
     Grpc(grpc::GrpcOptions),
-    /// Tries every request with and without the rights that it needs.
+    /// Sends every version of every request with and without the permissions that it requires.
     Permissions(permissions::PermissionsOptions),
-    /// Runs real clients against logins, ACLs and quotas, and secures a cluster under their load.
+    /// Tests authentication, ACLs and quotas with real clients, and secures a cluster under load.
+    ///
+    /// The step `kafka-limits` compares quota responses with Apache Kafka's. The step `neighbours` measures latency while another
+    /// client sends requests in a tight loop.
     Security(security::SecurityOptions),
-    /// Runs real clients of the schema registry against three secured nodes.
+    /// Runs real schema registry clients against three secured nodes.
+    ///
+    /// Six clients read each other's records. The suite also covers permissions and broker-side schema validation.
     Schemas(schemas::SchemasOptions),
-    /// Runs the Java share consumer, and kills it and the server meanwhile (KIP-932).
+    /// Runs Java share consumers (KIP-932), while the server and the consumers are killed.
     Share(share::ShareOptions),
-    /// Runs queues with real clients: dead letters beside Kafka's, order per key through kills, and measurements.
+    /// Tests and measures queues with real clients.
+    ///
+    /// The step `kafka` compares dead letters with Apache Kafka's. `order` checks per-key ordering with Java, franz-go and
+    /// librdkafka, while workers and nodes are killed. `targets` checks the performance targets. `peers` compares plain queues
+    /// with Kafka, and with RabbitMQ if Debian's rabbitmq-server is installed.
     Queues(queues::QueuesOptions),
-    /// Runs Kafka Streams with `group.protocol=streams`: kills, a change of the protocol, a mirror, and Kafka's answers.
+    /// Runs Kafka Streams with `group.protocol=streams`.
+    ///
+    /// It kills nodes and instances, switches the group protocol, runs kafka-streams-groups, migrates from Apache Kafka with a
+    /// mirror, and compares the responses to unusual requests with Kafka's.
     Streams(streams::StreamsOptions),
-    /// Lets a real Prometheus scrape three nodes: every panel of the dashboards must show data, and alerts must fire and clear.
+    /// Scrapes three nodes with a real Prometheus. Every dashboard panel must show data, and alerts must fire and clear.
     Watch(watch::WatchOptions),
-    /// Runs whole servers with their clients in one thread, from seeds, while machines and networks fail.
+    /// Runs the deterministic simulation of servers, clients and faults.
     #[command(disable_help_flag = true)]
     Sim(sim::SimOptions),
-    /// Makes a release archive, installs it into an empty folder, and tries it.
+    /// Builds a release archive, installs it into an empty directory, and tests it.
     Archive(archive::ArchiveOptions),
-    /// Runs deploy/compose.yaml on a real engine, with clients in and outside of containers that fail.
+    /// Runs both Compose files and the service on a real Docker engine, while brokers fail. It requires root.
     Containers(containers::ContainersOptions),
-    /// Tries the ways of docs/TESTING.md: the start of `dlog dev` beside Kafka's, the image, the wheel and the library.
+    /// Tests the setups in docs/TESTING.md.
+    ///
+    /// The trial `start` compares the startup time of `dlog dev` with Kafka's. `image` uses Compose and Testcontainers in four
+    /// languages, and requires root. `wheel` tests the Python package, and `library` builds against the crate from a Git URL.
     Dev(dev::DevOptions),
-    /// Runs the system tests with the portable code, compiles the program for macOS, and runs it on an emulated Arm processor.
+    /// Tests the code for other operating systems and processors.
+    ///
+    /// The trial `portable` runs the system tests with the portable code. `macos` runs cargo check for macOS. `arm` builds for
+    /// Linux on Arm, and runs .ci/smoke in qemu-user. The last two require micromamba.
     Systems(systems::SystemsOptions),
     /// Installs the Helm chart on a real Kubernetes, and changes, scales and breaks the cluster under load.
+    ///
+    /// The kubelet runs in its own Linux namespaces. The suite requires root and micromamba, and reports missing Debian packages.
+    /// `--only idle` keeps an empty Kubernetes running for an hour.
     Kubernetes(kubernetes::KubernetesOptions),
-    /// Runs a real Kafka in the foreground.
+    /// Runs Apache Kafka in the foreground.
     Kafka(kafka::KafkaOptions),
     /// Checks licences, banned and duplicate crates and their sources against deny.toml.
     Deny,
-    /// Everything that must pass before a change is merged: test --all, and lint.
+    /// Runs everything that must pass before a change is merged: test --all, and lint.
     Ci(test::CiOptions),
-    /// Prints the last duration of each stage of CI, and warns about exceeded budgets.
+    /// Prints the last duration of each CI stage, and warns about exceeded budgets.
+    ///
+    /// A stage that has not run is shown as `-`. The stages waiting-tests and computing-tests are classes in
+    /// xtask/slow-tests.txt.
     Stages,
     /// Installs the clients and the browser of test --rest ahead of a run.
     Install,
