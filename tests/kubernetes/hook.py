@@ -128,7 +128,7 @@ class Hook(unittest.TestCase):
             words = f"produce orders --partition={partition} --compression=none --bootstrap=127.0.0.1:9092"
             run(DLOG, *words.split(), stdin=("x" * 16384 + "\n") * 192)
         (self.folders[0] / "filler").write_bytes(bytes(shutil.disk_usage(self.folders[0]).free - (3 << 20)))
-        self.assertIn("node 0 would get 3.0 MiB, and has room for", refusal(lambda: prepare(1)))
+        self.assertIn("node 0 would get 3.0 MiB, and has space for", refusal(lambda: prepare(1)))
         self.assertEqual((self.api.deleted(), nodes()[1]["is_leaving"]), (set(), False))
         self.assertEqual(self.api.objects["data-dlog-1"]["metadata"]["annotations"], {"dlog/removal": None})
 

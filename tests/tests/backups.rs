@@ -48,7 +48,7 @@ fn a_topic_and_a_cluster_come_back_from_a_folder() {
     assert!(
         cli.run(&["backup", "verify", "b"])
             .unwrap()
-            .contains("all are sound")
+            .contains("all are intact")
     );
     refused(cli, &["backup", "verify", "c"], 3, "has no backup c");
     refused(cli, &["backup", "create", "../b"], 2, "is not valid");
@@ -76,14 +76,14 @@ fn a_topic_and_a_cluster_come_back_from_a_folder() {
         cli,
         &["recover", "bucket", "--data-dir", &new],
         2,
-        "no URL of a store",
+        "not an object storage URL",
     );
     drop(server);
     refused(
         cli,
         &["recover", &store, "--data-dir", &old],
         1,
-        "needs an empty data folder",
+        "needs an empty data directory",
     );
     let args = [
         "recover",

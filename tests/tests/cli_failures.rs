@@ -406,7 +406,7 @@ fn exit_codes_and_messages() {
             &["consume", "t", "-p", "2"],
             b"",
             3,
-            "t has 2 partitions, no 2",
+            "t has 2 partitions, so partition 2 does not exist",
         ),
         (
             &["consume", "t", "--from", "yesterday"],

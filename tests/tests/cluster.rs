@@ -339,7 +339,7 @@ fn a_removed_node_stops_serving_and_can_join_again_with_an_empty_folder() {
 
     cluster.kill(removed).unwrap();
     let log = cluster.refused(removed).unwrap();
-    assert!(log.contains("an empty data folder"), "{log}");
+    assert!(log.contains("an empty data directory"), "{log}");
     std::fs::remove_dir_all(cluster.data_dir(removed)).unwrap();
     cluster.launch(removed).unwrap();
     cluster.until_whole().unwrap();

@@ -191,7 +191,7 @@ fn producers_are_slowed_down_then_refused_and_taken_again() {
         server
             .log()
             .unwrap()
-            .contains("producers are refused until there is room")
+            .contains("producers are refused until space is freed")
     );
 
     // Reads, commits and new topics go on.

@@ -193,7 +193,7 @@ fn the_replay_command_prepares_a_folder_for_an_old_release() {
     for wrong in [folder.path(), &data.join("journal"), &link] {
         let (has_replayed, text) = log_command(&["replay", "--accept-data-loss"], wrong);
         assert!(
-            !has_replayed && text.contains("is not a data folder"),
+            !has_replayed && text.contains("is not a data directory"),
             "{text}"
         );
     }
@@ -271,12 +271,12 @@ fn offline_tools_give_up_records_only_when_asked_and_the_next_start_reports_it()
 
     fs::write(data.join("journal/state"), "damaged").unwrap();
     let (has_replayed, text) = log_command(&["replay", "--accept-data-loss"], &data);
-    assert!(has_replayed && text.contains("given up"), "{text}");
+    assert!(has_replayed && text.contains("discarded"), "{text}");
     let (has_succeeded, text) = log_command(&["repair-index"], &data);
     assert!(has_succeeded && is_guarded(&data), "{text}");
     let log = start(&data).log().unwrap();
     assert!(
-        log.contains("an offline tool has given up records"),
+        log.contains("an offline tool has discarded records"),
         "{log}"
     );
 }
@@ -317,7 +317,7 @@ fn a_shortened_segment_is_offline_and_holds_its_entries_until_they_are_salvaged(
         server
             .log()
             .unwrap()
-            .contains("an offline tool has given up records")
+            .contains("an offline tool has discarded records")
     );
 }
 

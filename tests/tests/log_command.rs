@@ -182,7 +182,7 @@ fn verify_finds_an_offset_that_was_changed() {
     flip_byte(&changed, first_batch + 5);
     let table = run(1, &["verify"], data.path());
     assert!(
-        table.contains("stands where") && table.contains("1 segment is damaged"),
+        table.contains("in place of") && table.contains("1 segment is damaged"),
         "{table}"
     );
     // A batch that is missing at the end of a segment is detected by a gap before the next segment.

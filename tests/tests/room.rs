@@ -160,7 +160,7 @@ fn a_removal_is_refused_until_a_node_has_room() {
         .collect();
     nodes.must_refuse(
         "cluster remove 4 --no-wait",
-        "would get 8.0 MiB, and has room for",
+        "would get 8.0 MiB, and has space for",
     );
     nodes.must_refuse("topic move t:0 --to 3", "node 3 would get 8.0 MiB");
     drop(fillers.remove(1));
@@ -184,7 +184,7 @@ fn a_move_pauses_before_it_fills_its_target() {
         1,
         "move_paused",
         "reason",
-        "the moves to node 2 wait for room",
+        "the reassignments to node 2 are waiting for disk space",
     );
     nodes.until_status("the reason", |it| {
         it["offline"]["paused_moves"][0].is_string()

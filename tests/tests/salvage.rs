@@ -58,7 +58,7 @@ fn records_behind_damage_are_kept_and_reported() {
         .output()
         .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
-    assert!(text.contains("offsets 2 to 5 in it are sound"), "{text}");
+    assert!(text.contains("offsets 2 to 5 in it are intact"), "{text}");
 
     // Its records can be produced again.
     let files = std::fs::read_dir(&partition).unwrap();

@@ -88,7 +88,7 @@ fn a_line_about_a_full_disk_has_each_field_once() {
         .args(["--dlog-disk-alert-percent", "1"])
         .start()
         .unwrap();
-    let message = "the disk fills up: free space or lower retention";
+    let message = "the disk is filling up: free up space or lower retention";
     let line = logged(&server, message, 0);
     assert_eq!((line.text("level"), line.text("disk")), ("WARN", "alert"));
 }

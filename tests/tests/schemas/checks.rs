@@ -90,7 +90,9 @@ fn each_refused_record_has_its_index_and_reason() {
     };
     let (indexes, reasons) = refused(Compression::None, &batch);
     assert_eq!(indexes, [4, 5, 6, 7, 8]);
-    assert!(reasons[0].starts_with("dlog.schema.check refuses the value: it names no schema"));
+    assert!(
+        reasons[0].starts_with("dlog.schema.check refuses the value: it contains no schema id")
+    );
     assert!(reasons[2].ends_with("the subject t-value has no schema 3"));
     assert_eq!(refused(Compression::Zstd, &batch).0, indexes);
     assert_eq!(cli.records_of("t").unwrap(), 0);
@@ -131,7 +133,7 @@ fn each_refused_record_has_its_index_and_reason() {
         .run_with(&["produce", "t"], b"text\n")
         .unwrap_err()
         .to_string();
-    assert!(error.contains("it names no schema"), "{error}");
+    assert!(error.contains("it contains no schema id"), "{error}");
 }
 
 #[test]

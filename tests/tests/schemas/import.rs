@@ -134,7 +134,7 @@ fn a_file_that_looks_cut_gets_a_warning() {
         fs::write(&path, text).unwrap();
         let (code, output) = outcome(cli, &["import", path.to_str().unwrap()]);
         assert_eq!(code, 0, "{output}");
-        output.contains("looks cut")
+        output.contains("looks truncated")
     };
     let version = |number| json!({"subject": "a", "version": number, "id": 1, "schema": "\"int\""});
     let list = |count| Value::from_iter((1..=count).map(version)).to_string();

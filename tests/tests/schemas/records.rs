@@ -171,7 +171,7 @@ fn the_commands_name_what_does_not_fit() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.contains("take the id 2 for a schema of the context ."),
+        error.contains("resolve the id 2 to a schema in the context ."),
         "{error}"
     );
     let missing = node.cli.output(&["produce", "other", "--schema"]).unwrap();

@@ -140,8 +140,12 @@ async fn the_last_keys_outlast_wrong_answers_but_not_their_removal() {
     let redirect = format!("302 Found\r\nlocation: {}", elsewhere.url);
     let large = other_keys.clone() + &" ".repeat(1 << 20);
     for (status, body, reason) in [
-        ("503 Service Unavailable", &*other_keys, "answers 503"),
-        (&redirect, "", "answers 302"),
+        (
+            "503 Service Unavailable",
+            &*other_keys,
+            "responded with 503",
+        ),
+        (&redirect, "", "responded with 302"),
         ("200 OK", "<html>", "is not a JSON Web Key Set"),
         ("200 OK", &large, "more than 1048576 bytes"),
     ] {
@@ -223,7 +227,10 @@ async fn a_prefix_keeps_tokens_from_naming_other_users_and_its_lack_is_named() {
     command.arg("--ssl-client-auth=required");
     let provider = Provider::of(&mut command, dir);
     let node = Node::start(dir, command);
-    for warning in ["a token can name the user `admin`", "required binds only"] {
+    for warning in [
+        "a token can name the user `admin`",
+        "required applies only to",
+    ] {
         node.until_logged(&["security_incomplete", warning]).await;
     }
     let form = json!({ "token": provider.token("admin", "dlog", 600) });
