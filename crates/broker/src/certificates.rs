@@ -545,7 +545,7 @@ mod tests {
         let old = fs::read(dir.join("ca.crt")).unwrap();
         issue(dir, name);
         fs::write(dir.join("ca.crt"), old).unwrap();
-        is_refused("no authority in ca.crt");
+        is_refused("no CA in ca.crt");
         issue(dir, name);
         assert_eq!(refused(), None);
     }

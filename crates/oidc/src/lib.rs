@@ -10,6 +10,10 @@
 //! - A request has TLS or stays on this machine, and follows no redirect.
 //! - Each answer has limits of size and time.
 //! - No error has a token, a code or a secret.
+//!
+//! `openidconnect` 4.1 is not used, because its own cryptography would add a second token verifier with different rules. `oauth2`
+//! 5.0 only builds the forms, and requires older versions of `rand`, `sha2` and `thiserror`, which `deny.toml` rejects. Neither
+//! provides state that all nodes can read, or limits on responses.
 
 mod credentials;
 mod device;

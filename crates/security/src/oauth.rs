@@ -2,6 +2,9 @@
 //!
 //! *The key determines the algorithm.* So a token cannot choose a weaker one: not `none`, and not HS256 with a public key as the
 //! secret.
+//!
+//! `jsonwebtoken` is not used. Times must be checked against the server's clock, which the simulation controls, and console
+//! sessions need to know which key signed a token. These checks and the handling of key sets would remain in this module.
 
 use std::fmt;
 

@@ -24,6 +24,8 @@
 //! replaces all entries from its base offset on, which a truncation may have left. The entry of a compacted
 //! segment replaces those of its originals. Entries of segments below the log start stay until the file is
 //! rewritten.
+//!
+//! The youngest timestamp is -1 if the segment contains no record.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;

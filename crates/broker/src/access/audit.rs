@@ -3,6 +3,10 @@
 //! The daily work of clients has no lines: producing, a producer's own transactions, membership in groups, and a member's commits.
 //! A commit without membership may be a reset by an operator, or the daily work of a consumer that assigns its own partitions. The
 //! requests are the same, so `commit_lines` bounds their lines, unless the client is a known tool.
+//!
+//! Each combination of user, host, client id and group is logged for ten commits, and then once in ten minutes with a count of
+//! the omitted commits. Removing a single member by its member id looks like the member's own request, so it is logged only with
+//! the default reason of Kafka's admin client.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -2,6 +2,8 @@
 //!
 //! *Only a new node causes a rebalance.* So replicas that an operator has placed stay there until the cluster grows. The state is
 //! not stored: a new controller infers an unfinished rebalance from the metadata.
+//!
+//! A new controller resumes the rebalance if replicas are moving, or if a node holds less than half of its share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

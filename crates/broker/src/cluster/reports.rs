@@ -3,6 +3,10 @@
 //! All releases read a report in JSON, and answer it. Binary reports have no answers: one confirmation covers all earlier ones.
 //!
 //! *Each connection negotiates binary reports for itself, so a leader may start again with an older release.*
+//!
+//! The follower requests a confirmation after 100 ms, and continues to report. If the connection closes or the confirmation takes
+//! more than 2 s, it repeats the unconfirmed reports on a new connection. Large reports get more time, and a degraded leader or
+//! link gets less. The leader discards reports from an earlier connection, and closes it.
 
 use std::io;
 use std::pin::pin;

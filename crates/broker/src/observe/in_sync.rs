@@ -2,6 +2,9 @@
 //!
 //! *The answer judges only this node, and stays good once it is.* So a node that is down, or a later lag, does not take the other
 //! nodes out of a load balancer. The check runs only when it is asked for.
+//!
+//! Replicas that are moving to this node or have no leader are ignored. The check runs only on request, so the first request
+//! fails if the node is out of sync at that time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

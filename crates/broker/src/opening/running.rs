@@ -19,9 +19,9 @@ const OLD_MAX_BYTES: usize = 1 << 10;
 const MAX_BYTES: u64 = 64 << 10;
 
 const EXPLANATION: &str = "
-Acknowledged records of this data folder may be only in its journal.
+Some acknowledged records of this data directory may exist only in its journal.
 This file is too large for releases without a journal, so that they do not start and lose those records.
-Do not remove it. To go back to such a release, stop the server in order, or run: dlog log replay DATA_FOLDER
+Do not remove it. To downgrade to such a release, shut the server down cleanly, or run: dlog log replay DATA_DIR
 ";
 
 /// Takes the place of the boot after an orderly stop that has to leave the guard.

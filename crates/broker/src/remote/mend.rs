@@ -1,4 +1,8 @@
 //! The tasks of operators in a tiered partition: the repair of its manifest, and giving up records.
+//!
+//! A repair reads each segment's footer, and lists the segments whose leader epochs and checksums continue the log. Other
+//! segments are held, and offsets without a segment are lost. A partition can also need a repair without any loss: if its first
+//! upload was interrupted under 0.2.0 or earlier, or if the leader changed soon after a start from an old snapshot.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

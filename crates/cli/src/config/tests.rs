@@ -149,7 +149,7 @@ fn a_bad_value_is_named_with_its_place() {
         ),
         (
             "\nlog.flush = \"never\"",
-            "dlog.toml:2: log.flush = never: \"never\" is no flush policy: \
+            "dlog.toml:2: log.flush = never: \"never\" is not a flush policy: \
              use always, messages:N, interval:Tms or os",
         ),
         (

@@ -3,6 +3,9 @@
 //! The stored texts and the compatibility follow Avro 1.11 for Java, as Confluent's registry uses it. A schema is a graph of
 //! [`types`]. Names can make this graph cyclic, and much deeper than the text. So only the walks along a text or a value are
 //! recursive.
+//!
+//! `apache-avro` is not used. A registry must print a schema exactly as Java does, but that crate loses the order of properties
+//! and their line numbers. Its compatibility check also rejects changes that Java accepts.
 
 mod attributes;
 mod compatibility;

@@ -3,6 +3,10 @@
 //! A schema arrives as `.proto` text ([`parser`]) or as a `FileDescriptorProto` in base64 ([`descriptor`]). Both readers fill one
 //! [`Pool`]. [`link`] resolves its names, [`options`] gives each option one spelling, and [`printer`] writes the stored text. So
 //! both forms of a schema have the same stored text.
+//!
+//! Any client may send a schema, so each step must take roughly linear time. `prost-reflect` needs more than 30 seconds for a
+//! schema below 1 MiB with many options or errors, and rejects unknown custom options, which Confluent's registry accepts.
+//! `protox-parse` rejects 100 levels of messages. Neither includes a printer.
 
 mod built_in;
 mod checks;

@@ -4,6 +4,9 @@
 //! stores of a password.
 //!
 //! Randomness is an argument: `[u8; NONCE_ENTROPY_BYTES]` for a nonce and `[u8; SALT_ENTROPY_BYTES]` for a salt.
+//!
+//! No SCRAM library is used, because Kafka clients deviate from the RFC: older librdkafka versions repeat their nonce, and no
+//! client normalises names or passwords. The server must also respond to an unknown user exactly as to a known one.
 
 mod client;
 mod credential;

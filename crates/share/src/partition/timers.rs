@@ -3,6 +3,9 @@
 //! A clock jump does not change a running backoff. A new leader continues the backoff by its own wall clock, and retries
 //! immediately if that clock is behind by more than the whole backoff. Lower settings also apply to records that already wait.
 //! An orderly close of a consumer starts no backoff, and a delay uses neither a lock nor a delivery attempt.
+//!
+//! A new leader caps the remaining wait at one full backoff. It ignores a stored time more than two backoffs ahead, because every
+//! load would restart that backoff.
 
 use std::collections::BTreeSet;
 

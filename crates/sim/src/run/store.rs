@@ -242,7 +242,7 @@ impl World {
         let servers = self.machines.iter().filter_map(Machine::server);
         servers
             .flat_map(|server| server.remote.status(&server).problems)
-            .find(|problem| problem.contains("cannot be copied"))
+            .find(|problem| problem.contains("cannot be uploaded"))
     }
 
     /// Checks that the store of a healthy cluster catches up, gets new records in time, and has no damage.

@@ -12,6 +12,8 @@
 //! markers behind the recovery point, which recovery finds again in the log.
 //!
 //! Invariant: last offsets ascend, and so do last stable offsets.
+//!
+//! No later entry has a first offset below an entry's last stable offset.
 
 use crate::producer_state::AbortedFacts;
 

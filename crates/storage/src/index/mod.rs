@@ -13,6 +13,8 @@
 //! - `.timeindex`, 12 bytes an entry: `i64` largest timestamp up to here (Unix ms), `u32` relative
 //!   offset of the batch that holds it;
 //! - `.txnindex`, 34 bytes an entry, one for each aborted transaction: see [`AbortedTransaction`].
+//!
+//! A time-index entry stores the last offset of the first batch that has its timestamp.
 
 mod aborted;
 mod memory;

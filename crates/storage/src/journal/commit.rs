@@ -3,6 +3,10 @@
 //! Invariants: a frame is synced and acknowledged before the next one is begun; a file gets no frame after a failed one; the
 //! writer takes no lock of a log that is held during disk I/O, so a slow log delays no other; a log that the writer cannot serve is
 //! flushed directly.
+//!
+//! The writer uses no timer. A produce request or a follower's fetch response wakes it once, after all of its appends. It builds
+//! a frame only after the previous sync, so that the frame includes all appends that arrived meanwhile. If the next file is still
+//! being prepared, the writer waits for it, because direct flushes of all logs at once would take longer.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

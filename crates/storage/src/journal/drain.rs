@@ -2,6 +2,8 @@
 //!
 //! A sweep runs whenever the buffers have grown by a part of the budget, and once a second while any buffer has bytes. No commit
 //! waits for a sweep: without room in the budget, an append writes to its segment.
+//!
+//! Background drains do not count as disk waits. The journal's own writes and syncs reveal a slow disk.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

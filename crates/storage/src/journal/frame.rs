@@ -7,6 +7,8 @@
 //!
 //! The checksum covers the position of the frame in its file, and the entries. Each use of a file has a new random salt. So
 //! neither a frame of an earlier use nor the content of a record passes for a frame.
+//!
+//! The frame's position enters the checksum as 8 bytes, before the entries.
 
 use bytes::{Buf, BufMut};
 

@@ -4,6 +4,8 @@
 //! the space of this file.
 //!
 //! Invariant: appends go to write buffers only while the file has the size of their budget.
+//!
+//! The broker's disk guard counts this file as used space.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -7,6 +7,9 @@
 //! ```
 //!
 //! Later versions keep the first word and the last line, so that a newer version is not taken for damage.
+//!
+//! The synced length of a closed file reveals a damaged last frame or an emptied file, and lets the writer close a file without a
+//! sync.
 
 use std::fmt::Write;
 use std::io;

@@ -12,6 +12,9 @@
 //! - the bytes before an anchored buffer are durable, or in the frame that is being written;
 //! - an id is in use only while it is durable in the checkpoint, and is withdrawn before the checkpoint loses it;
 //! - the checkpoint loses or changes its id only when the bytes that stay in the log are synced.
+//!
+//! Write-back starts once per MiB of a log, so that a pass finds little to write. The positions differ between logs, because logs
+//! that grow at the same rate would otherwise start together and stall the journal.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! How many zeros to write behind an append, so that later appends and flushes are cheaper.
 //!
 //! Invariants: zeros never exceed the segment size, and no append fails because there is no room for them.
+//!
+//! A log writes no zeros while the journal is in use, or before its first flush. Zeros speed up only direct flushes, and 1,000
+//! partitions would write 256 MiB of them.
 
 use crate::config::{FlushPolicy, LogConfig};
 

@@ -11,6 +11,9 @@
 //! then u32 segments with aborted transactions, each
 //!   i64 base offset, u32 entries of its .txnindex, u32 CRC32C of these entries
 //! ```
+//!
+//! The last sequence is -1 if the producer has written no batch in its current epoch. The final list contains at most the last
+//! segment, because the manifest covers the sealed ones.
 
 use std::collections::BTreeMap;
 

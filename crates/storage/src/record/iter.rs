@@ -18,6 +18,8 @@
 //! Invariants: nothing is allocated by a length that was not compared with the bytes that are
 //! there; an iterator that met an error ends; every record's offset is inside the header's range
 //! and above the one before.
+//!
+//! The attributes are written as 0, and the timestamp delta may be negative. A key or value of length 0 is empty, not null.
 
 use bytes::Bytes;
 

@@ -1,6 +1,10 @@
 //! A segment's use of its write buffer: appends, drains, and ranges for fetches.
 //!
 //! Invariant: a range has a descriptor only if the file has all of its bytes. Otherwise `sendfile` could send zeros as records.
+//!
+//! A range can span the file and the buffer, so a drain never shortens a response. The connection sends the written part from the
+//! file, and copies the rest instead of sharing pages, so a slow socket holds only the bytes that it is sending. The copy counts
+//! towards the budget until it is sent, except for small ranges that the broker inlines in the response.
 
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;

@@ -2,6 +2,8 @@
 //!
 //! The server writes letters with its own rights. So the caller needs WRITE on their topic, and becomes their author: a letter copies
 //! only records that the author may read.
+//!
+//! The author's permissions are evaluated with the address and the groups that the author had at the time of the change.
 
 use dlog_metadata::ConfigResource;
 use dlog_metadata::configs::ConfigError;

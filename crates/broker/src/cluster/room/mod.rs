@@ -6,6 +6,11 @@
 //! * `pauses`: tells operators why moves wait.
 //!
 //! *An unknown size or disk refuses nothing. The supervisor never waits for a survey, so a frozen node cannot delay a fencing.*
+//!
+//! Plans stop two percentage points below `dlog.disk.throttle.percent`, and rebalances two below `dlog.disk.alert.percent`.
+//! Running moves pause one point below the throttle. Moves also leave twice the disk guard's reserve free. A node's logs may
+//! always grow to a sixteenth of the remaining free space, so that a small cluster works on a nearly full disk. Rack diversity
+//! takes precedence over free space.
 
 mod budget;
 mod pauses;

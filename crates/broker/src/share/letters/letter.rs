@@ -1,4 +1,7 @@
 //! The content of a dead letter. Pure.
+//!
+//! A dead letter gets a new timestamp, and goes to the partition of its record modulo the partition count. If the record was
+//! itself a dead letter, the header `__dlq.errors.path` lists the topics that it has passed through.
 
 use bytes::Bytes;
 use dlog_share::Cause;

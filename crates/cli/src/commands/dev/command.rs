@@ -1,4 +1,7 @@
 //! Runs the command of `dlog dev -- COMMAND`, and passes signals on to it.
+//!
+//! In the foreground of a terminal, SIGINT and SIGQUIT are not forwarded, because the terminal sends them to the command itself.
+//! A signal to the whole process group reaches the command twice. SIGKILL stops only the node.
 
 use std::ffi::OsString;
 use std::fs::File;

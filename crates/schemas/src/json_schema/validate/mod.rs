@@ -1,6 +1,9 @@
 //! Checks a value against a schema.
 //!
 //! A `format`, a rule of a meta-schema or an unchecked pattern never refuses a value, also below `not`, `oneOf` and `if`.
+//!
+//! `jsonschema` and `boon` are not used. They limit neither steps nor depth, although users supply both the schema and the
+//! record. They also compare decimals as floating-point numbers, unless a feature changes `serde_json` for the whole binary.
 
 mod containers;
 mod fault;
