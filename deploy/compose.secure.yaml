@@ -59,7 +59,11 @@ services:
           cp $$node/tls.* $$node/ca.crt $$node/admin client.properties /$$node
           chown -R 1000:1000 /$$node
         done
-    volumes: ["authority:/authority", "files-1:/node-1", "files-2:/node-2", "files-3:/node-3"]
+    volumes:
+      - {type: volume, source: "authority", target: /authority}
+      - files-1:/node-1
+      - files-2:/node-2
+      - files-3:/node-3
 
   node-1:
     <<: *broker

@@ -133,7 +133,7 @@ fn an_operator_repairs_a_manifest_and_gives_up_a_segment() {
     .join("\n");
     for line in [
         "asked for the repair of the topic t",
-        "discarded the lost offsets 1 to 1 of partition 0",
+        "gave up the lost offsets 1 to 1 of partition 0",
         "switches tiered storage off",
     ] {
         assert!(lines.contains(line), "{line}: {lines}");

@@ -146,7 +146,7 @@ async fn accept_all(
                         .await;
                 }
                 Err(error) => {
-                    tracing::debug!(%address, %error, "the TLS handshake of a gRPC connection failed")
+                    tracing::debug!(%address, %error, "the TLS handshake of a gRPC connection failed");
                 }
             }
         }));

@@ -21,16 +21,16 @@ pub(super) fn of_store_task(
         | StoreTask::Sizes(_)
         | StoreTask::UnknownTopic(_, false) => None,
         StoreTask::Mend(request) => mending(request),
-        StoreTask::UnknownTopic(id, true) => Some(format!("discarded the unknown topic {id}")),
-        StoreTask::Check => Some("checked object storage with test objects".to_owned()),
+        StoreTask::UnknownTopic(id, true) => Some(format!("gave up the unknown topic {id}")),
+        StoreTask::Check => Some("checked the store with test objects".to_owned()),
         StoreTask::CreateBackup(name) => Some(format!("created the backup {name}")),
         StoreTask::DeleteBackup(name) => Some(format!("deleted the backup {name}")),
         StoreTask::RestoreTopic(request) => {
             let source = match &request.source {
                 Source::Backup(name) => format!("the backup {name}"),
                 Source::Lost => "its lost records".to_owned(),
-                Source::Id(id) => format!("its uploads with the id {id}"),
-                _ => "its uploads".to_owned(),
+                Source::Id(id) => format!("its copies with the id {id}"),
+                _ => "its copies".to_owned(),
             };
             let (topic, name) = (&request.topic, &request.new_name);
             Some(format!(
@@ -72,7 +72,7 @@ fn mending(request: &MendRequest) -> Option<String> {
     let offsets =
         (offsets.iter()).map(|it| format!("{} to {}", it.start, it.end.saturating_sub(1)));
     let offsets = audit::listed(offsets);
-    Some(format!("discarded the {kind} offsets {offsets} of {place}"))
+    Some(format!("gave up the {kind} offsets {offsets} of {place}"))
 }
 
 #[cfg(test)]

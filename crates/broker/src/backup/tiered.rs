@@ -116,7 +116,7 @@ pub(super) async fn note_found_topics(
 ) -> Result<(), Error> {
     let unknown = found.unknown.first().map(|(id, name)| {
         let (id, count) = (id.simple(), found.unknown.len());
-        format!("object storage contains {count} tiered topics that are not in the metadata, for example {name}. They are kept: restore them with `dlog topic restore {name}`, or discard them with `dlog remote forget {id}`")
+        format!("object storage contains {count} tiered topics that are not in the metadata, for example {name}. They are kept: restore them with `dlog topic restore {name}`, then discard the originals with `dlog remote forget {id}`")
     });
     state.remote.report(UNKNOWN_TOPICS, unknown);
     if !found.marked.is_empty() {

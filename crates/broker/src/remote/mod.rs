@@ -265,7 +265,7 @@ impl Remote {
             (Some(_), None) => tracing::info!(
                 event = "remote_working",
                 work,
-                "object storage is working again"
+                "an object storage problem is resolved"
             ),
             _ => {}
         }

@@ -182,7 +182,7 @@ fn report_losses(remote: &Remote, all_led: &[Arc<Led>]) {
     let held = |led: &Led, known: &LedState| {
         let (manifest, topic) = (&known.listed.as_ref()?.manifest, &led.partition.topic);
         (!manifest.held().is_empty()).then(|| format!(
-            "object storage holds the only copy. Read the records with `dlog topic restore {topic} --lost --as NAME`, or discard them \
+            "object storage holds the only copy. Read the records with `dlog topic restore {topic} --lost --as NAME`, then discard them \
              with `dlog remote forget {topic} --held`"
         ))
     };

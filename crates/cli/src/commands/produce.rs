@@ -117,7 +117,7 @@ pub struct ProduceArgs {
     /// Codec: none, gzip, snappy, lz4 or zstd.
     #[arg(short = 'z', long, default_value = "none", value_parser = parse_compression)]
     compression: Compression,
-    /// Compression level; the codec's default by default.
+    /// Compression level; the default depends on the codec.
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     compression_level: Option<i32>,
     /// Records per second; as many as possible by default.

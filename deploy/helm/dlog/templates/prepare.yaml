@@ -4,7 +4,7 @@ helm.sh/hook: pre-install,pre-upgrade,pre-rollback
 helm.sh/hook-weight: {{ . | quote }}
 {{- end }}
 
-{{/* At a timeout Helm deletes the earlier hooks that have the policy hook-succeeded. The job goes on then, and needs its account. */}}
+{{/* At a timeout Helm deletes the earlier hooks that have the policy hook-succeeded. The job keeps running, and needs its account. */}}
 {{- define "dlog.beforeJob" -}}
 {{ include "dlog.beforeChange" . }}
 helm.sh/hook-delete-policy: before-hook-creation

@@ -164,7 +164,7 @@ fn table(
         let state = match &report.damage {
             None if report.missing_offsets > 0 => {
                 let missing = render::count(report.missing_offsets, "offset");
-                format!("sound, compacted: {missing} removed between batches")
+                format!("sound, compacted: {missing} gone between batches")
             }
             None => "sound".to_owned(),
             Some((position, reason)) => format!("DAMAGED at byte {position}: {reason}"),
