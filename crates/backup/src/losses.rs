@@ -6,6 +6,12 @@
 //! Nothing proves the loss of the very last objects, or of metadata that added no partition. The plan's time can be too late if
 //! a node that the stored metadata lists as down became a leader without reaching object storage, or if all replicas of a
 //! partition moved before its records were uploaded.
+//!
+//! Each kind of missing object has its own proof. A segment is listed by the manifest or a backup. A manifest, or its newest
+//! version, is implied by the object listing, a tail or the newest backup. A tail is implied by any later tail of its node, or by
+//! a manifest that is two minutes older than the last write. A leader's last tails are missing if a manifest, a backup, the
+//! metadata or the tails of most nodes are two minutes newer than its last tail. The newest metadata is missing if the stored
+//! metadata lacks a partition that has later objects or is in a later backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

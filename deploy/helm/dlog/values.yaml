@@ -107,7 +107,7 @@ externalAccess:
   # The controller of the load balancers, such as service.k8s.aws/nlb. Kubernetes cannot change it in an existing service.
   loadBalancerClass: ""
 
-# Object storage for backups and tiered storage. Amazon S3, Google Cloud Storage and Azure are previews.
+# Object storage for backups and tiered storage (preview). Amazon S3, Google Cloud Storage and Azure are previews.
 objectStorage:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX.
   url: ""

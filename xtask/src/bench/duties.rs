@@ -2,6 +2,9 @@
 //! its effect on producers, and the memory for idle clients.
 //!
 //! Each figure is a median over the rounds; brokers take turns within a round.
+//!
+//! A rebalance ends when all members are in one generation and each partition has one owner. The topic that stores transaction
+//! state is as durable as the topic of the records.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};

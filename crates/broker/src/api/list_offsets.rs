@@ -1,6 +1,10 @@
 //! ListOffsets (key 2): finds the first offset, the end, the record with the largest timestamp, or the first
 //! record from a timestamp on. For readers of committed records the log ends at the last stable offset
 //! (KIP-98).
+//!
+//! One blocking task searches the disk for all partitions, and the lookups in object storage then run concurrently.
+//! `MAX_TIMESTAMP` includes offloaded records and never returns a deleted one, whereas Kafka 4.4 searches only local segments
+//! (KAFKA-17552). `LATEST_TIERED` is the last released offset, even if that record has been deleted.
 
 mod forward;
 

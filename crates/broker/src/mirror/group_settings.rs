@@ -1,4 +1,7 @@
 //! Copies the settings of groups. `cluster::mirror` decides which ones change.
+//!
+//! After its first cut-over, a mirror removes no group settings. Settings that have no effect in this cluster, or exceed its
+//! limits, are reported as omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

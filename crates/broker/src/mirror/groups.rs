@@ -1,4 +1,7 @@
 //! Copies the offsets of groups. The controller's node reads them at the source, and sends them to the coordinators here.
+//!
+//! Copied offsets are capped at the end of the copied records, follow resets and deletions at the source, and do not expire while
+//! they are being copied. A group that has committed in any mirrored topic receives only the offsets that it lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

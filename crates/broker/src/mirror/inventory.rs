@@ -1,4 +1,8 @@
 //! Lists what a source has and its mirror leaves out. The controller stores the lists, so they outlive the source.
+//!
+//! Transactional ids are listed only if the mirror has DESCRIBE permission on them. Addresses, directories, keys and replica
+//! placement belong to the source's hosts, and are not compared. Monitoring topics are skipped by default, because their
+//! producers never stop and would block the cut-over.
 
 use dlog_metadata::mirror::{LeftOut, Mirror};
 use dlog_security::AccessMode;

@@ -3,6 +3,9 @@
 //! A repair reads each segment's footer, and lists the segments whose leader epochs and checksums continue the log. Other
 //! segments are held, and offsets without a segment are lost. A partition can also need a repair without any loss: if its first
 //! upload was interrupted under 0.2.0 or earlier, or if the leader changed soon after a start from an old snapshot.
+//!
+//! A leader checks the manifest with each upload and once a day, and the object `store` before it releases segments, at most once
+//! a minute. It uploads a lost segment again if the records are still local. Findings of lost segments do not survive a restart.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,6 +1,8 @@
 //! Releases remote segments, and then offloads the local segments with their records.
 //!
 //! *A local segment leaves the disk only if the stored manifest has released its records, and their objects were just seen.*
+//!
+//! A segment without an open transaction is released immediately, so an idle partition can offload all its records.
 
 use dlog_backup::Error;
 use dlog_objects::Store;

@@ -1,4 +1,7 @@
 //! Replaces all remote segments of a partition with a new copy of its log, in one change of the manifest.
+//!
+//! If the new copy adds records before the released segments, it waits for the outcomes of their transactions. The copy includes
+//! the commit markers that compaction relied on, and a backup that would end before them starts again.
 
 use dlog_backup::OpenManifest;
 use dlog_remote::{Decided, LogFacts, Wanted};

@@ -1,4 +1,7 @@
 //! `dlog login` and `dlog logout`: the sign-in of a person, with the device flow.
+//!
+//! Commands renew the stored token after half of its lifetime, and verify the brokers with the CA that was given at sign-in. They
+//! do not send the token to a cluster that reports another id, which nodes do from 0.3.0 on.
 
 use std::path::{PathBuf, absolute};
 use std::process::ExitCode;

@@ -229,7 +229,7 @@ settings! {
     remote_log_delete_on_disable: bool = ("remote.log.delete.on.disable", Some("false"), Any, None);
 
     /// Whether the topic uses tiered storage: records beyond local.retention.ms or local.retention.bytes are removed
-    /// from local disks and read from `dlog.remote.url`. Cloud object stores are in preview.
+    /// from local disks and read from `dlog.remote.url`. Tiered storage is in preview.
     remote_storage_enable: bool = ("remote.storage.enable", Some("false"), Any, None);
 
     /// Bytes kept per partition before the oldest segments are deleted; -1 is no limit.

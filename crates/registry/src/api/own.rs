@@ -1,4 +1,7 @@
 //! The answers of the routes below `/dlog` that the console and the commands read.
+//!
+//! The GET routes are `/dlog/subjects`, `/dlog/subjects/{s}/topics`, `/dlog/subjects/{s}/versions/{n}`, `/dlog/topics/{t}/{key or
+//! value}/{id}`, `/dlog/export` and `/dlog/adopt`. Changes use POST on `/dlog/import` and `/dlog/adopt`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,9 @@
 //! The causes that only share groups have: members are free, but the rules of the queue give them no record.
 //!
 //! A partition with an [`Obstacle`] is left out of all checks of members. More members would not get more records there.
+//!
+//! Except for unreadable records and failed dead letters, a cause requires that the group is behind in the partition or that its
+//! window is full. For a hot key, a window counts as full at three quarters of its size.
 
 use std::collections::BTreeMap;
 

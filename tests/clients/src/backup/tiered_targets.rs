@@ -1,6 +1,8 @@
 //! The step `tiered-targets`: measures the reading and the recovery of offloaded records, with 30 ms added to each request.
 //!
 //! It prints ratios, and fails only if a measurement does. The store is gofakes3, which keeps its objects in memory.
+//!
+//! The proxy and the emulator run at the lowest priority, because real object storage takes no CPU time from a node.
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};

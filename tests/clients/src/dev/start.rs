@@ -1,4 +1,7 @@
 //! Measures the time from the start of a broker until a new group has read the first record, for `dlog dev` and Apache Kafka.
+//!
+//! Kafka's data directory is formatted beforehand. It runs without an initial rebalance delay, and with one partition for
+//! offsets.
 
 use std::path::Path;
 use std::process::Command;

@@ -6,6 +6,8 @@
 //! timeouts are one second. The times of the `console` must agree with those of the clients.
 //!
 //! `sick` measures nodes that keep running with a fault, in this server and in Apache Kafka (`brokers`).
+//!
+//! librdkafka moves a partition only when the old broker's thread wakes up, which can add 0.8 s.
 
 mod brokers;
 mod console;

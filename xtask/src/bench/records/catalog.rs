@@ -1,4 +1,6 @@
 //! The loads, the contenders that get them, and the figures that the tables show of each.
+//!
+//! An MB is 1,000,000 bytes of record values. Without a fixed rate, latency includes the wait behind other requests in flight.
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};

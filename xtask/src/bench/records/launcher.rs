@@ -1,4 +1,7 @@
 //! Starts the broker of a contender without data, with the program and the security that a load needs.
+//!
+//! Both brokers use their default settings, except that the files of a deleted topic are removed after a second, and a new group
+//! does not wait for more members.
 
 use std::fs;
 

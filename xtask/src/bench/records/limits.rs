@@ -1,4 +1,6 @@
 //! The limits of the machine without a broker: plain writes with syncs, and the loopback connection.
+//!
+//! The disk's limit is measured with a sync after each MiB. Three nodes share the disk, so their limit is a third of it.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};

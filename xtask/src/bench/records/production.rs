@@ -5,6 +5,10 @@
 //!
 //! Latency runs from the time at which a record was due until a consumer receives it. A rate counts uncompressed bytes, and the time
 //! until both groups have read the last record.
+//!
+//! Two idempotent producers send JSON records of 200 bytes with 50,000 keys and lz4, using SCRAM over TLS. Two groups with one
+//! member each read them, and the producers wait while a group lags by 200,000 records. The clients warm up for at most 15 s
+//! before the first round, and for 2 s before each later one.
 
 use anyhow::{Context, Result};
 
