@@ -27,6 +27,8 @@ use crate::transaction_command::{coordinator, init};
 const IN_NAMESPACES: &str = "unshare --mount --pid --fork --kill-child --mount-proc";
 /// Marks the exit code of a command in the output.
 const ENDED: &str = "\u{1}ended ";
+/// Sends the log of a server to the standard error of the test, which keeps it out of the output of other commands.
+const LOG_TO_TEST: &str = "2>&3";
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Hosts of the documents, which are those of the network.
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
@@ -89,7 +91,7 @@ impl Shell {
         };
         let hosts = folder.join("hosts");
         shell.run(&format!(
-            "exec 2>&1; set -m; mount --bind {} /etc/hosts",
+            "exec 3>&2 2>&1; set -m; mount --bind {} /etc/hosts",
             hosts.display()
         ));
         shell
@@ -202,7 +204,7 @@ impl Session<'_> {
         match line {
             // The program that was built, as Cargo would start it.
             _ if line.starts_with("cargo run --release") => {
-                shell.begin("dlog", "ready ");
+                shell.begin(&format!("dlog {LOG_TO_TEST}"), "ready ");
                 // A reader runs it in another terminal, where the tutorial's `kill` and `wait` do not reach it.
                 shell.run("disown");
             }
@@ -221,7 +223,7 @@ impl Session<'_> {
                     // Servers of the document before may still be ending.
                     shell.repeat_until_success("! (: < /dev/tcp/127.0.0.1/9092) 2> /dev/null");
                     println!("$ {line}");
-                    shell.say(&format!("{line} &\n"));
+                    shell.say(&format!("{line} {LOG_TO_TEST} &\n"));
                 }
                 let shells = self.shells.iter();
                 shells.for_each(|shell| drop(shell.until("ready ")));
