@@ -186,7 +186,7 @@ fn run(command: Option<Command>) -> anyhow::Result<ExitCode> {
 }
 
 /// Flags of other Kafka programs, and what to use here instead.
-const FLAG_HINTS: [(&str, &str); 24] = [
+const FLAG_HINTS: [(&str, &str); 25] = [
     (
         "--topic",
         "topics are named without a flag: dlog produce orders, dlog topic describe orders",
@@ -202,6 +202,7 @@ const FLAG_HINTS: [(&str, &str); 24] = [
     ),
     ("--delete", "it is a command: dlog topic delete orders"),
     ("--alter", "it is a command: dlog topic alter orders"),
+    ("--listeners", "the flag is --kafka"),
     ("--replication-factor", "the flag is --replicas"),
     (
         "--add",

@@ -81,6 +81,6 @@ fn why_no_handshake(state: &BrokerState, protocol: Protocol, error: &io::Error) 
         _ if tls::is_no_tls(error) => {
             format!("the client does not speak TLS: {}", suggestion(state, protocol, false))
         }
-        _ => "client and server do not agree, or one refuses the other's certificate".to_owned(),
+        _ => "the client and the server have no TLS parameters in common, or one does not trust the other's certificate".to_owned(),
     }
 }

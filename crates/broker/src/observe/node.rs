@@ -123,12 +123,12 @@ impl Sums {
             ),
             (
                 "under_replicated_partitions",
-                "Led partitions with an out-of-sync replica",
+                "Partitions led by this node that have an out-of-sync replica",
                 self.under_replicated,
             ),
             (
                 "under_min_isr_partitions",
-                "Led partitions with too few in-sync replicas for `acks=all`",
+                "Partitions led by this node that have too few in-sync replicas for `acks=all`",
                 self.under_min_isr,
             ),
             (

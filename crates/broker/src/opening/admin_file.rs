@@ -47,7 +47,7 @@ pub(crate) async fn create_first_user(state: &Arc<BrokerState>) -> Result<()> {
     let change = change.map_err(|reason| wrong(format!("{path}: {reason}")))?;
     match state.cluster.submit(Command::ChangeSecurity(change)).await {
         Ok(_) => {
-            tracing::info!(target: "audit", event = "first_user_created", %user, "created the user of dlog.admin.file");
+            tracing::info!(target: "audit", event = "first_user_created", %user, "created the initial administrator from dlog.admin.file");
         }
         Err(refused) => {
             tracing::error!(event = "first_user_missing", %user, reason = refused.message, "the user of dlog.admin.file could not be created: send SIGHUP to try again");

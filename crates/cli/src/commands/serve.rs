@@ -155,14 +155,20 @@ fn another_address(error: &std::io::Error, setting: &str) -> &'static str {
     use std::io::ErrorKind::{AddrInUse, AddrNotAvailable, PermissionDenied};
     match (error.kind(), setting) {
         (AddrInUse, "http") => {
-            "; stop what runs there, or choose another address with --http (or off)"
+            "; stop the process that uses this port, or choose another address with --http (or off)"
         }
-        (AddrInUse, "grpc") => "; stop what runs there, or choose another address with --grpc",
+        (AddrInUse, "grpc") => {
+            "; stop the process that uses this port, or choose another address with --grpc"
+        }
         (AddrInUse, "registry") => {
-            "; stop what runs there, or choose another address with --registry"
+            "; stop the process that uses this port, or choose another address with --registry"
         }
-        (AddrInUse, "peer") => "; stop what runs there, or choose another address with --peer",
-        (AddrInUse, _) => "; stop what runs there, or choose another address with --kafka",
+        (AddrInUse, "peer") => {
+            "; stop the process that uses this port, or choose another address with --peer"
+        }
+        (AddrInUse, _) => {
+            "; stop the process that uses this port, or choose another address with --kafka"
+        }
         (AddrNotAvailable, _) => {
             "; this machine does not have that address: 0.0.0.0 stands for all its addresses"
         }

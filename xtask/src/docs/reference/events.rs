@@ -118,7 +118,7 @@ pub fn table(sources: &[Source], descriptions: &[(&str, &str)]) -> Result<String
         let levels: Vec<_> = event.levels.iter().map(|level| LEVELS[*level]).collect();
         match Vec::from_iter(event.clauses).as_slice() {
             [clause] if !clause.contains('{') => {
-                writeln!(table, "`{name}` | {} | {clause}", levels.join("/"))?
+                writeln!(table, "`{name}` | {} | {clause}", levels.join("/"))?;
             }
             _ => bail!(
                 "no single message describes {name}: add it to DESCRIPTIONS in {}",

@@ -292,7 +292,7 @@ fn config(
         settings.push(("dlog.admin.file", path(ADMIN)));
     }
     let mut text = format!(
-        "# Settings of the node {}. All others: dlog config print\n\n",
+        "# Settings for '{}'. To list all settings, run: dlog config print\n\n",
         node.name
     );
     for (name, value) in settings {

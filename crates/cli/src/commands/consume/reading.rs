@@ -94,7 +94,7 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
     reading.progress.finish_and_clear();
     ensure!(
         reading.damaged == 0,
-        "not read to the end: {}",
+        "{} could not be read completely",
         render::count(reading.damaged, "partition")
     );
     Ok(())
