@@ -352,7 +352,7 @@ mod tests {
             ("--allow a --producer --cluster", "--producer needs --topic"),
             (
                 "--allow a --operation write --group g",
-                "there are read, delete",
+                "the valid operations are read, delete",
             ),
             ("--allow a --operation read --topic t*", "PREFIXED"),
         ] {

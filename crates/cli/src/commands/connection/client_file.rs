@@ -368,7 +368,7 @@ mod tests {
             (
                 SCRAM,
                 "sasl.jaas.config=M required username=a password=\"pencil;",
-                "lacks the \"",
+                "lacks its closing \"",
             ),
             (
                 SCRAM,

@@ -180,7 +180,7 @@ fn security_that_cannot_be_honoured_and_larger_clusters_are_refused() {
         ),
         (
             "KAFKA_SASL_JAAS_CONFIG=PlainLoginModule required user_a=\"secret",
-            "lacks the \"",
+            "lacks its closing \"",
         ),
         (
             "KAFKA_LISTENER_NAME_A_PLAIN_SASL_SERVER_CALLBACK_HANDLER_CLASS=secret",
