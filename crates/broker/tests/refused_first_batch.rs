@@ -5,7 +5,8 @@ use kafka_protocol::ResponseError::{
     NotEnoughReplicas, OutOfOrderSequenceNumber, UnknownTopicOrPartition,
 };
 
-use crate::common::{Client, now_ms, start};
+use crate::common::nodes::Nodes;
+use crate::common::{Client, now_ms, start, until};
 
 /// Sends one record of a producer. Returns its offset, or the error code.
 async fn send(client: &mut Client, producer: i64, sequence: i32) -> Result<i64, i16> {
@@ -70,4 +71,31 @@ async fn the_gap_after_a_refused_batch_of_a_known_producer_is_retriable() {
         send(client, 1, 7).await,
         Err(OutOfOrderSequenceNumber.code())
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_failover_a_gap_is_retriable_once() {
+    let mut nodes = Nodes::start(3).await;
+    nodes.create_on("t", &[0, 1, 2], &[]).await;
+    assert_eq!(send(&mut nodes.client(0).await, 1, 0).await, Ok(0));
+    let _directory = nodes.kill(0);
+    let leader = || [1, 2].into_iter().find(|at| nodes.leads(*at, "t"));
+    until("a new leader", || leader().is_some()).await;
+    let client = &mut nodes.client(leader().unwrap()).await;
+
+    // Batch 1 was sent to the old leader, and its retry arrives late.
+    for sequence in 2..4 {
+        assert_eq!(
+            send(client, 1, sequence).await,
+            Err(NotEnoughReplicas.code())
+        );
+    }
+    for sequence in 1..4 {
+        assert_eq!(send(client, 1, sequence).await, Ok(sequence.into()));
+    }
+
+    // A gap that the retry does not close is reported.
+    for error in [NotEnoughReplicas, OutOfOrderSequenceNumber] {
+        assert_eq!(send(client, 1, 9).await, Err(error.code()));
+    }
 }

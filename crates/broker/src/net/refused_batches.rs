@@ -5,6 +5,9 @@
 //!
 //! A log that knows the producer would return `OUT_OF_ORDER_SEQUENCE_NUMBER` instead. librdkafka then starts a new epoch for all
 //! its partitions, and writes their unacknowledged batches a second time (librdkafka issue 4953).
+//!
+//! A leader change can cause such a gap without a refusal on this connection: the earlier batch was appended and then truncated, or
+//! librdkafka has resumed sending before it requeued that batch. So the first gap itself counts as a retriable refusal.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -64,6 +67,11 @@ impl RefusedBatches {
     /// Whether no batch waits for its retry.
     pub fn is_empty(&self) -> bool {
         !self.has_entries.load(Ordering::Relaxed)
+    }
+
+    /// Whether a batch of the same partition, producer and epoch waits for its retry.
+    pub(crate) fn expects_retry(&self, batch: SentBatch) -> bool {
+        self.entries.lock().contains_key(&batch.stream)
     }
 
     /// Notes a retriable refusal.

@@ -280,8 +280,9 @@ fn append_in_order(
     sent: impl FnOnce() -> Option<SentBatch>,
     mut append: impl FnMut() -> Result<Appended, BatchRefusal>,
 ) -> Result<Appended, BatchRefusal> {
-    let Some(sent) = (!refused.is_empty()).then(sent).flatten() else {
-        return append();
+    let sent = (!refused.is_empty()).then(sent).flatten();
+    let Some(sent) = sent.filter(|sent| refused.expects_retry(*sent)) else {
+        return append().map_err(|refusal| retry_first_gap(partition, refusal));
     };
     partition.standing_as_leader()?;
     // Only a log that knows the producer checks its sequence numbers.
@@ -299,6 +300,19 @@ fn append_in_order(
         return Err(BatchRefusal::new(ResponseError::NotEnoughReplicas, message));
     }
     checked.unwrap_or_else(append)
+}
+
+/// Makes a sequence gap retriable if the partition may have had another leader, to which the missing batch was sent.
+///
+/// The connection remembers this refusal. If the retry of the same batch still finds a gap, it receives the original error.
+fn retry_first_gap(partition: &Partition, refusal: BatchRefusal) -> BatchRefusal {
+    let state = &partition.standing().state;
+    let may_have_moved = state.replicas.len() > 1 && state.leader_epoch > 0;
+    if refusal.code == ResponseError::OutOfOrderSequenceNumber && may_have_moved {
+        BatchRefusal::new(ResponseError::NotEnoughReplicas, refusal.message)
+    } else {
+        refusal
+    }
 }
 
 /// Counts and logs a refusal, and remembers it for [`append_in_order`].
