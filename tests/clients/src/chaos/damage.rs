@@ -62,10 +62,9 @@ impl FaultyDisk {
         let needed = passes() + 2;
         wait_for("the scrubber", || (passes() >= needed).then_some(()))?;
         wait_for("the repair of all damage", || {
-            let metrics = cluster.http(node, "/metrics").ok()?;
-            metrics
-                .contains("\ndlog_damaged_partitions 0\n")
-                .then_some(())
+            // The status omits this line while a replica is damaged or offline. Unlike the metrics, it is available on secured nodes.
+            let status = cluster.operator().run("cluster status").ok()?;
+            status.contains("all replicas are in sync").then_some(())
         })
     }
 
