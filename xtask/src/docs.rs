@@ -239,7 +239,7 @@ fn served_apis(source: &str) -> Vec<Served> {
     rows.filter_map(row).collect()
 }
 
-pub fn replace_between(text: &str, begin: &str, end: &str, new: &str) -> Result<String> {
+fn replace_between(text: &str, begin: &str, end: &str, new: &str) -> Result<String> {
     let (before, rest) = text
         .split_once(begin)
         .with_context(|| format!("{begin} is missing"))?;
