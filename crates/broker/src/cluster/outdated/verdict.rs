@@ -199,6 +199,9 @@ fn find_restored(
 /// *Voters that were not restored have all committed entries between them, if they are a majority.* Up to `voters - majority`
 /// of them may lack an entry: they stopped before it reached them. If more lack it, some of them were restored unnoticed,
 /// and the votes of all that lack it do not count.
+///
+/// Raft uses a new set of voters as soon as it is appended, but earlier entries were committed by the previous set. Missing entries
+/// therefore prove nothing until the change is committed. In a joint configuration, either set may have committed the last entries.
 fn judge(stored: &StoredMetadata, runs: &Runs, answers: &Answers, committed: u64) -> Verdict {
     let mut proofs = answers
         .values()
@@ -206,11 +209,11 @@ fn judge(stored: &StoredMetadata, runs: &Runs, answers: &Answers, committed: u64
     if let Some(verdict) = proofs.next() {
         return verdict;
     }
-    let voters: BTreeSet<_> = stored.newest.membership.membership().voter_ids().collect();
+    let membership = &stored.newest.membership;
+    let voters: BTreeSet<_> = membership.membership().voter_ids().collect();
     if voters.is_empty() {
         return Verdict::Current;
     }
-    let majority = voters.len() / 2 + 1;
     // A node that did not answer may have the newest metadata.
     let lacks_committed = |voter: &VoterId| match answers.get(voter) {
         Some(answer) => answer.end < committed,
@@ -222,16 +225,28 @@ fn judge(stored: &StoredMetadata, runs: &Runs, answers: &Answers, committed: u64
         .copied()
         .filter(|voter| lacks_committed(voter))
         .collect();
-    let is_lost = lacking.len() > voters.len() - majority;
+    let voter_sets = membership.get_joint_config();
+    let is_settled = membership.log_id().is_none_or(|it| it.index < committed);
+    let is_lost = is_settled && !voter_sets.iter().any(|it| has_majority(it, &lacking));
     if is_lost && lacking.contains(&stored.voter) {
         return Verdict::Outdated(Outdated::Lacking);
     }
-    let outdated = restored.len() + if is_lost { lacking.len() } else { 0 };
-    let is_newest = answers.values().all(|answer| answer.end <= stored.end());
-    match voters.len() - outdated < majority && is_newest {
-        true => Verdict::Split(Split::Newest),
-        false => Verdict::Current,
+    let mut outdated = restored;
+    if is_lost {
+        outdated.extend(lacking);
     }
+    let can_elect = voter_sets.iter().all(|it| has_majority(it, &outdated));
+    let is_newest = answers.values().all(|answer| answer.end <= stored.end());
+    if is_newest && !can_elect {
+        Verdict::Split(Split::Newest)
+    } else {
+        Verdict::Current
+    }
+}
+
+/// Whether a majority of the voters remains without the excluded ones.
+fn has_majority(voters: &BTreeSet<VoterId>, excluded: &BTreeSet<VoterId>) -> bool {
+    voters.difference(excluded).count() > voters.len() / 2
 }
 
 #[cfg(test)]
@@ -362,6 +377,37 @@ mod tests {
         assert_eq!(verdict(&folders[1], &[&folders[0], &folders[2]]), lacking);
         let newest = verdict(&folders[2], &[&folders[0], &folders[1]]);
         assert_eq!(newest, Verdict::Split(Split::Newest));
+    }
+
+    /// The verdict of node 1, which has 20 entries and knows 18 to be committed. Entry `changed` has set the voters.
+    fn verdict_after_change(changed: u64, sets: &[&[i32]], ends: &[(i32, u64)]) -> Verdict {
+        let mut own = folder(1, 20, [1, 2, 3]);
+        own.committed = folder(1, 18, [1, 2, 3]).committed;
+        let sets = sets
+            .iter()
+            .map(|it| it.iter().copied().map(voter).collect());
+        let members = Membership::new_with_defaults(sets.collect(), (1..=4).map(voter));
+        let entry = LogId::new_term_index(1, changed);
+        own.newest.membership = StoredMembership::new(Some(entry), members);
+        let other = |(node, end): &(i32, u64)| (folder(*node, *end, [1, 2, 3]), i64::from(*node));
+        let others: Vec<_> = ends.iter().map(other).collect();
+        verdict(&(own, 1), &Vec::from_iter(&others))
+    }
+
+    #[test]
+    fn an_uncommitted_removal_of_a_voter_does_not_make_a_lagging_one_look_restored() {
+        let (sets, ends): (&[&[i32]], _) = (&[&[1, 2]], [(2, 10), (3, 18)]);
+        assert_eq!(verdict_after_change(19, sets, &ends), Verdict::Current);
+        let after_commit = verdict_after_change(17, sets, &ends);
+        assert_eq!(after_commit, Verdict::Split(Split::Newest));
+    }
+
+    #[test]
+    fn each_set_of_a_joint_configuration_has_its_own_majority() {
+        let verdict = |ends| verdict_after_change(5, &[&[1, 2, 3], &[1, 2, 4]], ends);
+        assert_eq!(verdict(&[(2, 18), (3, 10), (4, 10)]), Verdict::Current);
+        let newest = Verdict::Split(Split::Newest);
+        assert_eq!(verdict(&[(2, 10), (3, 10), (4, 10)]), newest);
     }
 
     /// All nodes stop together. Node 1 lacks the last entries, as is normal, and node 2 gets an older copy of its folder.
