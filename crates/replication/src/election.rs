@@ -7,7 +7,8 @@
 //! - An unverified member never leads by appointment, and the ISR shrinks only while a verified member runs ([`restrict`]).
 //! - A replica votes only after it has entered the leaderless epoch, so it no longer follows a deposed leader.
 //! - A vote or verification counts only for the registration in which it was made.
-//! - The winner has every committed record that any voter has ([`tally`]).
+//! - The winner has every committed record that any voter has ([`tally`]). A voter that cannot read its log is the one faulty
+//!   replica, so the other members have its committed records.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +36,10 @@ pub fn restrict(
     min_insync: impl FnOnce() -> usize,
     status: impl Fn(NodeId) -> ReplicaStatus,
 ) -> PartitionState {
+    let has_lost_member = before.isr.iter().any(|node| status(*node).has_lost_log);
+    if !has_lost_member && leaves_only_unverified(before, planned, |it| status(it).is_verified) {
+        return before.clone();
+    }
     let mut next = planned.clone();
     let is_trusted = |node: &NodeId| {
         let it = status(*node);
@@ -75,6 +80,17 @@ pub fn restrict(
     next
 }
 
+/// Whether a change deletes the replica of an ISR member, although all members that stay may lack committed records.
+pub fn leaves_only_unverified(
+    before: &PartitionState,
+    planned: &PartitionState,
+    is_verified: impl Fn(NodeId) -> bool,
+) -> bool {
+    before.isr.iter().any(|it| !planned.replicas.contains(it))
+        && !planned.isr.is_empty()
+        && !planned.isr.iter().any(|it| is_verified(*it))
+}
+
 /// The end of a replica's log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Vote {
@@ -82,11 +98,20 @@ pub struct Vote {
     pub end: i64,
     /// The newest leader epochs that contain records, each with its first offset, in ascending order.
     pub epochs: Vec<(i32, i64)>,
+    /// The high watermark that the replica knows, if reads of its log keep failing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_high_watermark: Option<i64>,
 }
 
 impl Vote {
     fn last_epoch(&self) -> Option<i32> {
         self.epochs.last().map(|(epoch, _)| *epoch)
+    }
+
+    /// Whether this replica cannot send its records to followers, and `other` is not known to lack committed ones.
+    fn yields_to(&self, other: &Self) -> bool {
+        let committed = self.failing_high_watermark;
+        other.failing_high_watermark.is_none() && committed.is_some_and(|it| it <= other.end)
     }
 
     /// Whether this log is longer than `other`, and is not known to diverge from it.
@@ -122,7 +147,7 @@ pub struct ElectionRules {
 pub struct Elected {
     /// The partition with its new leader.
     pub state: PartitionState,
-    /// The replicas that did not vote, and may have committed records that the leader lacks.
+    /// The replicas that did not vote or cannot read their logs, and may have committed records that the leader lacks.
     pub missing: Vec<NodeId>,
 }
 
@@ -144,14 +169,17 @@ pub fn tally<'a>(
             Ballot::Missing | Ballot::Abstained => {}
         }
     }
-    let (mut leader, longest) = most_complete(&members)?;
+    let (failing, candidates): (Vec<_>, Vec<_>) = members
+        .iter()
+        .partition(|(_, vote)| members.iter().any(|(_, other)| vote.yields_to(other)));
+    let (mut leader, longest) = most_complete(&candidates)?;
     let has_sound_voter = (rules.is_flushed && members.len() >= 2)
         || members.iter().any(|(node, _)| is_verified(*node));
     if has_sound_voter {
         missing.clear();
     } else if missing.is_empty() || rules.has_timed_out {
         // A newer epoch proves nothing outside the ISR: a later leader may have committed older records at the same offsets.
-        others.retain(|(_, vote)| vote.extends(longest));
+        others.retain(|(_, vote)| vote.extends(longest) && !vote.yields_to(longest));
         leader = most_complete(&others).map_or(leader, |(node, _)| node);
         missing.extend(
             now.isr
@@ -161,6 +189,7 @@ pub fn tally<'a>(
     } else {
         return None;
     }
+    missing.extend(failing.iter().map(|(node, _)| *node));
     let mut state = now.next().led_by(Some(leader));
     state.isr.insert(leader);
     Some(Elected { state, missing })
@@ -193,7 +222,18 @@ mod tests {
 
     fn vote(epochs: &[(i32, i64)], end: i64) -> Option<Vote> {
         let epochs = epochs.to_vec();
-        Some(Vote { end, epochs })
+        Some(Vote {
+            end,
+            epochs,
+            failing_high_watermark: None,
+        })
+    }
+
+    fn failing(end: i64, high_watermark: i64) -> Option<Vote> {
+        Some(Vote {
+            failing_high_watermark: Some(high_watermark),
+            ..vote(&[(0, 0)], end)?
+        })
     }
 
     /// The winner and the missing voters of an election among the unverified nodes 0 to 2.
@@ -238,6 +278,47 @@ mod tests {
     fn a_diverged_replica_outside_the_isr_loses_despite_its_newer_epoch() {
         let votes = [vote(&[(1, 0)], 6), vote(&[(1, 0), (2, 5)], 9), None];
         assert_eq!(elect(&[0, 2], TIMED_OUT, &votes), Some((0, vec![2])));
+    }
+
+    #[test]
+    fn a_member_that_cannot_read_its_log_wins_only_if_no_other_has_its_committed_records() {
+        let elected = |votes| elect(&[0, 1, 2], WAITING, &votes);
+        let sound = |end| vote(&[(0, 0)], end);
+        assert_eq!(
+            elected([failing(31, 30), sound(30), None]),
+            Some((1, vec![0]))
+        );
+        assert_eq!(
+            elected([failing(31, 30), sound(29), None]),
+            Some((0, vec![]))
+        );
+        assert_eq!(
+            elected([failing(31, 30), failing(30, 30), None]),
+            Some((0, vec![]))
+        );
+        assert_eq!(
+            elect(&[0], WAITING, &[failing(31, 30), sound(30), sound(30)]),
+            Some((0, vec![]))
+        );
+    }
+
+    #[test]
+    fn a_move_does_not_delete_a_member_while_only_unverified_ones_stay() {
+        let before = PartitionState::new(vec![0, 1]);
+        let planned = before.reassign(&[1], 1, |_| true).unwrap();
+        let restricted = |verified: &[NodeId], lost: Option<NodeId>| {
+            let status = |node| ReplicaStatus {
+                is_verified: verified.contains(&node),
+                is_active: true,
+                has_stopped: false,
+                can_lead: true,
+                has_lost_log: lost == Some(node),
+            };
+            restrict(&before, &planned, || 1, status)
+        };
+        assert_eq!(restricted(&[0], None), before);
+        assert_eq!(restricted(&[0, 1], None), planned);
+        assert_eq!(restricted(&[0], Some(0)).replicas, [1]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::record::{PartitionChange, PartitionState};
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage, verdicts};
+use dlog_replication::election;
 use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
@@ -109,12 +110,29 @@ impl Planner<'_> {
         let each = wanted.iter().map(|(name, target)| {
             let (topic, now) = find(self.image, name)?;
             let state = self.reassigned(topic, now, target.as_deref(), may_change_factor)?;
+            self.check_verified_member_stays((topic.id, name.index), now, &state)?;
             budget.admit((topic.id, name.index), &now.replicas, &state.replicas)?;
             changes.add(topic, name.index, now, state);
             Ok(())
         });
         let each = each.map(client_result).collect();
         (changes.into_records(), each)
+    }
+
+    fn check_verified_member_stays(
+        &self,
+        key: PartitionKey,
+        now: &PartitionState,
+        next: &PartitionState,
+    ) -> Result<(), TopicError> {
+        let is_verified = |node| !ReplicaFlags::of(self.image).has(Flag::Unverified, node, key);
+        if election::leaves_only_unverified(now, next, is_verified) {
+            return Err(TopicError::new(
+                ResponseError::InvalidReplicaAssignment,
+                "These replicas may lack records after a crash. Try again when one of them has caught up with a leader.",
+            ));
+        }
+        Ok(())
     }
 
     fn reassigned(
@@ -605,6 +623,25 @@ mod tests {
         assert_eq!(replicas(3, 1), 1);
         assert_eq!(replicas(5, 4), 3);
         assert_eq!(replicas(2, 2), 1, "a write would need both");
+    }
+
+    #[test]
+    fn a_reassignment_to_an_unverified_replica_is_refused() {
+        let partitions = vec![PartitionState::new(vec![1, 2])];
+        let mut image = image(&[(1, None), (2, None)], partitions);
+        let mut flags = ReplicaFlags::default();
+        flags.set(Flag::Unverified, 2, (image.topic("t").unwrap().id, 0));
+        let records = flags.records(&image);
+        apply(&mut image, records);
+        let changes = |target| {
+            let name = PartitionName {
+                topic: "t".to_owned(),
+                index: 0,
+            };
+            let wanted = [(name, Some(vec![target]))];
+            plan(&image, |planner| Some(planner.reassign(&wanted, true).0)).unwrap()
+        };
+        assert_eq!((changes(1).len(), changes(2).len()), (1, 0));
     }
 
     #[test]

@@ -26,6 +26,12 @@ struct Failures {
     durable_end: i64,
 }
 
+impl Failures {
+    fn is_lasting(&self) -> bool {
+        self.last - self.first >= MIN_FAILURE_TIME
+    }
+}
+
 /// The unresolved faults of a replica.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
@@ -132,8 +138,15 @@ impl Partition {
         let faults = slot.as_mut()?;
         faults.expire(self.durable_end());
         let mut all = faults.writes.iter().chain(&faults.reads);
-        all.find(|it| it.last - it.first >= MIN_FAILURE_TIME)
-            .map(|it| it.error.clone())
+        all.find(|it| it.is_lasting()).map(|it| it.error.clone())
+    }
+
+    /// Whether reads keep failing, so that followers may be unable to copy this log.
+    pub(crate) fn keeps_failing_reads(&self) -> bool {
+        self.faults.lock().as_mut().is_some_and(|faults| {
+            faults.expire(self.durable_end());
+            faults.reads.as_ref().is_some_and(Failures::is_lasting)
+        })
     }
 
     /// Whether a read has failed recently.

@@ -33,7 +33,12 @@ impl Partition {
         let (end, mut epochs) = (safe_end(log), log.leader_epochs());
         epochs.retain(|(_, start)| *start < end);
         epochs.drain(..epochs.len().saturating_sub(MAX_EPOCHS));
-        Some(Vote { end, epochs })
+        let failing_high_watermark = self.keeps_failing_reads().then(|| log.high_watermark());
+        Some(Vote {
+            end,
+            epochs,
+            failing_high_watermark,
+        })
     }
 
     /// Whether this node leads in `epoch`, and the follower has reported all committed records in this registration.

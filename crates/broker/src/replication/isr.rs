@@ -106,10 +106,10 @@ pub(super) async fn give_up(
                 tracing::debug!(%topic, partition, reason, "this node cannot read or write another replica");
             }
         }
-        let (offline, readable): (Vec<_>, Vec<_>) = partitions
+        let (unreadable, readable): (Vec<_>, Vec<_>) = partitions
             .drain(..)
-            .partition(|it| it.offline_reason().is_some());
-        for (group, are_offline) in [(offline, true), (readable, false)] {
+            .partition(|it| it.offline_reason().is_some() || it.keeps_failing_reads());
+        for (group, are_offline) in [(unreadable, true), (readable, false)] {
             if group.is_empty() {
                 continue;
             }

@@ -107,7 +107,11 @@ impl World {
         let end = me.durable as i64;
         self.voting.votes[r] = Some((
             (self.now().leader_epoch, me.registration),
-            Vote { end, epochs },
+            Vote {
+                end,
+                epochs,
+                failing_high_watermark: None,
+            },
         ));
     }
 
