@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_metadata::MetadataImage;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
+use dlog_metadata::{BrokerLife, MetadataImage};
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
@@ -22,6 +22,9 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
+/// An election waits this many times longer for an ISR member that has returned, but is still recovering its logs.
+const RECOVERY_WAIT_FACTOR: u32 = 10;
+
 /// Returns the partitions of this node, once it serves.
 pub(crate) type OwnPartitions = Box<dyn Fn() -> Option<Arc<Partitions>> + Send + Sync>;
 
@@ -34,6 +37,33 @@ fn open_elections(image: &MetadataImage) -> BTreeMap<PartitionEpoch, &PartitionS
         is_open.then_some((PartitionEpoch(key.0, key.1, now.leader_epoch), now))
     });
     open.collect()
+}
+
+/// The time for which an election waits for missing votes. `wait` is `dlog.election.wait.ms`.
+fn time_limit(
+    image: &MetadataImage,
+    now: &PartitionState,
+    responding: &BTreeSet<i32>,
+    wait: Duration,
+) -> Duration {
+    // A node that stops during its recovery keeps this state.
+    let is_recovering = |node: &i32| {
+        let life = image.broker(*node).map(|it| it.life);
+        life == Some(BrokerLife::Starting) && responding.contains(node)
+    };
+    if now.isr.iter().any(is_recovering) {
+        wait.saturating_mul(RECOVERY_WAIT_FACTOR)
+    } else {
+        wait
+    }
+}
+
+/// This controller, and the nodes that respond to it.
+fn responding_nodes(cluster: &Cluster) -> BTreeSet<i32> {
+    let answered = cluster.controller.answered().into_iter();
+    let recent = answered.filter(|(_, silence)| *silence < VOTE_TIMEOUT);
+    let others = recent.map(|(member, _)| member.node);
+    others.chain([cluster.identity.node_id]).collect()
 }
 
 /// A message for each node that elections are waiting for.
@@ -116,11 +146,13 @@ pub(crate) async fn run(cluster: Arc<Cluster>, own: OwnPartitions) {
                 .0
                 .keys()
                 .filter(|it| down_since.has_lasted(it, wait) || !members.contains(&it.0));
+            let responding = responding_nodes(&cluster);
+            let with_timeout = |(partition, now): (&PartitionEpoch, &&PartitionState)| {
+                let limit = time_limit(&image, now, &responding, wait);
+                (*partition, open_since.has_lasted(partition, limit))
+            };
             let round = VotingRound {
-                partitions: open
-                    .keys()
-                    .map(|it| (*it, open_since.has_lasted(it, wait)))
-                    .collect(),
+                partitions: open.iter().map(with_timeout).collect(),
                 long_down: long_down.map(|(node, _)| *node).collect(),
                 responses: collect_votes(&cluster, &own, &image, &open).await,
             };
@@ -182,5 +214,30 @@ fn log_timed_elections(before: &MetadataImage, after: &MetadataImage) {
             partitions,
             "leaders were elected without the vote of node {node}: it will save any records that they lack"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{apply, registered, serves};
+
+    #[test]
+    fn an_election_waits_longer_only_for_a_member_that_recovers_and_responds() {
+        let mut image = MetadataImage::default();
+        apply(
+            &mut image,
+            [registered(1, None), serves(1), registered(2, None)],
+        );
+        let limit_s = |isr: Vec<i32>, responding: &[i32]| {
+            let (now, responding) = (
+                PartitionState::new(isr),
+                responding.iter().copied().collect(),
+            );
+            time_limit(&image, &now, &responding, Duration::from_secs(30)).as_secs()
+        };
+        assert_eq!(limit_s(vec![1, 2], &[1, 2]), 300);
+        assert_eq!(limit_s(vec![1, 2], &[1]), 30);
+        assert_eq!(limit_s(vec![1, 3], &[1, 2]), 30);
     }
 }
