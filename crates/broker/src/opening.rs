@@ -256,7 +256,8 @@ pub(crate) async fn enter(
     let Some(epoch) = registered else {
         return Ok(None);
     };
-    if lost != LostData::Nothing {
+    // A power loss stays on record until the logs are recovered; see `open_partitions`.
+    if lost != LostData::Nothing && folder.lost != LostData::Unflushed {
         let (disk, dir, boot) = (logs.disk.clone(), dir.clone(), process.boot.clone());
         let journal = folder.journal.clone();
         blocking(process, move || {
@@ -425,7 +426,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
     });
     state.tokens.apply_settings(&state);
     observe::register(&state);
-    open_partitions(&state);
+    open_partitions(&state, folder)?;
     upkeep::go_on_deleting(&state, tidied.deleted);
     state.guard.check(&state);
     let upkeep =
@@ -525,7 +526,7 @@ impl Entered {
     }
 }
 
-fn open_partitions(state: &Arc<BrokerState>) {
+fn open_partitions(state: &Arc<BrokerState>, folder: &Folder) -> Result<()> {
     let started = tokio::time::Instant::now();
     // `reconcile::follow` handles later changes, once clients are served.
     let (_, image) = state.cluster.controller.take_touched();
@@ -547,6 +548,11 @@ fn open_partitions(state: &Arc<BrokerState>) {
         }
     });
     let hosted = state.opener(&image).open_topics(topics.collect());
+    if folder.lost == LostData::Unflushed {
+        // If a start were interrupted between this step and the recovery, the next one would report unsynced writes as damage.
+        let (disk, dir) = (&*folder.logs.disk, &folder.config.data_dir);
+        journal::loss_is_known(&folder.journal, disk, dir, &folder.process.boot)?;
+    }
     // No client is served yet, so no topic changes.
     state.partitions.publish(hosted);
     for hosted in state.partitions.topics() {
@@ -561,6 +567,7 @@ fn open_partitions(state: &Arc<BrokerState>) {
         cluster = state.identity.cluster_id,
         "data directory opened"
     );
+    Ok(())
 }
 
 /// Warns before the partitions are opened, because the kernel may end the process during that.
