@@ -91,6 +91,8 @@ pub const SEARCHES: &[Search] = &[
     (Fault::UncheckedPeer,         FAULTY_DISKS, 1..=2000),
     (Fault::IncompleteReplicaOpens, FAULTY_DISKS, 1..=2000),
     (Fault::UnloweredDurableEnd,   FAULTY_DISKS, 1..=2000),
+    (Fault::EarlierReleaseTrusted, FAULTY_DISKS, 1..=2000),
+    (Fault::CompactedSegmentRepaired, FAULTY_DISKS, 1..=2000),
     (Fault::OfflineReplicaRejoins, "--nodes 3 --work 1 --queues --without queues --with journal,faulty-disks", 1..=2000),
     // In a cluster, a repair hides the fault.
     (Fault::TrustedPageCache, "--nodes 1 --work 1 --queues --without queues,journal --with faulty-disks", 1..=2000),

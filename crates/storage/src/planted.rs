@@ -144,11 +144,15 @@ pub enum Fault {
     OfflineReplicaRejoins,
     /// A voter truncates its log without lowering the recorded durable end.
     UnloweredDurableEnd,
+    /// A replica stays verified although an earlier release opened it last.
+    EarlierReleaseTrusted,
+    /// A compacted segment is repaired with batches from a replica that has not compacted them.
+    CompactedSegmentRepaired,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 69] = [
+    pub const ALL: [Self; 71] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -218,6 +222,8 @@ impl Fault {
         Self::IncompleteReplicaOpens,
         Self::OfflineReplicaRejoins,
         Self::UnloweredDurableEnd,
+        Self::EarlierReleaseTrusted,
+        Self::CompactedSegmentRepaired,
     ];
 }
 

@@ -117,6 +117,27 @@ async fn produce_a_while(
     Ok(())
 }
 
+/// Writes one batch for each key to the first partition. Keys of equal length give batches of equal size.
+pub async fn write_each(shared: Arc<Shared>, topic: &'static str, keys: &[&str]) {
+    let client = shared.connect().await;
+    let write = || async {
+        let mut producer = Producer::new(client.clone(), topic, ProducerConfig::default()).await?;
+        for key in keys {
+            let value = format!("{:VALUE_BYTES$}", shared.next_value());
+            let record = Outgoing {
+                key: Some(key.as_bytes()),
+                value: Some(value.as_bytes()),
+                timestamp_ms: shared.now_ms(),
+                partition: Some(0),
+                ..Outgoing::default()
+            };
+            send(&mut producer, vec![record]).await?;
+        }
+        Ok(())
+    };
+    shared.retry(write).await;
+}
+
 pub(super) fn outgoing(record: &Record, partition: i32) -> Outgoing<'_> {
     Outgoing {
         key: record.key.as_deref(),

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use dlog_client::{Client, ClientConfig, ClientError, Consumer, Fetched};
+use dlog_client::{Client, ClientConfig, ClientError, ConfigResource, Consumer, Fetched};
 use dlog_env::{Random, SplitMix};
 use dlog_history::{Op, Phase, Recorder};
 use dlog_storage::record::{BatchBuilder, Record, RecordError};
@@ -191,6 +191,19 @@ impl Shared {
     pub async fn move_partition(&self, topic: &str, partition: i32, nodes: Vec<i32>) {
         let client = self.connect().await;
         self.retry(|| client.move_replicas(topic, vec![(partition, Some(nodes.clone()))]))
+            .await;
+    }
+
+    /// Sets one setting, or removes it with `None`. Repeats the request until it succeeds.
+    pub async fn change_setting(
+        &self,
+        resource: ConfigResource<'_>,
+        name: &str,
+        value: Option<&str>,
+    ) {
+        let client = self.connect().await;
+        let changes = [(name.to_owned(), value.map(str::to_owned))];
+        self.retry(|| client.change_settings(resource, &changes))
             .await;
     }
 

@@ -17,8 +17,9 @@ use dlog_metadata::MetadataImage;
 
 use super::progress::{DOUBLE, FOREVER_MS, Node, PARTITIONS, PulseLoad, TRIPLE, demands};
 use super::{HEAL_TIMEOUT_MS, Task, World};
+use crate::Feature;
 use crate::disks::{self, Call, CallFault, DATA_DIR, Damage, Failure, FileKind, Files};
-use crate::faults::Fault;
+use crate::faults::{Cut, Fault};
 use crate::watch::report;
 
 /// The settings of the topics of this phase. They get sealed segments before the fault.
@@ -35,6 +36,9 @@ pub(super) const LATE_START_MS: u64 = 8_000;
 
 /// Time that a server gets for a clean shutdown, in ms.
 const SHUTDOWN_MS: u64 = 3_000;
+
+/// Time in which an isolated leader appends records, but is not replaced, in ms.
+const ISOLATION_MS: u64 = 400;
 
 /// Time limit for commits and reads while calls fail, in ms.
 const PROGRESS_BOUND_MS: u64 = 45_000;
@@ -129,7 +133,7 @@ impl World {
         self.let_clients_write()?;
         let faulty = self.draw_node(None)?;
         let moves = self.begin_moves()?;
-        match self.random.below(20) {
+        match self.random.below(23) {
             0..=5 if is_cluster => self.damage_stopped_node(faulty)?,
             6..=10 if is_cluster => self.lose_newest_records(faulty)?,
             11 if is_cluster => self.lose_newest_metadata(faulty)?,
@@ -141,6 +145,11 @@ impl World {
                 self.take_replicas_offline(faulty)?;
                 self.restart_after_failed_calls(faulty)?;
             }
+            17 if is_cluster && !self.has(Feature::Journal) => {
+                self.lose_records_under_earlier_release(faulty)?;
+            }
+            18 if is_cluster => self.damage_compacted_segment()?,
+            19 if is_cluster => self.fail_reads_after_crash(faulty, &load)?,
             _ => self.fail_calls(faulty, &load)?,
         }
         self.finish(&moves, "moving partitions")?;
@@ -344,6 +353,32 @@ impl World {
             self.expect_service(load).context("while disk calls fail")?;
         }
         self.restart_after_failed_calls(faulty)
+    }
+
+    /// After a crash of all nodes, the faulty one has the longest logs. It wins their elections, but cannot read them.
+    fn fail_reads_after_crash(&mut self, faulty: Node, load: &PulseLoad) -> Result<()> {
+        self.impose(Fault::Cut(Cut::Nodes, FOREVER_MS), faulty);
+        self.wait(ISOLATION_MS)?;
+        self.faults.clear(faulty.at, &self.net);
+        self.kill(&self.nodes());
+        self.cure()?;
+        self.step_until_serving(faulty)?;
+        let failure = Failure::Always(Call::Read, one_of(&ERRORS, &mut self.random));
+        let files = Files::Of(FileKind::Segment);
+        self.impose(Fault::FailingCalls(CallFault { failure, files }), faulty);
+        self.expect_service(load)
+            .context("while reads fail after a crash")?;
+        self.restart_after_failed_calls(faulty)
+    }
+
+    /// Advances the time to the first millisecond in which a starting node serves.
+    pub(super) fn step_until_serving(&mut self, node: Node) -> Result<()> {
+        let until_ms = self.now_ms() + HEAL_TIMEOUT_MS;
+        while self.machines[node.at].server().is_none() {
+            ensure!(self.now_ms() < until_ms, "node {} does not start", node.id);
+            self.step()?;
+        }
+        Ok(())
     }
 
     /// Restarts the server with its page cache, which it loses later.

@@ -5,6 +5,8 @@
 
 mod accidents;
 mod beyond_model;
+mod compacted_damage;
+mod earlier_release;
 mod faulty_disk;
 mod lost_disks;
 mod metadata_truncation;

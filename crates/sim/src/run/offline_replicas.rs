@@ -29,7 +29,7 @@ impl World {
             files: Files::Of(FileKind::Segment),
         };
         self.impose(Fault::FailingCalls(fault), faulty);
-        let mut checks = BTreeMap::new();
+        let (mut checks, mut has_failed) = (BTreeMap::new(), false);
         for _ in 0..FAULT_MS / CHECK_INTERVAL_MS {
             self.wait(CHECK_INTERVAL_MS)?;
             let before = std::mem::take(&mut checks);
@@ -41,7 +41,11 @@ impl World {
                     faulty.id
                 );
                 checks.insert(key, count);
+                has_failed = true;
             }
+        }
+        if has_failed {
+            self.expect_report(faulty, "of type failing_io")?;
         }
         Ok(())
     }

@@ -2,11 +2,11 @@
 //!
 //! Random damage rarely meets the order of starts in which a wrong election rule has an effect.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 
+use super::World;
 use super::faulty_disk::LATE_START_MS;
 use super::progress::{FOREVER_MS, Node};
-use super::{HEAL_TIMEOUT_MS, World};
 use crate::disks::{self, Damage, FileKind};
 use crate::faults::Fault;
 use crate::machine::Sickness;
@@ -40,15 +40,7 @@ impl World {
     /// Starts all nodes. A hanging disk keeps the faulty one from catching up, and from learning of a sound node's next crash.
     fn crash_again_while_unverified(&mut self, faulty: Node) -> Result<()> {
         self.cure()?;
-        let until_ms = self.now_ms() + HEAL_TIMEOUT_MS;
-        while self.machines[faulty.at].server().is_none() {
-            ensure!(
-                self.now_ms() < until_ms,
-                "node {} does not start",
-                faulty.id
-            );
-            self.step()?;
-        }
+        self.step_until_serving(faulty)?;
         self.impose(Fault::Sick(Sickness::HangingDisk, FOREVER_MS), faulty);
         self.wait(ELECTION_MS)?;
         if let Ok(sound) = self.draw_node(Some(faulty)) {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use dlog_client::ClientConfig;
+use dlog_client::{ClientConfig, ConfigResource};
 use dlog_env::{Net, SimNet, SplitMix};
 use dlog_metadata::MetadataImage;
 use parking_lot::Mutex;
@@ -355,6 +355,19 @@ impl World {
         self.wait_at_most(FINISH_TIMEOUT_MS, what, |_| {
             let working = tasks.iter().find(|(_, task)| !task.is_finished());
             Ok(working.map(|(name, _)| format!("{name} still works")))
+        })
+    }
+
+    /// Sets one setting, or removes it with `None`.
+    pub(super) fn change_setting(
+        &mut self,
+        resource: ConfigResource<'static>,
+        name: &'static str,
+        value: Option<&'static str>,
+    ) -> Result<()> {
+        let shared = self.shared.clone();
+        self.call("changing a setting", async move {
+            shared.change_setting(resource, name, value).await;
         })
     }
 

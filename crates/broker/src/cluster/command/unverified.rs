@@ -207,7 +207,7 @@ fn flag_restarted(image: &MetadataImage, new: &Registration, flags: &mut Replica
     let node = new.node_id;
     let ran_this_release = image
         .broker(node)
-        .is_some_and(|it| it.reads >= VOTES_VERSION);
+        .is_some_and(|it| it.reads >= VOTES_VERSION || is_planted(Fault::EarlierReleaseTrusted));
     let is_intact = new.stopped_cleanly && ran_this_release && new.loss(image) == LostData::Nothing;
     if is_intact && is_planted(Fault::CleanRestartVerifies) {
         for (_, key) in ReplicaFlags::of(image).replicas(Flag::Unverified) {

@@ -18,6 +18,7 @@ use crate::error::{IoContext, Result};
 use crate::leader_epoch::LeaderEpochs;
 use crate::log::Log;
 use crate::manifest::Listed;
+use crate::planted::{Fault, is_planted};
 use crate::record::{Batch, BatchHeader};
 use crate::segment::{Segment, log_file_name};
 use crate::walk::{Depth, Step, Walker};
@@ -51,7 +52,9 @@ impl SegmentRepair {
             let (mut writer, segments) = (log.writer.lock(), log.segments.load_full());
             log.check_open()?;
             let segment = segments[segments.containing(base_offset)].clone();
-            let is_original = segment.format() == Format::V2 && base_offset >= log.holes_before();
+            let is_compacted =
+                base_offset < log.holes_before() && !is_planted(Fault::CompactedSegmentRepaired);
+            let is_original = segment.format() == Format::V2 && !is_compacted;
             if segment.base_offset() != base_offset || segment.size() == 0 || !is_original {
                 return Ok(None);
             }
