@@ -76,6 +76,24 @@ impl Site {
         nodes.iter().for_each(|it| self.cluster.kill(*it).unwrap());
     }
 
+    /// Kills all nodes, and makes their next start look like the first after a reboot.
+    fn lose_power(&mut self) {
+        self.kill(&[0, 1, 2]);
+        for node in 0..3 {
+            fs::write(self.cluster.data_dir(node).join("running"), "another-boot").unwrap();
+        }
+    }
+
+    fn assert_no_alarm(&self, node: usize) {
+        let metrics = retry("the metrics", || self.cluster.http(node, "/metrics")).unwrap();
+        let faults = metrics.lines();
+        let faults: Vec<_> = faults
+            .filter(|it| it.starts_with("dlog_recent_disk_faults{"))
+            .collect();
+        let are_zero = faults.iter().all(|it| it.ends_with(" 0"));
+        assert!(!faults.is_empty() && are_zero, "{faults:?}");
+    }
+
     fn launch(&mut self, nodes: &[usize]) {
         nodes
             .iter()
@@ -184,6 +202,39 @@ fn a_leader_that_lost_records_in_a_crash_gets_them_back_while_a_third_node_stays
         (overview.contains(r#""kind":"storage_faults""#) && overview.contains(report)).then_some(())
     })
     .unwrap();
+}
+
+#[test]
+fn a_power_loss_needs_no_operator_and_raises_no_alarm_although_one_node_never_returns() {
+    let mut site = Site::start(&[("dlog.election.wait.ms", "600000")]);
+    let nodes = site.fill("--replicas 3");
+    site.lose_power();
+    site.launch(&nodes[1..]);
+    site.assert_serves(RECORDS);
+    retry("a write", || site.cluster.operator().produce(TOPIC, "new")).unwrap();
+    nodes[1..].iter().for_each(|it| site.assert_no_alarm(*it));
+}
+
+#[test]
+fn a_start_that_fails_after_a_power_loss_does_not_turn_unsynced_writes_into_an_alarm() {
+    let mut site = Site::start(&[]);
+    let nodes = site.fill("--replicas 3");
+    site.lose_power();
+    // A disk may write later batches before an earlier one.
+    flip_bit(&site.log_dir(nodes[0]), &value(5));
+    site.launch(&nodes[1..]);
+    // The node reads this file after its registration, and before it recovers the logs.
+    let list = site.cluster.data_dir(nodes[0]).join("flushed-partitions");
+    let content = fs::read(&list).unwrap();
+    fs::remove_file(&list).unwrap();
+    fs::create_dir(&list).unwrap();
+    let error = site.cluster.refused(nodes[0]).unwrap();
+    assert!(error.contains("read the list of partitions"), "{error}");
+    fs::remove_dir(&list).unwrap();
+    fs::write(&list, content).unwrap();
+    site.launch(&nodes[..1]);
+    site.until_repaired(nodes[0]);
+    site.assert_no_alarm(nodes[0]);
 }
 
 #[test]
@@ -338,6 +389,25 @@ fn the_scrubber_repairs_three_replicas_with_damage_in_different_segments() {
         site.until_repaired(node);
     }
     site.run("cluster verify");
+    site.assert_serves(RECORDS);
+}
+
+#[test]
+fn a_tiered_replica_that_is_damaged_again_during_its_repair_ends_up_whole() {
+    let store = tempfile::tempdir().unwrap();
+    let mut site = Site::start(&[
+        ("dlog.remote.url", store.path().to_str().unwrap()),
+        ("dlog.scrub.interval.ms", "1"),
+    ]);
+    let nodes = site.fill("--replicas 3 --config segment.ms=1 --config remote.storage.enable=true");
+    // The repair cannot finish without the other replicas.
+    site.kill(&nodes[1..]);
+    flip_bit(&site.log_dir(nodes[0]), &value(2));
+    site.until_logged(nodes[0], "within offsets 2 to 2");
+    flip_bit(&site.log_dir(nodes[0]), &value(9));
+    site.launch(&nodes[1..]);
+    site.until_repaired(nodes[0]);
+    site.cluster.until_whole().unwrap();
     site.assert_serves(RECORDS);
 }
 

@@ -232,6 +232,8 @@ fn a_missing_journal_is_reported_once_and_the_server_goes_on() {
     let server = start(&data);
     assert_eq!(server.metric("dlog_journal_damaged").unwrap(), 1.0);
     assert!(server.log().unwrap().contains("records_may_be_missing"));
+    let faults = r#"dlog_recent_disk_faults{cause="damaged_journal"} 1"#;
+    assert!(server.metrics("/metrics").unwrap().contains(faults));
     let left = read_all(&mut Connection::open(server.kafka).unwrap(), TOPIC, 0)
         .unwrap()
         .len();
