@@ -92,6 +92,7 @@ impl Site {
             .collect();
         let are_zero = faults.iter().all(|it| it.ends_with(" 0"));
         assert!(!faults.is_empty() && are_zero, "{faults:?}");
+        assert!(metrics.contains("\ndlog_recovery_cut_partitions 0\n"));
     }
 
     fn launch(&mut self, nodes: &[usize]) {
@@ -261,6 +262,7 @@ fn a_sole_replica_reports_the_offsets_that_it_has_lost() {
     flip_bit(&site.log_dir(nodes[0]), &value(5));
     site.launch(&nodes);
     site.until_status("recovery removed offsets 5 to 11 from orders-0");
+    site.until_status("No other replica exists");
     site.assert_serves(5);
 }
 

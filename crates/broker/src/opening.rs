@@ -423,6 +423,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
         profiles: crate::access::profiles::Profiles::default(),
         tokens: Arc::new(Tokens::default()),
         backups: Arc::default(),
+        has_lost_power: folder.lost == LostData::Unflushed,
     });
     state.tokens.apply_settings(&state);
     observe::register(&state);
@@ -452,7 +453,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
             .disk_faults
             .record(Cause::DamagedJournal, detail.to_owned());
     }
-    if folder.lost != LostData::Unflushed {
+    if !state.has_lost_power {
         repair::report_recovery_cuts(&state);
     }
     state
@@ -548,7 +549,7 @@ fn open_partitions(state: &Arc<BrokerState>, folder: &Folder) -> Result<()> {
         }
     });
     let hosted = state.opener(&image).open_topics(topics.collect());
-    if folder.lost == LostData::Unflushed {
+    if state.has_lost_power {
         // If a start were interrupted between this step and the recovery, the next one would report unsynced writes as damage.
         let (disk, dir) = (&*folder.logs.disk, &folder.config.data_dir);
         journal::loss_is_known(&folder.journal, disk, dir, &folder.process.boot)?;

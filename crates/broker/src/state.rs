@@ -61,6 +61,8 @@ pub struct BrokerState {
     pub backups: Arc<Backups>,
     /// Copies topics of other clusters.
     pub mirrors: Arc<Mirrors>,
+    /// Whether the machine lost power before this start. Unsynced writes may then have reached the disk in any order.
+    pub(crate) has_lost_power: bool,
 }
 
 impl Deref for BrokerState {

@@ -62,6 +62,7 @@ pub(super) fn relaxed_label(topic: &HostedTopic) -> Option<(PolicyLabel, i64)> {
 /// Totals over the partitions of this node.
 #[derive(Debug, Default)]
 struct Sums {
+    has_lost_power: bool,
     topics: i64,
     partitions: i64,
     led: i64,
@@ -96,7 +97,9 @@ impl Sums {
             self.bytes += log.size_bytes();
             self.segments += log.segment_count();
             self.producers += log.producer_count();
-            self.recovery_cut += i64::from(cut_batches(log).is_some());
+            // A power loss can leave gaps in unsynced writes. If the cause was damage, the other replicas have the records.
+            let is_harmless = self.has_lost_power && partition.has_other_replicas();
+            self.recovery_cut += i64::from(cut_batches(log).is_some() && !is_harmless);
             let age = transaction_age_s(log, now_ms).unwrap_or(0);
             self.oldest_transaction_s = self.oldest_transaction_s.max(age);
         }
@@ -222,7 +225,10 @@ impl Collector for NodeCollector {
 }
 
 fn encode_partitions(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fmt::Result {
-    let mut sums = Sums::default();
+    let mut sums = Sums {
+        has_lost_power: state.has_lost_power,
+        ..Sums::default()
+    };
     let (mut offline, mut relaxed) = (Vec::new(), Vec::new());
     let (now_ms, image) = (state.now_ms(), state.image());
     for topic in state.partitions.topics() {

@@ -289,8 +289,13 @@ pub(crate) fn report_recovery_cuts(state: &HostState) {
             if let Some(cut) = partition.log().ok().and_then(|log| log.recovery_cut())
                 && let Some(sound) = cut.sound
             {
+                let outcome = if partition.has_other_replicas() {
+                    "Acknowledged records are copied back from the other replicas"
+                } else {
+                    "No other replica exists; see docs/RUNBOOKS.md#truncated-records"
+                };
                 let detail = format!(
-                    "recovery removed offsets {} to {} from {}: {}",
+                    "recovery removed offsets {} to {} from {}: {}. {outcome}",
                     cut.next_offset,
                     sound.last_offset,
                     partition.name(),
