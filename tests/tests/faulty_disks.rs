@@ -547,3 +547,13 @@ fn a_directory_that_is_deleted_under_a_running_node_is_copied_again() {
     site.until_repaired(leader);
     site.assert_serves(RECORDS);
 }
+
+#[test]
+fn a_write_that_finds_the_directory_missing_starts_the_repair_without_the_scrubber() {
+    let site = Site::start(&[("dlog.scrub.interval.ms", "0")]);
+    let follower = site.fill("--replicas 3 --config segment.ms=1")[1];
+    let trash = tempfile::tempdir().unwrap();
+    fs::rename(site.log_dir(follower), trash.path().join("log")).unwrap();
+    retry("a write", || site.cluster.operator().produce(TOPIC, "new")).unwrap();
+    site.until_repaired(follower);
+}

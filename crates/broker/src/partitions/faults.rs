@@ -1,6 +1,7 @@
 //! The unresolved faults of one replica. Any thread may report one, and `crate::repair` resolves them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,7 +97,14 @@ impl Partition {
         let (now, durable_end) = (Instant::now(), self.durable_end());
         self.with_faults(|faults| {
             let failures = match operation {
-                Operation::Write => &mut faults.writes,
+                Operation::Write => {
+                    if matches!(error, StorageError::Io { source, .. } if source.kind() == ErrorKind::NotFound)
+                    {
+                        // The directory may have been deleted. Reads do not notice that while their files are open.
+                        faults.suspects.insert(None);
+                    }
+                    &mut faults.writes
+                }
                 Operation::Read => {
                     faults
                         .suspects
