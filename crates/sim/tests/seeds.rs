@@ -265,3 +265,15 @@ fn a_cluster_survives_a_faulty_disk() {
             .success()
     );
 }
+
+/// The task that had repaired a replica reported its old failure again, just before the leader became unreachable.
+#[test]
+fn a_repaired_replica_stays_in_the_isr() {
+    assert!(
+        simulation()
+            .arg("--seed=68400022")
+            .status()
+            .unwrap()
+            .success()
+    );
+}

@@ -92,6 +92,11 @@ pub(super) async fn give_up(
             () = replication.node.stopping.cancelled() => return,
             count = broken.recv_many(&mut partitions, MAX_PER_COMMAND) => if count == 0 { return },
         }
+        // A repair opens the replica again as a new object. The failure of the old one must not remove it from the ISR.
+        partitions.retain(|it| {
+            let hosted = replication.partitions.by_key(it.key());
+            hosted.is_none_or(|hosted| Arc::ptr_eq(&hosted, it))
+        });
         for partition in &partitions {
             // In case no other replica can lead for now.
             replication.check_later(partition);
