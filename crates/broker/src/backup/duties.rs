@@ -207,7 +207,20 @@ impl Duties<'_> {
                     .remote
                     .note("cleaning", results.into_iter().collect::<Result<(), _>>());
             }
-            self.pause(self.periods().max_age_ms).await;
+            self.pause_after_cleaning().await;
+        }
+    }
+
+    /// Waits in steps, so that a lowered interval also shortens the current pause.
+    async fn pause_after_cleaning(&self) {
+        let began_ms = self.state.monotonic_ms();
+        let mut left_ms = self.periods().max_age_ms;
+        loop {
+            self.pause(left_ms.min(self.periods().max_retry_ms())).await;
+            left_ms = self.periods().max_age_ms - (self.state.monotonic_ms() - began_ms);
+            if left_ms <= 0 {
+                return;
+            }
         }
     }
 
