@@ -289,10 +289,13 @@ pub(crate) fn report_recovery_cuts(state: &HostState) {
             if let Some(cut) = partition.log().ok().and_then(|log| log.recovery_cut())
                 && let Some(sound) = cut.sound
             {
-                let outcome = if partition.has_other_replicas() {
+                let outcome = if !partition.has_other_replicas() {
+                    "No other replica exists; see docs/RUNBOOKS.md#truncated-records"
+                } else if dlog_metadata::replica_flags::are_in_force(&state.image()) {
                     "Acknowledged records are copied back from the other replicas"
                 } else {
-                    "No other replica exists; see docs/RUNBOOKS.md#truncated-records"
+                    "The other replicas may lose them too, because a node runs a release before 0.4.0; see \
+                     docs/RUNBOOKS.md#truncated-records"
                 };
                 let detail = format!(
                     "recovery removed offsets {} to {} from {}: {}. {outcome}",
