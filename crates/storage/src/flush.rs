@@ -44,6 +44,8 @@ pub(crate) enum Work {
     Checkpoint,
     /// Write a stream id into the checkpoint, so that the log can use the journal.
     Enroll,
+    /// Sync and close files of any log, because too many are open.
+    CloseFiles,
 }
 
 /// A log as the flusher sees it.

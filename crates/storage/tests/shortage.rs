@@ -210,7 +210,6 @@ fn many_idle_logs_need_few_files() {
     for log in &logs {
         log.append(None, Some(b"value")).unwrap();
     }
-    assert!(disk.open_files() >= 20, "nothing is synced yet");
     for _ in 0..2 {
         logs.iter().for_each(|log| {
             log.apply_retention(0).unwrap();
@@ -221,6 +220,57 @@ fn many_idle_logs_need_few_files() {
     for log in logs.iter().chain(&another) {
         log.append(None, Some(b"more")).unwrap();
     }
+}
+
+/// Logs that never flush still share the descriptors, and closing a file loses none of its records.
+#[test]
+fn unsynced_logs_need_a_bounded_number_of_files_and_abandoned_ones_none() {
+    let disk = SimDisk::new();
+    let env = env_on(&disk, true);
+    let config = LogConfig {
+        flush: FlushPolicy::Os,
+        ..config()
+    };
+    let open = |i| Log::open_with(&env, format!("/data/t-{i}"), config.clone());
+    let logs: Vec<_> = (0..100).map(|i| open(i).unwrap().0).collect();
+    for value in [b"one", b"two"] {
+        for log in &logs {
+            log.append(None, Some(value)).unwrap();
+            assert!(disk.open_files() <= 20, "{} files", disk.open_files());
+        }
+    }
+    env.flusher.run_pending();
+    assert!(disk.open_files() <= 2, "{} files", disk.open_files());
+    for log in &logs {
+        assert_eq!(values(log, "all"), [b"one", b"two"]);
+        log.abandon();
+        let read = log.read_range(0, 100, ReadLimit::End).map(drop);
+        assert!(matches!(read, Err(StorageError::Closed { .. })), "{read:?}");
+    }
+    assert_eq!(disk.open_files(), 0);
+}
+
+#[test]
+fn a_sync_that_fails_before_a_file_is_closed_takes_the_log_offline() {
+    let disk = SimDisk::new();
+    let env = env_on(&disk, true);
+    let config = LogConfig {
+        flush: FlushPolicy::Os,
+        ..config()
+    };
+    let open = |i| Log::open_with(&env, format!("/data/t-{i}"), config.clone());
+    let logs: Vec<_> = (0..5).map(|i| open(i).unwrap().0).collect();
+    for log in &logs {
+        log.append(None, Some(b"value")).unwrap();
+    }
+    disk.set_fault(SimFault {
+        sync_loses_at: Some(0),
+        ..SimFault::default()
+    });
+    env.flusher.run_pending();
+    disk.set_fault(SimFault::default());
+    let has_failed = |log: &&Arc<Log>| log.flush().is_err() && log.offline_reason().is_some();
+    assert_eq!(logs.iter().filter(has_failed).count(), 1);
 }
 
 /// Readers keep what compaction replaced, also while files are closed for others.

@@ -8,6 +8,10 @@
 //! It is the clock algorithm (second chance): all open files are in a ring, and each use sets a flag. To
 //! close some, the hand goes round the ring; it clears the flags that are set, and closes files whose flag
 //! is not set. So using an open file takes no shared lock.
+//!
+//! A file with unsynced bytes cannot be closed. Once such files exceed the limit, logs that rarely flush have a flusher thread sync
+//! and close the excess. If the flusher falls behind by a margin, or the process has no descriptor left, the thread that opens
+//! another file does that itself. It then waits for the disk, which is better than failing the write.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -28,11 +32,20 @@ const STEPS_PER_OPEN: usize = 16;
 /// How many are closed at once when the process has no file descriptor left.
 const CLOSED_IN_NEED: usize = 16;
 
+/// The smallest margin by which files may exceed the limit. Above 64 files, the margin is a quarter of the limit.
+const MIN_MARGIN: usize = 16;
+
 /// Something that is kept open for its next use, and can be closed and opened again.
 pub trait Reopenable: Send + Sync {
     /// Closes it, unless it was used since the last call or must stay open; true when it is closed. Must
     /// not wait for the disk.
     fn close_if_idle(&self) -> bool;
+
+    /// Makes it closable and closes it, even if it was used recently; true when it is closed. May wait for the disk.
+    #[doc(hidden)]
+    fn sync_and_close(&self) -> bool {
+        false
+    }
 }
 
 /// A limited number of things that are kept open.
@@ -40,6 +53,7 @@ pub struct KeptOpen {
     most: usize,
     ring: Mutex<VecDeque<Weak<dyn Reopenable>>>,
     has_run_short: AtomicBool,
+    has_excess: AtomicBool,
 }
 
 impl fmt::Debug for KeptOpen {
@@ -58,6 +72,7 @@ impl KeptOpen {
             most: most.max(1),
             ring: Mutex::default(),
             has_run_short: AtomicBool::new(false),
+            has_excess: AtomicBool::new(false),
         }
     }
 
@@ -81,10 +96,49 @@ impl KeptOpen {
         };
         // Up to two rounds, because the first may only clear flags.
         for _ in 0..STEPS_PER_OPEN.min(others * 2) {
-            if self.count() <= self.most() || self.pass_next().is_none() {
+            if self.count() <= self.most() || self.close_next_if_idle().is_none() {
                 return;
             }
         }
+        self.has_excess
+            .fetch_or(self.count() > self.most, Ordering::Relaxed);
+        if self.is_beyond_margin() {
+            // Two, so that the count falls again after a burst.
+            self.sync_and_close(2, STEPS_PER_OPEN);
+        }
+    }
+
+    /// Whether the files that cannot be closed, because they are unsynced or in use, exceed the limit by its margin.
+    #[doc(hidden)]
+    pub fn is_beyond_margin(&self) -> bool {
+        self.count().saturating_sub(self.most) > MIN_MARGIN.max(self.most / 4)
+    }
+
+    /// Whether the limit was exceeded since the last call. The caller then schedules [`Self::close_excess`].
+    pub(crate) fn take_has_excess(&self) -> bool {
+        // Load first, because every append calls this.
+        self.has_excess.load(Ordering::Relaxed) && self.has_excess.swap(false, Ordering::Relaxed)
+    }
+
+    /// Syncs and closes the files beyond the limit. Waits for the disk.
+    pub(crate) fn close_excess(&self) {
+        for _ in 0..self.count() {
+            if self.count() <= self.most {
+                return;
+            }
+            self.sync_and_close(1, 1);
+        }
+    }
+
+    /// Syncs and closes up to `wanted` of the next `steps` entries. Returns the number that it closed.
+    fn sync_and_close(&self, wanted: usize, steps: usize) -> usize {
+        let results = (0..steps).map_while(|_| self.pass_next(|open| open.sync_and_close()));
+        results.filter(|is_closed| *is_closed).take(wanted).count()
+    }
+
+    /// As [`Self::make_room`], but waits for the disk if no file is idle and synced.
+    fn make_room_with_syncs(&self) -> bool {
+        self.make_room() || self.sync_and_close(CLOSED_IN_NEED, self.count()) > 0
     }
 
     /// Closes some idle ones, because the process has no descriptor left; false when none could be closed.
@@ -92,7 +146,7 @@ impl KeptOpen {
         let mut closed = 0;
         // Up to two rounds, because the first may only clear flags.
         for _ in 0..self.count() * 2 {
-            match self.pass_next() {
+            match self.close_next_if_idle() {
                 Some(true) => closed += 1,
                 Some(false) => {}
                 None => break,
@@ -110,14 +164,18 @@ impl KeptOpen {
         self.has_run_short.load(Ordering::Relaxed)
     }
 
-    /// Moves the hand by one; true when that one was closed, `None` when the ring is empty.
-    fn pass_next(&self) -> Option<bool> {
+    fn close_next_if_idle(&self) -> Option<bool> {
+        self.pass_next(|open| open.close_if_idle())
+    }
+
+    /// Moves the hand by one; true when `close` has closed that one, `None` when the ring is empty.
+    fn pass_next(&self, close: impl FnOnce(&dyn Reopenable) -> bool) -> Option<bool> {
         let next = self.ring.lock().pop_front()?;
         // The lock is released here, because closing a file may take a while.
         let Some(open) = next.upgrade() else {
             return Some(false);
         };
-        let is_closed = open.close_if_idle();
+        let is_closed = close(&*open);
         if !is_closed {
             self.ring.lock().push_back(next);
         }
@@ -176,7 +234,9 @@ impl BoundedDisk {
     /// Opens something. If no descriptor is free, closes kept files and tries again.
     fn open_with<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let mut result = open();
-        if matches!(&result, Err(error) if is_shortage(error)) && self.kept.files.make_room() {
+        if matches!(&result, Err(error) if is_shortage(error))
+            && self.kept.files.make_room_with_syncs()
+        {
             result = open();
         }
         if let Err(error) = &result

@@ -301,6 +301,9 @@ impl LogCore {
             FlushPolicy::Interval(after) => self.request_flush_after(after),
             FlushPolicy::Os => {}
         }
+        if config.flush != FlushPolicy::Always {
+            self.close_excess_files();
+        }
         if self.is_replicated() {
             self.tell(LogEvent::End(last_offset + 1));
         } else if config.flush != FlushPolicy::Always {

@@ -48,9 +48,13 @@ impl LogCore {
         Ok(())
     }
 
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.lifecycle.abandoned.load(Ordering::Acquire)
+    }
+
     /// As [`Self::check_open`], but allows the work of [`Self::close`].
     pub(super) fn check_not_abandoned(&self) -> Result<()> {
-        if self.lifecycle.abandoned.load(Ordering::Acquire) {
+        if self.is_abandoned() {
             self.check_open()
         } else {
             self.check_online()
@@ -104,7 +108,7 @@ impl LogCore {
         writer.active.stop_drains();
         // Another log may have these names soon. A reader that still has this one must not open its files.
         for segment in self.segments.load().iter() {
-            segment.mark_replaced();
+            segment.abandon();
         }
         self.leave_journal();
         self.wake_all_waiters();

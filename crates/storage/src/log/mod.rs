@@ -20,9 +20,10 @@
 //! | `checkpoint` | the checkpoint, and all changes of the folder that it must agree with: trims, truncations, the swap of compacted segments, producer snapshots | yes |
 //! | `manifest` | the manifest file | yes |
 //! | `flushing` | one flush at a time: it syncs its segments, or puts them back on the list, before the next begins | yes |
-//! | `writer` | [`WriterState`], and replacing the segment list | only by a roll, an undo and a truncation |
+//! | `writer` | [`WriterState`], and replacing the segment list | only by a roll, an undo, a truncation, and when descriptors run short |
 //! | `syncing` | one sync of segments at a time: Linux reports a write error only to one of two concurrent syncs | yes |
 //! | `may_drain` of a segment | one drain of its write buffer at a time | yes |
+//! | `unreported_sync_error` of a segment | one sync of its file at a time, including the sync before it is closed | yes |
 //! | `reporting` | the order of the reports of the durable end, which flushes and the journal's writer make | only by the listener |
 //! | `ends` | log end offset, durable end, the transactions that hold the last stable offset back, and the buffer for the journal | no |
 //! | a segment's indexes and open file, the waiters, the flush queue, the list of [open files](crate::disk::KeptOpen) | themselves | no |

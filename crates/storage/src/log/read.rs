@@ -249,6 +249,10 @@ impl LogCore {
             match read(&segments) {
                 Err(StorageError::Io { .. } | StorageError::Damaged { .. })
                     if !Arc::ptr_eq(&segments, &self.segments.load()) => {}
+                // The files of an abandoned log are closed, which is no failure of the disk.
+                Err(error @ StorageError::Io { .. }) if self.is_abandoned() => {
+                    return self.check_open().and(Err(error));
+                }
                 result => return result.inspect_err(|it| self.report_failure(Operation::Read, it)),
             }
         }

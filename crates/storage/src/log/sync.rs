@@ -365,6 +365,14 @@ impl LogCore {
         }
     }
 
+    /// Has a background thread close some files, if unsynced ones exceed their share of the descriptors.
+    pub(super) fn close_excess_files(&self) {
+        let files = self.env.disk.kept().map(|kept| &kept.files);
+        if files.is_some_and(disk::KeptOpen::take_has_excess) {
+            self.env.flusher.submit(self.this.clone(), Work::CloseFiles);
+        }
+    }
+
     pub(super) fn request_flush_after(&self, delay: Duration) {
         if !self.durability.timer_queued.swap(true, Ordering::AcqRel) {
             self.env.flusher.submit_later(self.this.clone(), delay);
@@ -562,6 +570,10 @@ impl Flushable for LogCore {
             Work::Acknowledge => (Ok(()), self.second_half()),
             Work::Checkpoint => (self.checkpoint(), None),
             Work::Enroll => (self.enroll(), None),
+            Work::CloseFiles => {
+                self.env.disk.kept()?.files.close_excess();
+                return None;
+            }
         };
         match result {
             // Appends go on waiting for the flush. The disk layer logs the shortage, at a limited rate.

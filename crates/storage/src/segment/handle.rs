@@ -51,7 +51,7 @@ impl FileSlot {
         (kept.clone(), is_new)
     }
 
-    /// Closes the file, which must be synced. Readers that have a handle keep it.
+    /// Closes the file, which must be synced or no longer needed. Readers that have a handle keep it.
     pub(super) fn close(&self) {
         let closed = self.file.write().take();
         drop(closed);
@@ -92,6 +92,19 @@ impl Reopenable for FileSlot {
         drop(closed);
         true
     }
+
+    fn sync_and_close(&self) -> bool {
+        if self.is_pinned.load(Ordering::Acquire) {
+            return false;
+        }
+        // The slot and this call have the only handles, unless the file is in use.
+        let unused = self.kept().filter(|file| Arc::strong_count(file) == 2);
+        if let Some(file) = unused {
+            file.sync_before_close();
+            file.was_used.store(false, Ordering::Relaxed);
+        }
+        self.close_if_idle()
+    }
 }
 
 #[cfg(test)]
@@ -101,7 +114,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::disk::{Disk, OpenMode, SimDisk};
+    use crate::disk::{Disk, OpenMode, SimDisk, SimFault};
 
     fn slot() -> (FileSlot, Arc<dyn DiskFile>) {
         let opened = SimDisk::new().open(Path::new("/f"), OpenMode::Create);
@@ -137,6 +150,31 @@ mod tests {
         assert!(!closes(&slot));
         slot.get().unwrap().sync_data().unwrap();
         assert!(closes(&slot));
+    }
+
+    #[test]
+    fn an_unsynced_file_is_synced_before_it_is_closed() {
+        let (slot, file) = slot();
+        file.write_all_at(&mut [IoSlice::new(b"x")], 0).unwrap();
+        assert!(!slot.sync_and_close(), "the file is in use");
+        drop(file);
+        assert!(slot.sync_and_close());
+    }
+
+    #[test]
+    fn the_log_receives_the_error_of_a_sync_that_it_did_not_request() {
+        let disk = SimDisk::new();
+        let slot = FileSlot::default();
+        let (file, _) = slot.keep(disk.open(Path::new("/f"), OpenMode::Create).unwrap());
+        file.write_all_at(&mut [IoSlice::new(b"x")], 0).unwrap();
+        drop(file);
+        disk.set_fault(SimFault {
+            sync_loses_at: Some(0),
+            ..SimFault::default()
+        });
+        assert!(!slot.sync_and_close());
+        assert!(!slot.sync_and_close(), "a second sync proves nothing");
+        assert!(slot.get().unwrap().sync_data().is_err());
     }
 
     #[test]

@@ -32,6 +32,9 @@ pub(crate) struct KeptFile {
     /// Set after each change and cleared before each sync, so it stays set when a change happens during a
     /// sync, which may have missed it.
     has_unsynced: AtomicBool,
+    /// The error of [`Self::sync_before_close`], until the log syncs. The lock is held during each sync, because Linux reports a
+    /// failed write-back to only one of several concurrent syncs.
+    unreported_sync_error: Mutex<Option<io::Error>>,
 }
 
 impl KeptFile {
@@ -43,11 +46,35 @@ impl KeptFile {
             has_failed_read: AtomicBool::new(false),
             was_used: AtomicBool::new(true),
             has_unsynced: AtomicBool::new(false),
+            unreported_sync_error: Mutex::new(None),
         }
     }
 
     pub(super) fn is_synced(&mut self) -> bool {
         !*self.has_unsynced.get_mut() && self.unwritten().is_none()
+    }
+
+    /// Syncs the file so that it can be closed. After an error, it stays unsynced, and the log's next sync returns that error.
+    pub(super) fn sync_before_close(&self) {
+        if self.unwritten().is_none()
+            && let Some(mut error) = self.unreported_sync_error.try_lock()
+            && error.is_none()
+            && self.has_unsynced.load(Ordering::Acquire)
+        {
+            *error = self.sync_file().err();
+            if let Some(error) = &*error {
+                tracing::warn!(event = "log_upkeep_failed", %error, "a segment cannot be synced: its log goes offline at its next flush");
+            }
+        }
+    }
+
+    fn sync_file(&self) -> io::Result<()> {
+        self.has_unsynced.store(false, Ordering::Release);
+        let synced = self.file.sync_data();
+        if synced.is_err() {
+            return self.changed(synced);
+        }
+        synced
     }
 
     fn changed<T>(&self, result: io::Result<T>) -> io::Result<T> {
@@ -191,12 +218,8 @@ impl DiskFile for KeptFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.has_unsynced.store(false, Ordering::Release);
-        let synced = self.file.sync_data();
-        if synced.is_err() {
-            return self.changed(synced);
-        }
-        synced
+        let mut error = self.unreported_sync_error.lock();
+        error.take().map_or_else(|| self.sync_file(), Err)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -215,6 +215,12 @@ impl Segment {
         self.replaced.store(true, Ordering::Release);
     }
 
+    /// Closes the file of an abandoned log, without a sync. Readers that have a handle keep it.
+    pub(crate) fn abandon(&self) {
+        self.mark_replaced();
+        self.file.close();
+    }
+
     /// The open file of a replaced segment, if no reader uses it.
     pub(crate) fn replaced_file(&mut self) -> Option<Arc<dyn DiskFile>> {
         if !*self.replaced.get_mut() {
