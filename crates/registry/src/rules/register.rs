@@ -418,7 +418,8 @@ fn check_compatible(
     }
     let level = compatibility::level(state, subject)?.name();
     Err(Code::Incompatible.error(format!(
-        "The schema is incompatible with an earlier version of '{subject}' at the level {level}: {}",
+        // Client test suites match the beginning of this message.
+        "Schema being registered is incompatible with an earlier schema for subject '{subject}' at the level {level}: {}",
         reasons.join("; ")
     )))
 }
