@@ -88,7 +88,13 @@ impl Bucket {
 
     /// Limits the debt to the size of the savings.
     pub fn limit_debt(&mut self) {
-        self.balance = self.balance.max(-self.saved_s * self.rate);
+        self.forgive_beyond(self.saved_s * self.rate);
+    }
+
+    /// Limits the debt to this amount.
+    #[doc(hidden)]
+    pub fn forgive_beyond(&mut self, amount: f64) {
+        self.balance = self.balance.max(-amount);
     }
 
     /// Whether the bucket is the same as a new one, or better.

@@ -39,6 +39,18 @@ pub enum DenyRule<'a> {
     NodesOnly,
 }
 
+impl<'a> Decision<'a> {
+    /// The DENY that decided, if there is one. No ALLOW can override it.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn denying_acl(&self) -> Option<&'a Acl> {
+        match self {
+            Self::Denied(DenyRule::Acl(acl)) => Some(acl),
+            _ => None,
+        }
+    }
+}
+
 impl Decision<'_> {
     /// Whether the caller may do the operation.
     #[must_use]

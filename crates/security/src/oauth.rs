@@ -40,6 +40,39 @@ pub struct Expected<'a> {
     pub clock_skew_s: u32,
 }
 
+/// Which tokens are accepted besides those for one of [`Expected::audiences`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub enum AudienceRule<'a> {
+    /// No others.
+    Required,
+    /// Those that have no `aud`, and whose `client_id` (RFC 8693, 4.3) is in this list.
+    OrClientId(&'a [String]),
+    /// All, whatever their audience is.
+    Unverified,
+}
+
+impl AudienceRule<'_> {
+    /// Whether the claim `aud` must be checked. The error is the reason why the token is refused.
+    fn needs_audience(self, claims: &Map<String, Value>) -> Result<bool, String> {
+        let client_ids = match self {
+            Self::Unverified => return Ok(false),
+            Self::Required => &[],
+            Self::OrClientId(ids) => ids,
+        };
+        let client_id = claims.get("client_id").and_then(Value::as_str);
+        match (present(claims, "aud"), client_id) {
+            (None, Some(id)) if client_ids.iter().any(|it| it == id) => Ok(false),
+            (None, Some(id)) => Err(format!(
+                "it has no audience, and its client_id {} is not in dlog.oauthbearer.expected.client.ids",
+                Quoted::new(id)
+            )),
+            _ => Ok(true),
+        }
+    }
+}
+
 /// The reason why a token is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
@@ -210,7 +243,9 @@ impl TokenKeys {
             let Some(key) = web_key.key()? else {
                 continue;
             };
-            if keys.iter().any(|other| other.id == key.id) {
+            // Ids are optional, and keys of different types may share one (RFC 7517, 4.5).
+            let is_same = |other: &Key| other.id == key.id && other.kind() == key.kind();
+            if key.id.is_some() && keys.iter().any(is_same) {
                 return Err(TokenKeysError::Twice(web_key.name()));
             }
             keys.push(key);
@@ -322,13 +357,23 @@ impl WebKey {
 }
 
 impl Key {
+    fn kind(&self) -> &'static str {
+        match self.material {
+            Material::Rsa(_) => "RSA",
+            Material::Curve(name, _) => name,
+        }
+    }
+
+    /// Whether the key may have signed a token with this `kid`. Both ids are optional (RFC 7515, 4.1.4).
+    fn may_match(&self, id: Option<&str>) -> bool {
+        self.id.as_deref().zip(id).is_none_or(|(own, id)| own == id)
+    }
+
     fn verify(&self, algorithm: &str, signed: &[u8], proof: &[u8]) -> Result<(), TokenError> {
         let other = || TokenError::Algorithm(Quoted::new(algorithm));
-        if self
-            .algorithm
-            .as_ref()
-            .is_some_and(|only| only != algorithm)
-        {
+        let algorithm = canonical(algorithm);
+        let only = self.algorithm.as_deref().map(canonical);
+        if only.is_some_and(|only| only != algorithm) {
             return Err(other());
         }
         let verified = match &self.material {
@@ -340,6 +385,14 @@ impl Key {
             Material::Curve(..) => return Err(other()),
         };
         verified.map_err(|_| TokenError::Signature)
+    }
+}
+
+/// RFC 9864 gives EdDSA with an Ed25519 key a second name.
+fn canonical(algorithm: &str) -> &str {
+    match algorithm {
+        "Ed25519" => "EdDSA",
+        other => other,
     }
 }
 
@@ -388,9 +441,18 @@ pub fn verify_claims(
 ) -> Result<(Login, Map<String, Value>), TokenError> {
     let (claims, signer) = check_signature(token, keys)?;
     let claims = decode(claims)?;
-    let (user, ends_ms) = check_claims(&claims, expected, now_ms)?;
-    let proof = Proof::Token { ends_ms, signer };
-    Ok((Login { user, proof }, claims))
+    check_issuer(&claims, expected)?;
+    check_audience(&claims, expected)?;
+    Ok((login_of(&claims, signer, expected, now_ms)?, claims))
+}
+
+/// Returns the claims of a JWT that one of the keys has signed. *The caller must check the claims.*
+///
+/// # Errors
+/// [`TokenError`].
+#[doc(hidden)]
+pub fn signed_claims(token: &str, keys: &TokenKeys) -> Result<Map<String, Value>, TokenError> {
+    decode(check_signature(token, keys)?.0)
 }
 
 /// Returns the encoded claims, and the key that signed them.
@@ -404,13 +466,15 @@ fn check_signature<'a>(
     if header.crit.is_some() {
         return Err(TokenError::Form);
     }
-    let mut refusal =
-        TokenError::UnknownKey(Quoted::new(header.kid.as_deref().unwrap_or_default()));
-    for key in keys.0.iter().filter(|key| key.id == header.kid) {
+    let id = header.kid.as_deref();
+    let mut refusal = TokenError::UnknownKey(Quoted::new(id.unwrap_or_default()));
+    for key in keys.0.iter().filter(|key| key.may_match(id)) {
         let proof = URL_SAFE_NO_PAD.decode(proof);
         let proof = proof.map_err(|_| TokenError::Form)?;
         match key.verify(&header.alg, signed.as_bytes(), &proof) {
             Ok(()) => return Ok((claims, key.fingerprint)),
+            // A key for another algorithm says less about the token.
+            Err(_) if refusal == TokenError::Signature => {}
             Err(error) => refusal = error,
         }
     }
@@ -422,24 +486,25 @@ fn decode<T: DeserializeOwned>(part: &str) -> Result<T, TokenError> {
     serde_json::from_slice(&json).map_err(|_| TokenError::Form)
 }
 
-/// Returns the user, and the end of its login in Unix ms.
-fn check_claims(
-    claims: &Map<String, Value>,
-    expected: &Expected<'_>,
-    now_ms: i64,
-) -> Result<(UserName, i64), TokenError> {
-    let missing = |name: &str| TokenError::Claim(name.to_owned());
-    let text = |name: &str| claims.get(name).and_then(Value::as_str);
-    // Seconds, which may have a fraction.
-    let time_ms = |name: &str| {
-        let seconds = claims.get(name).and_then(Value::as_f64);
-        seconds.map(|seconds| (seconds * 1000.0) as i64)
-    };
-    let issuer = text("iss").ok_or_else(|| missing("iss"))?;
-    if issuer != expected.issuer {
-        return Err(TokenError::Issuer(Quoted::new(issuer)));
+/// A claim, unless it is missing or null.
+fn present<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
+    claims.get(name).filter(|value| !value.is_null())
+}
+
+fn missing(claim: &str) -> TokenError {
+    TokenError::Claim(claim.to_owned())
+}
+
+fn check_issuer(claims: &Map<String, Value>, expected: &Expected<'_>) -> Result<(), TokenError> {
+    match claims.get("iss").and_then(Value::as_str) {
+        Some(issuer) if issuer == expected.issuer => Ok(()),
+        Some(issuer) => Err(TokenError::Issuer(Quoted::new(issuer))),
+        None => Err(missing("iss")),
     }
-    let audience = claims.get("aud").ok_or_else(|| missing("aud"))?;
+}
+
+fn check_audience(claims: &Map<String, Value>, expected: &Expected<'_>) -> Result<(), TokenError> {
+    let audience = present(claims, "aud").ok_or_else(|| missing("aud"))?;
     let is_expected = |one: &Value| {
         expected
             .audiences
@@ -453,24 +518,41 @@ fn check_claims(
     if !is_for_us {
         return Err(TokenError::Audience(Quoted::new(&audience.to_string())));
     }
+    Ok(())
+}
+
+/// Checks the times of a token, and returns the login of its user.
+fn login_of(
+    claims: &Map<String, Value>,
+    signer: KeyFingerprint,
+    expected: &Expected<'_>,
+    now_ms: i64,
+) -> Result<Login, TokenError> {
+    // Seconds, which may have a fraction.
+    let time_ms = |name: &str| {
+        let seconds = claims.get(name).and_then(Value::as_f64);
+        seconds.map(|seconds| (seconds * 1000.0) as i64)
+    };
     let skew_ms = i64::from(expected.clock_skew_s) * 1000;
     let ends_ms = time_ms("exp").ok_or_else(|| missing("exp"))?;
     let ends_ms = ends_ms.saturating_add(skew_ms);
     if now_ms >= ends_ms {
         return Err(TokenError::Expired);
     }
-    if claims.contains_key("nbf") {
+    if present(claims, "nbf").is_some() {
         let begins_ms = time_ms("nbf").ok_or_else(|| missing("nbf"))?;
         if now_ms < begins_ms.saturating_sub(skew_ms) {
             return Err(TokenError::TooEarly);
         }
     }
-    let user = text(expected.user_claim).ok_or_else(|| missing(expected.user_claim))?;
+    let user = claims.get(expected.user_claim).and_then(Value::as_str);
+    let user = user.ok_or_else(|| missing(expected.user_claim))?;
     if user.is_empty() {
         return Err(UserNameError::Empty.into());
     }
     let user = UserName::new(&format!("{}{user}", expected.user_prefix))?;
-    Ok((user, ends_ms))
+    let proof = Proof::Token { ends_ms, signer };
+    Ok(Login { user, proof })
 }
 
 /// The first message of a client: `n,a=USER,^Aauth=Bearer TOKEN^A^A`, where `^A` is the byte 1. The user may be missing.
@@ -560,6 +642,22 @@ impl TokenMessage {
         groups_claim: Option<&str>,
         now_ms: i64,
     ) -> Result<Identity, Failure> {
+        self.identify_with(keys, expected, AudienceRule::Required, groups_claim, now_ms)
+    }
+
+    /// As [`Self::identify`], with another rule for the audience.
+    ///
+    /// # Errors
+    /// As [`Self::identify`].
+    #[doc(hidden)]
+    pub fn identify_with(
+        &self,
+        keys: &TokenKeys,
+        expected: &Expected<'_>,
+        audience: AudienceRule<'_>,
+        groups_claim: Option<&str>,
+        now_ms: i64,
+    ) -> Result<Identity, Failure> {
         let refused = |reason: &dyn fmt::Display| {
             let cause = format!("the token is refused: {reason}");
             Failure {
@@ -567,9 +665,16 @@ impl TokenMessage {
                 cause,
             }
         };
-        let token = std::str::from_utf8(self.token.expose()).map_err(|_| TokenError::Form);
-        let login = token.and_then(|token| verify_claims(token, keys, expected, now_ms));
-        let (login, claims) = login.map_err(|error| refused(&error))?;
+        let invalid = |error: TokenError| refused(&error);
+        let token = std::str::from_utf8(self.token.expose()).unwrap_or_default();
+        let (claims, signer) = check_signature(token, keys).map_err(invalid)?;
+        let claims: Map<String, Value> = decode(claims).map_err(invalid)?;
+        check_issuer(&claims, expected).map_err(invalid)?;
+        let needs_audience = audience.needs_audience(&claims);
+        if needs_audience.map_err(|reason| refused(&reason))? {
+            check_audience(&claims, expected).map_err(invalid)?;
+        }
+        let login = login_of(&claims, signer, expected, now_ms).map_err(invalid)?;
         let profile = Profile::of_claims(&claims, groups_claim).map_err(|error| refused(&error))?;
         let user = login.user.as_str();
         let claimed = user.strip_prefix(expected.user_prefix).unwrap_or(user);

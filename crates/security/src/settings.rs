@@ -69,13 +69,24 @@ impl FromStr for AccessMode {
 pub struct SuperUsers {
     users: BTreeSet<UserName>,
     groups: BTreeSet<GroupName>,
+    has_anonymous: bool,
 }
 
 impl SuperUsers {
     /// Whether this principal is a super user.
     #[must_use]
     pub fn contains(&self, principal: &Principal) -> bool {
-        matches!(principal, Principal::User(name) if self.users.contains(name))
+        match principal {
+            Principal::User(name) => self.users.contains(name),
+            Principal::Anonymous => self.has_anonymous,
+            Principal::Node => false,
+        }
+    }
+
+    /// Gives all permissions to unauthenticated clients. Only development brokers do this; the setting rejects such an entry.
+    #[doc(hidden)]
+    pub fn add_anonymous(&mut self) {
+        self.has_anonymous = true;
     }
 
     /// Whether the caller is a super user, by its name or by one of its groups.
@@ -89,7 +100,7 @@ impl SuperUsers {
     /// Whether there is no super user.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.users.is_empty() && self.groups.is_empty()
+        self.users.is_empty() && self.groups.is_empty() && !self.has_anonymous
     }
 
     /// The names of the single users, sorted.

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use dlog_security::oauth::{Expected, TokenKeys, verify};
+use dlog_security::oauth::{AudienceRule, Expected, TokenKeys, verify};
 use dlog_security::sasl::{Failure, Mechanism, SaslServer, Step};
 use dlog_security::{Login, Proof, Users};
 use ring::rand::SystemRandom;
@@ -93,7 +93,7 @@ impl Provider {
                 .unwrap()
                 .as_ref()
                 .to_vec(),
-            "EdDSA" => self.ed25519.sign(signed).as_ref().to_vec(),
+            "EdDSA" | "Ed25519" => self.ed25519.sign(signed).as_ref().to_vec(),
             // With the public key as the secret.
             "HS256" => {
                 let public = RsaPublicKeyComponents::<Vec<u8>>::from(self.rsa.public());
@@ -181,6 +181,7 @@ fn the_claims_must_be_for_this_server_and_this_time() {
     for good in [
         json!({"aud": ["other", "kafka"]}),
         json!({"exp": NOW_S - 29}),
+        json!({"nbf": null, "client_id": "other"}),
         json!({"exp": NOW_S as f64 + 0.5, "nbf": NOW_S + 30}),
     ] {
         check(&PROVIDER.token(&header, &with(&good))).unwrap();
@@ -203,6 +204,83 @@ fn the_claims_must_be_for_this_server_and_this_time() {
     ] {
         let error = check(&PROVIDER.token(&header, &with(&bad))).unwrap_err();
         assert!(error.contains(reason), "{bad}: {error}");
+    }
+}
+
+fn identify(keys: &Value, token: &str, audience: AudienceRule<'_>) -> Result<(), String> {
+    let keys = TokenKeys::read(keys.to_string().as_bytes()).unwrap();
+    let expected = Expected {
+        issuer: "https://id.example",
+        audiences: &["kafka".to_owned()],
+        user_claim: "sub",
+        user_prefix: "",
+        clock_skew_s: 0,
+    };
+    let message = format!("n,,\x01auth=Bearer {token}\x01\x01");
+    let mut server = SaslServer::new(Mechanism::OAuthBearer, [1; 18]);
+    let Step::CheckToken(message) = server.step(message.as_bytes(), &Users::default()) else {
+        panic!("the message was refused");
+    };
+    let identity = message.identify_with(&keys, &expected, audience, None, NOW_S * 1000);
+    identity.map(drop).map_err(|failure| failure.cause)
+}
+
+#[test]
+fn a_listed_client_id_replaces_only_a_missing_audience() {
+    let ids = ["web".to_owned()];
+    let (listed, any) = (AudienceRule::OrClientId(&ids), AudienceRule::Unverified);
+    let of_web = json!({"aud": null, "client_id": "web"});
+    for (rule, changes, refusal) in [
+        (listed, of_web.clone(), None),
+        (listed, json!({"client_id": "other"}), None),
+        (
+            listed,
+            json!({"aud": "other", "client_id": "web"}),
+            Some("its audience is"),
+        ),
+        (
+            listed,
+            json!({"aud": null, "client_id": "other"}),
+            Some("client_id `other` is not in"),
+        ),
+        (listed, json!({"aud": null}), Some("its claim aud")),
+        (AudienceRule::Required, of_web, Some("expected.client.ids")),
+        (any, json!({"aud": null}), None),
+        (any, json!({"aud": "other"}), None),
+        (any, json!({"iss": "other"}), Some("its issuer is")),
+        (any, json!({"exp": 1}), Some("it has expired")),
+    ] {
+        let token = PROVIDER.token(&json!({"alg": "EdDSA"}), &with(&changes));
+        match (identify(&PROVIDER.keys(), &token, rule), refusal) {
+            (Ok(()), None) => {}
+            (Err(cause), Some(part)) => assert!(cause.contains(part), "{changes}: {cause}"),
+            (found, _) => panic!("{changes}: {found:?}"),
+        }
+    }
+}
+
+#[test]
+fn key_ids_and_the_type_are_optional() {
+    let with_ids = |id: Value| {
+        let mut set = PROVIDER.keys();
+        let keys = set["keys"].as_array_mut().unwrap();
+        keys.retain(|key| key["kid"] != "RS256");
+        keys.iter_mut().for_each(|key| key["kid"] = id.clone());
+        set
+    };
+    for (keys, header) in [
+        (PROVIDER.keys(), json!({"alg": "ES384"})),
+        (PROVIDER.keys(), json!({"alg": "Ed25519", "typ": "at+jwt"})),
+        (with_ids(Value::Null), json!({"alg": "ES256"})),
+        (with_ids(Value::Null), json!({"alg": "ES256", "kid": "a"})),
+        (with_ids(json!("a")), json!({"alg": "ES256", "kid": "a"})),
+    ] {
+        let check = |token: &str| identify(&keys, token, AudienceRule::Required);
+        let token = PROVIDER.token(&header, &claims());
+        assert_eq!(check(&token), Ok(()), "{header}");
+        let (signed, _) = token.rsplit_once('.').unwrap();
+        let cause = check(&format!("{signed}.AAAA")).unwrap_err();
+        assert!(cause.contains("signature is wrong"), "{header}: {cause}");
     }
 }
 
@@ -271,10 +349,8 @@ fn a_changed_token_is_refused() {
             unknown(json!({"alg": "EdDSA", "kid": "x"})),
             "its key `x` is not among the keys",
         ),
-        (
-            unknown(json!({"alg": "EdDSA"})),
-            "its key `` is not among the keys",
-        ),
+        (unknown(json!({"alg": "none"})), "not for the algorithm"),
+        (unknown(json!({"alg": "HS256"})), "not for the algorithm"),
         (
             unknown(json!({"alg": "HS256", "kid": "secret"})),
             "its key `secret` is not",

@@ -148,6 +148,16 @@ impl Acls {
         principals.flat_map(Patterns::all).flatten()
     }
 
+    /// The ACLs whose principal is a group. Reads no other ACLs.
+    #[doc(hidden)]
+    pub fn for_groups(&self) -> impl Iterator<Item = &Acl> {
+        let groups = self.types.iter().flat_map(|index| {
+            let [_, groups] = &index.by_principal;
+            groups.values()
+        });
+        groups.flat_map(Patterns::all).flatten()
+    }
+
     /// The ACLs that a filter selects. Reads all ACLs.
     pub fn select<'a>(&'a self, filter: &'a AclFilter) -> impl Iterator<Item = &'a Acl> {
         self.iter().filter(|acl| filter.selects(acl))
