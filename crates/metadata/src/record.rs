@@ -71,6 +71,9 @@ pub const TEAMS_VERSION: u32 = 13;
 /// its own, so it does not prevent a downgrade.
 pub const VOTES_VERSION: u32 = 14;
 
+/// The first version whose nodes obey `dlog.deletion.protection`. The rule of [`SECURITY_VERSION`] applies to that setting.
+pub(crate) const DELETION_PROTECTION_VERSION: u32 = 14;
+
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {

@@ -9,7 +9,9 @@ use super::{
     Check, ConfigDef, ConfigKind, Section, Served, StaticConfigs, Update, resolve_topic, split_list,
 };
 use crate::image::{Configs, MetadataImage};
-use crate::record::{CONDITION_VERSION, SCHEMA_CHECK_VERSION, TIERING_VERSION};
+use crate::record::{
+    CONDITION_VERSION, DELETION_PROTECTION_VERSION, SCHEMA_CHECK_VERSION, TIERING_VERSION,
+};
 use crate::schemas_topic::SchemaCheck;
 
 /// A row of the table. `synonym` is the broker setting that gives the default.
@@ -55,7 +57,8 @@ pub fn find(name: &str) -> Option<&'static ConfigDef> {
 
 /// All topic settings, by name.
 pub static TOPIC_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
-    let mut all = [TopicValues::DEFS, &[TAKES_DEAD_LETTERS], UNSERVED].concat();
+    let further = [TAKES_DEAD_LETTERS, DELETION_PROTECTION];
+    let mut all = [TopicValues::DEFS, &further, UNSERVED].concat();
     all.sort_unstable_by_key(|def| def.name);
     all
 });
@@ -73,7 +76,28 @@ pub const TAKES_DEAD_LETTERS: ConfigDef = setting(
 /// Whether a topic with these settings of its own takes dead letters.
 pub fn takes_dead_letters(own: &Configs) -> bool {
     let value = own.get(TAKES_DEAD_LETTERS.name);
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    value.is_some_and(|value| is_true(value))
+}
+
+/// Like [`TAKES_DEAD_LETTERS`], this setting is not part of [`TopicValues`].
+const DELETION_PROTECTION: ConfigDef = setting(
+    Section::Topics,
+    ("dlog.deletion.protection", Boolean),
+    Some("false"),
+    Any,
+    None,
+    "Whether requests to delete the topic or its records are rejected. Retention and compaction still apply.",
+);
+
+/// Whether a topic with these settings of its own rejects DeleteTopics and DeleteRecords.
+#[doc(hidden)]
+pub fn is_deletion_protected(own: &Configs) -> bool {
+    let value = own.get(DELETION_PROTECTION.name);
+    value.is_some_and(|value| is_true(value))
+}
+
+fn is_true(value: &str) -> bool {
+    value.trim().eq_ignore_ascii_case("true")
 }
 
 /// Whether this setting of a topic makes its leaders check the conditions of appends.
@@ -83,7 +107,7 @@ pub fn asks_for_conditions(name: &str, value: &str) -> bool {
 
 /// Whether this setting makes a topic tiered.
 pub fn asks_for_tiering(name: &str, value: &str) -> bool {
-    name == TopicValues::remote_storage_enable.name && value.trim().eq_ignore_ascii_case("true")
+    name == TopicValues::remote_storage_enable.name && is_true(value)
 }
 
 /// Whether a topic with these settings of its own is tiered.
@@ -104,6 +128,9 @@ pub fn needed_version(name: &str, value: &str) -> Option<u32> {
     }
     if asks_for_tiering(name, value) {
         return Some(TIERING_VERSION);
+    }
+    if name == DELETION_PROTECTION.name && is_true(value) {
+        return Some(DELETION_PROTECTION_VERSION);
     }
     asks_for_conditions(name, value).then_some(CONDITION_VERSION)
 }

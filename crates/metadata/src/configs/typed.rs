@@ -4,7 +4,7 @@
 //! settings. So a misspelled name does not compile, and each default is written once. Values are parsed when settings change,
 //! not when they are read.
 
-use super::def::{ConfigKind, split_list};
+use super::def::{Check, ConfigKind, split_list};
 use super::resolve::{ConfigSource, Resolved};
 
 /// A type of setting values in the code.
@@ -39,7 +39,20 @@ macro_rules! numbers {
     )*};
 }
 
-numbers!(i32: Int, u32: Int, u16: Int, i64: Long, u64: Long, f64: Double);
+numbers!(i32: Int, u32: Int, u16: Int, i64: Long, f64: Double);
+
+/// If a negative value means "no limit", it is read as the largest value that can be set.
+impl SettingValue for u64 {
+    const KIND: ConfigKind = ConfigKind::Long;
+
+    fn read(resolved: &Resolved) -> Option<Self> {
+        let text = text(resolved)?;
+        if matches!(resolved.def.check, Check::PositiveOrNoLimit) && text.starts_with('-') {
+            return Some(i64::MAX.unsigned_abs());
+        }
+        text.parse().ok()
+    }
+}
 
 impl SettingValue for bool {
     const KIND: ConfigKind = ConfigKind::Boolean;
@@ -183,12 +196,14 @@ mod tests {
             MirrorValues::rows(),
             ClientValues::rows(),
             SecurityValues::rows(),
+            TokenValues::rows(),
             NewTopicValues::rows(),
             CoordinatorValues::rows(),
             TransactionValues::rows(),
             UpkeepValues::rows(),
             BudgetValues::rows(),
             IntegrityValues::rows(),
+            DeletionValues::rows(),
             DevelopmentValues::rows(),
             DiskValues::rows(),
             RemoteValues::rows(),

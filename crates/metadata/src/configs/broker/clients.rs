@@ -3,7 +3,7 @@
 use dlog_security::address_limits::AddressLimits;
 
 use super::setting;
-use crate::configs::Check::{AtLeast, Between, By, OneOf};
+use crate::configs::Check::{AtLeast, Between, By, OneOf, PositiveOrNoLimit};
 use crate::configs::Section::Clients;
 use crate::configs::Update::{ClusterWide, ReadOnly};
 use crate::configs::typed::{IfSet, settings};
@@ -35,8 +35,8 @@ settings! {
     /// health checks.
     grpc_max_connections_per_ip: IfSet<u32> = ("grpc.max.connections.per.ip", None, AtLeast(1), ReadOnly);
 
-    /// Connections without a request for this long are closed, in ms.
-    connections_max_idle_ms: u64 = ("connections.max.idle.ms", Some("600000"), AtLeast(1), ReadOnly);
+    /// Connections without a request for this long are closed, in ms; -1 is no limit.
+    connections_max_idle_ms: u64 = ("connections.max.idle.ms", Some("600000"), PositiveOrNoLimit, ReadOnly);
 
     /// Maximum number of requests per connection that await a response.
     max_in_flight_requests: u16 = ("max.in.flight.requests", Some("128"), Between(1, 65_535), ReadOnly);

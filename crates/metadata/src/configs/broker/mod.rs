@@ -6,6 +6,7 @@
 mod budgets;
 mod clients;
 mod dead_letters;
+mod deletion;
 mod development;
 mod disk;
 mod groups;
@@ -15,6 +16,7 @@ mod remote;
 mod security;
 mod server;
 mod streams;
+mod tokens;
 mod topics;
 mod transactions;
 mod unserved;
@@ -32,6 +34,7 @@ use crate::image::MetadataImage;
 pub use budgets::BudgetValues;
 pub use clients::ClientValues;
 pub use dead_letters::DeadLetterValues;
+pub use deletion::DeletionValues;
 pub use development::DevelopmentValues;
 pub use disk::DiskValues;
 pub use groups::CoordinatorValues;
@@ -41,6 +44,7 @@ pub use remote::RemoteValues;
 pub use security::SecurityValues;
 pub use server::ServerValues;
 pub use streams::StreamsLimitValues;
+pub use tokens::TokenValues;
 pub use topics::NewTopicValues;
 pub use transactions::TransactionValues;
 pub use upkeep::UpkeepValues;
@@ -129,7 +133,9 @@ pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
         ServerValues::DEFS,
         ClientValues::DEFS,
         SecurityValues::DEFS,
+        TokenValues::DEFS,
         NewTopicValues::DEFS,
+        DeletionValues::DEFS,
         DevelopmentValues::DEFS,
         CoordinatorValues::DEFS,
         groups::BOUNDS,

@@ -89,7 +89,8 @@ settings! {
     /// File with the client secret of the console; the same secret on all nodes. The server reads it for each sign-on.
     console_oidc_client_secret_file: Option<String> = ("console.oidc.client.secret.file", None, Path, OnReload);
 
-    /// Scopes that the console asks for besides openid.
+    /// Scopes that the console requests besides openid. If this is not set, the console adds groups and offline_access
+    /// when it needs them and the provider lists them.
     console_oidc_scopes: Vec<String> = ("console.oidc.scopes", Some("profile,email"), Any, OnReload);
 
     /// Interval at which the console revalidates a user with the provider, in ms. A removed user or group keeps access

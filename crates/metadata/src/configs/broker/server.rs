@@ -14,7 +14,8 @@ settings! {
     /// Data directory, which only one process can use at a time. The default is `dlog` in the user's data directory.
     data_dir: Option<String> = ("data.dir", None, Path, ReadOnly);
 
-    /// Listeners for Kafka clients, each [NAME://]host:port. Port 0 selects a free port.
+    /// Listeners for Kafka clients, each [NAME://]host:port. Port 0 selects a free port, and an empty host all IPv4 and
+    /// IPv6 addresses.
     kafka: Vec<String> = ("kafka", Some("127.0.0.1:9092"), Any, ReadOnly);
 
     /// Addresses advertised to clients, each NAME://host:port. The default is the addresses in `kafka`.

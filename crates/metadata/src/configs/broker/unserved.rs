@@ -30,17 +30,6 @@ pub(super) static UNSERVED: &[ConfigDef] = &[
         ),
     ),
     unserved(
-        Topics,
-        ("delete.topic.enable", Boolean),
-        Some("true"),
-        Any,
-        ReadOnly,
-        (
-            "Whether topics can be deleted.",
-            "topics can always be deleted",
-        ),
-    ),
-    unserved(
         Server,
         ("inter.broker.listener.name", String),
         None,
