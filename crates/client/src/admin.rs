@@ -331,7 +331,7 @@ impl Client {
             for slot in answer.topics.iter().flat_map(|topic| &topic.partitions) {
                 let what = || format!("delete records of {topic}-{}", slot.partition_index);
                 let is_kept = slot.error_code == ResponseError::PolicyViolation.code();
-                let hint = "the topic's cleanup.policy is compact without delete, or the topic belongs to a mirror";
+                let hint = "the topic has dlog.deletion.protection, its cleanup.policy is compact without delete, or the topic belongs to a mirror";
                 ClientError::check(slot.error_code, what, is_kept.then_some(hint))?;
                 first.insert(slot.partition_index, slot.low_watermark);
             }

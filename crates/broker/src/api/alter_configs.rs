@@ -11,6 +11,8 @@ use super::parts::text;
 use crate::context::Context;
 use crate::topics::TopicError;
 
+const DELETION_PROTECTION: &str = "dlog.deletion.protection";
+
 /// Answers AlterConfigs.
 pub async fn handle(ctx: &Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let AlterConfigsRequest {
@@ -58,7 +60,9 @@ async fn replace(
     let state = &ctx.state;
     let image = state.image();
     let set = image.configs(&resource).into_iter().flatten();
+    // Tools omit this setting because DescribeConfigs marks it as read-only. It must not be removed by accident.
     let mut changes: Vec<(String, Option<String>)> = set
+        .filter(|(name, _)| *name != DELETION_PROTECTION)
         .filter(|(name, _)| asked.configs.iter().all(|config| *config.name != ***name))
         .map(|(name, _)| (name.clone(), None))
         .collect();

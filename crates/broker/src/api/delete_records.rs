@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dlog_metadata::configs::topic::is_deletion_protected;
 use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_request::{
@@ -25,12 +26,17 @@ const UNKNOWN_LOW_WATERMARK: i64 = -1;
 /// Maximum wait for other replicas, whatever timeout the client sends.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
+/// Maximum wait for the newest metadata.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Answers DeleteRecords after every replica that could lead next has deleted the records. Otherwise a new leader would have them
 /// again.
 pub async fn handle(ctx: &Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let client_timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    // Another node may have protected the topic a moment ago. Without a controller, the last known settings apply.
+    _ = timeout(CATCH_UP_TIMEOUT, ctx.state.cluster.catch_up()).await;
     let own = ctx.clone();
     let deleting = ctx.blocking(move |state| {
         let rights = own.rights();
@@ -126,7 +132,12 @@ fn delete_before(
     }
     let (hosted, partition) = state.find_partition(TopicRef::Name(topic), asked.partition_index)?;
     partition.check_leader(-1)?;
-    if !hosted.settings.load().log.cleanup.delete || state.image().mirrored(hosted.id).is_some() {
+    let image = state.image();
+    let known = image.topic_by_id(hosted.id);
+    if known.is_some_and(|topic| is_deletion_protected(&topic.configs))
+        || !hosted.settings.load().log.cleanup.delete
+        || image.mirrored(hosted.id).is_some()
+    {
         return Err(ResponseError::PolicyViolation);
     }
     let log = partition.log()?;

@@ -12,12 +12,16 @@ use uuid::Uuid;
 
 use super::parts::{named_once, text};
 use crate::access::{Mutations, Rights};
+use crate::cluster::plan::deletion;
 use crate::context::Context;
 use crate::internal_topics;
 use crate::topics::TopicError;
 
 /// The first version with `THROTTLING_QUOTA_EXCEEDED`.
 const STRICT_QUOTA: i16 = 5;
+
+/// The first version with `TOPIC_DELETION_DISABLED`.
+const DELETION_DISABLED: i16 = 3;
 
 /// Answers DeleteTopics.
 pub async fn handle(ctx: &Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
@@ -33,7 +37,12 @@ pub async fn handle(ctx: &Context, request: DeleteTopicsRequest) -> DeleteTopics
     // Another node may have created the topic a moment ago.
     let is_current = ctx.state.cluster.catch_up().await;
     let rights = ctx.rights();
-    let find = |asked| (asked, find(&rights, asked, is_current));
+    // As in Kafka, this error takes precedence over all others.
+    let enabled = deletion::check_enabled(&ctx.state.settings().given);
+    let find = |asked| {
+        let found = enabled.clone();
+        (asked, found.and_then(|()| find(&rights, asked, is_current)))
+    };
     let found: Vec<_> = asked.iter().map(find).collect();
     // The request may name the same topic once by name and once by id. Only a caller with the right to delete it learns that.
     let meant = |(asked, found): &Found<'_>| match found {
@@ -48,6 +57,7 @@ pub async fn handle(ctx: &Context, request: DeleteTopicsRequest) -> DeleteTopics
             (false, Err(error)) => Err(error.clone()),
             (false, Ok(topic)) => mutations.delete(topic).await.map(|()| topic.id),
         };
+        let deleted = deleted.map_err(|error| for_version(error, ctx.version));
         responses.push(answer(&rights, asked, deleted));
     }
     DeleteTopicsResponse::default()
@@ -57,6 +67,14 @@ pub async fn handle(ctx: &Context, request: DeleteTopicsRequest) -> DeleteTopics
 
 /// An element of the request with the topic that it names, or the reason not to delete it.
 type Found<'a> = (&'a DeleteTopicState, Result<Arc<TopicImage>, TopicError>);
+
+/// Replaces an error code that this version of the request does not have, as Kafka does.
+fn for_version(mut error: TopicError, version: i16) -> TopicError {
+    if error.code == ResponseError::TopicDeletionDisabled && version < DELETION_DISABLED {
+        error.code = ResponseError::InvalidRequest;
+    }
+    error
+}
 
 fn answer(
     rights: &Rights<'_>,
@@ -106,6 +124,7 @@ fn find(
         rights.check_cluster_or_topic(Operation::Delete, &topic.name)?;
     }
     internal_topics::refuse(&topic.name, "be deleted")?;
+    deletion::check_unprotected(topic)?;
     Ok(topic.clone())
 }
 

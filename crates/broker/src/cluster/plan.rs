@@ -3,6 +3,7 @@
 //! *The returned records fit the image. An error changes nothing.*
 
 mod capacity;
+pub(crate) mod deletion;
 mod queue_settings;
 mod readers;
 mod request;
@@ -457,7 +458,11 @@ impl Planner<'_> {
     /// `UNKNOWN_TOPIC_ID`.
     pub(crate) fn delete(&self, id: Uuid) -> Result<MetadataRecord, TopicError> {
         match self.image.topic_by_id(id) {
-            Some(_) => Ok(MetadataRecord::TopicDeleted { topic_id: id }),
+            Some(topic) => {
+                deletion::check_enabled(&self.settings.given)?;
+                deletion::check_unprotected(topic)?;
+                Ok(MetadataRecord::TopicDeleted { topic_id: id })
+            }
             None => Err(TopicError::new(
                 ResponseError::UnknownTopicId,
                 "This server does not host this topic ID.",

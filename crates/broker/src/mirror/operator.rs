@@ -18,7 +18,7 @@ use super::survey::{Patterns, Survey};
 use super::{Handle, Mirrors, inventory};
 use crate::cluster::message::mirror::{MirrorAnswer, MirrorRequest};
 use crate::cluster::mirror::{MirrorStep, PlanChange, refusal, unknown_mirror};
-use crate::cluster::plan::check_readers;
+use crate::cluster::plan::{check_readers, deletion};
 use crate::topics::TopicError;
 
 /// The most mirrors of a cluster.
@@ -285,6 +285,8 @@ impl Mirrors {
             )
         };
         let (topic, mirror_name, mirror) = found.ok_or_else(missing)?;
+        deletion::check_enabled(&self.state.settings().given)?;
+        deletion::check_unprotected(topic)?;
         let (handle, source) = (
             self.handle(mirror_name, mirror),
             SourceClient::open(self, mirror).await?,

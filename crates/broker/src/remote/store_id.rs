@@ -113,7 +113,7 @@ impl Remote {
                 None => {
                     return Err(refusal(format!(
                         "Before the first topic is tiered, all nodes must show that they use the same object storage. Node {node} does \
-                         not respond: start it, or remove it with `dlog cluster remove`."
+                         not respond: start it, or replace it (docs/RUNBOOKS.md#replacing-a-node)."
                     )));
                 }
                 Some(Ok(_)) => "its object storage has another id".to_owned(),

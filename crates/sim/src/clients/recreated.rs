@@ -3,12 +3,14 @@
 //! Each life of the topic has its own id, and its own logs in the history. Producers send the id. A reader sends the name, so the
 //! leaders must confirm the id before and after. *A life whose deletion was acknowledged never comes back.*
 //!
+//! The first life is created with deletion protection. *No node deletes it before the client has removed the protection.*
+//!
 //! In a cluster, a node that is cut off still lists a deleted topic, as with Kafka. A client that gets such metadata asks again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dlog_client::{Client, ClientError, Consumer, Position, TopicInfo};
+use dlog_client::{Client, ClientError, ConfigResource, Consumer, Position, TopicInfo};
 use dlog_history::{Event, Op, Phase};
 use dlog_storage::record::BatchBuilder;
 use kafka_protocol::ResponseError;
@@ -20,7 +22,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::read::{config, poll, read_to};
-use super::{Shared, batch_for, log_name, numbered};
+use super::{Shared, batch_for, log_name, numbered, owned};
 
 /// Number of partitions of each life.
 const PARTITIONS: i32 = 2;
@@ -30,6 +32,8 @@ const MAX_LIFE_MS: u64 = 4_000;
 
 /// Limit of records in one request.
 const MAX_RECORDS: u64 = 6;
+
+const PROTECTION: &str = "dlog.deletion.protection";
 
 /// A topic that is deleted and created again.
 #[derive(Debug)]
@@ -69,16 +73,36 @@ impl RecreatedTopic {
         format!("{}-{life}", self.name)
     }
 
-    async fn delete(&self, shared: &Shared) {
+    async fn delete(&self, shared: &Shared, is_protected: bool) {
         let client = shared.connect().await;
         let life = shared.retry(|| self.life(shared, &client)).await;
-        delete_by_id(shared, &client, life.id).await;
+        let mut is_deleted = try_to_delete(shared, &client, life.id).await;
+        assert!(
+            !(is_protected && is_deleted),
+            "the protected topic {} was deleted",
+            self.name
+        );
+        // A delayed request to create the first life can also produce a later one.
+        while !is_deleted {
+            let topic = ConfigResource::Topic(self.name);
+            let changes = [(PROTECTION.to_owned(), None)];
+            // The next attempt shows whether this has succeeded.
+            _ = client.change_settings(topic, &changes).await;
+            shared.pause(100).await;
+            is_deleted = try_to_delete(shared, &client, life.id).await;
+        }
         self.dead.lock().insert(life.id);
     }
 }
 
 /// Deletes one life of a topic. A delayed request cannot delete the next one.
 pub(super) async fn delete_by_id(shared: &Shared, client: &Client, id: Uuid) {
+    let is_deleted = try_to_delete(shared, client, id).await;
+    assert!(is_deleted, "the topic {id} is protected without a reason");
+}
+
+/// Repeats the request until the topic is deleted, or returns `false` if it is protected.
+async fn try_to_delete(shared: &Shared, client: &Client, id: Uuid) -> bool {
     let topic = DeleteTopicState::default().with_topic_id(id);
     let request = DeleteTopicsRequest::default()
         .with_topics(vec![topic])
@@ -89,11 +113,12 @@ pub(super) async fn delete_by_id(shared: &Shared, client: &Client, id: Uuid) {
             let code = answer.responses.first().map_or(0, |one| one.error_code);
             match ClientError::check(code, || format!("delete {id}"), None) {
                 // An earlier attempt deleted it.
-                Err(error) if is_unknown(&error) => Ok(()),
-                deleted => deleted,
+                Err(error) if is_unknown(&error) => Ok(true),
+                Err(_) if code == ResponseError::TopicDeletionDisabled.code() => Ok(false),
+                deleted => deleted.map(|()| true),
             }
         })
-        .await;
+        .await
 }
 
 fn is_unknown(error: &ClientError) -> bool {
@@ -102,13 +127,15 @@ fn is_unknown(error: &ClientError) -> bool {
 
 /// Creates and deletes the topic until the work is over. The last life stays.
 pub async fn recreate(shared: Arc<Shared>, topic: Arc<RecreatedTopic>) {
+    let mut settings = owned(&[(PROTECTION, "true")]);
     loop {
-        shared.create_topic(topic.name, PARTITIONS, &[]).await;
+        shared.create_topic(topic.name, PARTITIONS, &settings).await;
         shared.pause(MAX_LIFE_MS).await;
         if shared.is_over() {
             return;
         }
-        topic.delete(&shared).await;
+        topic.delete(&shared, !settings.is_empty()).await;
+        settings.clear();
         shared.pause(200).await;
     }
 }

@@ -1,7 +1,8 @@
 {{- define "dlog.testScript" -}}
 topic=helm-test-$(date +%s)
 dlog topic create "$topic" --config dlog.remote.copy=false
-trap 'dlog topic delete "$topic"' EXIT
+# The topic remains if delete.topic.enable is false.
+trap 'dlog topic delete "$topic" || true' EXIT
 echo hello | dlog produce "$topic"
 test "$(dlog consume "$topic" --from beginning)" = hello
 echo "a record was written and read"

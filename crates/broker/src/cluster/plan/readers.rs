@@ -28,7 +28,7 @@ pub(crate) fn check_readers(
     }
     let old: Vec<_> = old.iter().map(i32::to_string).collect();
     let message = format!(
-        "{what} need a newer release on node {}: install version {} there, or remove the node with `dlog cluster remove`",
+        "{what} need a newer release on node {}: install version {} there, or decommission the node (docs/CLUSTERS.md#decommissioning-a-broker)",
         old.join(", "),
         env!("CARGO_PKG_VERSION")
     );
@@ -139,6 +139,7 @@ mod tests {
     #[test]
     fn newer_settings_and_older_nodes_exclude_each_other() {
         exclude_each_other("dlog.append.condition", "required", CONDITION_VERSION);
+        exclude_each_other("dlog.deletion.protection", "true", 14);
         exclude_each_other("dlog.schema.check", "id", SCHEMA_CHECK_VERSION);
         exclude_each_other("dlog.schema.check.key", "payload", SCHEMA_CHECK_VERSION);
     }
