@@ -59,3 +59,28 @@ fn more_segments_than_descriptors_take_no_partition_offline() {
     let described = Cli::new(server.kafka).run(&["topic", "describe", TOPIC]);
     assert!(described.is_ok(), "{described:?}");
 }
+
+#[test]
+fn a_node_that_does_not_sync_serves_more_partitions_than_it_has_descriptors() {
+    const PARTITIONS: i32 = 300;
+    let dir = tempfile::tempdir().unwrap();
+    let options = ServerOptions::new(dir.path().join("data")).set("log.flush", "os");
+    let server = options.open_files(256).start().unwrap();
+    let mut connection = Connection::open(server.kafka).unwrap();
+    create_topic(&mut connection, TOPIC, PARTITIONS, &[]).unwrap();
+    let before = open_files(&server);
+    for partition in 0..PARTITIONS {
+        append(&mut connection, TOPIC, partition, 0);
+    }
+    let cli = Cli::new(server.kafka);
+    assert_eq!(cli.records_of(TOPIC).unwrap(), PARTITIONS as u64);
+    // One fetch asks for all partitions, and its response holds their files.
+    let records = cli.run(&["consume", TOPIC, "--from", "beginning"]).unwrap();
+    assert_eq!(records.lines().count(), PARTITIONS as usize);
+    let log = server.log().unwrap();
+    assert!(!log.contains("Too many open files"), "{log}");
+
+    cli.run(&["topic", "delete", TOPIC]).unwrap();
+    let after = open_files(&server);
+    assert!(after < 50, "{before} descriptors before, {after} after");
+}

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 
 use crate::common;
+use crate::share_groups::{Member, initialize};
 
 use common::{Client, Server, batch, fetch_request, produce_request, start, text, topic_name};
 use dlog_metadata::MetadataRecord;
@@ -32,10 +33,10 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, CreatePartitionsRequest,
     CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeClusterRequest,
     DescribeConfigsRequest, DescribeLogDirsRequest, DescribeProducersRequest,
-    DescribeQuorumRequest, DescribeTopicPartitionsRequest, ElectLeadersRequest,
+    DescribeQuorumRequest, DescribeTopicPartitionsRequest, ElectLeadersRequest, FetchRequest,
     ListConfigResourcesRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest,
-    MetadataRequest, OffsetForLeaderEpochRequest, ProduceRequest, TransactionalId,
-    UnregisterBrokerRequest, UpdateFeaturesRequest, describe_producers_request,
+    MetadataRequest, OffsetForLeaderEpochRequest, ProduceRequest, ShareFetchRequest,
+    TransactionalId, UnregisterBrokerRequest, UpdateFeaturesRequest, describe_producers_request,
     describe_topic_partitions_request,
 };
 use uuid::Uuid;
@@ -82,6 +83,10 @@ async fn set(server: &Server, mode: AccessMode) {
         allow(Operation::Create, "made"),
         MetadataRecord::AccessModeChanged { mode },
     ];
+    apply(server, records).await;
+}
+
+async fn apply(server: &Server, records: Vec<MetadataRecord>) {
     let controller = &server.broker.state().cluster.controller;
     let changed = controller.change(|_| Ok::<_, std::convert::Infallible>((records, ())));
     changed.await.unwrap();
@@ -156,6 +161,43 @@ async fn each_fetch_of_a_session_needs_the_right_to_read() {
     let as_replica = fetch_request("open", Uuid::nil(), 0, 0).with_replica_id(1.into());
     let answer = client.call(12, &as_replica).await;
     assert_eq!(answer.responses[0].partitions[0].error_code, TOPIC);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_fetches_get_no_record_that_was_written_after_a_deny() {
+    let (server, mut writer, [_, open]) = server().await;
+    assert_eq!(initialize(&mut writer, open, 0, 0).await, 0);
+    let read = |resource_type, permission| {
+        let acl = Acl {
+            resource_type,
+            pattern_type: PatternType::Literal,
+            name: "*".into(),
+            principal: AclPrincipal::Anonymous,
+            host: AclHost::Any,
+            operation: Operation::Read,
+            permission,
+        };
+        vec![MetadataRecord::AclAdded { acl }]
+    };
+    let mut member = Member::join(&server, "a", open).await;
+    member.fetch(1, &[]).await;
+    let mut consumer = server.client().await;
+    let request = fetch_request("open", Uuid::nil(), 0, 0).with_max_wait_ms(60_000);
+    let fetch = consumer.send(12, &request).await;
+    apply(&server, read(ResourceType::Group, Permission::Allow)).await;
+    let share_fetch = member.send(60_000, 1, &[]).await;
+    set(&server, AccessMode::On).await;
+
+    apply(&server, read(ResourceType::Topic, Permission::Deny)).await;
+    assert_eq!(writer.produce("open", 0, batch(&["x"])).await.error, 0);
+    let response = consumer.receive::<FetchRequest>(12, fetch).await;
+    let partition = &response.responses[0].partitions[0];
+    assert_eq!(partition.error_code, TOPIC);
+    assert!(partition.records.as_ref().is_none_or(|it| it.is_empty()));
+    let response = member.client.receive::<ShareFetchRequest>(1, share_fetch);
+    let topics = response.await.responses;
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    assert!(partitions.all(|it| it.acquired_records.is_empty()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -19,6 +19,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{Instant, timeout_at};
 
 use super::follower_sessions::{CopiedPartition, Session};
+use super::held_files::HeldFiles;
 use super::read::{FetchedPartition, Target};
 use super::{MAX_WAIT, TopicKey, Wanted, encode, nearest, replica_of, take_forgotten, take_wanted};
 use crate::context::Context;
@@ -221,8 +222,9 @@ impl Session {
     /// Looks at the partitions that have changed. Returns the results that the follower needs.
     fn look(&mut self, state: &BrokerState, max_bytes: usize) -> Vec<FetchedPartition> {
         let (mut results, mut bytes) = (Vec::with_capacity(self.ready.len()), 0);
-        let mut postponed = Vec::new();
+        let (mut postponed, mut files) = (Vec::new(), HeldFiles::default());
         while (bytes < max_bytes || bytes == 0)
+            && !files.is_at_limit()
             && let Some(slot) = self.ready.pop()
         {
             let Some(copied) = self.copied.get_mut(slot) else {
@@ -233,6 +235,7 @@ impl Session {
                 continue;
             }
             let looked = copied.look(max_bytes - bytes, bytes == 0);
+            files.add(&looked.records, &*state.env.disk);
             let len = looked.len();
             bytes += len;
             if !is_in_sync {

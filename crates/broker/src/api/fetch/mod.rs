@@ -10,12 +10,14 @@ mod empty;
 mod encode;
 mod follower;
 pub(crate) mod follower_sessions;
+mod held_files;
 mod nearest;
 mod read;
 pub(crate) mod session;
 mod session_partitions;
 mod wanted;
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
@@ -30,10 +32,12 @@ use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
 use crate::partitions::Waiting;
 use crate::remote::Remote;
-use dlog_metadata::{BrokerImage, Endpoint};
+use dlog_metadata::{BrokerImage, Endpoint, MetadataImage};
 use dlog_protocol::{ProtocolError, RawRequest};
+use dlog_security::AccessMode;
 use dlog_security::acl::{Operation, Resource};
 use dlog_storage::ReadLimit;
+use dlog_storage::disk::Disk;
 pub use follower_sessions::FollowerSessions;
 use nearest::Reader;
 use read::{Evaluation, FetchedPartition, Limits, Target};
@@ -59,10 +63,14 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
         ctx.open();
         return follower::handle(ctx, raw, request).await;
     }
-    let (plan, targets) = match plan(ctx, &mut request, is_replica) {
+    let rights = ctx.rights();
+    let (plan, targets) = match plan(ctx, &rights, &mut request, is_replica) {
         Ok(planned) => planned,
         Err(error) => return Ok(Outcome::Ready(encode::error(raw, error)?)),
     };
+    // A waiting fetch must not keep old metadata in memory.
+    let checked_in = Arc::downgrade(rights.image());
+    drop(rights);
     let positions = targets
         .iter()
         .filter_map(|it| Some((it.partition()?.topic_id, it.wanted.index, it.wanted.offset)));
@@ -71,6 +79,7 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
         .asked(|| ctx.state.monotonic_ms(), positions);
     let mut waits = Waits::default();
     let mut evaluation = evaluate(&request, ctx, &plan, targets, &mut waits).await;
+    refuse_revoked(&ctx.rights(), &checked_in, &mut evaluation.results);
     doubts::resolve(&ctx.state.cluster, &mut evaluation.results).await;
     let sessions = &ctx.state.fetch_sessions;
     let mut answer = sessions.settle(plan, evaluation, ctx.state.monotonic_ms());
@@ -98,10 +107,10 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
 /// Finds the partitions that a client fetches, with those that its session remembers.
 fn plan(
     ctx: &Context,
+    rights: &Rights<'_>,
     request: &mut FetchRequest,
     is_replica: bool,
 ) -> Result<(Plan, Vec<Target>), ResponseError> {
-    let rights = ctx.rights();
     let wanted = take_wanted(request, ctx.version);
     let forgotten = take_forgotten(request, ctx.version);
     let plan = ctx.state.fetch_sessions.plan(
@@ -117,8 +126,8 @@ fn plan(
         },
     )?;
     let targets = match is_replica {
-        true => refuse_replica(&rights, plan.wanted()),
-        false => find_readable(ctx, &rights, request, plan.wanted()),
+        true => refuse_replica(rights, plan.wanted()),
+        false => find_readable(ctx, rights, request, plan.wanted()),
     };
     Ok((plan, targets))
 }
@@ -145,6 +154,24 @@ fn find_readable(
         }));
     }
     targets
+}
+
+/// Refuses the partitions that the caller may no longer read, if the metadata changed during the fetch. This check follows the
+/// read, so a response never contains a record that this node appended after it applied a DENY.
+fn refuse_revoked(
+    rights: &Rights<'_>,
+    checked_in: &Weak<MetadataImage>,
+    results: &mut [FetchedPartition],
+) {
+    let is_unchanged = std::ptr::eq(checked_in.as_ptr(), Arc::as_ptr(rights.image()));
+    if is_unchanged || rights.mode() != AccessMode::On {
+        return;
+    }
+    for result in results.iter_mut().filter(|result| result.error.is_none()) {
+        if let Err(denied) = rights.check_topic(Operation::Read, result.topic.as_ref()) {
+            result.refuse(denied.code);
+        }
+    }
 }
 
 /// Refuses a client that fetches as a replica: only other nodes may see what is not committed.
@@ -209,7 +236,7 @@ async fn evaluate(
     let limits = limits(request, ctx.fetch_allowance());
     plan.waiting().inspect(|waiting| join(waiting, &targets));
     let (mut evaluation, mut targets) = first_look(ctx, targets, limits, waits).await;
-    let remote = &*ctx.state.remote;
+    let (remote, disk) = (&*ctx.state.remote, &*ctx.state.env.disk);
     let wait_ms = match evaluation.is_loading() {
         // As in Kafka, this wait replaces that of the client.
         true => ctx.state.settings().remote.remote_fetch_max_wait_ms,
@@ -236,14 +263,14 @@ async fn evaluate(
             targets.extend(find_readable(ctx, &ctx.rights(), request, &woken));
         }
         join(waiting, &targets);
-        evaluation = Evaluation::of(&targets, limits, remote);
+        evaluation = Evaluation::of(&targets, limits, remote, disk);
         if evaluation.is_enough(limits) {
             return evaluation;
         }
         let changed = tokio::time::timeout_at(deadline, waiting.changed()).await;
         waits.clients = began.elapsed();
         if changed.is_err() {
-            return Evaluation::of(&targets, limits, remote);
+            return Evaluation::of(&targets, limits, remote, disk);
         }
     }
 }
@@ -257,14 +284,18 @@ async fn first_look(
     waits: &mut Waits,
 ) -> (Evaluation, Vec<Target>) {
     let is_far = targets.iter().any(|target| target.is_far_behind());
-    let look = move |remote: &Remote| (Evaluation::of(&targets, limits, remote), targets);
+    let look = move |remote: &Remote, disk: &dyn Disk| {
+        (Evaluation::of(&targets, limits, remote, disk), targets)
+    };
     if is_far {
         let began = Instant::now();
-        let looked = ctx.blocking(move |state| look(&state.remote)).await;
+        let looked = ctx
+            .blocking(move |state| look(&state.remote, &*state.env.disk))
+            .await;
         waits.disk = began.elapsed();
         looked
     } else {
-        look(&ctx.state.remote)
+        look(&ctx.state.remote, &*ctx.state.env.disk)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use dlog_replication::NodeId;
+use dlog_storage::disk::Disk;
 use dlog_storage::record::BatchHeader;
 use dlog_storage::{
     AbortedTransaction, Committed, Log, LogSlice, ReadLimit, SliceBytes, StorageError,
@@ -10,6 +11,7 @@ use dlog_storage::{
 use kafka_protocol::ResponseError;
 
 use super::empty;
+use super::held_files::HeldFiles;
 use super::nearest::Reader;
 use super::wanted::{TopicKey, Wanted};
 use crate::api::current_leader::CurrentLeader;
@@ -424,6 +426,14 @@ impl FetchedPartition {
         self.log_start = log.log_start_offset();
     }
 
+    /// Replaces the records and offsets with an error.
+    pub(super) fn refuse(&mut self, error: ResponseError) {
+        (self.error, self.records) = (Some(error), SliceBytes::Empty);
+        (self.high_watermark, self.last_stable, self.log_start) = (-1, -1, -1);
+        (self.diverging, self.doubted_epoch) = (None, None);
+        (self.preferred, self.aborted) = (None, None);
+    }
+
     /// Whether the client has to get it at once, however few records the fetch has.
     pub(super) fn is_urgent(&self) -> bool {
         (self.is_offloaded && self.len() > 0)
@@ -459,22 +469,28 @@ pub(super) struct Evaluation {
 }
 
 impl Evaluation {
-    pub(super) fn of(targets: &[Target], limits: Limits, remote: &Remote) -> Self {
+    pub(super) fn of(targets: &[Target], limits: Limits, remote: &Remote, disk: &dyn Disk) -> Self {
         let mut evaluation = Self {
             results: Vec::with_capacity(targets.len()),
             ..Self::default()
         };
+        let mut files = HeldFiles::default();
         for target in targets {
-            let left = limits.max_bytes.saturating_sub(evaluation.bytes);
+            let left = if files.is_at_limit() {
+                0
+            } else {
+                limits.max_bytes.saturating_sub(evaluation.bytes)
+            };
             let is_first = limits.first_batch_is_whole && evaluation.record_bytes() == 0;
             let looked = target.look(Some(remote), left, is_first, limits.up_to);
+            files.add(&looked.records, disk);
             evaluation.bytes += looked.len();
             evaluation.placeholder_bytes += if looked.is_placeholder {
                 looked.len()
             } else {
                 0
             };
-            evaluation.is_urgent |= looked.is_urgent();
+            evaluation.is_urgent |= looked.is_urgent() || files.is_at_limit();
             evaluation.is_loading |= looked.is_loading;
             evaluation.results.push(looked);
         }

@@ -214,18 +214,32 @@ async fn fetch(
             tokio::task::yield_now().await;
             continue;
         }
-        if is_late
-            || found
-                .iter()
-                .any(|f| f.error.is_some() || !f.acquired.is_empty())
-        {
+        let has_records = found.iter().any(|f| !f.acquired.is_empty());
+        if has_records && !may_still_read(ctx, key, targets) {
+            // A DENY arrived while the records were read. They return to the queue when their locks expire.
+            return Vec::new();
+        }
+        if is_late || has_records || found.iter().any(|f| f.error.is_some()) {
             return found;
         }
         // Look once more in both cases, whether woken or timed out.
         let began = Instant::now();
         drop(tokio::time::timeout_at(deadline, waiting.changed()).await);
         waits.clients += began.elapsed();
+        if !may_still_read(ctx, key, targets) {
+            // The member's next request reports the error, and records the denial.
+            return Vec::new();
+        }
     }
+}
+
+/// Whether the ACLs still allow a fetch that was allowed when it arrived.
+fn may_still_read(ctx: &Context, key: &SessionKey, targets: &[Target]) -> bool {
+    let rights = ctx.rights();
+    let may_read = |on: Resource<'_>| rights.sees(Operation::Read, on);
+    let mut found = targets.iter().flat_map(|target| &target.found);
+    may_read(Resource::group(&key.group))
+        && found.all(|(_, partition)| may_read(Resource::topic(&partition.topic)))
 }
 
 /// Looks at all partitions once. Also returns whether to look again at once.
