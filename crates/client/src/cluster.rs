@@ -1,7 +1,7 @@
 //! The brokers of a cluster: the leader of each partition, and one open connection to each broker in use.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dlog_env::{Net, without_listener_name};
@@ -22,6 +22,7 @@ use crate::BoxFuture;
 use crate::connection::{Connection, text};
 use crate::error::{ClientError, Result};
 use crate::login::{ClientLogin, Credentials};
+use crate::throttle::{Pause, Quota, UserPauses};
 use crate::tokens::TokenSource;
 
 /// Delay before a request is repeated while a leader or coordinator is being elected.
@@ -67,6 +68,11 @@ impl ClientConfig {
             act_for: None,
             own: None,
         }
+    }
+
+    /// The principal that a node acts for, or an empty text.
+    pub(crate) fn principal(&self) -> &str {
+        self.act_for.as_ref().map_or("", ActFor::principal)
     }
 }
 
@@ -168,6 +174,10 @@ struct Shared {
     config: ClientConfig,
     credentials: Option<Credentials>,
     cache: Mutex<Cache>,
+    /// The pause that ends last, of those that brokers have announced to this client.
+    pause: Mutex<Option<Pause>>,
+    /// The pauses of the pool that this client belongs to.
+    user_pauses: OnceLock<Arc<UserPauses>>,
 }
 
 /// Holds the connection to one address. Its lock is held while connecting, so that two callers never open two
@@ -213,6 +223,8 @@ impl Client {
                 config,
                 credentials,
                 cache: Mutex::default(),
+                pause: Mutex::default(),
+                user_pauses: OnceLock::new(),
             }),
         }
     }
@@ -225,6 +237,50 @@ impl Client {
     /// The client id that its requests carry.
     pub fn client_id(&self) -> &str {
         &self.shared.config.client_id
+    }
+
+    /// Reports the long pauses of this client to its pool.
+    pub(crate) fn share_pauses(&self, pauses: &Arc<UserPauses>) {
+        self.shared.user_pauses.get_or_init(|| pauses.clone());
+    }
+
+    /// Remembers the throttle time of a response on this connection.
+    pub(crate) fn record_throttle(&self, connection: &Connection, quota: Quota, throttle_ms: i32) {
+        if let Some(pause) = Pause::announced(quota, throttle_ms) {
+            connection.pause_until(pause.until);
+            self.record_pause(pause);
+        }
+    }
+
+    fn record_pause(&self, pause: Pause) {
+        if let Some(pauses) = self.shared.user_pauses.get() {
+            pauses.record(self.shared.config.principal(), pause);
+        }
+        let mut last = self.shared.pause.lock();
+        if last.is_none_or(|last| last.until <= pause.until) {
+            *last = Some(pause);
+        }
+    }
+
+    /// Whether the pool rejects calls because of this client's pause.
+    pub(crate) fn is_rejected_by_pool(&self) -> bool {
+        self.shared.pause.lock().is_some_and(Pause::rejects_calls)
+    }
+
+    /// The error for a call that should not wait, if a broker pauses this client for more than another second.
+    #[doc(hidden)]
+    pub fn current_throttle(&self) -> Option<ClientError> {
+        let pause = *self.shared.pause.lock();
+        pause.filter(|it| it.is_long()).map(Pause::error)
+    }
+
+    /// The error for a call that has run out of time, if a quota is the likely cause. After its pause, a broker may hold the next
+    /// request for almost [`Client::timeout`].
+    #[doc(hidden)]
+    pub fn recent_throttle(&self) -> Option<ClientError> {
+        let pause = *self.shared.pause.lock();
+        let pause = pause.filter(|it| it.until.elapsed() < self.timeout());
+        pause.map(Pause::error)
     }
 
     /// A connection to any broker.
@@ -588,6 +644,9 @@ impl Client {
     ) -> BoxFuture<'a, Result<MetadataResponse>> {
         Box::pin(async move {
             let answer = self.call(request, 12).await?;
+            if let Some(pause) = Pause::announced(Quota::RequestTime, answer.throttle_time_ms) {
+                self.record_pause(pause);
+            }
             let mut cache = self.shared.cache.lock();
             // Every answer lists all brokers. An empty list would leave no broker to connect to, so the old list
             // is kept.

@@ -2,7 +2,7 @@
 //!
 //! Requests are sent without waiting for earlier answers; the broker answers in the same order. If one answer times out, the
 //! connection is closed, because all later ones would be late as well. The time in which answers arrive does not count, and a
-//! large request has more time: see [`dlog_env::transfer`].
+//! large request has more time: see [`dlog_env::transfer`]. Neither does a pause that the broker has announced.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -24,8 +24,10 @@ use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use crate::BoxFuture;
 use crate::error::{ClientError, Result};
@@ -43,6 +45,8 @@ pub struct Connection {
     versions: HashMap<i16, (i16, i16)>,
     /// Renews the login.
     renewal: Option<AbortHandle>,
+    /// The end of the last pause that the broker has announced. It reads no requests until then.
+    paused_until: Mutex<Option<Instant>>,
 }
 
 /// A request that [`Connection::submit`] has queued.
@@ -136,6 +140,7 @@ impl Connection {
                 timeout,
                 versions: HashMap::new(),
                 renewal: None,
+                paused_until: Mutex::default(),
             };
             if let Some(act_for) = act_for {
                 let body = serde_json::to_vec(act_for)
@@ -233,6 +238,23 @@ impl Connection {
             .map(|api| (api.api_key, (api.min_version, api.max_version)));
         self.versions = versions.collect();
         Ok(())
+    }
+
+    /// Starts the time limits of open and later requests no earlier than at the end of a pause.
+    pub(crate) fn pause_until(&self, until: Instant) {
+        let mut paused_until = self.paused_until.lock();
+        *paused_until = paused_until.max(Some(until));
+    }
+
+    /// The rest of a time limit that starts at the end of the last pause.
+    fn time_after_pause(&self, patience: Duration) -> Duration {
+        let end = self
+            .paused_until
+            .lock()
+            .and_then(|it| it.checked_add(patience));
+        end.map_or(Duration::ZERO, |end| {
+            end.saturating_duration_since(Instant::now())
+        })
     }
 
     /// The address.
@@ -437,13 +459,19 @@ impl Connection {
         body: &Bytes,
         patience: Duration,
     ) -> Result<Bytes> {
-        let answer = self.requests.call(head, body);
+        let mut answer = pin!(self.requests.call(head, body));
         let patience = self.requests.time_for(body, patience);
-        let answer = transfer::timeout(patience, answer).await;
-        answer.unwrap_or_else(|_| {
-            self.requests.close(ANSWER_TIMED_OUT);
-            Err(timed_out(api, self.address(), patience))
-        })
+        let mut time_left = patience;
+        loop {
+            if let Ok(answer) = transfer::timeout(time_left, answer.as_mut()).await {
+                return answer;
+            }
+            time_left = self.time_after_pause(patience);
+            if time_left.is_zero() {
+                self.requests.close(ANSWER_TIMED_OUT);
+                return Err(timed_out(api, self.address(), patience));
+            }
+        }
     }
 }
 

@@ -185,8 +185,7 @@ impl Fetcher {
             self.answers.spawn(async move {
                 // Connect in the task, because connecting to a broker that hangs takes as long as an answer.
                 let answer = match client.open(&leader).await {
-                    // Version 12 is the last one that names topics by name instead of by id.
-                    Ok(connection) => connection.call_within(&request, 12, patience).await,
+                    Ok(connection) => client.fetch_on(&connection, &request, patience).await,
                     Err(error) => Err(error),
                 };
                 LeaderAnswer {

@@ -32,6 +32,7 @@ mod ranges;
 mod requests;
 mod share_consumer;
 mod streams_groups;
+mod throttle;
 mod tokens;
 mod transactions;
 mod users;
@@ -67,6 +68,8 @@ pub use share_consumer::{
     Acknowledgement, Deliveries, Delivery, ShareConsumer, ShareConsumerConfig,
 };
 pub use streams_groups::StreamsTasks;
+#[doc(hidden)]
+pub use throttle::{Quota, Throttle};
 pub use tokens::{CLUSTER_TAG, TokenResult, TokenSource};
 pub use transactions::{ActiveProducer, ListedTransaction, TransactionFilter, TransactionInfo};
 pub use users::UserInfo;

@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::cluster::{Client, ClientConfig};
 use crate::error::ClientError;
+use crate::throttle::{Quota, UserPauses};
 
 /// Limit of idle clients that are kept for later calls.
 const MAX_IDLE_CLIENTS: usize = 64;
@@ -37,6 +38,7 @@ pub struct Pool {
     max_clients: usize,
     places: Arc<Semaphore>,
     idle: Idle,
+    pauses: Arc<UserPauses>,
 }
 
 impl Pool {
@@ -46,7 +48,19 @@ impl Pool {
             max_clients,
             places: Arc::new(Semaphore::new(max_clients)),
             idle: Idle::default(),
+            pauses: Arc::default(),
         }
+    }
+
+    /// Checks that this quota does not pause the user of `config` for more than another second. Call it before [`Pool::lease`], so that a
+    /// throttled call fails before it has any effect, instead of avoiding the pause on a new connection.
+    ///
+    /// # Errors
+    /// An error with a [`ClientError::throttle`].
+    #[doc(hidden)]
+    pub fn check_quota(&self, config: &ClientConfig, quota: Quota) -> Result<(), ClientError> {
+        let pause = self.pauses.get(config.principal(), quota);
+        pause.map_or(Ok(()), |pause| Err(pause.error()))
     }
 
     /// A client for the exclusive use of one call: an idle one with the rights of `config`, or a new one.
@@ -65,6 +79,7 @@ impl Pool {
             Some((_, client)) => client,
             None => Client::connect(config.clone()).await?,
         };
+        client.share_pauses(&self.pauses);
         Ok(self.leased(config, client, place))
     }
 
@@ -102,8 +117,12 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Returns the client to the pool, for the next call with the same rights.
+    /// Returns the client to the pool, for the next call with the same rights. If [`Pool::check_quota`] enforces the client's
+    /// pause, the client is dropped instead, because it would delay calls that its quota does not limit.
     pub fn done(self) {
+        if self.client.is_rejected_by_pool() {
+            return;
+        }
         let mut idle = self.idle.lock();
         if idle.len() >= MAX_IDLE_CLIENTS {
             idle.pop_front();

@@ -143,6 +143,8 @@ pub struct Producer {
     /// The first failure that was not yet returned to the caller.
     failure: Option<ClientError>,
     on_delay: Option<OnDelay>,
+    /// The time within which attempts to send a batch may begin.
+    retry_timeout: Duration,
     /// Set for a producer that can be resumed.
     resumable: Option<resume::PendingReports>,
     /// Current partition of records without a key. It changes after a full batch of them.
@@ -181,6 +183,7 @@ impl Producer {
             topic: topic.to_owned(),
             partitions,
             partitioner: Partitioner::default(),
+            retry_timeout: config.delivery_timeout,
             config,
             identity,
             gathering: HashMap::new(),
@@ -202,6 +205,12 @@ impl Producer {
     /// Sets a callback for batches that are still being sent again after a second. It gets the error of the last attempt.
     pub fn on_delay(&mut self, tell: impl Fn(&ClientError) + Send + Sync + 'static) {
         self.on_delay = Some(Arc::new(tell));
+    }
+
+    /// Stops retrying a batch after this time. Unlike the delivery timeout, this does not interrupt an attempt, such as a slow upload.
+    #[doc(hidden)]
+    pub fn limit_retries(&mut self, timeout: Duration) {
+        self.retry_timeout = timeout.min(self.config.delivery_timeout);
     }
 
     /// Sets the partitioner for the keys of further records.
@@ -410,6 +419,7 @@ impl Producer {
             is_resumed,
             is_resumable: self.resumable.is_some(),
             until: Instant::now() + self.config.delivery_timeout,
+            retry_until: Instant::now() + self.retry_timeout,
             on_delay: self.on_delay.clone(),
         }
     }

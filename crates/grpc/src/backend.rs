@@ -8,7 +8,7 @@ use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use dlog_client::{Client, ClientConfig, LeaseError, Pool};
+use dlog_client::{Client, ClientConfig, LeaseError, Pool, Quota};
 use dlog_security::Secret;
 use dlog_security::act_for::ActFor;
 use dlog_security::http::{HttpLogin, Refusal};
@@ -149,6 +149,12 @@ impl Backend {
             () = self.node.until_ended(client) => Err(unauthenticated(reason)),
             done = work => done,
         }
+    }
+
+    /// Rejects a call before it has any effect, while this quota throttles its user. Streams wait instead.
+    pub(crate) fn check_quota(&self, caller: &Caller, quota: Quota) -> Result<(), Status> {
+        let checked = self.pool.check_quota(&caller.config, quota);
+        checked.map_err(|error| status(&error, About::default()))
     }
 
     /// A client for the exclusive use of one call.

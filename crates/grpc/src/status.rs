@@ -46,7 +46,7 @@ impl<'a> About<'a> {
 /// The status for an error of the Kafka client.
 pub fn status(error: &ClientError, about: About<'_>) -> Status {
     let (code, reason) = classify(error);
-    build(code, &error.to_string(), reason, about)
+    build_with(code, &error.to_string(), reason, about, Some(error))
 }
 
 /// The status for an invalid request.
@@ -129,15 +129,34 @@ fn is_retriable_code(code: Code) -> bool {
 }
 
 fn build(code: Code, message: &str, reason: String, about: About<'_>) -> Status {
+    build_with(code, message, reason, about, None)
+}
+
+fn build_with(
+    code: Code,
+    message: &str,
+    reason: String,
+    about: About<'_>,
+    cause: Option<&ClientError>,
+) -> Status {
+    let throttle = cause.and_then(ClientError::throttle);
+    let uncertain = matches!(cause, Some(ClientError::Uncertain { .. }));
+    let uncertain = uncertain.then(|| ("uncertain".to_owned(), "true".to_owned()));
+    let quota = throttle.map(|it| ("quota".to_owned(), it.quota.name().to_owned()));
     let topic = about
         .topic
         .map(|topic| ("topic".to_owned(), topic.to_owned()));
     let partition = about.partition;
     let partition = partition.map(|index| ("partition".to_owned(), index.to_string()));
-    let metadata: HashMap<String, String> = topic.into_iter().chain(partition).collect();
+    let metadata: HashMap<String, String> = topic
+        .into_iter()
+        .chain(partition)
+        .chain(quota)
+        .chain(uncertain)
+        .collect();
     let mut details = ErrorDetails::with_error_info(reason, DOMAIN, metadata);
     if is_retriable_code(code) {
-        details.set_retry_info(Some(RETRY_AFTER));
+        details.set_retry_info(Some(throttle.map_or(RETRY_AFTER, |it| it.retry_after)));
     }
     Status::with_error_details(code, message, details)
 }
@@ -179,6 +198,7 @@ fn code_of(error: ResponseError) -> Code {
         | E::IllegalGeneration
         | E::NonEmptyGroup
         | E::InconsistentGroupProtocol
+        | E::TopicDeletionDisabled
         | E::PolicyViolation => Code::FailedPrecondition,
         E::UnsupportedVersion => Code::Unimplemented,
         // Another stream has replaced the member.
@@ -204,6 +224,26 @@ pub fn name(error: ResponseError) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_throttled_write_that_may_have_had_an_effect_is_marked() {
+        let refused = || ClientError::Refused {
+            what: "produce".to_owned(),
+            code: ResponseError::ThrottlingQuotaExceeded.code(),
+            message: Some("producer_byte_rate: try again in 7 s".to_owned()),
+        };
+        let uncertain = ClientError::Uncertain {
+            what: "produce".to_owned(),
+            source: Box::new(refused()),
+        };
+        for (error, is_uncertain) in [(refused(), false), (uncertain, true)] {
+            let status = status(&error, About::default());
+            assert_eq!(status.code(), Code::ResourceExhausted);
+            let metadata = status.get_details_error_info().unwrap().metadata;
+            assert_eq!(metadata["quota"], "producer_byte_rate");
+            assert_eq!(metadata.contains_key("uncertain"), is_uncertain);
+        }
+    }
 
     #[test]
     fn clients_learn_which_error_it_is_and_whether_to_try_again() {

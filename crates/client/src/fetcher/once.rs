@@ -7,12 +7,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest};
+use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest, FetchResponse};
 
 use super::fetched;
 use crate::cluster::Client;
+use crate::connection::Connection;
 use crate::consumer::{ConsumerConfig, Fetched, topic_name};
 use crate::error::{ClientError, Result};
+use crate::throttle::Quota;
 
 /// A position to fetch from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +67,19 @@ impl Client {
         results.into_iter().map(|(_, result)| result).collect()
     }
 
+    /// Sends a fetch, and remembers the throttle time of its response.
+    pub(super) async fn fetch_on(
+        &self,
+        connection: &Connection,
+        request: &FetchRequest,
+        patience: Duration,
+    ) -> Result<FetchResponse> {
+        // Version 12 is the last one that names topics by name instead of by id.
+        let answer = connection.call_within(request, 12, patience).await?;
+        self.record_throttle(connection, Quota::Fetch, answer.throttle_time_ms);
+        Ok(answer)
+    }
+
     async fn fetch_from(
         &self,
         leader: &str,
@@ -78,7 +93,7 @@ impl Client {
         };
         let opened = tokio::time::timeout(time_limit, self.open(leader)).await;
         let connection = opened.map_err(late)??;
-        let answer = connection.call_within(request, 12, time_limit).await?;
+        let answer = self.fetch_on(&connection, request, time_limit).await?;
         ClientError::check(answer.error_code, || format!("fetch from {leader}"), None)?;
         let slots = answer.responses.into_iter().flat_map(|it| it.partitions);
         Ok(slots.map(|slot| (slot.partition_index, slot)).collect())

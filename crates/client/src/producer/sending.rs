@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::{DeliveryReport, OnDelay, identify};
 use crate::cluster::Client;
 use crate::error::{ClientError, Result};
+use crate::throttle::Quota;
 
 /// Limit of new producer ids for one batch. A broker that rejects all of them is broken, and the retries would never end.
 const MAX_IDENTITIES: u32 = 3;
@@ -107,6 +108,8 @@ pub(super) struct Sending {
     /// gives up an identity only if no other producer can have written under it.
     pub(super) is_resumable: bool,
     pub(super) until: Instant,
+    /// No further attempt begins after this time.
+    pub(super) retry_until: Instant,
     pub(super) on_delay: Option<OnDelay>,
 }
 
@@ -288,7 +291,11 @@ impl Sending {
                 _ => {}
             }
             uncertain |= may_have_written(&error);
-            if !error.is_retriable() || Instant::now() + pause >= self.until {
+            if !error.is_retriable() || Instant::now() + pause >= self.retry_until {
+                let error = match error {
+                    ClientError::Timeout { .. } => self.client.recent_throttle().unwrap_or(error),
+                    error => error,
+                };
                 return Err(if uncertain {
                     ClientError::Uncertain {
                         what: format!("produce to {}-{}", self.topic, self.partition),
@@ -418,6 +425,8 @@ impl Sending {
             return Ok(-1);
         }
         let answer = connection.call_prepared(&prepared).await?;
+        self.client
+            .record_throttle(&connection, Quota::Produce, answer.throttle_time_ms);
         let what = || format!("produce to {}-{}", self.topic, self.partition);
         let slot = answer
             .responses

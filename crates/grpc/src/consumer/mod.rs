@@ -13,7 +13,7 @@ mod subscription;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dlog_client::{Client, Consumer, ConsumerConfig, Position, TopicPartition};
+use dlog_client::{Client, Consumer, ConsumerConfig, Position, Quota, TopicPartition};
 use dlog_env::task::boxed;
 use kafka_protocol::ResponseError;
 use tokio::sync::mpsc;
@@ -73,6 +73,7 @@ impl Consumers {
         let about = About::partition(&request.topic, request.partition);
         let wrong = |error| status(&error, about);
 
+        self.backend.check_quota(caller, Quota::Fetch)?;
         let client = self.backend.lease(caller).await?;
         let config = |max_wait| ConsumerConfig {
             max_wait,
@@ -98,7 +99,13 @@ impl Consumers {
             end = fetched.last().map_or(end, |fetched| fetched.end);
             unsent.add(fetched.into_iter().map(|fetched| (at.clone(), fetched)));
             let next = unsent.next(max_records, max_bytes);
-            match next.map_err(wrong)? {
+            let next = next.map_err(wrong)?;
+            if next.is_none()
+                && let Some(throttled) = client.current_throttle()
+            {
+                return Err(wrong(throttled));
+            }
+            match next {
                 Some(records) => break records,
                 None if Instant::now() < until => {}
                 None => {

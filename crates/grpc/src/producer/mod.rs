@@ -15,6 +15,7 @@ mod writer;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use dlog_client::Quota;
 use dlog_env::task::boxed;
 use dlog_storage::system_time_ms;
 use parking_lot::Mutex;
@@ -77,6 +78,7 @@ impl Producers {
         topic: &str,
         may_create: bool,
     ) -> Result<IdleWriter, Status> {
+        self.backend.check_quota(caller, Quota::Produce)?;
         // Read the version first: the next call then notices changes that happen during this one.
         let metadata = self.backend.node().metadata_version();
         let idle = {
