@@ -570,3 +570,75 @@ async fn neither_large_fetches_nor_new_connections_exceed_a_quota() {
     limit("consumer_byte_rate", 1e9).await;
     assert_eq!(fetch().await, (3, 0));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_request_is_dropped_when_its_client_gives_up() {
+    let (server, mut client, id) = with_producer_quota().await;
+    let request = produce_request("t", id, 0, batch(&[&"x".repeat(10_000)]), -1);
+    let response = server.client().await.call(9, &request).await;
+    assert_eq!(response.throttle_time_ms, 30_000);
+    let mut impatient = server.client().await;
+    impatient.send(9, &request).await;
+    impatient.stream.shutdown().await.unwrap();
+    assert!(impatient.is_closed_by_server().await);
+    assert_eq!(records(client.fetch("t", 0, 0).await).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_throttle_time_includes_a_hold_that_has_delayed_further_requests() {
+    let (server, mut client, id) = with_producer_quota().await;
+    // The timeout limits the hold to 1 s.
+    let request =
+        produce_request("t", id, 0, batch(&[&"x".repeat(10_000)]), 1).with_timeout_ms(1_200);
+    server.client().await.call(9, &request).await;
+    assert_eq!(client.call(9, &request).await.throttle_time_ms, 30_000);
+    let mut pipelining = server.client().await;
+    let first = pipelining.send(9, &request).await;
+    pipelining.send(9, &request).await;
+    let response = pipelining.receive::<ProduceRequest>(9, first).await;
+    assert_eq!(response.throttle_time_ms, 31_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queued_request_is_not_written_after_its_client_would_have_timed_out() {
+    let (server, mut client, id) = with_producer_quota().await;
+    let other = client.topic("other").await;
+    let large = || batch(&[&"x".repeat(10_000)]);
+    // These producers keep the shared debt at its limit.
+    let rival = async || {
+        let request = produce_request("other", other, 0, large(), 1);
+        loop {
+            server.client().await.call(9, &request).await;
+        }
+    };
+    let request = produce_request("t", id, 0, large(), 1);
+    server.client().await.call(9, &request).await;
+    let pipelining = async {
+        let mut client = server.client().await;
+        let first = client
+            .send(9, &request.clone().with_timeout_ms(1_200))
+            .await;
+        client.send(9, &request).await;
+        client.receive::<ProduceRequest>(9, first).await;
+        // The node reads the second request after a pause of 30 s.
+        let ended = tokio::io::AsyncReadExt::read(&mut client.stream, &mut [0]).await;
+        assert_eq!(ended.unwrap_or(0), 0, "the second request has a response");
+    };
+    tokio::select! {
+        biased;
+        () = pipelining => {}
+        _ = async { tokio::join!(rival(), rival(), rival(), rival(), rival()) } => {}
+    }
+    assert_eq!(records(client.fetch("t", 0, 0).await).len(), 2);
+}
+
+/// A server with the topic `t`, whose users may produce 100 bytes per second.
+async fn with_producer_quota() -> (Server, Client, uuid::Uuid) {
+    let server = start().await;
+    let mut client = server.client().await;
+    let id = client.topic("t").await;
+    let quota = [("producer_byte_rate", 100.0)];
+    let error = alter_quotas(&mut client, &[("user", None)], &quota).await;
+    assert_eq!(error, 0);
+    (server, client, id)
+}

@@ -13,6 +13,9 @@ use super::quotas::Kind;
 use crate::context::Context;
 use crate::topics::{NewTopic, TopicError};
 
+/// Longest pause of a client whose changes cannot be refused. Only the pause keeps it from increasing the debt of its team.
+const MAX_UNREFUSED_PAUSE: Duration = Duration::from_secs(600);
+
 /// The changes of one request.
 pub(crate) struct Mutations<'a> {
     context: &'a Context,
@@ -73,14 +76,21 @@ impl<'a> Mutations<'a> {
 
     /// Pauses a client that is above its quota. Returns `throttle_time_ms` for the answer.
     pub(crate) fn throttle(self) -> i32 {
-        self.context.connection.mute(self.wait.min(MAX_PAUSE));
+        self.context.connection.mute(self.pause());
         i32::try_from(self.wait.as_millis()).unwrap_or(i32::MAX)
     }
 
+    fn pause(&self) -> Duration {
+        if self.is_strict {
+            self.wait.min(MAX_PAUSE)
+        } else {
+            self.wait.min(MAX_UNREFUSED_PAUSE)
+        }
+    }
+
     fn has_quota(&self) -> bool {
-        self.context
-            .with_bucket(Kind::Partitions, |_, _| ())
-            .is_some()
+        let account = self.context.account();
+        account.with_bucket(Kind::Partitions, |_, _| ()).is_some()
     }
 
     /// Checks a change on this node. Only current metadata may refuse it.
@@ -99,19 +109,34 @@ impl<'a> Mutations<'a> {
     }
 
     fn charge(&mut self, partitions: usize) -> Result<(), TopicError> {
-        let charged = self.context.with_bucket(Kind::Partitions, |bucket, rate| {
+        let account = self.context.account();
+        let charged = account.with_bucket(Kind::Partitions, |bucket, rate| {
             if !self.is_strict {
-                self.wait = bucket.spend(partitions as f64);
-                return Ok(());
+                return (bucket.spend(partitions as f64), rate);
             }
-            bucket.spend_from(0.0, partitions as f64).map_err(|wait| {
-                // Rounded up, so that the next attempt succeeds.
-                self.wait = wait + Duration::from_millis(1);
-                let seconds = wait.as_secs() + 1;
-                let reason = format!("the quota controller_mutation_rate allows {rate} partitions a second: try again in {seconds} s");
-                TopicError::new(ResponseError::ThrottlingQuotaExceeded, reason)
-            })
+            let refused = bucket.spend_from(0.0, partitions as f64).err();
+            // Rounded up, so that the next attempt succeeds.
+            let wait = refused.map(|wait| wait + Duration::from_millis(1));
+            (wait.unwrap_or_default(), rate)
         });
-        charged.unwrap_or(Ok(()))
+        let Some((wait, rate)) = charged.filter(|(wait, _)| !wait.is_zero()) else {
+            return Ok(());
+        };
+        // The changes of one request share one pause.
+        let before = self.pause();
+        self.wait = wait;
+        account.record_delay(Kind::Partitions, rate, self.pause().saturating_sub(before));
+        if !self.is_strict {
+            return Ok(());
+        }
+        // `ClientError::throttle` reads the quota and the time from this message.
+        let seconds = wait.as_secs() + 1;
+        let reason = format!(
+            "the quota controller_mutation_rate allows {rate} partitions a second: try again in {seconds} s"
+        );
+        Err(TopicError::new(
+            ResponseError::ThrottlingQuotaExceeded,
+            reason,
+        ))
     }
 }

@@ -1,4 +1,12 @@
 //! The amounts that clients with quotas have left.
+//!
+//! * `account`: finds the quotas of a client, and charges them.
+//! * `byte_rate`: decides the delays of connections that share a byte rate.
+//! * `throttled`: the clients that were delayed recently.
+
+mod account;
+mod byte_rate;
+pub(crate) mod throttled;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,6 +18,11 @@ use dlog_security::quota::{
     CONNECTION_RATE, MUTATION_RATE, QuotaEntity, QuotaName, REQUEST_PERCENTAGE,
 };
 use parking_lot::Mutex;
+
+pub(crate) use account::{Account, OwnDebts};
+use byte_rate::ByteRate;
+pub(crate) use byte_rate::Delay;
+use throttled::{ClientName, ThrottledClients};
 
 /// Maximum number of buckets of one kind. Clients choose their ids, so further ones share a bucket.
 const MAX_BUCKETS: usize = 10_000;
@@ -38,6 +51,14 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    const ALL: [Self; 5] = [
+        Self::Bytes(Traffic::Produced),
+        Self::Bytes(Traffic::Fetched),
+        Self::Time,
+        Self::Partitions,
+        Self::Connections,
+    ];
+
     /// The name of the quota.
     pub(super) fn key(self) -> &'static str {
         match self {
@@ -57,22 +78,53 @@ impl Kind {
 
     /// The savings are the bursts that Kafka allows with its default windows.
     fn new_bucket(self, now_ms: i64) -> Bucket {
-        match self {
-            Self::Bytes(_) => Bucket::new(now_ms),
-            Self::Time | Self::Connections => Bucket::full(10.0, now_ms),
-            Self::Partitions => Bucket::full(11.0, now_ms),
-        }
+        let saved_s = if self == Self::Partitions { 11.0 } else { 10.0 };
+        Bucket::full(saved_s, now_ms)
     }
 }
 
 /// The amounts that the clients of this node have left.
 #[derive(Debug, Default)]
-pub struct Quotas(Mutex<HashMap<Kind, Buckets>>);
+pub struct Quotas {
+    /// By [`Traffic`].
+    byte_rates: [Mutex<Buckets<ByteRate>>; 2],
+    others: Mutex<HashMap<Kind, Buckets<Bucket>>>,
+    throttled: Mutex<ThrottledClients>,
+}
 
-#[derive(Debug, Default)]
-struct Buckets {
-    buckets: HashMap<QuotaEntity, Bucket>,
+/// The buckets of one kind, by the clients that share them.
+#[derive(Debug)]
+struct Buckets<B> {
+    buckets: HashMap<QuotaEntity, B>,
     next_sweep_ms: i64,
+}
+
+impl<B> Default for Buckets<B> {
+    fn default() -> Self {
+        Self {
+            buckets: HashMap::new(),
+            next_sweep_ms: 0,
+        }
+    }
+}
+
+impl<B> Buckets<B> {
+    fn get(
+        &mut self,
+        mut clients: QuotaEntity,
+        now_ms: i64,
+        is_idle: fn(&B, i64) -> bool,
+        new: impl FnOnce(i64) -> B,
+    ) -> &mut B {
+        if self.buckets.len() >= MAX_BUCKETS && now_ms >= self.next_sweep_ms {
+            self.next_sweep_ms = now_ms + SWEEP_INTERVAL_MS;
+            self.buckets.retain(|_, bucket| !is_idle(bucket, now_ms));
+        }
+        if self.buckets.len() >= MAX_BUCKETS && !self.buckets.contains_key(&clients) {
+            clients = QuotaEntity::default();
+        }
+        self.buckets.entry(clients).or_insert_with(|| new(now_ms))
+    }
 }
 
 impl Quotas {
@@ -98,35 +150,43 @@ impl Quotas {
         else {
             return Ok(());
         };
-        self.with_bucket((kind, own), rate, now_ms, |bucket| {
-            bucket.spend_from(1.0, 1.0)
+        let spend = |bucket: &mut Bucket| bucket.spend_from(1.0, 1.0);
+        let admitted = self.with_bucket((kind, own), rate, now_ms, spend);
+        admitted.inspect_err(|wait| {
+            let client = (kind, ClientName::Address(address.to_canonical()));
+            self.throttled.lock().record(client, rate, *wait, now_ms);
         })
     }
 
+    /// A copy of the list of recently throttled clients.
+    pub(crate) fn throttled(&self, now_ms: i64) -> ThrottledClients {
+        let mut throttled = self.throttled.lock();
+        throttled.forget_old(now_ms);
+        throttled.clone()
+    }
+
+    /// Passes the byte rate of some clients to `work`.
+    fn with_byte_rate<T>(
+        &self,
+        (traffic, clients): (Traffic, QuotaEntity),
+        now_ms: i64,
+        work: impl FnOnce(&mut ByteRate) -> T,
+    ) -> T {
+        let mut rates = self.byte_rates[traffic as usize].lock();
+        work(rates.get(clients, now_ms, ByteRate::is_idle, ByteRate::new))
+    }
+
     /// Refills the bucket of some clients, and passes it to `work`.
-    pub(super) fn with_bucket<T>(
+    fn with_bucket<T>(
         &self,
         (kind, clients): (Kind, QuotaEntity),
         rate: f64,
         now_ms: i64,
         work: impl FnOnce(&mut Bucket) -> T,
     ) -> T {
-        let mut all = self.0.lock();
-        let Buckets {
-            buckets,
-            next_sweep_ms,
-        } = all.entry(kind).or_default();
-        if buckets.len() >= MAX_BUCKETS && now_ms >= *next_sweep_ms {
-            *next_sweep_ms = now_ms + SWEEP_INTERVAL_MS;
-            buckets.retain(|_, bucket| !bucket.is_idle(now_ms));
-        }
-        let clients = match buckets.len() >= MAX_BUCKETS && !buckets.contains_key(&clients) {
-            true => QuotaEntity::default(),
-            false => clients,
-        };
-        let bucket = buckets
-            .entry(clients)
-            .or_insert_with(|| kind.new_bucket(now_ms));
+        let mut all = self.others.lock();
+        let buckets = all.entry(kind).or_default();
+        let bucket = buckets.get(clients, now_ms, Bucket::is_idle, |it| kind.new_bucket(it));
         bucket.refill(rate, now_ms);
         work(bucket)
     }
@@ -134,54 +194,42 @@ impl Quotas {
 
 #[cfg(test)]
 mod tests {
+    use super::byte_rate::OwnDebt;
     use super::*;
+
+    fn fetch(quotas: &Quotas, id: usize, bytes: usize, rate: f64, now_ms: i64) -> Duration {
+        let entity = QuotaEntity {
+            client_id: Some(QuotaName::Named(id.to_string())),
+            ..QuotaEntity::default()
+        };
+        quotas.with_byte_rate((Traffic::Fetched, entity), now_ms, |it| {
+            it.fetch(&mut OwnDebt::default(), (bytes, 0), rate, now_ms)
+        })
+    }
 
     #[test]
     fn clients_that_change_their_id_all_the_time_share_a_bucket() {
         let quotas = Quotas::default();
-        let of = |id: usize| {
-            let client_id = Some(QuotaName::Named(id.to_string()));
-            let entity = QuotaEntity {
-                client_id,
-                ..QuotaEntity::default()
-            };
-            quotas.with_bucket((Kind::Bytes(Traffic::Produced), entity), 1000.0, 0, |it| {
-                it.spend(1000.0)
-            })
-        };
+        let of = |id| fetch(&quotas, id, 1000, 1000.0, 0);
         for id in 0..MAX_BUCKETS {
             assert_eq!(of(id), Duration::from_secs(1));
         }
         assert_eq!(of(MAX_BUCKETS), Duration::from_secs(1));
         assert_eq!(of(MAX_BUCKETS + 1), Duration::from_secs(2));
-        assert!(
-            quotas.0.lock()[&Kind::Bytes(Traffic::Produced)]
-                .buckets
-                .len()
-                <= MAX_BUCKETS + 1
-        );
+        let rates = quotas.byte_rates[Traffic::Fetched as usize].lock();
+        assert_eq!(rates.buckets.len(), MAX_BUCKETS + 1);
     }
 
     #[test]
     fn a_client_with_a_high_quota_does_not_end_the_pauses_of_others() {
         let quotas = Quotas::default();
-        let take = |id: usize, bytes: u32, rate, now_ms| {
-            let client_id = Some(QuotaName::Named(id.to_string()));
-            let entity = QuotaEntity {
-                client_id,
-                ..QuotaEntity::default()
-            };
-            quotas.with_bucket(
-                (Kind::Bytes(Traffic::Produced), entity),
-                rate,
-                now_ms,
-                |it| it.spend(f64::from(bytes)),
-            )
-        };
         for id in 0..MAX_BUCKETS {
-            take(id, 30_000, 1000.0, 0);
+            fetch(&quotas, id, 30_000, 1000.0, 0);
         }
-        take(MAX_BUCKETS, 1, 1e9, 11_000);
-        assert_eq!(take(0, 0, 1000.0, 20_000), Duration::from_secs(10));
+        fetch(&quotas, MAX_BUCKETS, 1, 1e9, 11_000);
+        assert_eq!(
+            fetch(&quotas, 0, 0, 1000.0, 20_000),
+            Duration::from_secs(10)
+        );
     }
 }

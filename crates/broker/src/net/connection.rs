@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dlog_env::transfer::Transfer;
 use dlog_security::act_for;
+use futures_util::FutureExt as _;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
 use tokio::sync::mpsc;
@@ -128,6 +129,7 @@ pub(super) async fn serve(
         buffer: FrameBuffer::default(),
         timer,
         trusted: false,
+        queued_since: None,
         beginning,
     };
     tokio::pin!(writing);
@@ -170,6 +172,8 @@ pub(super) struct Reading<'a> {
     /// Whether a valid request has arrived. Until then less memory is reserved at once, and a smaller size limit holds for
     /// what does not begin as a request, so that strangers cannot make the server allocate much.
     trusted: bool,
+    /// The start of the last request's hold for a quota, if the next request arrived during it.
+    pub(super) queued_since: Option<Instant>,
     /// `Open` once it is over.
     pub(super) beginning: Beginning,
 }
@@ -204,6 +208,8 @@ impl Reading<'_> {
                     biased;
                     () = tokio::time::sleep(wait) => {}
                     () = stop.cancelled() => return Ended::Shutdown,
+                    // A pause may last minutes, and must not keep a closed socket open.
+                    () = Box::pin(self.abandoned()) => return Ended::ByPeer,
                 }
             }
             // Let other tasks run: a client that always has another request ready would otherwise keep this
@@ -219,6 +225,7 @@ impl Reading<'_> {
         stop: &CancellationToken,
     ) -> Result<(), Ended> {
         self.info.meter.received(frame.len() + 4);
+        let queued_since = self.queued_since.take();
         let frame = match self.beginning {
             Beginning::Open => frame,
             // Boxed, so that the tasks of idle connections stay small.
@@ -245,6 +252,13 @@ impl Reading<'_> {
             Err(error) => return Err(error.into()),
         };
         self.trusted = true;
+        if raw.api == ApiKey::Produce {
+            // The hold precedes the timer, because it is no latency of this node.
+            let delay = self.charge_produce(&raw);
+            if !delay.hold.is_zero() {
+                Box::pin(self.hold(&raw, delay, queued_since)).await?;
+            }
+        }
         if outdated::restricts(&self.state.cluster.gate, &self.info) {
             self.check_while_outdated(&raw)?;
         }
@@ -308,6 +322,20 @@ impl Reading<'_> {
             );
             request_time::charge(&ctx, key, outcome);
         }
+    }
+
+    /// Whether a further request has begun to arrive.
+    pub(super) fn has_further_request(&self) -> bool {
+        let peeking = tokio::task::unconstrained(self.stream.peek());
+        !self.buffer.is_empty() || matches!(peeking.now_or_never(), Some(Ok(Some(_))))
+    }
+
+    /// Waits until the client has closed the connection. Never returns if the client has sent further requests.
+    pub(super) async fn abandoned(&self) {
+        if !self.buffer.is_empty() {
+            std::future::pending::<()>().await;
+        }
+        closed_by_client(self.stream).await;
     }
 
     /// Ends the connection if another node must answer the request.

@@ -4,7 +4,7 @@
 //! receive buffer, `writer` sends, `reply` is what it sends. `login` answers clients until they have logged in. `registry` has the
 //! open connections, `usage` their bytes and topics, and `fetches` their last fetches; `clients` lists them. `listener` binds ports,
 //! `accept` begins connections within the limits of `counts`, and `ending` logs their end. `outdated` limits the requests of a node
-//! whose metadata are behind. `request_time` applies the quota `request_percentage`.
+//! whose metadata are behind. `request_time` applies the quota `request_percentage`, and `holding` applies `producer_byte_rate`.
 
 pub(crate) mod accept;
 mod backlog;
@@ -14,6 +14,7 @@ pub mod counts;
 mod ending;
 mod fetches;
 pub mod frame;
+mod holding;
 pub mod listener;
 pub(crate) mod log_limit;
 pub(crate) mod login;
@@ -138,6 +139,15 @@ impl ConnectionInfo {
             let ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
             self.muted_ms.fetch_max(ms, Ordering::Relaxed);
         }
+    }
+
+    /// The throttle time of the current produce request: the pause that will follow it, and a hold that has delayed later requests.
+    pub(crate) fn take_throttle_time(&self) -> Duration {
+        // Only the task that reads the connection uses this value, so it needs no atomic exchange.
+        let held_ms = self.meter.held_ms.load(Ordering::Relaxed);
+        self.meter.held_ms.store(0, Ordering::Relaxed);
+        let pause_ms = self.muted_ms.load(Ordering::Relaxed);
+        Duration::from_millis(pause_ms.saturating_add(held_ms))
     }
 
     /// Remembers the client id of the first request that has one.

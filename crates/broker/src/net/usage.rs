@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::request_time::RequestTime;
+use crate::access::quotas::OwnDebts;
 use crate::partitions::HostedTopic;
 
 /// Maximum number of topics that are remembered for a connection.
@@ -29,6 +30,9 @@ pub struct Meter {
     received: AtomicU64,
     sent: AtomicU64,
     pub(super) time: RequestTime,
+    pub(crate) debts: OwnDebts,
+    /// The hold of the current produce request, if its response must report it.
+    pub(super) held_ms: AtomicU64,
 }
 
 impl Meter {

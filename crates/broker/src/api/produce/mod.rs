@@ -31,7 +31,6 @@ use kafka_protocol::messages::{ProduceRequest, TopicName};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use uuid::Uuid;
 
-use crate::access::Traffic;
 use crate::context::Context;
 use crate::net::reply::{Outcome, Reply};
 use crate::partitions::{TopicRef, TopicSettings};
@@ -119,9 +118,10 @@ fn produce(
         pending,
         throttle,
     } = append::append_request(ctx, request, clearance);
-    let throttle = throttle.max(ctx.charge(Traffic::Produced, raw.body.len()));
     // Send the reply at once and delay the client's next request instead (KIP-219).
     ctx.connection.mute(throttle);
+    // It includes the pause for the quota, which the connection has already charged.
+    let throttle = ctx.connection.take_throttle_time();
     if acks == 0 {
         let has_failed = response::error_codes(&response).next().is_some();
         return Ok(if has_failed {

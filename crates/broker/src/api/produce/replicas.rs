@@ -33,7 +33,7 @@ impl<'a> Liveness<'a> {
         }
         let message = format!(
             "fewer replicas are in sync than min.insync.replicas requires ({})",
-            standing.min_insync
+            standing.min_insync.min(standing.state.replicas.len())
         );
         Err(BatchRefusal::new(ResponseError::NotEnoughReplicas, message))
     }
