@@ -85,7 +85,7 @@ impl Bound {
     fn new(env: Env, mut config: BrokerConfig) -> Result<Self> {
         opening::check(&config)?;
         let given = Box::new(BrokerValues::given(&config.settings));
-        tokens::check(&*env.disk, &given.security)?;
+        tokens::check(&*env.disk, &given.security, &config.settings)?;
         tokens::check_sign_on(
             &*env.disk,
             &given.security,
@@ -457,7 +457,7 @@ impl Broker {
         opening::check_settings(settings)?;
         opening::security::check_reload(&self.state.config, settings)?;
         let security = BrokerValues::given(settings).security;
-        tokens::check(&*self.state.env.disk, &security)?;
+        tokens::check(&*self.state.env.disk, &security, settings)?;
         let console_url = self.state.settings().server.console_url.clone();
         tokens::check_sign_on(&*self.state.env.disk, &security, console_url.as_deref())?;
         let reloaded = self.state.give_settings(settings);

@@ -167,6 +167,22 @@ pub struct BrokerConfig {
     pub settings: StaticConfigs,
 }
 
+/// Kafka's authorization rules that test suites rely on, but that are unsafe in production. No setting enables them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DevelopmentAccess {
+    /// Whether `allow.everyone.if.no.acl.found` also covers changes of users, ACLs and the access mode.
+    pub(crate) follows_kafka: bool,
+    /// Whether unauthenticated clients are super users.
+    pub(crate) is_anonymous_super_user: bool,
+}
+
+impl DevelopmentAccess {
+    /// Whether the HTTP and gRPC ports accept unauthenticated clients while ACLs are enforced.
+    pub(crate) fn admits_anonymous(self, access: &dlog_security::AccessSettings) -> bool {
+        self.is_anonymous_super_user || self.follows_kafka && access.allow_everyone_if_no_acl_found
+    }
+}
+
 impl BrokerConfig {
     /// Sets one setting; the start checks name and value.
     #[expect(

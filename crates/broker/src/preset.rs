@@ -6,6 +6,7 @@ use std::sync::Arc;
 use dlog_security::{AccessMode, Secret, UserName};
 
 use crate::cluster::{Command, SecurityChange};
+use crate::config::DevelopmentAccess;
 use crate::error::{BrokerError, Result};
 use crate::opening::password_change;
 use crate::state::BrokerState;
@@ -22,11 +23,25 @@ pub struct Preset {
     pub users: Vec<(UserName, Secret)>,
     /// Whether ACLs are enforced. `None` leaves that as it is.
     pub access_mode: Option<AccessMode>,
+    pub(crate) development_access: DevelopmentAccess,
 }
 
 /// A topic of a [`Preset`], written as `NAME[:PARTITIONS][:compact][:SETTING=VALUE]…`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PresetTopic(NewTopic);
+pub struct PresetTopic {
+    new: NewTopic,
+    is_optional: bool,
+}
+
+impl PresetTopic {
+    /// Lets the server start with a warning if it cannot create this topic.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn optional(mut self) -> Self {
+        self.is_optional = true;
+        self
+    }
+}
 
 /// The reason why a text is no [`PresetTopic`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,18 +65,36 @@ impl FromStr for PresetTopic {
                 "{part:?} does not fit NAME[:PARTITIONS][:compact][:SETTING=VALUE]; examples are orders:6 and users:3:compact"
             ))),
         };
-        Ok(Self(NewTopic {
+        let new = NewTopic {
             name: name.to_owned(),
             partitions: count.and_then(|count| count.parse().ok()).unwrap_or(-1),
             replication_factor: -1,
             assignments: Vec::new(),
             configs: parts.map(setting).collect::<Result<_, _>>()?,
-        }))
+        };
+        Ok(Self {
+            new,
+            is_optional: false,
+        })
     }
 }
 
 impl Preset {
+    /// Lets `allow.everyone.if.no.acl.found`, and optionally `User:ANONYMOUS` as a super user, permit changes of users and ACLs, as
+    /// in Kafka. This is for `dlog dev`.
+    #[doc(hidden)]
+    pub fn authorize_like_kafka(&mut self, is_anonymous_super_user: bool) {
+        self.development_access = DevelopmentAccess {
+            follows_kafka: true,
+            is_anonymous_super_user,
+        };
+    }
+
     pub(crate) async fn apply(self, state: &Arc<BrokerState>) -> Result<()> {
+        if self.development_access.follows_kafka {
+            let settings = &state.current_settings;
+            settings.set_development_access(|| state.image(), self.development_access);
+        }
         let wrong = |reason| BrokerError::Config {
             name: "users",
             reason,
@@ -76,8 +109,13 @@ impl Preset {
             let changed = state.cluster.submit(Command::ChangeSecurity(change)).await;
             changed.map_err(|refused| wrong(refused.message))?;
         }
-        for PresetTopic(new) in &self.topics {
-            create_if_missing(state, new).await?;
+        for PresetTopic { new, is_optional } in &self.topics {
+            match create_if_missing(state, new).await {
+                Err(error) if *is_optional => {
+                    tracing::warn!(event = "settings_not_applied", topic = new.name, %error, "the topic is not created");
+                }
+                created => created?,
+            }
         }
         Ok(())
     }
@@ -124,7 +162,7 @@ mod tests {
                 "cleanup.policy=compact,delete;",
             ),
         ] {
-            let PresetTopic(new) = text.parse().unwrap();
+            let PresetTopic { new, .. } = text.parse().unwrap();
             let found = new
                 .configs
                 .iter()

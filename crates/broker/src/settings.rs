@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use dlog_metadata::MetadataImage;
-use dlog_metadata::configs::broker::{self, BrokerValues, BudgetValues, IntegrityValues};
+use dlog_metadata::configs::broker::{
+    self, BrokerValues, BudgetValues, IntegrityValues, TokenValues,
+};
 use dlog_metadata::configs::group::{GroupSettings, GroupValues};
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::configs::{Served, StaticConfigs, Update};
@@ -21,6 +23,8 @@ use dlog_security::AccessSettings;
 use dlog_security::certificate::CertificateRules;
 use dlog_storage::FlushPolicy;
 use parking_lot::Mutex;
+
+use crate::config::DevelopmentAccess;
 
 /// The settings of a node.
 #[derive(Debug)]
@@ -42,8 +46,12 @@ pub struct CurrentSettings {
     /// The limits of memory.
     pub budgets: BudgetValues,
     pub(crate) integrity: IntegrityValues,
+    /// Further settings for tokens and sign-on.
+    #[doc(hidden)]
+    pub tokens: TokenValues,
     /// The settings of permissions.
     pub access: AccessSettings,
+    pub(crate) development_access: DevelopmentAccess,
     /// The users of certificates.
     pub certificate_rules: CertificateRules,
     /// The settings of groups without settings of their own.
@@ -72,6 +80,7 @@ impl CurrentSettings {
                 super_users: security.super_users.parse().unwrap_or_default(),
                 allow_everyone_if_no_acl_found: security.allow_everyone_if_no_acl_found,
             },
+            development_access: DevelopmentAccess::default(),
             certificate_rules: security
                 .ssl_principal_mapping_rules
                 .parse()
@@ -79,10 +88,19 @@ impl CurrentSettings {
             values,
             budgets: BudgetValues::given(&given),
             integrity: IntegrityValues::resolve(image, node_id, &given),
+            tokens: TokenValues::given(&given),
             any_group: Arc::new(any_group),
             groups: Mutex::default(),
             given,
         }
+    }
+
+    fn with_development_access(mut self, access: DevelopmentAccess) -> Self {
+        self.development_access = access;
+        if access.is_anonymous_super_user {
+            self.access.super_users.add_anonymous();
+        }
+        self
     }
 }
 
@@ -115,11 +133,24 @@ impl Settings {
     pub fn refresh(&self, image: impl FnOnce() -> Arc<MetadataImage>) {
         let _one_at_a_time = self.replacing.lock();
         let given = self.now().given.clone();
-        self.current.store(Arc::new(CurrentSettings::new(
-            &image(),
-            self.node_id,
-            given,
-        )));
+        self.replace(&image(), given, self.now().development_access);
+    }
+
+    /// Relaxes the authorization rules until the server stops.
+    pub(crate) fn set_development_access(
+        &self,
+        image: impl FnOnce() -> Arc<MetadataImage>,
+        access: DevelopmentAccess,
+    ) {
+        let _one_at_a_time = self.replacing.lock();
+        self.replace(&image(), self.now().given.clone(), access);
+    }
+
+    /// The caller holds `replacing`.
+    fn replace(&self, image: &MetadataImage, given: Arc<StaticConfigs>, access: DevelopmentAccess) {
+        let next = CurrentSettings::new(image, self.node_id, given);
+        self.current
+            .store(Arc::new(next.with_development_access(access)));
     }
 
     /// The current settings of a group. `image` must load the metadata after this call began, or they may be older than
@@ -159,8 +190,7 @@ impl Settings {
                 None => next.remove(*name),
             };
         }
-        let next = CurrentSettings::new(&image(), self.node_id, Arc::new(next));
-        self.current.store(Arc::new(next));
+        self.replace(&image(), Arc::new(next), self.now().development_access);
         reloaded
     }
 }

@@ -128,14 +128,26 @@ impl Net {
     ///
     /// # Errors
     /// The operating system's error.
-    #[expect(clippy::disallowed_methods, reason = "this is the seam")]
     pub fn listen(&self, address: SocketAddr) -> io::Result<Listener> {
+        self.listen_with(address, false)
+    }
+
+    /// As [`Self::listen`]. With `excludes_ipv4`, an IPv6 socket leaves the same IPv4 port to another socket.
+    ///
+    /// # Errors
+    /// The operating system's error.
+    #[doc(hidden)]
+    #[expect(clippy::disallowed_methods, reason = "this is the seam")]
+    pub fn listen_with(&self, address: SocketAddr, excludes_ipv4: bool) -> io::Result<Listener> {
         match self {
-            Self::Inside(inside) => inside.others.listen(address),
+            Self::Inside(inside) => inside.others.listen_with(address, excludes_ipv4),
             Self::Tcp | Self::Tls(_) | Self::Limited(_) => {
                 let domain = Domain::for_address(address);
                 let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
                 socket.set_reuse_address(true)?;
+                if excludes_ipv4 && address.is_ipv6() {
+                    socket.set_only_v6(true)?;
+                }
                 socket.set_nonblocking(true)?;
                 socket.bind(&address.into())?;
                 socket.listen(BACKLOG)?;

@@ -10,10 +10,14 @@
 //! * [`why`]: the causes of a group's lag. [`mirrors`]: the state of mirrors.
 //! * [`condition`]: nodes that are sick, degraded, recovering or demoted.
 //! * [`replica_counts`]: partitions with fewer replicas than the rest of their topic.
+//! * `throttled`: the clients that quotas have throttled.
+//! * `acl_warnings`, `quota_warnings`: ACLs and quotas that do not have the effect that they suggest.
 //! * [`internal`]: the records of the coordinators' topics as JSON.
 //!
 //! *An unknown value is `None`, never 0.*
 
+#[doc(hidden)]
+pub mod acl_warnings;
 pub mod answers;
 pub mod condition;
 pub mod events;
@@ -23,12 +27,16 @@ pub mod history;
 pub mod internal;
 pub mod mirrors;
 pub mod questions;
+#[doc(hidden)]
+pub mod quota_warnings;
 mod reading;
 pub mod replica_counts;
 mod snapshot;
 mod streams_records;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod throttled;
 mod topics;
 pub mod transactions;
 pub mod why;

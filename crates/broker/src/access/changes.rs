@@ -65,11 +65,15 @@ impl Context {
 impl Rights<'_> {
     /// Whether the caller is a super user, or an ACL allows the operation, whatever the mode is. A denial is recorded.
     ///
-    /// `allow.everyone.if.no.acl.found` does not count: each client could grant itself lasting rights.
+    /// `allow.everyone.if.no.acl.found` counts only in `dlog dev`: each client could grant itself lasting rights.
     pub fn is_granted(&self, operation: Operation, on: Resource<'_>) -> bool {
         let decision = self.decide(operation, on);
-        let is_granted =
-            matches!(decision, Decision::Allowed(rule) if rule != AllowRule::NoAclFound);
+        let is_granted = match decision {
+            Decision::Allowed(AllowRule::NoAclFound) => {
+                self.settings().development_access.follows_kafka
+            }
+            _ => decision.is_allowed(),
+        };
         if !is_granted {
             self.deny_in_each_mode(operation, on);
         }

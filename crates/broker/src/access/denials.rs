@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dlog_security::acl::{Operation, Resource};
+use dlog_security::acl::{Acl, Operation, Resource};
 use dlog_security::{Caller, Profile};
 use parking_lot::Mutex;
 
@@ -65,12 +65,14 @@ fn shortened(text: &str) -> String {
 }
 
 impl Denials {
-    /// Counts a denial, and logs it unless the same kind was logged a short time ago.
+    /// Counts a denial, and logs it unless the same kind was logged a short time ago. `denied_by` is the DENY that matches the
+    /// request, if there is one.
     pub(super) fn record(
         &self,
         caller: &Caller,
         client_id: &str,
         (operation, on): (Operation, Resource<'_>),
+        denied_by: Option<&Acl>,
         is_enforced: bool,
         now_ms: i64,
     ) {
@@ -90,6 +92,10 @@ impl Denials {
             resource,
             ..
         } = &denial;
+        let reason = denied_by.map_or_else(
+            || "no ACL allows it".to_owned(),
+            |acl| shortened(&acl.to_string()),
+        );
         tracing::warn!(
             target: "audit",
             event = "denied",
@@ -101,7 +107,8 @@ impl Denials {
             resource_type = %on.resource_type,
             resource = %resource.escape_debug(),
             is_enforced,
-            "no ACL allows this request; `dlog acl denied` prints the command that would allow it"
+            reason = %reason.escape_debug(),
+            "the ACLs deny this request; `dlog acl denied` shows the missing ALLOW or the matching DENY"
         );
     }
 
@@ -137,6 +144,14 @@ impl Denials {
     /// All kinds of denial that are kept.
     pub fn list(&self) -> Vec<(Denial, Times)> {
         self.select(|_, _| true)
+    }
+
+    /// All kinds of denial, each with the groups of its last caller.
+    pub(super) fn with_profiles(&self) -> Vec<(Denial, Profile)> {
+        let kinds = self.0.lock();
+        let all = kinds.kept.iter();
+        all.map(|(denial, kept)| (denial.clone(), kept.profile.clone()))
+            .collect()
     }
 
     /// The kinds that `is_wanted` accepts. It runs without the lock.

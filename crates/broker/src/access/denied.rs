@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_security::acl::{Acls, Operation, Resource, ResourceType};
+use dlog_security::acl::{Acl, Acls, Operation, Resource, ResourceType};
 use dlog_security::{
     AccessSettings, AllowRule, Caller, Decision, Profile, decide, decide_any_topic,
 };
@@ -58,15 +58,49 @@ pub(crate) fn still_denied(state: &BrokerState) -> Vec<(Denial, Times)> {
         .select(|denial, profile| !is_allowed(acls, &settings.access, denial, profile))
 }
 
-/// Whether a request that was denied would be allowed now.
-fn is_allowed(acls: &Acls, settings: &AccessSettings, denial: &Denial, profile: &Profile) -> bool {
-    let (Ok(principal), Ok(host)) = (denial.principal.parse(), denial.host.parse()) else {
-        return false;
+/// The denied requests of all nodes that no ALLOW can permit, each with the DENY that matches it. Nodes of earlier releases report
+/// none.
+#[doc(hidden)]
+pub async fn deny_rules(state: &Arc<BrokerState>) -> Vec<(Denial, Acl)> {
+    let others = state
+        .cluster
+        .ask_others(&PeerRequest::DenyRules, PEER_TIMEOUT);
+    let mut rules = local_deny_rules(state);
+    for (_, answer) in others.await {
+        if let Some(PeerAnswer::DenyRules(further)) = answer {
+            rules.extend(further);
+        }
+    }
+    rules
+}
+
+/// As [`deny_rules`], for this node.
+pub(crate) fn local_deny_rules(state: &BrokerState) -> Vec<(Denial, Acl)> {
+    let (image, settings) = (state.image(), state.settings());
+    let acls = &image.security().acls;
+    let with_rule = |(denial, profile): (Denial, Profile)| {
+        let (caller, on) = request_of(&denial, &profile)?;
+        let decision = decide(acls, &settings.access, &caller, denial.operation, on);
+        let rule = decision.denying_acl()?.clone();
+        Some((denial, rule))
     };
-    let caller = Caller::new(principal, host).with_profile(profile.clone());
+    let denials = state.denials.with_profiles().into_iter();
+    denials.filter_map(with_rule).collect()
+}
+
+fn request_of<'a>(denial: &'a Denial, profile: &Profile) -> Option<(Caller, Resource<'a>)> {
+    let caller = Caller::new(denial.principal.parse().ok()?, denial.host.parse().ok()?);
     let on = Resource {
         resource_type: denial.resource_type,
         name: &denial.resource,
+    };
+    Some((caller.with_profile(profile.clone()), on))
+}
+
+/// Whether a request that was denied would be allowed now.
+fn is_allowed(acls: &Acls, settings: &AccessSettings, denial: &Denial, profile: &Profile) -> bool {
+    let Some((caller, on)) = request_of(denial, profile) else {
+        return false;
     };
     let decision = decide(acls, settings, &caller, denial.operation, on);
     match denial.operation {

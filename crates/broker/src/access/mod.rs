@@ -29,8 +29,8 @@ pub(crate) mod tokens;
 
 pub use commit_lines::CommitLines;
 pub use denials::{Denial, Denials, DeniedRequests, Times};
-pub use denied::denied_requests;
-pub(crate) use denied::still_denied;
+pub use denied::{denied_requests, deny_rules};
+pub(crate) use denied::{local_deny_rules, still_denied};
 pub(crate) use mutations::Mutations;
 pub(crate) use passwords::Passwords;
 pub use port_clients::PortClients;

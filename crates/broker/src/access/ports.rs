@@ -80,13 +80,16 @@ impl Rights for PortRights {
         let Some(caller) = &self.caller else {
             return !is_enforced;
         };
-        if security.mode == AccessMode::Off
-            || dlog_security::decide(&security.acls, access, caller, operation, on).is_allowed()
-        {
+        if security.mode == AccessMode::Off {
+            return true;
+        }
+        let decision = dlog_security::decide(&security.acls, access, caller, operation, on);
+        if decision.is_allowed() {
             return true;
         }
         let (denials, now_ms) = (&self.state.denials, self.state.now_ms());
-        denials.record(caller, "http", (operation, on), is_enforced, now_ms);
+        let (request, rule) = ((operation, on), decision.denying_acl());
+        denials.record(caller, "http", request, rule, is_enforced, now_ms);
         !is_enforced
     }
 
@@ -123,9 +126,15 @@ impl PortLogins {
         let Some(credentials) = read? else {
             // A local proxy makes all requests look local, so their address grants nothing.
             let mode = self.state.image().security().mode;
-            return match self.admits_anonymous && mode != AccessMode::On {
-                true => Ok(Some(ActFor::new(None, request.host))),
-                false => Err(request.missing()),
+            let settings = self.state.settings();
+            let is_open = mode != AccessMode::On
+                || settings
+                    .development_access
+                    .admits_anonymous(&settings.access);
+            return if self.admits_anonymous && is_open {
+                Ok(Some(ActFor::new(None, request.host)))
+            } else {
+                Err(request.missing())
             };
         };
         let identity = self.log_in(credentials, request.host).await?;

@@ -51,14 +51,16 @@ impl Context {
         self.rights().may(operation, on)
     }
 
-    /// Records that no ACL allows an operation of the caller.
+    /// Records that the ACLs deny an operation of the caller.
     pub(super) fn record_denial(&self, operation: Operation, on: Resource<'_>, is_enforced: bool) {
         let client_id = self.client_id.as_deref().unwrap_or_default();
         let (denials, now_ms) = (&self.state.denials, self.state.now_ms());
+        let rights = self.rights();
         denials.record(
             self.caller(),
             client_id,
             (operation, on),
+            rights.decide(operation, on).denying_acl(),
             is_enforced,
             now_ms,
         );

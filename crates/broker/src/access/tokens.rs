@@ -12,9 +12,12 @@ use std::time::Duration;
 
 use dlog_env::https::Download;
 use dlog_env::task::boxed;
-use dlog_metadata::configs::broker::SecurityValues;
+use dlog_metadata::configs::StaticConfigs;
+use dlog_metadata::configs::broker::{SecurityValues, TokenValues};
 use dlog_security::acl::Acls;
-use dlog_security::oauth::{Expected, KeySource, TokenKeys, TokenKeysError, TokenMessage};
+use dlog_security::oauth::{
+    AudienceRule, Expected, KeySource, TokenKeys, TokenKeysError, TokenMessage,
+};
 use dlog_security::sasl::{Failure, Mechanism};
 use dlog_security::{Identity, Login, Profile, Proof, Users};
 use dlog_storage::disk::{self, Disk};
@@ -72,7 +75,7 @@ struct Current {
 ///
 /// # Errors
 /// [`BrokerError::Config`] with the setting that is missing or wrong.
-pub(crate) fn check(disk: &dyn Disk, values: &SecurityValues) -> Result<()> {
+pub(crate) fn check(disk: &dyn Disk, values: &SecurityValues, given: &StaticConfigs) -> Result<()> {
     if !is_enabled(values) {
         return Ok(());
     }
@@ -83,8 +86,13 @@ pub(crate) fn check(disk: &dyn Disk, values: &SecurityValues) -> Result<()> {
     if values.sasl_oauthbearer_expected_issuer.is_none() {
         return Err(missing("sasl.oauthbearer.expected.issuer"));
     }
-    if values.sasl_oauthbearer_expected_audience.is_empty() {
-        return Err(missing("sasl.oauthbearer.expected.audience"));
+    if values.sasl_oauthbearer_expected_audience.is_empty()
+        && audience_rule(values, &TokenValues::given(given)) == AudienceRule::Required
+    {
+        return Err(BrokerError::Config {
+            name: "sasl.oauthbearer.expected.audience",
+            reason: "OAUTHBEARER authentication needs this setting, or dlog.oauthbearer.expected.client.ids for tokens without an audience".to_owned(),
+        });
     }
     let checked = match source(values).ok_or_else(|| missing(SOURCE))? {
         KeySource::File(path) => read_file(disk, path).and_then(|json| {
@@ -155,6 +163,31 @@ pub(super) fn check_groups(
         );
     }
     Ok(())
+}
+
+/// A configured audience or client id is always checked, even if unverified audiences are allowed.
+fn audience_rule<'a>(values: &SecurityValues, further: &'a TokenValues) -> AudienceRule<'a> {
+    let client_ids = &further.dlog_oauthbearer_expected_client_ids;
+    if !client_ids.is_empty() {
+        AudienceRule::OrClientId(client_ids)
+    } else if further.sasl_oauthbearer_allow_unverified_audience
+        && values.sasl_oauthbearer_expected_audience.is_empty()
+    {
+        AudienceRule::Unverified
+    } else {
+        AudienceRule::Required
+    }
+}
+
+/// A warning if tokens for any audience are accepted.
+pub(crate) fn unverified_audience(
+    values: &SecurityValues,
+    further: &TokenValues,
+) -> Option<String> {
+    const WARNING: &str = "sasl.oauthbearer.allow.unverified.audience admits tokens that were issued for other services: set \
+        sasl.oauthbearer.expected.audience or dlog.oauthbearer.expected.client.ids";
+    let is_unverified = audience_rule(values, further) == AudienceRule::Unverified;
+    (is_enabled(values) && is_unverified).then(|| WARNING.to_owned())
 }
 
 fn is_enabled(values: &SecurityValues) -> bool {
@@ -299,10 +332,14 @@ pub(crate) async fn watch(state: Arc<HostState>, tokens: Arc<Tokens>) {
             let settings = state.settings().clone();
             let is_reloaded = tokens.until_due(&settings.security).await;
             let settings = state.settings().clone();
-            if is_reloaded
-                && let Some(gap) = shared_names(&settings.security, &state.image().security().users)
-            {
-                tracing::warn!(event = "security_incomplete", "{gap}");
+            if is_reloaded {
+                let gaps = [
+                    shared_names(&settings.security, &state.image().security().users),
+                    unverified_audience(&settings.security, &settings.tokens),
+                ];
+                for gap in gaps.into_iter().flatten() {
+                    tracing::warn!(event = "security_incomplete", "{gap}");
+                }
             }
             match source(&settings.security) {
                 Some(KeySource::Https(_)) => tokens.download(&state).await,
@@ -471,7 +508,9 @@ impl Tokens {
             user_prefix: &values.dlog_oauthbearer_user_prefix,
             clock_skew_s: values.sasl_oauthbearer_clock_skew_seconds,
         };
-        let identity = message.identify(keys, &expected, values.groups_claim(), host.now_ms())?;
+        let audience = audience_rule(values, &settings.tokens);
+        let (groups_claim, now_ms) = (values.groups_claim(), host.now_ms());
+        let identity = message.identify_with(keys, &expected, audience, groups_claim, now_ms)?;
         check_groups(values, &host.image().security().acls, &identity.profile).map_err(failure)?;
         Ok(identity)
     }
@@ -525,6 +564,26 @@ mod tests {
                 (Some(found), Some(part)) => assert!(found.contains(part), "{found}"),
                 (found, _) => assert_eq!(found.as_deref(), warning, "{mechanism} {prefix}"),
             }
+        }
+    }
+
+    #[test]
+    fn the_audience_is_unverified_only_if_nothing_is_expected() {
+        let web = ["web".to_owned()];
+        for (audiences, client_ids, allows, expected) in [
+            (&[][..], &[][..], false, AudienceRule::Required),
+            (&[], &[], true, AudienceRule::Unverified),
+            (&web, &[], true, AudienceRule::Required),
+            (&[], &web, true, AudienceRule::OrClientId(&web)),
+        ] {
+            let mut values = with_source("file:///keys");
+            values.sasl_oauthbearer_expected_audience = audiences.to_vec();
+            let mut further = TokenValues::given(&StaticConfigs::new());
+            further.dlog_oauthbearer_expected_client_ids = client_ids.to_vec();
+            further.sasl_oauthbearer_allow_unverified_audience = allows;
+            assert_eq!(audience_rule(&values, &further), expected);
+            let warning = unverified_audience(&values, &further);
+            assert_eq!(warning.is_some(), expected == AudienceRule::Unverified);
         }
     }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use dlog_protocol::{FieldReader, RequestHead};
 use dlog_security::acl::{Operation, Resource};
+use dlog_view::acl_warnings::acl_warnings;
 use kafka_protocol::ResponseError;
 
 use self::acls::{access_mode, check_acls, check_may_set_mode, decision};
-use crate::access::denied_requests;
+use crate::access::{denied_requests, deny_rules};
 use crate::backup;
 use crate::cluster::{Answer, Command, SecurityChange};
 use crate::context::Context;
@@ -74,6 +75,11 @@ async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<
                 None => Ok(encode(&Reply::GoesOn)),
             }
         }
+        FurtherQuestion::Throttled => {
+            ctx.rights().check(Operation::Describe, Resource::CLUSTER)?;
+            let throttled = crate::observe::throttled::in_cluster(state).await;
+            Ok(encode(&FurtherReply::Throttled(throttled)))
+        }
         FurtherQuestion::Caller => Ok(encode(&FurtherReply::Caller {
             principal: ctx.caller().principal().to_string(),
             profile: ctx.caller().profile().clone(),
@@ -93,6 +99,15 @@ async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<
         FurtherQuestion::MemberCheck { check, groups } => {
             ctx.rights().check(Operation::Describe, Resource::CLUSTER)?;
             Ok(encode(&check_acls(ctx, &check, groups)?))
+        }
+        FurtherQuestion::DenyRules => {
+            ctx.rights().check(Operation::Describe, Resource::CLUSTER)?;
+            Ok(encode(&FurtherReply::DenyRules(deny_rules(state).await)))
+        }
+        FurtherQuestion::AclWarnings(acls) => {
+            ctx.rights().check(Operation::Describe, Resource::CLUSTER)?;
+            let warnings = acl_warnings(&acls, &state.settings().security);
+            Ok(encode(&Reply::Reasons(warnings)))
         }
         FurtherQuestion::RollBackRemoval { node } => {
             ctx.rights().check(Operation::Alter, Resource::CLUSTER)?;

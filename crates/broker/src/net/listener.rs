@@ -82,18 +82,23 @@ fn bind_addresses(
     let mut first: Option<(ListenerConfig, Vec<BoundListener>)> = None;
     let mut missing = None;
     for config in addresses {
+        // Release 0.3.0 bound only IPv4 for "all interfaces", so it started while another process used this port for IPv6.
+        let may_be_taken =
+            first.is_some() && config.bind.ip().is_unspecified() && config.bind.port() != 0;
         let mut config = config.clone();
         if let Some((_, bound)) = &first {
             config.bind.set_port(bound[0].address.port());
         }
-        match (bind(net, &config), &mut first) {
+        let has_ipv4 = addresses.iter().any(|other| other.bind.is_ipv4());
+        match (bind_socket(net, &config, has_ipv4), &mut first) {
             (Ok(listener), None) => first = Some((config, vec![listener])),
             (Ok(mut listener), Some((_, bound))) => {
                 listener.endpoint = bound[0].endpoint.clone();
                 bound.push(listener);
             }
             (Err(BrokerError::Listen { source, .. }), _)
-                if addresses.len() > 1 && is_unusable(&source) =>
+                if addresses.len() > 1 && is_unusable(&source)
+                    || may_be_taken && source.kind() == io::ErrorKind::AddrInUse =>
             {
                 tracing::info!(listener = config.name, address = %config.bind, error = %source, "not listening on one address of a host");
                 missing = missing.or(Some(config));
@@ -148,12 +153,17 @@ fn is_unusable(error: &io::Error) -> bool {
 /// # Errors
 /// [`BrokerError::Listen`].
 pub fn bind(net: &Net, config: &ListenerConfig) -> Result<BoundListener> {
+    bind_socket(net, config, false)
+}
+
+fn bind_socket(net: &Net, config: &ListenerConfig, excludes_ipv4: bool) -> Result<BoundListener> {
     let failed = |source| BrokerError::Listen {
         listener: config.name.clone(),
         address: config.bind,
         source,
     };
-    let socket = net.listen(config.bind).map_err(failed)?;
+    let socket = net.listen_with(config.bind, excludes_ipv4);
+    let socket = socket.map_err(failed)?;
     let address = socket.local_addr().map_err(failed)?;
     let host = match &config.advertised_host {
         Some(host) => host.clone(),

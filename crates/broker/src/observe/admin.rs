@@ -6,10 +6,11 @@ use std::net::IpAddr;
 
 use dlog_security::acl::{Acl, Operation, ResourceType};
 use dlog_security::{AccessMode, GroupName, Profile};
+use dlog_view::throttled::Throttled;
 use dlog_view::why::Explanation;
 use serde::{Deserialize, Serialize};
 
-use crate::access::DeniedRequests;
+use crate::access::{Denial, DeniedRequests};
 use crate::backup::{FurtherStoreResult, FurtherStoreTask, StoreResult, StoreTask};
 use crate::cluster::message::OPERATOR_KEY;
 use crate::mirror::{MirrorQuestion, MirrorReply};
@@ -167,6 +168,8 @@ pub enum FurtherQuestion {
         /// `false` ends its demotion and its verdict.
         is_demoted: bool,
     },
+    /// Asks for the clients that quotas have throttled recently.
+    Throttled,
     /// Asks for the user and the groups of the caller.
     Caller,
     /// As [`Question::AclCheck`], for the caller. It needs no right.
@@ -190,6 +193,10 @@ pub enum FurtherQuestion {
         /// The node.
         node: i32,
     },
+    /// Asks which requests of [`Question::AclDenied`] match a DENY.
+    DenyRules,
+    /// Asks for warnings about these ACLs, given the token settings of the node. The reply is [`Reply::Reasons`].
+    AclWarnings(Vec<Acl>),
 }
 
 /// An answer that [`Reply`] lacks.
@@ -199,6 +206,8 @@ pub enum FurtherQuestion {
 pub enum FurtherReply {
     /// To `Store`.
     Store(FurtherStoreResult),
+    /// To `Throttled`.
+    Throttled(Throttled),
     /// To `Caller`.
     Caller {
         /// The principal, such as `User:billing`.
@@ -208,6 +217,8 @@ pub enum FurtherReply {
         /// Whether `super.users` names the user or one of its groups.
         is_super: bool,
     },
+    /// To `DenyRules`: each request with its DENY.
+    DenyRules(Vec<(Denial, Acl)>),
 }
 
 #[cfg(test)]

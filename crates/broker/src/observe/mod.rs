@@ -9,6 +9,7 @@
 //! * `probe`: writes a record through this node and reads it back, for the metrics.
 //! * `node`: what `/metrics` reads from the state of this node; `cluster` reads the metadata, `coordinators` groups and
 //!   transactions, `partitions` each partition, `copies` object storage. `details` has what `/metrics/partitions` shows.
+//! * `throttled`: the clients that quotas have throttled.
 //! * `vitals`: the metrics of the watchdog.
 //!
 //! *A scrape waits for no disk and for no other node. `lag` and `probe` pause while nothing scrapes.*
@@ -29,8 +30,12 @@ mod queues;
 mod quorum;
 pub mod registry;
 pub mod status;
+#[doc(hidden)]
+pub mod throttled;
 pub mod verify;
 pub mod vitals;
+#[doc(hidden)]
+pub mod warnings;
 
 use std::sync::Arc;
 

@@ -207,6 +207,7 @@ impl Collector for NodeCollector {
         state.metrics.topics.encode(encoder)?;
         crate::compaction::encode_metrics(&state.compaction, encoder)?;
         encode_clients(encoder, &state)?;
+        super::throttled::encode(encoder, &state)?;
         self.coordinators.encode(encoder, &state)?;
         super::queues::encode(encoder, &state)?;
         encode_disk(encoder, &state)?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 pub use crate::cluster::message::{FullDisk, Offline, OfflineReplica};
 use crate::cluster::{PeerAnswer, PeerRequest, voting};
 use crate::observe::status::{Status, missing_replicas};
+use crate::observe::warnings;
 use crate::repair;
 use crate::state::BrokerState;
 
@@ -24,6 +25,7 @@ pub fn here(state: &BrokerState) -> Offline {
         full_disks: full_disk(state).into_iter().collect(),
         paused_moves: state.cluster.room.pauses.reasons(),
         disk_faults: state.partitions.disk_faults.describe(state.node_id()),
+        configuration_warnings: warnings::of_node(state),
         ..Offline::default()
     };
     for topic in state.partitions.topics() {
@@ -76,6 +78,8 @@ pub(crate) async fn full_status(state: &Arc<BrokerState>) -> Status {
     offline.conditions = reports.collect();
     offline.missing_replicas = missing_replicas(&state.image());
     offline.waiting_elections = voting::describe_waits(&state.image());
+    let of_cluster = warnings::of_cluster(state);
+    offline.configuration_warnings.splice(..0, of_cluster);
     Status { offline, ..status }
 }
 
@@ -93,6 +97,8 @@ async fn everywhere(state: &Arc<BrokerState>) -> Offline {
                 all.paused_moves.extend(offline.paused_moves);
                 all.damaged.extend(offline.damaged);
                 all.disk_faults.extend(offline.disk_faults);
+                all.configuration_warnings
+                    .extend(offline.configuration_warnings);
                 all.examples.extend(offline.examples);
                 all.full_disks.extend(offline.full_disks);
             }

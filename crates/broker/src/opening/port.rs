@@ -393,6 +393,10 @@ impl PeerPort {
                 Some(state) => PeerAnswer::Clients(clients::connected_here(state).await),
                 None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),
             },
+            (PeerRequest::Throttled, Some(_)) => match self.state.get() {
+                Some(state) => PeerAnswer::Throttled(crate::observe::throttled::here(state)),
+                None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),
+            },
             (PeerRequest::Offline, Some(_)) => match self.state.get() {
                 Some(state) => PeerAnswer::Offline(offline::here(state)),
                 None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),
@@ -420,6 +424,10 @@ impl PeerPort {
             ),
             (PeerRequest::Denials, Some(_)) => match self.state.get() {
                 Some(state) => PeerAnswer::Denials(crate::access::still_denied(state)),
+                None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),
+            },
+            (PeerRequest::DenyRules, Some(_)) => match self.state.get() {
+                Some(state) => PeerAnswer::DenyRules(crate::access::local_deny_rules(state)),
                 None => PeerAnswer::Unavailable("this node serves no clients yet".to_owned()),
             },
             (PeerRequest::ReplaceReplica { topic, partition }, Some(_)) => {

@@ -59,6 +59,8 @@ const LABELS: &[(&str, &[&str])] = &[
     ),
     ("operation", &["remote_requests", "remote_failed_requests"]),
     ("port", &["certificate*"]),
+    ("quota", &["quota_throttled_*"]),
+    ("quota,user,client", &["quota_client_*"]),
     ("source", &["checksum_errors"]),
     ("state", &["brokers", "groups"]),
     (

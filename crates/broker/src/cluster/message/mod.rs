@@ -92,10 +92,14 @@ pub enum PeerRequest {
     Ahead(Vec<Position>),
     /// List the clients of the asked node.
     Clients,
+    /// List the clients that the asked node has throttled recently.
+    Throttled,
     /// List the unusable replicas of the asked node.
     Offline,
     /// List the requests that the asked node has denied.
     Denials,
+    /// List the DENY that currently matches each of these requests.
+    DenyRules,
     /// Return the groups of a console's session, by their digest.
     Profile(String),
     /// Return the counters and groups of the asked node, for the console.
@@ -207,10 +211,14 @@ pub enum PeerAnswer {
     Read(Read),
     /// The answer to `Clients`.
     Clients(Connected),
+    /// The response to `Throttled`.
+    Throttled(dlog_view::throttled::Throttled),
     /// The answer to `Offline`.
     Offline(Offline),
     /// The answer to `Denials`.
     Denials(Vec<(Denial, Times)>),
+    /// The answer to `DenyRules`.
+    DenyRules(Vec<(Denial, dlog_security::acl::Acl)>),
     /// The answer to `Profile`.
     Profile(Option<dlog_security::Profile>),
     /// The answer to `Figures`; `None` from a node that is still starting.
