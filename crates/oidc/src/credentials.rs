@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::error::{Error, Result};
 use crate::grant::{ClientAuth, Tokens};
 use crate::http::Http;
+use crate::retry::RetryPolicy;
 
 /// Shortest time from a failed request to the next one.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -47,9 +48,10 @@ impl ClientCredentials {
         client: ClientAuth,
         scope: &str,
         extensions: Vec<(String, String)>,
+        policy: RetryPolicy,
     ) -> Result<Self> {
         Ok(Self {
-            http: Http::new(url, authorities)?,
+            http: Http::new(url, authorities, policy)?,
             url: url.to_owned(),
             client,
             scope: scope.to_owned(),
@@ -60,7 +62,12 @@ impl ClientCredentials {
 
     async fn renew(&self, old: Option<Kept>) -> Kept {
         let grant = [("grant_type", "client_credentials"), ("scope", &self.scope)];
-        let answer = self.http.post(&self.url, &self.client, &grant).await;
+        // Connections do not wait for retries while they can use the old token.
+        let http = match &old {
+            Some(old) if Instant::now() < old.ends_at => self.http.without_retries(),
+            _ => self.http.clone(),
+        };
+        let answer = http.post(&self.url, &self.client, &grant).await;
         let now = Instant::now();
         let renew_at = now + RETRY_PAUSE;
         match (answer.and_then(|it| Tokens::read(&it, &self.scope)), old) {

@@ -8,7 +8,9 @@ use tokio::time::{Instant, sleep};
 use crate::error::{Error, Result};
 use crate::grant::{ClientAuth, Tokens};
 use crate::http::{exposed, seconds, text};
+use crate::pkce;
 use crate::provider::Provider;
+use crate::sign_on::random_text;
 
 /// The default time between two requests, and its increase after `slow_down`.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -27,19 +29,33 @@ pub struct DeviceRequest {
     /// The code to enter or compare there.
     pub user_code: String,
     device_code: Secret,
+    verifier: Secret,
     scope: String,
     interval: Duration,
     deadline: Instant,
 }
 
 impl Provider {
-    /// Begins a sign-in with these scopes, which spaces separate.
+    /// Begins a sign-in with these scopes, which spaces separate. Some providers, such as Auth0, need the `audience` of the access
+    /// token. The request always uses PKCE: providers must ignore parameters that they do not know (RFC 8628, 3.1).
     ///
     /// # Errors
     /// When the provider refuses the client, or has no device flow.
-    pub async fn begin_device(&self, client: &ClientAuth, scope: &str) -> Result<DeviceRequest> {
+    pub async fn begin_device(
+        &self,
+        client: &ClientAuth,
+        scope: &str,
+        audience: Option<&str>,
+    ) -> Result<DeviceRequest> {
         let url = self.endpoint("device_authorization_endpoint")?;
-        let answer = self.http.post(url, client, &[("scope", scope)]).await?;
+        let verifier = random_text();
+        let fields = [
+            ("scope", scope),
+            ("audience", audience.unwrap_or_default()),
+            ("code_challenge", &pkce::challenge(&verifier)),
+            ("code_challenge_method", pkce::METHOD),
+        ];
+        let answer = self.http.post(url, client, &fields).await?;
         let field = |name| {
             let missing = || {
                 Error::invalid(format!(
@@ -56,6 +72,7 @@ impl Provider {
             address: address?.to_owned(),
             user_code: field("user_code")?.to_owned(),
             device_code: field("device_code")?.into(),
+            verifier: verifier.as_str().into(),
             scope: scope.to_owned(),
             interval: seconds(&answer, "interval")
                 .unwrap_or(INTERVAL)
@@ -79,17 +96,23 @@ impl Provider {
         let grant = [
             ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
             ("device_code", exposed(&request.device_code)),
+            ("code_verifier", exposed(&request.verifier)),
         ];
+        // Polling has its own intervals.
+        let (url, http) = (
+            self.endpoint("token_endpoint")?,
+            self.http.without_retries(),
+        );
         let (mut interval, mut failures) = (request.interval, 0);
         while Instant::now() + interval < request.deadline {
             sleep(interval).await;
-            match self.redeem(client, &grant, &request.scope).await {
+            match http.post(url, client, &grant).await {
                 Err(Error::Refused { code, .. }) if code == "authorization_pending" => failures = 0,
                 Err(Error::Refused { code, .. }) if code == "slow_down" => interval += INTERVAL,
                 Err(Error::Unavailable { .. }) if failures + 1 < MAX_FAILURES => {
                     (interval, failures) = (interval + INTERVAL, failures + 1);
                 }
-                ended => return ended,
+                ended => return Tokens::read(&ended?, &request.scope),
             }
         }
         Err(Error::invalid(

@@ -34,13 +34,24 @@ pub enum Error {
     Token(String),
     /// Only the browser can get a new ID token.
     #[error("the identity provider must confirm the session in the browser")]
-    NeedsBrowser {
-        /// The end of the session, Unix ms.
-        ends_ms: i64,
-    },
+    NeedsBrowser(DueSession),
+}
+
+/// A session that continues after a visit to the provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DueSession {
+    /// Its end, Unix ms.
+    pub(crate) ends_ms: i64,
+    pub(crate) has_groups: bool,
 }
 
 impl Error {
+    /// Whether the provider refuses one of the requested scopes.
+    #[must_use]
+    pub fn is_invalid_scope(&self) -> bool {
+        matches!(self, Self::Refused { code, .. } if code == "invalid_scope")
+    }
+
     pub(crate) fn invalid(reason: impl Into<String>) -> Self {
         Self::Invalid(reason.into())
     }

@@ -1,6 +1,6 @@
 //! The clients of a token endpoint, and its answers.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -99,12 +99,34 @@ impl Tokens {
     }
 }
 
-/// The time from the issue of a JWT to its expiry. *The signature is not checked.*
+/// The time from the issue of a JWT to its expiry. A token without the optional claim `iat` counts as issued now. *The signature
+/// is not checked.*
 #[must_use]
 pub fn lifetime(token: &Secret) -> Option<Duration> {
     let json = URL_SAFE_NO_PAD
         .decode(exposed(token).split('.').nth(1)?)
         .ok()?;
     let claims = serde_json::from_slice(&json).ok()?;
-    seconds(&claims, "exp")?.checked_sub(seconds(&claims, "iat")?)
+    let issued = seconds(&claims, "iat").or_else(|| UNIX_EPOCH.elapsed().ok())?;
+    seconds(&claims, "exp")?.checked_sub(issued)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_lifetime_needs_no_iat_and_times_may_have_fractions() {
+        let lifetime_s = |claims: serde_json::Value| {
+            let token = format!("e30.{}.e30", URL_SAFE_NO_PAD.encode(claims.to_string()));
+            lifetime(&token.as_str().into()).map(|it| it.as_secs())
+        };
+        assert_eq!(lifetime_s(json!({ "iat": 10.5, "exp": 70.5 })), Some(60));
+        assert_eq!(lifetime_s(json!({ "iat": 10, "exp": -1 })), None);
+        let in_an_hour = UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600;
+        let found = lifetime_s(json!({ "exp": in_an_hour })).unwrap();
+        assert!((3000..=3600).contains(&found), "{found}");
+    }
 }

@@ -19,6 +19,8 @@ pub struct TokenRules {
     pub user_prefix: String,
     /// The claim with the groups.
     pub groups_claim: Option<String>,
+    /// Whether unknown groups are unsafe, because an ACL denies a group or the groups are required.
+    pub needs_groups: bool,
     /// The largest difference of the clocks, in seconds.
     pub clock_skew_s: u32,
 }
@@ -67,6 +69,13 @@ impl<'a> IdToken<'a> {
                 quoted(party)
             )));
         }
+        let audiences = claims.get("aud").and_then(Value::as_array);
+        let is_shared = audiences.is_some_and(|all| all.iter().any(|it| it != asked.client_id));
+        if is_shared && text(&claims, "azp").is_none() {
+            return Err(Error::Token(
+                "it has further audiences, and no claim azp with console.oidc.client.id".to_owned(),
+            ));
+        }
         // A renewed token need not repeat the nonce.
         if text(&claims, "nonce").map_or(asked.subject.is_none(), |it| it != asked.nonce) {
             return Err(Error::Token(
@@ -104,6 +113,12 @@ impl<'a> IdToken<'a> {
             .iter()
             .chain([&self.rules.user_claim]);
         Ok(needed.any(|name| find_claim(&self.claims, name).is_none()))
+    }
+
+    /// Whether the person must not continue without the missing claims. `had_groups` is whether the session has groups so far.
+    pub(crate) fn depends_on_user_info(&self, had_groups: bool) -> bool {
+        let rules = self.rules;
+        find_claim(&self.claims, &rules.user_claim).is_none() || rules.needs_groups || had_groups
     }
 
     /// Adds the claims of the UserInfo endpoint that the token lacks.

@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //! - A request has TLS or stays on this machine, and follows no redirect.
-//! - Each answer has limits of size and time.
+//! - Each answer has limits of size and time. Temporary failures are retried as a [`RetryPolicy`] permits.
 //! - No error has a token, a code or a secret.
 //!
 //! `openidconnect` 4.1 is not used, because its own cryptography would add a second token verifier with different rules. `oauth2`
@@ -21,14 +21,20 @@ mod error;
 mod grant;
 mod http;
 mod id_token;
+mod pkce;
 mod provider;
+mod retry;
+mod scopes;
 mod seal;
 mod sign_on;
 
 pub use credentials::ClientCredentials;
 pub use device::DeviceRequest;
-pub use error::{Error, Result};
+pub use error::{DueSession, Error, Result};
 pub use grant::{ClientAuth, Refresh, Tokens, lifetime};
 pub use id_token::TokenRules;
 pub use provider::Provider;
-pub use sign_on::{ATTEMPT_MS, Callback, ProviderCache, SignOn, SignedOn, random_text};
+pub use retry::RetryPolicy;
+pub use sign_on::{
+    ATTEMPT_MS, Callback, Finished, ProviderCache, Renewed, SignOn, SignedOn, random_text,
+};

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
 use dlog_client::{Client, ClientConfig, ClientLogin};
-use dlog_oidc::{ClientAuth, Provider};
+use dlog_oidc::{ClientAuth, Provider, RetryPolicy, Tokens};
 use dlog_security::UserName;
 use dlog_security::sasl::Mechanism;
 use kafka_protocol::messages::SaslHandshakeRequest;
@@ -48,6 +48,9 @@ pub struct LoginArgs {
     /// Issuer URL of the identity provider. Support for hosted identity providers is in preview.
     #[arg(long, value_name = "URL")]
     issuer: String,
+    /// Full URL of the provider's discovery document, if it is not under the issuer URL.
+    #[arg(long, value_name = "URL")]
+    discovery_url: Option<String>,
     /// PEM file with the CA certificate of the identity provider.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     issuer_ca: Option<PathBuf>,
@@ -57,10 +60,13 @@ pub struct LoginArgs {
     /// File with the secret of that client. Only a few providers, such as Google, need one.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     client_secret_file: Option<PathBuf>,
-    /// All scopes to ask for, separated by commas or spaces; by default openid, profile and email, and offline_access
-    /// if the provider has it.
+    /// All scopes to ask for, separated by commas or spaces; by default openid, profile and email, and also
+    /// offline_access and groups if the provider lists them.
     #[arg(long, value_delimiter = ',')]
     scope: Vec<String>,
+    /// Audience to request for the access token. Some providers, such as Auth0, need it.
+    #[arg(long)]
+    audience: Option<String>,
     /// Send the ID token, for a provider whose access tokens the cluster cannot check.
     #[arg(long)]
     id_token: bool,
@@ -76,6 +82,7 @@ impl LoginArgs {
         let secret = secret.map_err(|reason| anyhow!("--client-secret-file: {reason}"))?;
         Ok(Account {
             issuer: self.issuer.clone(),
+            discovery_url: self.discovery_url.clone(),
             authorities: self.issuer_ca.as_ref().map(absolute).transpose()?,
             client: ClientAuth::Form {
                 id: self.client_id.clone(),
@@ -94,14 +101,34 @@ impl LoginArgs {
         })
     }
 
-    fn scope(&self, provider: &Provider) -> String {
-        match self.scope.as_slice() {
-            [] if provider.has_scope("offline_access") => {
-                "openid profile email offline_access".to_owned()
-            }
-            [] => "openid profile email".to_owned(),
-            given => given.join(" "),
+    /// Lets the person confirm a code, and returns the tokens. The cluster's settings are unknown before authentication, so the
+    /// default scopes include `groups` whether or not the cluster reads them.
+    async fn authorize(&self, provider: &Provider, client: &ClientAuth) -> Result<Tokens> {
+        let with_scope = async |scope: &str| {
+            let audience = self.audience.as_deref();
+            let request = provider.begin_device(client, scope, audience).await?;
+            note(&format!(
+                "open {} and confirm the code {}",
+                request.address, request.user_code
+            ));
+            provider.finish_device(client, &request).await
+        };
+        if !self.scope.is_empty() {
+            return Ok(with_scope(&self.scope.join(" ")).await?);
         }
+        let mut scope = "openid profile email".to_owned();
+        if provider.has_scope("offline_access") {
+            scope.push_str(" offline_access");
+        }
+        if provider.has_scope("groups") {
+            match with_scope(&format!("{scope} groups")).await {
+                Err(error) if error.is_invalid_scope() => {
+                    note(&format!("{error}; retrying without the scope groups"));
+                }
+                tokens => return Ok(tokens?),
+            }
+        }
+        Ok(with_scope(&scope).await?)
     }
 }
 
@@ -142,15 +169,8 @@ pub fn run(arguments: LoginArgs) -> Result<ExitCode> {
         };
         check_cluster(config.clone()).await?;
 
-        let provider = account.provider().await?;
-        let request = provider
-            .begin_device(&account.client, &arguments.scope(&provider))
-            .await?;
-        note(&format!(
-            "open {} and confirm the code {}",
-            request.address, request.user_code
-        ));
-        let token = account.select(provider.finish_device(&account.client, &request).await?)?;
+        let provider = account.provider(RetryPolicy::default()).await?;
+        let token = account.select(arguments.authorize(&provider, &account.client).await?)?;
 
         // The token names the user.
         config.login = Some(ClientLogin::new(
@@ -195,7 +215,7 @@ pub fn log_out(ClusterArg { bootstrap }: &ClusterArg) -> Result<ExitCode> {
             && let Some(refresh) = &token.refresh
             && let Err(error) = async {
                 account
-                    .provider()
+                    .provider(RetryPolicy::default())
                     .await?
                     .revoke(&account.client, refresh)
                     .await

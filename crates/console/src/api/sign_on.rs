@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
-use dlog_oidc::{ATTEMPT_MS, Callback, Error, SignOn, SignedOn, random_text};
+use dlog_oidc::{ATTEMPT_MS, Callback, DueSession, Error, Renewed, SignOn, SignedOn, random_text};
 use dlog_security::Secret;
 use dlog_security::http::Refusal;
 use serde::{Deserialize, Serialize};
@@ -120,7 +120,7 @@ impl<'a> Step<'a> {
         &self,
         headers: &HeaderMap,
         page: &str,
-        ends_ms: Option<i64>,
+        due: Option<DueSession>,
     ) -> Result<(SetCookies, Json<SignOnStart>)> {
         let fresh = Secret::new(random_text().into_bytes());
         // The tabs of a browser share the cookie, and may sign on at the same time.
@@ -132,7 +132,7 @@ impl<'a> Step<'a> {
             .unwrap_or(fresh);
         let url = self
             .flow
-            .begin(&browser, page, ends_ms)
+            .begin(&browser, page, due)
             .await
             .map_err(|error| self.fail(&error))?;
         let cookie = self
@@ -207,7 +207,8 @@ pub(super) async fn begin(
     step.visit(&headers, &new.page, None).await
 }
 
-/// The redirect target for the identity provider. Sets cookies and redirects the browser to the console.
+/// The redirect target for the identity provider. Sets cookies and redirects the browser to the console, or back to the provider
+/// with other scopes.
 #[cfg_attr(test, utoipa::path(get, path = "/signed-on", responses(
     (status = 303),
     (status = 400, description = "An HTML page that explains the failure.", content_type = "text/html"),
@@ -221,20 +222,24 @@ pub(super) async fn finish(
         let step = Step::new(&stranger, &stranger.api.sign_ons).await?;
         let fail = |error| step.fail(&error);
         let browser = Cookie::Browser.read(&headers, step.node.info());
-        let (person, page) = step
+        let finished = step
             .flow
             .finish(browser.as_ref(), &callback)
             .await
             .map_err(fail)?;
-        let cookies = step.begin_session(&person, true).await.map_err(fail)?;
-        Ok((cookies, Redirect::to(&page)).into_response())
+        let mut cookies = AppendHeaders(Vec::new());
+        if let Some(person) = &finished.person {
+            cookies = step.begin_session(person, true).await.map_err(fail)?;
+        }
+        Ok((cookies, Redirect::to(&finished.location)).into_response())
     };
     finishing
         .await
         .unwrap_or_else(|error: ApiError| page::sign_on_failure(&error.into_message()))
 }
 
-/// Renews a single sign-on session after the error `expired`. If the response contains a URL, the browser must open it.
+/// Renews a single sign-on session after the error `expired`. If the response contains a URL, the browser must open it. After
+/// the error `provider_unavailable`, the request may be repeated.
 #[cfg_attr(test, utoipa::path(put, path = "/sign-on", request_body = NewSignOn, responses((status = 200, body = SignOnStart), (status = 204))))]
 pub(super) async fn renew(
     stranger: Stranger,
@@ -255,15 +260,21 @@ pub(super) async fn renew(
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let step = Step::new(&stranger, &stranger.api.renewals).await?;
-    let renewing = async {
-        step.begin_session(&step.flow.renew(&renewal).await?, false)
-            .await
-    };
-    let ended = match renewing.await {
-        Ok(cookies) => return Ok((StatusCode::NO_CONTENT, cookies).into_response()),
-        Err(Error::NeedsBrowser { ends_ms }) => {
-            step.visit(&headers, &new.page, Some(ends_ms)).await
+    let renewed = match step.flow.renew(&renewal).await {
+        Ok(Renewed::Confirmed(person)) => step.begin_session(&person, false).await,
+        Ok(Renewed::Postponed {
+            cause,
+            renewal,
+            ends_ms,
+        }) => {
+            let cookie = step.cookies.set(Cookie::Renewal, &renewal, ends_ms);
+            return Ok((AppendHeaders([cookie]), step.fail(&cause)).into_response());
         }
+        Err(error) => Err(error),
+    };
+    let ended = match renewed {
+        Ok(cookies) => return Ok((StatusCode::NO_CONTENT, cookies).into_response()),
+        Err(Error::NeedsBrowser(due)) => step.visit(&headers, &new.page, Some(due)).await,
         Err(error) => Err(step.fail(&error)),
     };
     Ok((AppendHeaders([step.cookies.delete(Cookie::Renewal)]), ended).into_response())

@@ -18,7 +18,7 @@ use dlog_client::{TokenResult, TokenSource};
 use dlog_env::task::BoxFuture;
 use dlog_env::tls::{Pem, TlsClient, TrustedRoots};
 use dlog_env::{Allowlist, Limited, Net, without_listener_name};
-use dlog_oidc::{ClientAuth, Provider, Refresh, Tokens, lifetime};
+use dlog_oidc::{ClientAuth, Provider, Refresh, RetryPolicy, Tokens, lifetime};
 use dlog_security::Secret;
 use dlog_security::profile::digest_of;
 use serde::{Deserialize, Serialize};
@@ -52,6 +52,7 @@ pub enum Route {
 #[derive(Serialize, Deserialize)]
 pub struct Account {
     pub issuer: String,
+    pub discovery_url: Option<String>,
     pub authorities: Option<PathBuf>,
     pub client: ClientAuth,
     pub sends_id_token: bool,
@@ -82,8 +83,9 @@ impl Route {
 }
 
 impl Account {
-    pub async fn provider(&self) -> dlog_oidc::Result<Provider> {
-        Provider::discover(&self.issuer, self.authorities.as_deref()).await
+    pub async fn provider(&self, policy: RetryPolicy) -> dlog_oidc::Result<Provider> {
+        let (url, authorities) = (self.discovery_url.as_deref(), self.authorities.as_deref());
+        Provider::discover(&self.issuer, url, authorities, policy).await
     }
 
     /// Takes the token for the cluster from an answer of the provider.
@@ -250,15 +252,16 @@ impl SavedTokens {
             ensure!(is_valid(), "the token has expired: {AGAIN}");
             return Ok(saved.token.value);
         };
-        match async {
-            account
-                .provider()
-                .await?
-                .refresh(&account.client, refresh)
-                .await
+        // A command does not wait for retries while it can use the old token.
+        let mut policy = RetryPolicy::default();
+        if is_valid() {
+            policy = policy.without_retries();
         }
-        .await
-        {
+        let refreshing = async {
+            let provider = account.provider(policy).await?;
+            provider.refresh(&account.client, refresh).await
+        };
+        match refreshing.await {
             Ok(tokens) => {
                 saved.token = account.select(tokens)?;
                 locked.write(&saved)?;

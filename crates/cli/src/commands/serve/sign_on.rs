@@ -7,6 +7,7 @@ use std::sync::Arc;
 use dlog_broker::BrokerState;
 use dlog_broker::access::PortLogins;
 use dlog_console::{Answer, SignOnNode};
+use dlog_metadata::configs::broker::SecurityValues;
 use dlog_oidc::{ProviderCache, SignOn, TokenRules};
 use dlog_security::Identity;
 use dlog_security::session::Session;
@@ -34,13 +35,15 @@ impl SignOnNode for NodeSignOn {
     fn settings(&self) -> Answer<'_, Result<SignOn, String>> {
         Box::pin(async {
             // The server accepts only complete settings.
-            let values = self.broker.settings().security.clone();
+            let settings = self.broker.settings().clone();
+            let values = settings.security.clone();
             let groups_claim = values.groups_claim().map(str::to_owned);
             let file = PathBuf::from(values.console_oidc_client_secret_file.unwrap_or_default());
             let secret = tokio::task::spawn_blocking(move || read_secret(&file)).await;
             let secret = secret.unwrap_or_else(|error| Err(error.to_string()));
             Ok(SignOn {
                 issuer: values.console_oidc_issuer.unwrap_or_default(),
+                discovery_url: settings.tokens.console_oidc_discovery_url.clone(),
                 authorities: values.dlog_oauthbearer_jwks_ca_file.map(PathBuf::from),
                 client_id: values.console_oidc_client_id.unwrap_or_default(),
                 client_secret: secret.map_err(|reason| {
@@ -48,11 +51,16 @@ impl SignOnNode for NodeSignOn {
                 })?,
                 console_url: self.console_url(),
                 scopes: values.console_oidc_scopes,
+                has_default_scopes: !settings
+                    .given
+                    .contains_key(SecurityValues::console_oidc_scopes.name),
                 recheck_ms: values.console_oidc_recheck_ms,
                 rules: TokenRules {
                     user_claim: values.sasl_oauthbearer_sub_claim_name,
                     user_prefix: values.dlog_oauthbearer_user_prefix,
                     groups_claim,
+                    needs_groups: values.dlog_oauthbearer_groups_required
+                        || self.broker.image().security().acls.denies_groups(),
                     clock_skew_s: values.sasl_oauthbearer_clock_skew_seconds,
                 },
                 cluster_id: self.broker.identity.cluster_id.clone(),

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dlog_client::{TokenResult, TokenSource};
 use dlog_env::task::BoxFuture;
-use dlog_oidc::{ClientAuth, ClientCredentials};
+use dlog_oidc::{ClientAuth, ClientCredentials, RetryPolicy};
 use dlog_security::Secret;
 
 use super::Settings;
@@ -14,6 +15,9 @@ use crate::config::jaas;
 use crate::text::read_secret;
 
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+
+/// Upper limit of the `sasl.login.*` times.
+const MAX_WAIT: Duration = Duration::from_secs(3600);
 
 /// Settings that select another way to a token, with the endings of the values that are supported.
 const RESTRICTED: [(&str, &[&str]); 7] = [
@@ -88,8 +92,28 @@ pub(super) fn source(settings: &Settings) -> Result<Arc<dyn TokenSource>, String
     let authorities =
         value(&["https.ca.location"], "ssl.truststore.location").filter(|it| *it != "probe");
     let scope = value(&["sasl.oauthbearer.scope"], "scope").unwrap_or_default();
-    let source = ClientCredentials::new(url, authorities.map(Path::new), client, scope, extensions);
+    let (authorities, policy) = (authorities.map(Path::new), retry_policy(settings)?);
+    let source = ClientCredentials::new(url, authorities, client, scope, extensions, policy);
     Ok(Arc::new(source.map_err(|error| format!("{URL}: {error}"))?))
+}
+
+fn retry_policy(settings: &Settings) -> Result<RetryPolicy, String> {
+    let duration = |name: &str| {
+        let parsed = settings.get(&[name]).map(str::parse::<u64>).transpose();
+        let ms = parsed.map_err(|_| format!("{name} must be a number of milliseconds"))?;
+        Ok::<_, String>(ms.map(|ms| Duration::from_millis(ms).min(MAX_WAIT)))
+    };
+    // In Java, a timeout of 0 means no limit.
+    let timeout = |name: &str| {
+        let limit = |given: Duration| if given.is_zero() { MAX_WAIT } else { given };
+        duration(name).map(|given| given.map(limit))
+    };
+    let mut policy = RetryPolicy::default();
+    policy.backoff = duration("sasl.login.retry.backoff.ms")?.unwrap_or(policy.backoff);
+    policy.retry_for = duration("sasl.login.retry.backoff.max.ms")?.unwrap_or(policy.retry_for);
+    policy.connect_timeout = timeout("sasl.login.connect.timeout.ms")?;
+    policy.read_timeout = timeout("sasl.login.read.timeout.ms")?;
+    Ok(policy)
 }
 
 fn extensions(settings: &Settings, options: &Options) -> Result<Vec<(String, String)>, String> {
@@ -157,6 +181,22 @@ mod tests {
             assert_eq!(source.extensions(), [("pool".to_owned(), "p=1".to_owned())]);
             assert!(!format!("{source:?}").contains("pencil"));
         }
+    }
+
+    #[test]
+    fn retries_and_timeouts_follow_the_settings_of_kafka() {
+        let policy = |text: &str| retry_policy(&Settings::parse(text));
+        assert_eq!(policy(""), Ok(RetryPolicy::default()));
+        let set = policy(
+            "sasl.login.retry.backoff.ms=1\nsasl.login.retry.backoff.max.ms=2\n\
+             sasl.login.connect.timeout.ms=3\nsasl.login.read.timeout.ms=0",
+        );
+        let (set, ms) = (set.unwrap(), Duration::from_millis);
+        assert_eq!((set.backoff, set.retry_for), (ms(1), ms(2)));
+        assert_eq!(set.connect_timeout, Some(ms(3)));
+        assert_eq!(set.read_timeout, Some(MAX_WAIT));
+        let error = policy("sasl.login.read.timeout.ms=-1").unwrap_err();
+        assert!(error.contains("read.timeout.ms must be"), "{error}");
     }
 
     #[test]
